@@ -1,4 +1,4 @@
-/** Builds the page into ../crates/doors/dashboard, or the folder after `--into`; and the tests. */
+/** Builds the page into ../crates/protocols/dashboard, or the folder after `--into`; and the tests. */
 import { copyFileSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -26,7 +26,7 @@ if (values.tests) {
     logLevel: "warning",
   });
 } else {
-  const into = values.into ?? join(here, "../crates/doors/dashboard");
+  const into = values.into ?? join(here, "../crates/protocols/dashboard");
   mkdirSync(into, { recursive: true });
   await build({
     entryPoints: { app: join(here, "src/app.tsx") },

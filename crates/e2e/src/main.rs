@@ -67,7 +67,7 @@ impl Campaign {
     /// Why this machine does not allow it.
     fn why_not(&self) -> Option<String> {
         match self {
-            Self::Powercut(_) => courant_forgetful::mount::why_not(),
+            Self::Powercut(_) => courant_faultfs::mount::why_not(),
             Self::Fulldisk(plan) => volume::why_not(plan.on),
             _ => None,
         }

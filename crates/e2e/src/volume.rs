@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use courant_forgetful::Mount;
+use courant_faultfs::Mount;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 /// What a volume is made of.
@@ -23,7 +23,7 @@ pub enum Kind {
 /// Why volumes can't be mounted here; `None` if they can.
 pub fn why_not(kind: Kind) -> Option<String> {
     if kind == Kind::Forgetful {
-        return courant_forgetful::mount::why_not();
+        return courant_faultfs::mount::why_not();
     }
     (!rustix::process::geteuid().is_root()).then(|| "only root may mount".to_owned())
 }

@@ -8,7 +8,7 @@ use std::io::Write;
 use courant_e2e::campaign::data_disk::SeededFault;
 use courant_e2e::campaign::{self, Outcome, Plan};
 use courant_e2e::random::seed;
-use courant_forgetful::mount::why_not;
+use courant_faultfs::mount::why_not;
 use indicatif::ProgressBar;
 
 fn cut(plan: &Plan) -> Option<Outcome> {

@@ -11,8 +11,8 @@ use std::time::Duration;
 use courant_e2e::client::{Client, ClientError, Incoming};
 use courant_e2e::server::{Launch, Server};
 use courant_e2e::watch::wait_until;
-use courant_forgetful::Mount;
-use courant_forgetful::mount::{Syncs, why_not};
+use courant_faultfs::Mount;
+use courant_faultfs::mount::{Syncs, why_not};
 
 const SEGMENT_BYTES: u64 = 1 << 20;
 /// Things done while the sync is held.

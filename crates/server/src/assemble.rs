@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use courant::Broker;
-use courant_doors::otlp::Exporter;
-use courant_doors::{Certificate, Listening, amqp, http, mqtt, native};
+use courant_protocols::otlp::Exporter;
+use courant_protocols::{Certificate, Listening, amqp, http, mqtt, native};
 use courant_wire::Limits;
 use tokio::task::JoinSet;
 use tokio::time::timeout;

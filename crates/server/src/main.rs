@@ -41,7 +41,7 @@ mod verdict;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    courant_doors::tls::install_provider();
+    courant_protocols::tls::install_provider();
     match cmd::run(cmd::Cli::read()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -6,8 +6,8 @@ use std::net::UdpSocket;
 use std::path::Path;
 
 use courant::Access;
-use courant_doors::Certificate;
-use courant_doors::otlp::{Collector, OtlpOptions};
+use courant_protocols::Certificate;
+use courant_protocols::otlp::{Collector, OtlpOptions};
 use rustix::fs::{Access as Permission, access};
 
 use crate::config::{Config, Fault, Faults};

@@ -1,7 +1,7 @@
 //! Public clients of AMQP and MQTT against the real binary, which is killed under them.
 //!
-//! `clients/` has a program for each. The libraries come from their registries into a folder below
-//! `target/`, with the tools that check those programs.
+//! `tests/clients/` has a program for each. The libraries come from their registries into a
+//! directory below `target/`, with the tools that check those programs.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::{TcpListener, TcpStream};
@@ -49,7 +49,7 @@ impl Drop for Broker {
 
 pub(crate) fn check(root: &Path) -> Result<Outcome> {
     let binary = process::shipped_binary(root)?;
-    let (clients, target) = (root.join("clients"), root.join("target/clients"));
+    let (clients, target) = (root.join("tests/clients"), root.join("target/clients"));
     let place = Place { clients, target, binary };
     place.install()?;
     place.lint(root)?;

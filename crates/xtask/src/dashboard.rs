@@ -30,7 +30,7 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
     process::run(&mut npm(&["run", "--silent", "lint"]))?;
     process::run(&mut npm(&["run", "--silent", "build", "--", "--into", "built"]))?;
     for name in BUILT {
-        let committed = root.join("crates/doors/dashboard").join(name);
+        let committed = root.join("crates/protocols/dashboard").join(name);
         ensure!(
             std::fs::read(&committed)? == std::fs::read(work.join("built").join(name))?,
             "{} is not what its sources make: run `npm run build` in dashboard/",

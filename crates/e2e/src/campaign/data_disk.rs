@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
-use courant_forgetful::mount::Syncs;
-use courant_forgetful::{Forgotten, Keep, Mount};
+use courant_faultfs::mount::Syncs;
+use courant_faultfs::{Forgotten, Keep, Mount};
 
 use crate::random::Random;
 

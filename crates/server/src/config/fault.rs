@@ -106,10 +106,10 @@ pub(crate) enum Fault {
     },
     /// A certificate that can't be shown to anybody.
     #[error("tls.certificate: {0}")]
-    Certificate(#[from] courant_doors::CertificateError),
+    Certificate(#[from] courant_protocols::CertificateError),
     /// A collector that can't be spoken to.
     #[error("otel: {0}")]
-    Collector(#[from] courant_doors::otlp::CollectorError),
+    Collector(#[from] courant_protocols::otlp::CollectorError),
     /// Users and roles that don't go together.
     #[error("{}: {reason}", path.display())]
     Access {

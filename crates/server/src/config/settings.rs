@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use courant::memory;
 use courant::{AccessOptions, Limits, Options};
-use courant_doors::otlp::OtlpOptions;
-use courant_doors::{
+use courant_protocols::otlp::OtlpOptions;
+use courant_protocols::{
     AmqpOptions, Authorities, Certificate, CertificateError, HttpOptions, MqttOptions,
     NativeOptions, SourceCaps,
 };

@@ -11,15 +11,16 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("storage", &[]),
     ("wire", &[]),
     ("broker", &["engine", "storage"]),
-    ("doors", &["broker", "wire"]),
+    ("protocols", &["broker", "wire"]),
+    ("doors", &["protocols"]),
     ("cluster", &["broker", "storage"]),
-    ("server", &["doors", "cluster", "broker", "storage", "client", "load", "wire"]),
+    ("server", &["protocols", "cluster", "broker", "storage", "client", "load", "wire"]),
     ("client", &["wire"]),
     ("load", &["wire"]),
     // Hot paths are measured in process, and the engine without a broker around it.
     ("bench", &["load", "client", "wire", "broker", "engine"]),
-    ("e2e", &["client", "wire", "forgetful"]),
-    ("forgetful", &[]),
+    ("e2e", &["client", "wire", "faultfs"]),
+    ("faultfs", &[]),
     ("xtask", &[]),
 ];
 
@@ -110,7 +111,7 @@ mod tests {
     #[test]
     fn a_rename_hides_nothing() {
         let bad = "[dependencies]\ns = { package = \"courant-storage\", path = \"../storage\" }\n";
-        assert_eq!(lines(&two("doors", bad)), [4]);
+        assert_eq!(lines(&two("protocols", bad)), [4]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use courant::{ExchangeKind, HeaderMode};
-use courant_doors::amqp::{STAND_IN, queue_policies};
+use courant_protocols::amqp::{STAND_IN, queue_policies};
 use courant_wire::text::{DestinationKind, HeaderForm, Line, request};
 use serde_json::{Map, Value};
 
@@ -219,7 +219,7 @@ impl Plan {
         if apply_to == "exchanges" {
             self.left_out.push(format!("policy {name}: exchanges have none"));
         }
-        let known = |key: &str| courant_doors::amqp::is_argument(&format!("x-{key}"));
+        let known = |key: &str| courant_protocols::amqp::is_argument(&format!("x-{key}"));
         let unknown: Vec<_> = definition.keys().filter(|key| !known(key)).cloned().collect();
         if !unknown.is_empty() {
             self.left_out.push(format!(

@@ -1,7 +1,7 @@
 //! What is typed, and what comes: literal bytes, over a socket, each on a broker of its own.
 
 use courant::{Broker, Options};
-use courant_doors::{Listening, NativeOptions, native};
+use courant_protocols::{Listening, NativeOptions, native};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

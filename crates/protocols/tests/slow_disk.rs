@@ -4,7 +4,7 @@
 
 use courant::Options;
 use courant::testing::{Gate, Testing};
-use courant_doors::{Listening, NativeOptions, native};
+use courant_protocols::{Listening, NativeOptions, native};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

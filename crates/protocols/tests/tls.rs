@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests panic")]
 
 use courant::{Broker, Options};
-use courant_doors::{Certificate, CertificateError, Listening, NativeOptions, native};
+use courant_protocols::{Certificate, CertificateError, Listening, NativeOptions, native};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};

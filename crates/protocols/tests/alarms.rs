@@ -1,7 +1,7 @@
 //! What a publisher reads while the broker is short of memory: literal bytes.
 
 use courant::{Broker, Limits, Options};
-use courant_doors::{NativeOptions, native};
+use courant_protocols::{NativeOptions, native};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};

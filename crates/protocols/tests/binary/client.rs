@@ -1,7 +1,7 @@
 //! A client that tells what it hears in short.
 
 use courant::{Broker, Options};
-use courant_doors::{Listening, NativeOptions, native};
+use courant_protocols::{Listening, NativeOptions, native};
 use courant_wire::binary::{
     DecodedReply, Destination, PublishHead, Reply, Subscribe, Verdict, decode_reply, request,
 };

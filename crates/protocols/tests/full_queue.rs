@@ -1,7 +1,7 @@
 //! A client that publishes to a full queue that blocks, and consumes it on the same connection.
 
 use courant::{Broker, Options};
-use courant_doors::{NativeOptions, native};
+use courant_protocols::{NativeOptions, native};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

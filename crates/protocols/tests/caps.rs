@@ -1,7 +1,7 @@
 //! Caps of sources and quotas of namespaces, in literal bytes.
 
 use courant::{Broker, Limits, Options};
-use courant_doors::{Listening, NativeOptions, SourceCaps, native};
+use courant_protocols::{Listening, NativeOptions, SourceCaps, native};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

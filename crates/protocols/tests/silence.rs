@@ -1,7 +1,7 @@
 //! Clients that say nothing, or stop in the middle: each is told why and closed, in its time.
 
 use courant::{Broker, Options};
-use courant_doors::{Listening, NativeOptions, native};
+use courant_protocols::{Listening, NativeOptions, native};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests panic")]
 
 use courant::{Broker, Options, POLICIES, Policy};
-use courant_doors::{NativeOptions, native};
+use courant_protocols::{NativeOptions, native};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;

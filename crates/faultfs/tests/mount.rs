@@ -6,8 +6,8 @@ use std::io::Write;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use courant_forgetful::mount::{Mount, Syncs, why_not};
-use courant_forgetful::{Forgotten, Keep};
+use courant_faultfs::mount::{Mount, Syncs, why_not};
+use courant_faultfs::{Forgotten, Keep};
 use rustix::fs::{FallocateFlags, fallocate};
 
 struct Point(PathBuf);
