@@ -3,7 +3,7 @@
 
 #![no_main]
 
-#[path = "../../crates/wire/tests/reencode/mod.rs"]
+#[path = "../../crates/wire/tests/it/random_frames/reencode.rs"]
 mod reencode;
 
 use courant_wire::Limits;

@@ -36,5 +36,6 @@ pub mod scale;
 pub mod server;
 pub mod stamp;
 pub mod traffic;
+pub mod transcript;
 pub mod volume;
 pub mod watch;

@@ -56,9 +56,12 @@ mod trace;
 mod watch;
 pub mod worker;
 
-/// The model once more, with small chunks.
 #[cfg(test)]
-#[path = "../tests/model/main.rs"]
+#[path = "../tests/it/log.rs"]
+mod log;
+/// The model test runs here too, because unit tests are built with small chunks.
+#[cfg(test)]
+#[path = "../tests/it/model/mod.rs"]
 mod model;
 #[cfg(test)]
 extern crate self as courant_engine;

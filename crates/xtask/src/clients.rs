@@ -24,7 +24,7 @@ const NODE: &[&str] = &[
     "typescript@5.9.2",
 ];
 /// No client, but linted with them.
-const COLLECTOR: &str = "crates/e2e/tests/collector.py";
+const COLLECTOR: &str = "crates/server/tests/external/collector.py";
 /// How long a broker may take to listen.
 const START_WITHIN: Duration = Duration::from_secs(30);
 

@@ -1,0 +1,27 @@
+//! Tests of the broker library through its public API. `client` and `campaign` are shared helpers.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests panic and print their seed")]
+
+mod access;
+mod alarms;
+mod behaviour;
+mod campaign;
+mod check;
+mod client;
+mod crash;
+mod decay;
+mod defects;
+mod embedded;
+mod full_disk;
+mod log;
+mod old_formats;
+mod outbox;
+mod overview;
+mod policy;
+mod roster;
+mod routing;
+mod runtime;
+mod slow_disk;
+mod storm;
+mod time;
+mod upkeep;

@@ -1,0 +1,225 @@
+//! Which returns of a message count as failed attempts, and which only as deliveries.
+
+use courant_engine::{
+    Attempts, Back, Cause, Conditions, Delivery, Effects, Engine, Handle, Name, Principal, Publish,
+    QueueId, QueueOptions, Record, ReturnCause, Selector, SessionId, Settling, SubscribeOptions,
+    SubscriptionId, Topology, Verdict,
+};
+use std::sync::Arc;
+
+/// A queue that allows three failed attempts, and a consumer.
+struct Bench {
+    engine: Engine,
+    effects: Effects,
+    queue: QueueId,
+    me: SessionId,
+    now_ms: u64,
+}
+
+impl Bench {
+    fn new(messages: u64) -> Self {
+        let (mut engine, mut effects) = (Engine::default(), Effects::default());
+        engine.apply(&engine.opening(), &mut effects);
+        let me = engine.attach("/", Arc::new(Principal::unrestricted("me"))).unwrap();
+        let options = QueueOptions {
+            durable: false,
+            visibility_ms: 1_000,
+            max_attempts: Some(3),
+            ..QueueOptions::default()
+        };
+        engine.admit_topology(me, Topology::DeclareQueue("q", options), &mut effects).unwrap();
+        let queue = engine.queues()[0].1;
+        let mut bench = Self { engine, effects, queue, me, now_ms: 1 };
+        (0..messages).for_each(|_| bench.publish());
+        bench
+    }
+
+    fn publish(&mut self) {
+        let route = self.engine.resolve(self.me, Publish::Queue("q")).unwrap();
+        let seq = self.engine.admit(1).unwrap();
+        self.engine.place(seq, 1, Conditions::default(), &route.transient);
+    }
+
+    fn subscribe(&mut self) -> SubscriptionId {
+        let options = SubscribeOptions { credit: 100, ..SubscribeOptions::default() };
+        self.engine.subscribe(self.me, self.queue, options).unwrap()
+    }
+
+    fn dispatch(&mut self) -> Vec<Delivery> {
+        self.effects.clear();
+        while self.engine.dispatch(self.now_ms, &mut self.effects) {}
+        self.effects.deliveries.clone()
+    }
+
+    /// The consumer ends, perhaps without a goodbye, and begins again.
+    fn come_again(&mut self, is_lost: bool) {
+        if is_lost {
+            self.engine.lose(self.me, &mut self.effects);
+        }
+        while self.engine.detach(self.me, &mut self.effects) {}
+        self.me = self.engine.attach("/", Arc::new(Principal::unrestricted("me"))).unwrap();
+    }
+
+    fn wait(&mut self, ms: u64) {
+        self.now_ms += ms;
+        while self.engine.expire(self.now_ms, &mut self.effects) {}
+    }
+
+    fn settle(&mut self, delivery: &Delivery, verdict: Verdict) {
+        let handle = Handle { seq: delivery.seq, lease: delivery.lease };
+        let one = Selector::One(handle);
+        self.engine.settle(self.me, one, verdict, self.now_ms, &mut self.effects).unwrap();
+    }
+
+    /// How many messages are left, and how many were given up.
+    fn counts(&self) -> (u64, u64) {
+        let counts = self.engine.counts(self.queue).unwrap();
+        (counts.ready + counts.leased, counts.left.of(Cause::MaxAttempts))
+    }
+}
+
+#[test]
+fn what_is_claimed_and_released_is_only_delivered() {
+    let mut bench = Bench::new(1);
+    for attempt in 1..=5 {
+        let how = (Settling::Manual, None);
+        let (me, queue) = (bench.me, bench.queue);
+        let claimed = bench.engine.claim(me, queue, how, 1, &mut bench.effects).unwrap();
+        assert_eq!(claimed.unwrap().attempt, attempt);
+        bench.come_again(false);
+    }
+    assert_eq!(bench.counts(), (1, 0));
+}
+
+#[test]
+fn of_a_lost_consumer_the_oldest_delivery_failed() {
+    let mut bench = Bench::new(100);
+    for round in 1..=6 {
+        bench.subscribe();
+        assert!(bench.dispatch().iter().all(|delivery| delivery.attempt >= 1));
+        bench.come_again(true);
+        assert_eq!(bench.counts(), (100 - round / 3, round / 3));
+    }
+}
+
+#[test]
+fn a_nack_fails_but_behind_the_end_of_its_subscription() {
+    let mut bench = Bench::new(2);
+    for round in 1..=3 {
+        let subscription = bench.subscribe();
+        let got = bench.dispatch();
+        bench.settle(&got[0], Verdict::Nack);
+        bench.engine.unsubscribe(bench.me, subscription).unwrap();
+        bench.settle(&got[1], Verdict::Nack);
+        assert_eq!(bench.counts(), (2 - round / 3, round / 3));
+    }
+    bench.subscribe();
+    assert_eq!(bench.dispatch()[0].attempt, 4);
+}
+
+/// The consumer gets stuck with the first of what it holds; the others came later, and their
+/// deadlines are other ones.
+#[test]
+fn of_a_stuck_consumer_the_oldest_delivery_failed() {
+    let mut bench = Bench::new(0);
+    bench.subscribe();
+    for _ in 0..5 {
+        bench.publish();
+        assert_eq!(bench.dispatch().len(), 1);
+        bench.now_ms += 10;
+    }
+    bench.wait(900);
+    for _ in 0..10 {
+        bench.wait(10);
+    }
+    for _ in 0..2 {
+        assert_eq!(bench.dispatch().len(), 5);
+        bench.wait(1_000);
+    }
+    assert_eq!(bench.counts(), (4, 1));
+}
+
+#[test]
+fn who_extends_a_delivery_works_on_it() {
+    let mut bench = Bench::new(2);
+    for _ in 0..3 {
+        bench.subscribe();
+        let got = bench.dispatch();
+        bench.settle(&got[1], Verdict::Extend(Some(1_500)));
+        bench.wait(1_000);
+        bench.settle(&got[1], Verdict::Extend(Some(100)));
+        bench.wait(100);
+        bench.come_again(false);
+    }
+    assert_eq!(bench.counts(), (0, 2));
+}
+
+/// The record says both numbers and why; what follows from it is the same after a restart.
+#[test]
+fn both_numbers_are_in_the_record() {
+    let (mut engine, mut effects) = (Engine::default(), Effects::default());
+    engine.apply(&engine.opening(), &mut effects);
+    let me = engine.attach("/", Arc::new(Principal::unrestricted("me"))).unwrap();
+    let (id, namespace) = (QueueId(0), courant_engine::NamespaceId::DEFAULT);
+    let options = QueueOptions { max_attempts: Some(2), ..QueueOptions::default() };
+    engine.apply(
+        &Record::QueueDeclared {
+            id,
+            namespace,
+            name: Name::new(b"q").unwrap(),
+            policies: Arc::new(options.into()),
+        },
+        &mut effects,
+    );
+    let route = engine.resolve(me, Publish::Queue("q")).unwrap();
+    engine.note_in_flight(1, &route.durable);
+    let targets = courant_engine::record::Targets::new(&route.durable).unwrap();
+    let (exchange, conditions) = (courant_engine::ExchangeId::DEFAULT, Conditions::default());
+    let seq = engine.admit(1).unwrap();
+    engine.apply(
+        &Record::Published { seq, size: 1, conditions, exchange, targets, origin: None },
+        &mut effects,
+    );
+    let how = (Settling::Manual, None);
+    for (verdict, cause, deliveries, failed) in [
+        (None, ReturnCause::Released, 1, 0),
+        (Some(Verdict::Nack), ReturnCause::Nacked, 2, 1),
+        (None, ReturnCause::Released, 3, 1),
+    ] {
+        let who = engine.attach("/", Arc::new(Principal::unrestricted("who"))).unwrap();
+        let claimed = engine.claim(who, id, how, 7, &mut effects).unwrap().unwrap();
+        if let Some(verdict) = verdict {
+            let one = Selector::One(Handle { seq, lease: claimed.lease });
+            engine.settle(who, one, verdict, 7, &mut effects).unwrap();
+        }
+        while engine.detach(who, &mut effects) {}
+        let mut written = Vec::new();
+        engine.write_settles(|_, record| {
+            if let Record::Returned { cause, messages, .. } = *record {
+                written.push((cause, messages.to_vec()));
+            }
+        });
+        let attempts = Attempts { deliveries, failed };
+        let attempts = vec![Back { seq, attempts, not_before_ms: 0 }];
+        assert_eq!(written, [(Some(cause), attempts.clone())]);
+        let returned = Record::Returned {
+            queue: id,
+            cause: None,
+            time_ms: 0,
+            messages: &attempts,
+            text: "",
+            note: 0,
+        };
+        engine.apply(&returned, &mut effects);
+    }
+    while engine.detach(me, &mut effects) {}
+    let mut again = Engine::restore(&engine.snapshot(&mut 1).root).unwrap();
+    assert_eq!(again.hash(), engine.hash());
+    again.apply(&again.opening(), &mut effects);
+    let me = again.attach("/", Arc::new(Principal::unrestricted("me"))).unwrap();
+    let claimed = again.claim(me, id, how, 9, &mut effects).unwrap().unwrap();
+    assert_eq!(claimed.attempt, 4);
+    let one = Selector::One(Handle { seq, lease: claimed.lease });
+    again.settle(me, one, Verdict::Nack, 9, &mut effects).unwrap();
+    assert_eq!(again.counts(id).unwrap().left.of(Cause::MaxAttempts), 1);
+}

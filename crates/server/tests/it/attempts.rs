@@ -1,0 +1,159 @@
+//! What counts as a failed attempt at a message and what does not, over `kill -9` of the consumer
+//! and of the broker: work that nobody tried is never given up.
+
+use courant_e2e::broker::{Broker, until};
+use courant_e2e::client::{Client, Message, field};
+use courant_wire::{Handle, MessageId};
+
+const MESSAGES: usize = 100;
+
+/// A queue with messages 0, 1, …
+fn fill(broker: &Broker, options: &str, messages: usize) {
+    let mut client = broker.client();
+    client.line(&format!("DECLARE queue:q {options}")).unwrap();
+    for number in 0..messages {
+        client.put("queue:q", number.to_string().as_bytes()).unwrap();
+    }
+}
+
+fn ready(broker: &Broker) -> usize {
+    let fields = broker.client().line("DECLARE queue:q passive:yes").unwrap();
+    field(&fields, "ready").unwrap().parse().unwrap()
+}
+
+/// A consumer that has so many messages in its buffer when it is killed; the first of them.
+fn crash(broker: &Broker, messages: usize) -> Message {
+    let mut client = broker.client();
+    client.line("SUB queue:q sub_id:s credit:1000").unwrap();
+    let first = client.message().unwrap();
+    (1..messages).for_each(|_| drop(client.message().unwrap()));
+    first
+}
+
+fn claim(client: &mut Client) -> Message {
+    client.line("GET queue:q").unwrap();
+    client.message().unwrap()
+}
+
+/// With `confirm:synced` all that came back before is on disk, too.
+fn settle(client: &mut Client, verb: &str, message: &Message) {
+    client.line(&format!("{verb} msg_id:{} confirm:synced", message.handle.unwrap())).unwrap();
+}
+
+#[test]
+fn who_looks_at_a_message_does_not_fail_at_it() {
+    let mut broker = Broker::start();
+    fill(&broker, "max_attempts:1", 1);
+    for _ in 0..3 {
+        broker.done("get queue:q --manual-ack");
+        until("it comes back", || ready(&broker) == 1);
+    }
+    broker.kill();
+    broker.done("get queue:q --manual-ack");
+    until("it comes back", || ready(&broker) == 1);
+    assert_eq!(broker.done("get queue:q"), "0\n");
+}
+
+#[test]
+fn who_takes_a_few_does_not_fail_at_the_others() {
+    let broker = Broker::start();
+    fill(&broker, "max_attempts:2", MESSAGES);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    runtime.block_on(async {
+        let options = courant_client::Options::new(broker.address().to_string());
+        let client = courant_client::Client::connect(options).await.unwrap();
+        let queue = courant_client::Destination::queue("q").unwrap();
+        for number in 0..20 {
+            let subscribe = courant_client::Subscribe::new(queue.clone()).credit(1000);
+            let mut subscription = client.subscribe(subscribe).await.unwrap();
+            let message = subscription.next().await.unwrap();
+            assert_eq!(message.payload(), &number.to_string());
+            message.ack().await.unwrap();
+            // Others are in the client's buffer or on their way to it.
+            drop(subscription);
+            until("the others come back", || ready(&broker) == MESSAGES - 1 - number);
+        }
+    });
+}
+
+#[test]
+fn of_what_a_killed_consumer_had_only_the_first_message_failed() {
+    let mut broker = Broker::start();
+    fill(&broker, "max_attempts:3", MESSAGES);
+    for _ in 0..2 {
+        assert_eq!(crash(&broker, MESSAGES).body, b"0");
+        until("all come back", || ready(&broker) == MESSAGES);
+    }
+    let mut client = broker.client();
+    client.line("DECLARE queue:other").unwrap();
+    client.put("queue:other", b"x").unwrap();
+    client.line("GET queue:other").unwrap();
+    let other = client.message().unwrap();
+    settle(&mut client, "ACK", &other);
+    broker.kill();
+    assert_eq!(crash(&broker, MESSAGES).attempt, 3);
+    until("the first one is given up", || ready(&broker) == MESSAGES - 1);
+    let next = crash(&broker, MESSAGES - 1);
+    assert_eq!((&next.body[..], next.attempt), (&b"1"[..], 4));
+    assert_eq!(next.redelivered.as_deref(), Some("yes"));
+}
+
+#[test]
+fn deliveries_and_failed_attempts_are_two_numbers_over_a_kill() {
+    let mut broker = Broker::start();
+    fill(&broker, "max_attempts:2", 1);
+    for attempt in 1..=2 {
+        let mut client = broker.client();
+        assert_eq!(claim(&mut client).attempt, attempt);
+        client.line("QUIT").unwrap();
+        until("it comes back", || ready(&broker) == 1);
+    }
+    let mut client = broker.client();
+    let message = claim(&mut client);
+    settle(&mut client, "NACK", &message);
+    broker.kill();
+    let mut client = broker.client();
+    let message = claim(&mut client);
+    assert_eq!((message.attempt, message.redelivered.as_deref()), (4, Some("yes")));
+    settle(&mut client, "NACK", &message);
+    assert_eq!(ready(&broker), 0);
+}
+
+#[test]
+fn a_broker_that_ends_fails_nobody() {
+    let mut broker = Broker::start();
+    fill(&broker, "max_attempts:1", 2);
+    for _ in 0..2 {
+        let mut client = broker.client();
+        client.line("SUB queue:q sub_id:s").unwrap();
+        assert_eq!(client.message().unwrap().body, b"0");
+        broker.restart();
+    }
+    assert_eq!(ready(&broker), 2);
+}
+
+/// Its deadlines pass again and again while it is stuck with the first one.
+#[test]
+fn what_waits_behind_a_stuck_message_does_not_fail() {
+    let broker = Broker::start();
+    fill(&broker, "max_attempts:3 visibility:100", 3);
+    let mut client = broker.client();
+    client.line("SUB queue:q sub_id:s").unwrap();
+    while client.message().unwrap().attempt < 4 {}
+}
+
+#[test]
+fn a_delivery_of_another_shard_is_not_open() {
+    let broker = Broker::start();
+    fill(&broker, "", 1);
+    let mut client = broker.client();
+    let Handle { id, lease } = claim(&mut client).handle.unwrap();
+    let id = MessageId { shard: 1, ..id };
+    for verb in ["EXTEND", "NACK", "REJECT", "ACK"] {
+        for lease in [lease, None] {
+            let foreign = Handle { id, lease };
+            let refused = client.refused(&format!("{verb} msg_id:{foreign}")).unwrap();
+            assert_eq!(refused.number, 502, "{verb} {foreign}");
+        }
+    }
+}

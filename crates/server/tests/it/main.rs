@@ -1,0 +1,51 @@
+//! End-to-end tests of the `courant` binary, with `courant-e2e` as their harness.
+//!
+//! They start the binary that Cargo just built, unless `COURANT_BIN` names another one. They need
+//! only curl and a shell. Tests that need other tools are in `tests/external/`.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests panic and print their seed")]
+
+mod access;
+mod access_mqtt;
+mod alarms;
+mod amqp;
+mod amqp_refusals;
+mod attempts;
+mod backup;
+mod bad_inputs;
+mod bench;
+mod caps;
+mod check;
+mod cli;
+mod client;
+mod commands;
+mod concepts;
+mod config;
+mod consuming;
+mod crowd;
+mod dashboard;
+mod dead_letters;
+mod explain;
+mod http;
+mod http_guards;
+mod kill9;
+mod live;
+mod logins;
+mod memory;
+mod monitoring;
+mod mqtt;
+mod mqtt_refusals;
+mod permissions;
+mod queues;
+mod readme;
+mod restart;
+mod routing;
+mod schedules;
+mod slow;
+mod storage;
+mod systemd;
+mod topics;
+mod topology;
+mod transcript;
+mod upgrade;
+mod websocket;

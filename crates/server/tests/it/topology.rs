@@ -1,0 +1,72 @@
+//! Queues, exchanges and bindings as a file, through the real binary.
+
+use courant_e2e::broker::Broker;
+use std::path::Path;
+
+const WANTED: &str = "\u{feff}\
+[queues.orders]\r
+max-length = 1000\r
+retry_delay = \"10s\"\r
+\r
+[exchanges.logs]\r
+kind = \"topic\"\r
+\r
+[[bindings]]\r
+from = \"exchange:logs\"\r
+to = \"queue:orders\"\r
+key = \"app.*\"\r
+";
+
+fn write(folder: &Path, text: &str) -> String {
+    let file = folder.join("topology.toml");
+    std::fs::write(&file, text).unwrap();
+    file.display().to_string()
+}
+
+#[test]
+fn a_broker_becomes_what_a_file_says() {
+    let (broker, folder) = (Broker::start(), tempfile::tempdir().unwrap());
+    let file = write(folder.path(), WANTED);
+    let planned = broker.done(&format!("plan {file}"));
+    for line in [
+        "+ exchange:logs kind:topic",
+        "+ queue:orders max_length:1000 retry_delay:10000",
+        "+ exchange:logs → queue:orders key:app.*",
+    ] {
+        assert!(planned.contains(line), "{planned}");
+    }
+    assert_eq!(broker.done("ls queues --json"), "", "a plan does nothing");
+    assert!(broker.done(&format!("apply {file}")).ends_with("3 changes made\n"));
+    broker.done("pub exchange:logs --key app.x hello");
+    assert!(broker.done(&format!("plan {file}")).starts_with("nothing to do"));
+
+    // What was written goes elsewhere, and is the same there.
+    let exported = write(folder.path(), &broker.done("export"));
+    let other = Broker::start();
+    other.done(&format!("apply {exported}"));
+    assert_eq!(other.done("export"), broker.done("export"));
+    assert_eq!(other.done("ls bindings --json"), broker.done("ls bindings --json"));
+
+    // Somebody else was faster.
+    let file = write(folder.path(), "[queues.orders]\nmax_length = 5\n");
+    let plan = broker.json(&format!("plan {file} --delete --json"))[0]["plan"].clone();
+    let plan = plan.as_str().unwrap();
+    broker.done("declare queue more");
+    let late = broker.run(&format!("apply {file} --delete --plan {plan}"));
+    assert_eq!(late.code(), Some(1));
+    assert!(late.stderr.contains("overtaken"), "{}", late.stderr);
+
+    // What comes and goes by itself is compared if the file names it, and else left alone.
+    broker.done("declare queue passing --auto-delete");
+    assert!(!broker.done("export").contains("passing"));
+    let named = write(folder.path(), "[queues.passing]\nauto_delete = true\n");
+    assert!(broker.done(&format!("plan {named}")).starts_with("nothing to do"));
+    let file = write(folder.path(), "[queues.orders]\nmax_length = 5\n");
+
+    // What is not in the file stays unless it is said.
+    let left = broker.done(&format!("plan {file}"));
+    assert!(left.contains("--delete would remove:\n- queue:more with 0 messages"), "{left}");
+    broker.done(&format!("apply {file} --delete"));
+    assert_eq!(broker.done("export"), "[queues.orders]\nmax_length = 5\n");
+    assert_eq!(broker.done("get queue:orders"), "hello\n", "messages stay");
+}
