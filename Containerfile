@@ -1,4 +1,4 @@
-# The static binary, CA certificates and a configuration: see docs/containers.md.
+# The static binary, CA certificates and a configuration: see docs/operations/containers.md.
 FROM docker.io/library/rust:1.95.0-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends musl-tools
 WORKDIR /src

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. docs/monitoring.md says how to load them, and what to do about each.
+# Alerts for Prometheus. docs/operations/monitoring.md says how to load them, and what to do about each.
 groups:
   - name: courant
     rules:

@@ -1,4 +1,4 @@
-# One broker that only this machine reaches. It needs the file password-hash: docs/containers.md.
+# One broker that only this machine reaches. It needs the file password-hash: docs/operations/containers.md.
 name: courant
 
 services:

@@ -1,7 +1,8 @@
-//! Records ⇄ bytes, as drawn in `docs/format.md`. Little-endian throughout.
+//! Records ⇄ bytes, as drawn in `docs/internals/storage-format.md`. Little-endian throughout.
 //!
 //! To change a record: give it a new version (never change an old one), keep reading the old ones
-//! in `codec/decode.rs`, draw the new form in `docs/format.md`, and add a fixture.
+//! in `codec/decode.rs`, draw the new form in `docs/internals/storage-format.md`, and add a
+//! fixture.
 
 mod decode;
 

@@ -8,7 +8,7 @@ use courant_wire::binary::{Properties, Refused, Retry, WireError};
 
 use crate::publisher::Confirm;
 
-/// What the broker refused, and why: see `docs/errors.md`.
+/// What the broker refused, and why: see `docs/reference/errors.md`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{number} {name}: {sentence}")]
 pub struct Refusal {

@@ -1,4 +1,4 @@
-//! A client of Courant, over the binary protocol (`docs/doors/binary.md`).
+//! A client of Courant, over the binary protocol (`docs/reference/protocols/binary.md`).
 //!
 //! ```no_run
 //! use std::time::Duration;

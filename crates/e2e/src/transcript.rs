@@ -1,5 +1,5 @@
-//! The transcript in the specification of the text protocol, and a function that replays it. Message
-//! IDs are matched by their form, and everything else literally.
+//! The transcript in the specification of the text protocol, and a function that replays it.
+//! Message IDs are matched by their form, and everything else literally.
 
 use anyhow::{Context, Result, ensure};
 use courant_wire::{Handle, MessageId};

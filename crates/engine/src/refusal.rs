@@ -1,7 +1,7 @@
 //! The one catalogue of refusals: every reason why Courant says no.
 //!
 //! A number, once given, keeps its meaning for ever and is never given again. Doors map all of
-//! them in one exhaustive place. `docs/errors.md` is generated from this table.
+//! them in one exhaustive place. `docs/reference/errors.md` is generated from this table.
 
 use std::fmt::{self, Write as _};
 
@@ -72,9 +72,9 @@ macro_rules! catalogue {
 
 catalogue! {
     100 LineTooLong "line-too-long" Connection Changed "the command line is longer than allowed" "keep the line within 4096 bytes; put data into the body";
-    101 UnknownVerb "unknown-verb" Nothing Changed "there is no command {}" "see `docs/doors/text.md` for the commands";
+    101 UnknownVerb "unknown-verb" Nothing Changed "there is no command {}" "see `docs/reference/protocols/text.md` for the commands";
     102 MissingField "missing-field" Nothing Changed "the command lacks {}" "add the missing field";
-    103 BadOption "bad-option" Nothing Changed "the option {} is not understood here" "see `docs/doors/text.md` for the options of this command";
+    103 BadOption "bad-option" Nothing Changed "the option {} is not understood here" "see `docs/reference/protocols/text.md` for the options of this command";
     104 BadSize "bad-size" Connection Changed "the size is not a whole number of bytes" "end the line with the size of the body";
     105 BodyNotEnded "body-not-ended" Connection Changed "the body is not followed by a line end: its size is wrong" "count bytes, not characters";
     106 BadJson "bad-json" Connection Changed "CONNECT takes one JSON object: {}" "for example CONNECT {\"version\":\"1.0\"}";
@@ -88,7 +88,7 @@ catalogue! {
     114 HeadersTooLarge "headers-too-large" Nothing Changed "the headers are too many or too large" "keep to 256 headers and 64 KiB";
     115 CommandTimeout "command-timeout" Connection Later "a command was begun and not finished in time" "send a command whole";
     116 NotUtf8 "not-utf8" Nothing Changed "{} is not UTF-8" "send text as UTF-8";
-    117 BadFrame "bad-frame" Nothing Changed "the frame is not as the specification says: {}" "see `docs/doors/binary.md` for the fields of each command";
+    117 BadFrame "bad-frame" Nothing Changed "the frame is not as the specification says: {}" "see `docs/reference/protocols/binary.md` for the fields of each command";
     118 FrameTooLarge "frame-too-large" Connection Changed "the frame is larger than allowed" "keep a frame within 16 MiB and 128 KiB; send more messages in more frames";
     200 BadName "bad-name" Nothing Changed "{} is not a name" "a name has 1 to 255 bytes of UTF-8 without control characters";
     201 NoSuchQueue "no-such-queue" Nothing Changed "queue {} does not exist" "declare it first: DECLARE queue:{}";
@@ -98,17 +98,17 @@ catalogue! {
     205 DeclaredOtherwise "declared-otherwise" Nothing Changed "{} exists with other options" "declare it with the same options, or delete it first";
     206 QueueNotEmpty "queue-not-empty" Nothing Later "queue {} holds messages" "drain it, or delete it without if_empty";
     207 QueueInUse "queue-in-use" Nothing Later "queue {} has subscriptions" "end them, or delete it without if_unused";
-    208 BadPolicy "bad-policy" Nothing Changed "a limit of {} is out of range" "see `docs/doors/text.md` for the ranges";
+    208 BadPolicy "bad-policy" Nothing Changed "a limit of {} is out of range" "see `docs/reference/protocols/text.md` for the ranges";
     209 NoSuchBinding "no-such-binding" Nothing Changed "there is no such binding" "look at the bindings of the exchange";
     210 ReservedName "reserved-name" Nothing Changed "the name {} is reserved" "choose a name that does not begin with $";
     211 QueueExclusive "queue-exclusive" Nothing Changed "queue {} belongs to another connection" "use another queue";
-    212 BadBinding "bad-binding" Nothing Changed "{} is no binding for an exchange of this kind" "see `docs/doors/text.md` for what each kind of exchange takes";
+    212 BadBinding "bad-binding" Nothing Changed "{} is no binding for an exchange of this kind" "see `docs/reference/protocols/text.md` for what each kind of exchange takes";
     213 ExchangeInUse "exchange-in-use" Nothing Later "exchange {} has bindings" "end them, or delete it without if_unused";
     214 ExchangeInternal "exchange-internal" Nothing Changed "clients cannot publish to exchange {}: it is internal" "publish to an exchange that is bound to it";
     215 NoSuchSubscriber "no-such-subscriber" Nothing Changed "there is no subscriber {}" "declare it first: DECLARE topic:T name:{}";
     216 NoSuchMessage "no-such-message" Nothing Never "message {} is not in this queue" "it was settled, dropped or expired, or it never came here";
     217 NotDeadLetter "not-dead-letter" Nothing Changed "message {} does not say where it died" "say where it is to go";
-    218 PolicyConflict "policy-conflict" Nothing Changed "the policies of {} do not go together" "see `docs/doors/text.md` for what each does";
+    218 PolicyConflict "policy-conflict" Nothing Changed "the policies of {} do not go together" "see `docs/reference/protocols/text.md` for what each does";
     219 NoSuchSchedule "no-such-schedule" Nothing Changed "there is no schedule {}" "look at the list of schedules";
     220 BadSchedule "bad-schedule" Nothing Changed "this is no schedule: {}" "see `docs/concepts/schedule.md` for what one says";
     221 NothingRetained "nothing-retained" Nothing Changed "queue {} keeps nothing that was acknowledged" "give it the policy retain first: it counts for messages that come from then on";
@@ -169,7 +169,7 @@ impl fmt::Display for Refusal {
 
 impl std::error::Error for Refusal {}
 
-/// The page `docs/errors.md`, made from the catalogue.
+/// The page `docs/reference/errors.md`, made from the catalogue.
 pub fn page() -> String {
     let mut page = String::from(
         "# Refusals\n\nEvery reason why Courant says no. Generated from \
@@ -206,11 +206,11 @@ mod tests {
 
     #[test]
     fn the_page_is_current() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/errors.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/errors.md");
         if std::env::var_os("COURANT_WRITE").is_some() {
-            std::fs::write(path, page()).expect("docs/errors.md is writable");
+            std::fs::write(path, page()).expect("docs/reference/errors.md is writable");
         }
-        let there = std::fs::read_to_string(path).expect("docs/errors.md exists");
-        assert_eq!(there, page(), "run `cargo xtask fix` to write docs/errors.md again");
+        let there = std::fs::read_to_string(path).expect("docs/reference/errors.md exists");
+        assert_eq!(there, page(), "run `cargo xtask fix` to write docs/reference/errors.md again");
     }
 }

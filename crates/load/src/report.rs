@@ -1,7 +1,7 @@
 //! What was measured, as it is saved: the document of `--json` and `--save`, read by `compare`.
 //!
-//! `docs/bench.md` describes it. Fields are only ever added; if one changes its meaning, [`FORMAT`]
-//! rises.
+//! `docs/operations/bench.md` describes it. Fields are only ever added; if one changes its meaning,
+//! [`FORMAT`] rises.
 
 use serde::{Deserialize, Serialize};
 

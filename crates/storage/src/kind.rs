@@ -10,7 +10,7 @@
 use crate::limits::{CALLER_KIND_MAX, CALLER_KIND_MIN};
 
 /// Says that everything before it is durable, and why it was written. The numbers from `0x02` to
-/// `0x06` are reserved for a replicated log (`docs/format.md`).
+/// `0x06` are reserved for a replicated log (`docs/internals/storage-format.md`).
 pub const SEAL: u8 = 0x01;
 
 /// The lowest kind that is the caller's.

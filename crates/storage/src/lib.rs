@@ -7,7 +7,8 @@
 //! never seen outside.
 //!
 //! Reading order: [`store`] (the contract), `frame`, [`batch`], [`kind`], [`limits`], [`disk`],
-//! then [`wal`] from `wal/segment.rs` up. The bytes are drawn in `docs/format.md`.
+//! then [`wal`] from `wal/segment.rs` up. The bytes are drawn in
+//! `docs/internals/storage-format.md`.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation)]
 #![cfg_attr(test, allow(clippy::indexing_slicing, clippy::cast_possible_truncation))]

@@ -6,8 +6,8 @@
 //! checked before a size that a stranger wrote is believed.
 //!
 //! Reading order: [`limits`], [`id`], [`mod@escape`], then [`text`], then [`binary`]. They are
-//! specified in `docs/doors/text.md` and `docs/doors/binary.md`. [`amqp`] is `RabbitMQ`'s protocol,
-//! [`mqtt`] that of devices.
+//! specified in `docs/reference/protocols/text.md` and `docs/reference/protocols/binary.md`.
+//! [`amqp`] is `RabbitMQ`'s protocol, [`mqtt`] that of devices.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation)]

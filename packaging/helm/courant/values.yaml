@@ -17,7 +17,7 @@ tls:
   # A Secret of the type kubernetes.io/tls. Clients can then use TLS on the same ports.
   existingSecret: ""
 
-# Options of docs/config.md. Users and roles are added to those of the chart. The chart itself
+# Options of docs/reference/config.md. Users and roles are added to those of the chart. The chart itself
 # sets data, drain and the addresses.
 config:
   log:

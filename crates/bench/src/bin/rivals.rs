@@ -1,4 +1,5 @@
-//! The same workloads on Courant and on other brokers, in one run; see `docs/performance.md`.
+//! The same workloads on Courant and on other brokers, in one run; see
+//! `docs/operations/performance.md`.
 //!
 //! A round measures every broker once with every workload, one behind the other, each started for
 //! it and stopped after: a machine that is disturbed for some time disturbs all of them.

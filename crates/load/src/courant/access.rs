@@ -9,9 +9,9 @@ use crate::socket::Socket;
 /// The two protocols of the native port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Door {
-    /// `docs/doors/binary.md`
+    /// `docs/reference/protocols/binary.md`
     Binary,
-    /// `docs/doors/text.md`
+    /// `docs/reference/protocols/text.md`
     Text,
 }
 

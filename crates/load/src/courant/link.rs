@@ -18,7 +18,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("refused: {number} {name}: {sentence}")]
 pub struct Refused {
-    /// Of `docs/errors.md`.
+    /// Of `docs/reference/errors.md`.
     pub number: u32,
     /// The same as a word.
     pub name: String,

@@ -1,4 +1,4 @@
-//! AMQP 0-9-1 as `RabbitMQ` speaks it, as described in `docs/doors/amqp.md`.
+//! AMQP 0-9-1 as `RabbitMQ` speaks it, as described in `docs/reference/protocols/amqp.md`.
 //!
 //! Reading order: `greeting.rs` (from the first byte to an open connection), `handler.rs` (bytes to
 //! methods), `channel.rs` (what each channel has), `publish.rs` and `consume.rs` (messages in and

@@ -1,4 +1,4 @@
-//! The binary door, as specified in `docs/doors/binary.md`.
+//! The binary door, as specified in `docs/reference/protocols/binary.md`.
 
 mod command;
 mod commit;

@@ -33,7 +33,7 @@ pub(crate) struct Refusals(Problem);
         title = "Courant",
         description = "Queues, topics and exchanges over HTTP. Names in paths are encoded as in \
                        any address: a slash as %2F. Every refusal has a number and a name, which \
-                       docs/errors.md explains."
+                       docs/reference/errors.md explains."
     ),
     components(schemas(Problem), responses(Refusals)),
     modifiers(&Common)

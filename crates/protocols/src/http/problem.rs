@@ -15,7 +15,7 @@ pub(crate) struct Problem {
     pub(crate) status: u16,
     /// What the status stands for.
     pub(crate) title: &'static str,
-    /// The stable number of the refusal; see `docs/errors.md`.
+    /// The stable number of the refusal; see `docs/reference/errors.md`.
     pub(crate) number: u16,
     /// The stable name of the refusal.
     pub(crate) name: &'static str,

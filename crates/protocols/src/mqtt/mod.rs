@@ -1,4 +1,4 @@
-//! MQTT 3.1, 3.1.1 and 5, as described in `docs/doors/mqtt.md`.
+//! MQTT 3.1, 3.1.1 and 5, as described in `docs/reference/protocols/mqtt.md`.
 //!
 //! Reading order: `greeting.rs` (from the first byte to a session), `handler.rs` (bytes to
 //! packets), `publish.rs`, `subscribe.rs` and `topic.rs` (messages in, and who wants them),

@@ -1,4 +1,4 @@
-//! The text door, as specified in `docs/doors/text.md`.
+//! The text door, as specified in `docs/reference/protocols/text.md`.
 
 mod command;
 mod handler;

@@ -1,4 +1,4 @@
-//! What `docs/doors/text.md` says of the ranges of options is what the broker takes.
+//! What `docs/reference/protocols/text.md` says of the ranges of options is what the broker takes.
 
 use courant::{Broker, Options, POLICIES, Policy};
 use courant_protocols::{NativeOptions, native};
@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-const PAGE: &str = include_str!("../../../../docs/doors/text.md");
+const PAGE: &str = include_str!("../../../../docs/reference/protocols/text.md");
 
 /// Options with a range, and a command for each: `@` is the value, `#` a new number, `HANDLE` that
 /// of an open delivery.

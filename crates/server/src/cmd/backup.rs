@@ -28,7 +28,7 @@ is new; `courant restore` finds the rest in the others.
   courant backup /backups/ --config /etc/courant/courant.toml
   courant backup - | zstd > courant.tar.zst
 
-docs/backup.md has more.
+docs/operations/backup.md has more.
 
 Exit codes:
   0  the backup is whole

@@ -15,7 +15,7 @@ use crate::folder_report::{plural, print, size};
 use crate::table::{Align, Table};
 
 const HELP: &str = "\
-docs/config.md describes the options and the format of a file.
+docs/reference/config.md describes the options and the format of a file.
 
 Exit codes:
   0  done; the configuration is valid

@@ -22,7 +22,7 @@ use crate::reload::Reload;
 use crate::signals::{Hangups, Signals};
 
 const HELP: &str = "\
-A flag overrides the environment, which overrides the file (docs/config.md).
+A flag overrides the environment, which overrides the file (docs/reference/config.md).
 SIGHUP reads them again.
 
 On SIGTERM or SIGINT the broker hands out no more messages, lets consumers settle

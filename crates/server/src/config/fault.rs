@@ -138,7 +138,7 @@ impl Fault {
 fn meant(nearest: Option<&str>) -> String {
     match nearest {
         Some(nearest) => format!("; did you mean {nearest}?"),
-        None => "; docs/config.md has all of them".to_owned(),
+        None => "; docs/reference/config.md has all of them".to_owned(),
     }
 }
 

@@ -122,7 +122,8 @@ impl Page {
             let _ = write!(text, "\n[{section}]\n");
             if section == "http" {
                 text.push_str(
-                    "# Other machines are let in only where there are users: see docs/config.md.\n",
+                    "# Other machines are let in only where there are users: \
+                 see docs/reference/config.md.\n",
                 );
             }
             for (name, value) in options {

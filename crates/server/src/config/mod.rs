@@ -1,7 +1,7 @@
 //! The configuration: one table of options, four places to set them, one way to read them.
 //!
 //! 1. `options.rs` is the table. Flags of `courant serve`, `COURANT_…` variables, the keys of a
-//!    file and `docs/config.md` are all made from it.
+//!    file and `docs/reference/config.md` are all made from it.
 //! 2. [`load`] begins with the defaults, lays the file over them (`file.rs`, `expand.rs`), then the
 //!    environment, then the flags. The later wins.
 //! 3. Users and roles are two lists that only a file has (`people.rs`).

@@ -220,7 +220,7 @@ impl Import {
         if self.listeners.iter().any(|it| it.needs_certificate && it.is_identity) {
             self.people.take_certified();
             if !self.people.has_users() {
-                let reason = "name each common name as a user: see docs/certificates.md";
+                let reason = "name each common name as a user: see docs/guides/tls.md";
                 self.leave("use_identity_as_username", "true", reason);
             }
         }

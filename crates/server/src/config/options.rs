@@ -447,7 +447,7 @@ mod tests {
     use super::super::people::{self, Cell, Column};
     use super::*;
 
-    /// The page `docs/config.md`.
+    /// The page `docs/reference/config.md`.
     fn page() -> String {
         let mut page = String::from(HEAD);
         let mut section = None;
@@ -497,12 +497,12 @@ mod tests {
 
     #[test]
     fn the_page_is_current() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/config.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/config.md");
         if std::env::var_os("COURANT_WRITE").is_some() {
-            std::fs::write(path, page()).expect("docs/config.md is writable");
+            std::fs::write(path, page()).expect("docs/reference/config.md is writable");
         }
-        let there = std::fs::read_to_string(path).expect("docs/config.md exists");
-        assert_eq!(there, page(), "run `cargo xtask fix` to write docs/config.md again");
+        let there = std::fs::read_to_string(path).expect("docs/reference/config.md exists");
+        assert_eq!(there, page(), "run `cargo xtask fix` to write docs/reference/config.md again");
     }
 
     #[test]

@@ -175,7 +175,8 @@ fn hub(
     let _ = write!(text, "\n[native]\n# ip and port\naddress = {}\n", quoted(&address));
     if !address.starts_with("127.") && !address.starts_with("[::1]") {
         text.push_str(
-            "# Other machines are let in only where there are users: see docs/config.md.\n",
+            "# Other machines are let in only where there are users: \
+                 see docs/reference/config.md.\n",
         );
     }
     match keys.get("readTimeout") {

@@ -98,7 +98,7 @@ fn an_unknown_key_names_the_nearest() {
         ("[native]\nadress = \"x\"", "unknown key native.adress; did you mean native.address?"),
         ("[nativ]\naddress = \"x\"", "unknown key nativ"),
         ("ping_every = \"1s\"", "did you mean native.ping_every?"),
-        ("zzz = 1", "unknown key zzz; docs/config.md"),
+        ("zzz = 1", "unknown key zzz; docs/reference/config.md"),
         ("[native.address]\nx = 1", "native.address = a table: must be HOST:PORT"),
     ] {
         let faults = faults("a.toml", content);

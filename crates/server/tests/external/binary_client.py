@@ -1,4 +1,4 @@
-"""A client of Courant's binary protocol, written from docs/doors/binary.md and nothing else.
+"""A client of Courant's binary protocol, written from docs/reference/protocols/binary.md and nothing else.
 
 Called as: HOST PORT publish|take COUNT [FIRST]. Each message is its number, as text.
 """

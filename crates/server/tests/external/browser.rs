@@ -7,7 +7,7 @@ use serde_json::json;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 
-const GUIDE: &str = include_str!("../../../../docs/doors/http.md");
+const GUIDE: &str = include_str!("../../../../docs/reference/protocols/http.md");
 
 /// Serves a page to whoever asks, as long as the test runs.
 fn serve(listener: TcpListener, page: String) {

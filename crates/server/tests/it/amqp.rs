@@ -41,7 +41,7 @@ fn of_death<'a>(said: &'a Said, name: &str) -> Option<Field<'a>> {
     }
 }
 
-/// Each row of the table in `docs/doors/messages.md`, there and back.
+/// Each row of the table in `docs/reference/protocols/messages.md`, there and back.
 #[test]
 fn one_message_on_every_door() {
     let broker = start();

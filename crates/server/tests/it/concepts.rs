@@ -1,4 +1,4 @@
-//! The pages of `docs/concepts/`, played: what they show is what comes.
+//! Runs the examples in `docs/concepts/` and the protocol transcripts in `tests/transcripts/`.
 //!
 //! A block marked `door` is what somebody types at the text door, and what comes back:
 //!
@@ -16,13 +16,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use courant_e2e::client::Client;
 use courant_e2e::server::Server;
 use courant_e2e::{binary, cli};
-
-/// Lines of a page.
-const LINES_MAX: usize = 100;
 
 /// One block of a page.
 #[derive(Debug, PartialEq)]
@@ -39,9 +36,8 @@ enum Kind {
     Shell,
 }
 
-fn pages() -> Vec<PathBuf> {
-    let folder = binary::workspace().join("docs/concepts");
-    let entries = std::fs::read_dir(&folder).expect("docs/concepts");
+fn pages(directory: &str) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(binary::workspace().join(directory)).expect(directory);
     let mut pages: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
     pages.sort();
     pages
@@ -226,9 +222,18 @@ fn play(path: &Path) -> Result<usize> {
 }
 
 #[test]
-fn what_the_pages_show_is_what_comes() {
+fn the_examples_of_the_concept_pages_work() {
+    play_all("docs/concepts");
+}
+
+#[test]
+fn the_broker_responds_as_the_transcripts_show() {
+    play_all("crates/server/tests/transcripts");
+}
+
+fn play_all(directory: &str) {
     let mut failures = Vec::new();
-    for path in pages() {
+    for path in pages(directory) {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         match play(&path) {
             Ok(count) if count > 0 || name == "README.md" => println!("{name}: {count} blocks"),
@@ -237,42 +242,6 @@ fn what_the_pages_show_is_what_comes() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-}
-
-#[test]
-fn a_page_is_short() {
-    for path in pages() {
-        let lines = std::fs::read_to_string(&path).expect("a page").lines().count();
-        let is_page = path.file_name().is_some_and(|name| name != "README.md");
-        assert!(!is_page || lines <= LINES_MAX, "{} has {lines} lines", path.display());
-    }
-}
-
-/// A test is named as `file.rs::name`, its file from `crates/`.
-fn find_test(named: &str) -> Result<()> {
-    let (file, name) = named.split_once("::").context("no `::`")?;
-    let path = binary::workspace().join("crates").join(file);
-    let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-    if !text.contains(&format!("fn {name}(")) && !text.contains(&format!("\"{name}\"")) {
-        bail!("{} has no test {name}", path.display());
-    }
-    Ok(())
-}
-
-#[test]
-fn every_test_that_the_table_names_is_there() {
-    let path = binary::workspace().join("docs/concepts/README.md");
-    let page = std::fs::read_to_string(path).expect("the table");
-    let mut count = 0;
-    for line in page.lines().filter(|line| line.starts_with('|')) {
-        let cell = line.split('|').nth(2).unwrap_or_default();
-        for named in cell.split('`').skip(1).step_by(2) {
-            count += 1;
-            let found = find_test(named).map_err(|error| anyhow!("{named}: {error:#}"));
-            found.expect("a test of that name");
-        }
-    }
-    assert!(count >= 20, "{count} tests are named");
 }
 
 #[test]

@@ -213,7 +213,7 @@ fn telling(queue: &str) -> Vec<u8> {
     packet(0x32, &[&text(queue), &[0, 7, length], &properties, b"hello"])
 }
 
-/// Each row of the table in `docs/doors/messages.md`.
+/// Each row of the table in `docs/reference/protocols/messages.md`.
 #[test]
 fn one_message_on_every_door() {
     let (broker, address) = start();

@@ -59,7 +59,8 @@ fn the_readme_says_what_works() {
 fn the_lines_of_curl_work_as_they_stand_there() {
     let broker = courant_e2e::curl::Broker::start();
     let mut last = String::new();
-    let page = std::fs::read_to_string(binary::workspace().join("docs/doors/http.md"));
+    let page =
+        std::fs::read_to_string(binary::workspace().join("docs/reference/protocols/http.md"));
     let blocks = markdown::fenced(&page.expect("the guide"), "sh");
     for line in blocks.iter().flat_map(|block| commands_of(block)) {
         let id = last.split("\"id\":\"").nth(1).and_then(|rest| rest.split('"').next());

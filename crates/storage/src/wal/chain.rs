@@ -149,7 +149,7 @@ mod tests {
     use crate::frame::{FrameMeta, LaneId, Seq};
 
     /// The bytes of a batch with one frame, written by hand: whoever changes them changes the
-    /// format, and has to follow the steps in `docs/format.md`.
+    /// format, and has to follow the steps in `docs/internals/storage-format.md`.
     #[test]
     fn a_batch_has_the_literal_bytes_of_the_format() {
         let mut open = OpenBatch::new();

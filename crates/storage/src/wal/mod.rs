@@ -6,7 +6,8 @@
 //! `reader`, `reclaim` and `rewrite` (giving space back), `writer` (the log thread's end),
 //! `filler`, `folder` and `recovery` (opening). A folder that is stopped is looked at by `check`,
 //! with `walk`, `cursor`, `stopped` and `salvage`, and put right by `quarantine`; `scrub` looks at
-//! one that runs, and `backup` holds one for a copy. `docs/format.md` draws the bytes.
+//! one that runs, and `backup` holds one for a copy. `docs/internals/storage-format.md` draws the
+//! bytes.
 
 mod backup;
 mod chain;

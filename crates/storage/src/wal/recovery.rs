@@ -16,7 +16,8 @@
 //!
 //! A bad body below D does not end the walk: the frame keeps its place and is reported. At or above
 //! D it makes its batch torn. A valid frame behind a bad one in the same batch proves nothing,
-//! because the sectors of one write land in any order (`docs/decisions/0002-torn-or-rotten.md`).
+//! because the sectors of one write land in any order
+//! (`docs/decisions/torn-writes-and-corruption.md`).
 
 use std::io;
 use std::ops::ControlFlow;

@@ -1,5 +1,5 @@
-//! Folders that opened once open for ever. `docs/format.md` says how to add one; each has the name
-//! of a commit that writes its bytes.
+//! Folders that opened once open for ever. `docs/internals/storage-format.md` says how to add one;
+//! each has the name of a commit that writes its bytes.
 
 #![allow(clippy::unwrap_used, clippy::cast_possible_truncation, reason = "tests panic")]
 
@@ -116,7 +116,8 @@ fn a_folder_of_version_1_is_refused_with_what_to_do() {
     assert_eq!(disk.contents(), files, "nothing was changed");
 }
 
-/// Whoever sees this fail has changed the format: `docs/format.md` says what to do.
+/// Whoever sees this fail has changed the format: `docs/internals/storage-format.md` says what to
+/// do.
 #[test]
 fn this_version_still_writes_the_bytes_of_the_newest_fixture() {
     for (name, bytes) in written() {

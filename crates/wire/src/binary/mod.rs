@@ -1,4 +1,4 @@
-//! The binary protocol: frames of fixed fields, specified in `docs/doors/binary.md`.
+//! The binary protocol: frames of fixed fields, specified in `docs/reference/protocols/binary.md`.
 //!
 //! Reading order: [`CommandKind`] and [`ReplyKind`] are the numbers of frames, [`decode`] reads
 //! commands and [`reply`] answers them; [`request`] and [`decode_reply`] are the client's side.

@@ -1,4 +1,4 @@
-//! The text protocol: lines a person can type, specified in `docs/doors/text.md`.
+//! The text protocol: lines a person can type, specified in `docs/reference/protocols/text.md`.
 //!
 //! Reading order: [`Verb`] and [`OPTIONS`] are the two tables that decide what may stand on a line,
 //! [`decode`] reads commands, [`Line`] writes any line, [`reply`] and [`request`] write the common

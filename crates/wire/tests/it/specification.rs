@@ -1,12 +1,13 @@
-//! `docs/doors/text.md` says what the tables say: every verb has its place, every option its row.
-//! The same of `docs/doors/binary.md` and the numbers of frames and properties.
+//! `docs/reference/protocols/text.md` says what the tables say: every verb has its place, every
+//! option its row. The same of `docs/reference/protocols/binary.md` and the numbers of frames and
+//! properties.
 
 use courant_wire::Limits;
 use courant_wire::binary::{CommandKind, ReplyKind, Tag};
 use courant_wire::text::{Key, OPTIONS, OptionSpec, Verb};
 
-const PAGE: &str = include_str!("../../../../docs/doors/text.md");
-const BINARY: &str = include_str!("../../../../docs/doors/binary.md");
+const PAGE: &str = include_str!("../../../../docs/reference/protocols/text.md");
+const BINARY: &str = include_str!("../../../../docs/reference/protocols/binary.md");
 
 fn row(spec: &OptionSpec) -> String {
     let verbs: Vec<_> =

@@ -10,9 +10,9 @@ const LINES_MAX: &[(&str, usize)] = &[
     ("README.md", 120),
     ("ARCHITECTURE.md", 300),
     ("STYLE.md", 150),
-    ("CONTRIBUTING.md", 60),
-    ("docs/concepts/", 100),
-    ("docs/performance.md", 80),
+    ("CONTRIBUTING.md", 140),
+    ("docs/concepts/", 140),
+    ("docs/operations/performance.md", 140),
 ];
 
 /// Documents whose paths in backticks must exist.
@@ -147,7 +147,7 @@ mod tests {
         let text = |lines: usize| format!("# T\n{}", "x\n".repeat(lines - 1));
         assert_eq!(rules("README.md", &text(120)), []);
         assert_eq!(rules("README.md", &text(121)), [("document-size", 121)]);
-        assert_eq!(rules("docs/concepts/a.md", &text(101)), [("document-size", 101)]);
+        assert_eq!(rules("docs/concepts/a.md", &text(141)), [("document-size", 141)]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Folders that opened once open for ever: `docs/format.md` says how to add one.
+//! Folders that opened once open for ever: `docs/internals/storage-format.md` says how to add one.
 //!
 //! `2a4f856` was written by that commit and has every kind of record that it writes. What came
 //! later is in the others, and all together have all that can be written.
