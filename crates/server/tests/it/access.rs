@@ -2,12 +2,12 @@
 //! and `kill -9`.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use courant_e2e::binary;
-use courant_e2e::cli::{self, Ended, Running};
+use courant_e2e::cli::{self, Ended};
 use courant_e2e::client::Client;
 use courant_e2e::server::{Launch, Server};
 use rustix::process::Signal;

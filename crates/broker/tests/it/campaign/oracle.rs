@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A durable message that may be found.
 #[derive(Debug, Clone)]
 pub(crate) struct Sent {
-    pub body: Vec<u8>,
     pub queues: Vec<&'static str>,
     /// Its confirm was told.
     pub is_confirmed: bool,

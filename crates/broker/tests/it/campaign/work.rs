@@ -138,7 +138,7 @@ impl Run {
             ensure!(published.queues as usize == queues.len().max(1), "{published:?}");
             if is_logged {
                 let (is_confirmed, ticket) = (false, published.after);
-                self.oracle.sent.insert(id, Sent { body, queues, is_confirmed, ticket });
+                self.oracle.sent.insert(id, Sent { queues, is_confirmed, ticket });
                 last = ticket.or(last);
             }
         }

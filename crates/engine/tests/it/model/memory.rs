@@ -1,8 +1,8 @@
 //! Queues with a memory: what was handled and is kept is delivered again, in them or in a fork.
 
-use super::log::Fact;
 use super::queue::State;
 use super::rig::Rig;
+use crate::log::Fact;
 use courant_engine::{QueueId, Refusal, SessionId, Since};
 
 impl Rig {

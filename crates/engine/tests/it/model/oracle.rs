@@ -2,9 +2,9 @@
 //! lists that are searched from end to end. Nothing here is quick, and nothing is shared with the
 //! engine but names and numbers.
 
-use super::log::Fact;
 pub(crate) use super::queue::State;
 use super::queue::{Message, Queue};
+use crate::log::Fact;
 use courant_engine::delivery::Outcome;
 use courant_engine::exchange::Target;
 use courant_engine::limits::STEP_MESSAGES_MAX;

@@ -1,11 +1,11 @@
 //! Publishing, against the way that the naive walk finds and the room that the queues have.
 
 use super::choices::{HEADERS, KEYS, headers};
-use super::log::Fact;
 use super::op::To;
 use super::queue::Queue;
 use super::rig::Rig;
 use super::routing::Way;
+use crate::log::Fact;
 use courant_engine::limits::{MESSAGE_BYTES_MAX, SEQ_BLOCK};
 use courant_engine::{
     Conditions, ExchangeId, NoRoom, Overflow, Publish, QueueId, Refusal, Route, SessionId,

@@ -1,12 +1,12 @@
 //! Changes of topology, each against what the model says must come of it.
 
 use super::choices::{self, EXCHANGES, QUEUES, binding_key, exchange_variant, queue_variant};
-use super::log::Fact;
 use super::op::{End, Op};
 use super::oracle::Exchange;
 use super::queue::Queue;
 use super::rig::Rig;
 use super::routing::is_binding;
+use crate::log::Fact;
 use courant_engine::exchange::Target;
 use courant_engine::{
     Admission, BindTo, ExchangeId, ExchangeKind, ExchangeOptions, ExchangeSpec, NamespaceId,

@@ -2,12 +2,12 @@
 //! counts and the records of the engine are what the model expects; after a restart, the order
 //! and the attempts of everything that was kept.
 
-use super::log::Fact;
 use super::op::{Op, Order};
 use super::oracle::{Oracle, Worker};
 use super::publishing::Kind;
 use super::queue::{Message, State};
 use super::shelf::Shelf;
+use crate::log::Fact;
 use courant_engine::limits::{MESSAGE_BYTES_MAX, SEQ_BLOCK};
 use courant_engine::{
     Cause, Conditions, Effects, Engine, ExchangeId, NEVER, NamespaceId, PRIORITY_MAX, Principal,

@@ -3,9 +3,9 @@
 //! The shelf is what the log's state lane is outside: it keeps every page that the engine still
 //! names, and nothing else. Pages that are wanted come at once, or when the run says so.
 
-use super::log::Fact;
 use super::oracle::State;
 use super::rig::Rig;
+use crate::log::Fact;
 use courant_engine::delivery::Outcome;
 use courant_engine::limits::CHUNK_ENTRIES;
 use courant_engine::{Cause, Effects, Engine, Handle, QueueId};

@@ -1,10 +1,10 @@
 //! What the broker does by itself, in steps: purging, dropping the oldest, and records for queues
 //! and exchanges that nobody uses any more.
 
-use super::log::Fact;
 use super::oracle::{State, Worker};
 use super::queue::Queue;
 use super::rig::Rig;
+use crate::log::Fact;
 use courant_engine::limits::STEP_MESSAGES_MAX;
 use courant_engine::{
     Cause, Conditions, ExchangeId, Leaving, Origin, QueueId, WorkerId, WorkerKind,
