@@ -3,7 +3,7 @@
 use crate::delivery::{Cause, Lease};
 use crate::name::QueueId;
 use crate::slab::Key;
-use crate::subscription::SubscriptionId;
+use crate::state::subscription::SubscriptionId;
 
 /// One message handed over to one subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,50 +11,26 @@
 //! [`snapshot`] (what records left behind, in writing).
 
 pub mod access;
-mod ahead;
-mod binding;
-mod browse;
-mod cold;
+mod admin;
+mod bytes;
 pub mod conditions;
-mod corrupt;
-mod credit;
-mod dedup;
+mod consume;
 pub mod delivery;
-mod dispatch;
 pub mod effect;
 pub mod engine;
 pub mod exchange;
-pub mod floor;
-mod ledger;
 pub mod limits;
-mod list;
-pub mod living;
+mod maintenance;
 pub mod message;
-mod moving;
 pub mod name;
+mod publish;
 pub mod queue;
-mod queues;
-mod quota;
 pub mod record;
 pub mod refusal;
-mod revocation;
-mod rewind;
-mod room;
-mod roster;
-mod route;
-mod sample;
-mod schedule;
-pub mod session;
-mod settle;
-mod settle_in;
+mod setting;
 pub mod slab;
 pub mod snapshot;
-mod subscribe;
-pub mod subscription;
-mod topology;
-mod trace;
-mod watch;
-pub mod worker;
+mod state;
 
 #[cfg(test)]
 #[path = "../tests/it/log.rs"]
@@ -66,41 +42,46 @@ mod model;
 #[cfg(test)]
 extern crate self as courant_engine;
 
+#[doc(hidden)]
+pub use maintenance::live_set as living;
+#[doc(hidden)]
+pub use state::{session, subscription, task as worker, volatile as floor};
+
 pub use access::{Grant, Operation, Operations, Principal};
-pub use ahead::AHEAD;
-pub use browse::{MessageState, Seen};
-pub use cold::Rebuilt;
+pub use admin::browse::{MessageState, Seen};
+pub use admin::connections::{ListedSession, ListedSubscription, Slots};
+pub use admin::list::{BindingPlace, ListedBinding, ListedExchange, ListedQueue, Part};
+pub use admin::rewind::{Decided, Since};
+pub use admin::route_preview::Trace;
+pub use admin::sample::{Round, SampledQueue, Totals};
+pub use admin::topology::{Admission, Topology};
 pub use conditions::{Conditions, NEVER, PRIORITY_MAX};
-pub use dedup::{DEDUP_KEYS_MAX, UsedKey};
+pub use consume::moving::{DEAD_LETTERS_MAX, dead_letter_queue};
+pub use consume::settle::excerpt;
+pub use consume::watch::Closed;
 pub use delivery::{Attempts, Cause, Handle, Lease, ReturnCause, Selector, Verdict};
 pub use effect::{Cancelled, Delivery, DeliveryRun, Effects};
 pub use engine::Engine;
 pub use exchange::headers::{HeaderFilter, HeaderMode};
 pub use exchange::{BindTo, ExchangeKind, ExchangeOptions, ExchangeSpec};
-pub use floor::SessionId;
-pub use list::{BindingPlace, ListedBinding, ListedExchange, ListedQueue, Part};
-pub use living::{LiveCursor, Living};
+pub use maintenance::live_set::{LiveCursor, Living};
+pub use maintenance::paging::Rebuilt;
 pub use message::{Header, MessageId, Properties, Value};
-pub use moving::{DEAD_LETTERS_MAX, dead_letter_queue};
 pub use name::{ExchangeId, Name, NameError, NamespaceId, QueueId};
+pub use publish::cache_warming::AHEAD;
+pub use publish::capacity::NoRoom;
+pub use publish::route::{Publish, Route};
+pub use queue::page::{Cold, LoadError, Page, PageError};
 pub use queue::{
     Backoff, BadValue, DeadLetters, Leaving, Left, Overflow, POLICIES, Policy, PolicyForm,
     PolicyValue, QueueCounts, QueueOptions, QueuePolicies,
 };
-pub use quota::Quotas;
 pub use record::{Back, Origin, Record};
 pub use refusal::{Closes, Refusal, Retry};
-pub use rewind::{Decided, Since};
-pub use room::NoRoom;
-pub use roster::{ListedSession, ListedSubscription, Slots};
-pub use route::{Publish, Route};
-pub use sample::{Round, SampledQueue, Totals};
-pub use schedule::{SCHEDULES_MAX, Schedule};
-pub use settle::excerpt;
-pub use snapshot::page::{Cold, LoadError, Page, PageError};
 pub use snapshot::{OUTDATED, RestoreError, Snapshot};
-pub use subscription::{Settling, SubscribeOptions, SubscriptionId};
-pub use topology::{Admission, Topology};
-pub use trace::Trace;
-pub use watch::Closed;
-pub use worker::{Progress, WorkerId, WorkerKind};
+pub use state::dedup::{DEDUP_KEYS_MAX, UsedKey};
+pub use state::quota::Quotas;
+pub use state::schedule::{SCHEDULES_MAX, Schedule};
+pub use state::subscription::{Settling, SubscribeOptions, SubscriptionId};
+pub use state::task::{Progress, WorkerId, WorkerKind};
+pub use state::volatile::SessionId;

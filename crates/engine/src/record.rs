@@ -1,12 +1,12 @@
 //! The facts that go into the log. A record states an outcome; applying it decides nothing.
 
 use crate::conditions::Conditions;
-use crate::dedup::UsedKey;
 use crate::delivery::{Attempts, Cause, ReturnCause};
 use crate::exchange::ExchangeSpec;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::QueuePolicies;
-use crate::worker::{WorkerId, WorkerKind};
+use crate::state::dedup::UsedKey;
+use crate::state::task::{WorkerId, WorkerKind};
 use std::sync::Arc;
 
 /// Sequence numbers `first..=last` of one queue. Every message of the queue in between is meant.

@@ -3,7 +3,7 @@
 
 use crate::exchange::{ExchangeKind, Key, Table, Target};
 use crate::name::{ExchangeId, NamespaceId};
-use crate::quota::Tally;
+use crate::state::quota::Tally;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Every binding that records (or the floor) know.

@@ -12,7 +12,7 @@ use crate::conditions::Conditions;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
 use crate::queue::chunk::{Bits, Chunk, Columns, Retained};
-use crate::snapshot::page::{Cold, LoadError};
+use crate::queue::page::{Cold, LoadError};
 use std::collections::VecDeque;
 
 /// How many entries came before, since the queue began.

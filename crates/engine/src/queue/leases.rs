@@ -5,7 +5,7 @@ use crate::delivery::Lease;
 use crate::limits::LEASES_MAX;
 use crate::name::QueueId;
 use crate::queue::Taken;
-use crate::subscription::SubscriptionId;
+use crate::state::subscription::SubscriptionId;
 
 const NIL: u32 = u32::MAX;
 

@@ -6,9 +6,9 @@ use crate::delivery::Attempts;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
 use crate::queue::chunks::{Chunks, Next, Position, split};
+use crate::queue::page::LoadError;
 use crate::queue::retention::Fate;
 use crate::record::{Back, SeqRange};
-use crate::snapshot::page::LoadError;
 use std::collections::BTreeMap;
 
 /// Messages, and what records say of them.

@@ -9,15 +9,15 @@
 //! [`Engine::snapshot_done`]. Only then do chunks know their pages, and may their entries leave
 //! memory. A snapshot that was not finished leaves no trace; the numbers it gave are void.
 
-pub(crate) mod bytes;
 mod more;
-pub mod page;
 mod root;
+
+pub use crate::queue::page;
 
 use crate::engine::Engine;
 use crate::queue::Need;
-use crate::worker::Worker;
-use page::Page;
+use crate::queue::page::Page;
+use crate::state::task::Worker;
 use root::{Fresh, Paging};
 use thiserror::Error;
 

@@ -7,14 +7,14 @@
 //!                   │ record with the message u64 │ its bytes u32 │ done u64 │ ran u64
 //! ```
 
-use crate::dedup::{Part, UsedKey};
+use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::engine::Engine;
-use crate::ledger::Ledger;
 use crate::name::NamespaceId;
-use crate::schedule::Schedule;
-use crate::snapshot::bytes::{Bad, Input, put_count, put_u32, put_u64};
-use crate::snapshot::page::{Contents, Page, put_keys, take_keys};
+use crate::queue::page::{Contents, Page, put_keys, take_keys};
 use crate::snapshot::root::{Paging, put_name, take_name};
+use crate::state::dedup::{Part, UsedKey};
+use crate::state::durable::Ledger;
+use crate::state::schedule::Schedule;
 use std::sync::Arc;
 
 const PAGED: u8 = 1;

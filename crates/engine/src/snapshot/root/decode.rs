@@ -4,20 +4,20 @@ use super::{
     ALL_ALIVE, INLINE, TO_EXCHANGE, TO_QUEUE, WITH_ALL, WITH_BITS, WITH_DEADLINES, WITH_FAILED,
     WITH_LENDER, WITH_MORE, WITH_RARE, WITH_RETAINED, WITHOUT_FAILED, version_of,
 };
+use crate::bytes::{Bad, Input};
 use crate::conditions::NEVER;
 use crate::delivery::Attempts;
 use crate::exchange::{Exchange, ExchangeKind, ExchangeSpec, Table, Target};
-use crate::ledger::Ledger;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::chunk::{Bits, Chunk, Entries, Outline, Rare, Retained, Row, next_bit};
 use crate::queue::chunks::Chunks;
+use crate::queue::page::{row_bytes, take_rare};
 use crate::queue::stored::{Past, Stored};
 use crate::queue::{Queue, QueuePolicies};
-use crate::snapshot::bytes::{Bad, Input};
-use crate::snapshot::page::{row_bytes, take_rare};
 use crate::snapshot::{OUTDATED, more};
-use crate::worker::{Task, WorkerId, WorkerKind};
+use crate::state::durable::Ledger;
+use crate::state::task::{Task, WorkerId, WorkerKind};
 use std::collections::BTreeMap;
 
 /// Reads a root: the ledger and the durable queues. `pages` gets the numbers of its pages.

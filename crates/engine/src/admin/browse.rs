@@ -1,0 +1,142 @@
+//! Looking at the messages of a queue without taking them.
+
+use crate::access::Operation;
+use crate::conditions::Conditions;
+use crate::delivery::Attempts;
+use crate::effect::Effects;
+use crate::engine::Engine;
+use crate::name::QueueId;
+use crate::queue::Queue;
+use crate::queue::chunks::{Entry, Next, Position};
+use crate::refusal::Refusal;
+use crate::state::volatile::SessionId;
+use std::collections::BTreeMap;
+
+/// What a message of a queue waits for. More may be added in later releases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MessageState {
+    /// For a consumer.
+    Ready,
+    /// For its time, in milliseconds since 1970: it was published with a delay, or is to be tried
+    /// again.
+    Delayed(u64),
+    /// For an earlier message with the same ordering key.
+    Blocked,
+    /// To be settled by a consumer of this session.
+    Delivered(SessionId),
+    /// To leave the queue: it was settled, or is a dead letter on its way.
+    Leaving,
+    /// For nothing: it was handled, and the queue keeps it.
+    Retained,
+}
+
+impl MessageState {
+    /// The word for it in the protocols.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Delayed(_) => "delayed",
+            Self::Blocked => "blocked",
+            Self::Delivered(_) => "delivered",
+            Self::Leaving => "leaving",
+            Self::Retained => "retained",
+        }
+    }
+}
+
+/// A message as it lies in its queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Seen {
+    /// Its number.
+    pub seq: u64,
+    /// Bytes of its properties and body.
+    pub size: u32,
+    /// What it waits for.
+    pub state: MessageState,
+    /// When it may be handed over.
+    pub conditions: Conditions,
+    /// How often it was handed over.
+    pub attempts: Attempts,
+    /// The last record with what a consumer said of it; 0 if there is none.
+    pub note: u64,
+}
+
+impl Engine {
+    /// Shows messages behind a number, at most `count`, and says whether there may be more. If it
+    /// shows none and there may be more, ask again once what is in [`Effects::wanted`] was
+    /// installed. Those that were handled and are kept are shown only `with_retained`.
+    pub fn browse(
+        &self,
+        (session, queue): (SessionId, QueueId),
+        (after, count): (u64, usize),
+        with_retained: bool,
+        effects: &mut Effects,
+    ) -> Result<(Vec<Seen>, bool), Refusal> {
+        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
+        who.allow_queue(session.0, Operation::Consume, there)?;
+        let chunks = &there.stored.chunks;
+        let behind = |position| {
+            if with_retained { chunks.next(position) } else { chunks.next_unhandled(position) }
+        };
+        let mut found = Vec::new();
+        let mut next = match chunks.at_or_after(after.saturating_add(1)) {
+            Next::Entry(entry) => behind(entry.position),
+            Next::Cold(absent) => behind(absent.position),
+            Next::None => Next::None,
+        };
+        while let Next::Entry(entry) = next {
+            if found.len() == count {
+                return Ok((found, true));
+            }
+            found.push(there.see(&entry, self.floor.now_ms));
+            next = behind(Position(entry.position.0 + 1));
+        }
+        if found.iter().any(|seen| seen.state == MessageState::Leaving) {
+            self.find_holders(queue, &mut found);
+        }
+        let Next::Cold(absent) = next else { return Ok((found, false)) };
+        effects.wanted.push(absent.page);
+        Ok((found, true))
+    }
+
+    /// What is held is with a consumer, or leaves.
+    fn find_holders(&self, queue: QueueId, found: &mut [Seen]) {
+        let held = self.floor.leases.of_queue(queue).map(|(seq, id, _)| (seq, id));
+        let held: BTreeMap<_, _> = held.collect();
+        for seen in found.iter_mut().filter(|seen| seen.state == MessageState::Leaving) {
+            let holder = held.get(&seen.seq).and_then(|id| self.floor.subscriptions.get(id.0));
+            if let Some(holder) = holder {
+                seen.state = MessageState::Delivered(SessionId(holder.session));
+            }
+        }
+    }
+}
+
+impl Queue {
+    fn see(&self, entry: &Entry, now_ms: u64) -> Seen {
+        let Entry { seq, size, position } = *entry;
+        let (conditions, past) = (self.conditions_of(position), self.past_of(seq));
+        let until_ms = conditions.not_before_ms.max(past.not_before_ms);
+        let is_free = matches!(
+            self.stored.chunks.free_at(position),
+            Next::Entry(free) if free.seq == seq
+        );
+        let is_blocked = || {
+            if let Some(fair) = &self.fair {
+                return fair.is_held_up(conditions.key);
+            }
+            let holder = self.ready.holder(conditions.key);
+            conditions.key != 0 && holder.is_some_and(|holder| holder != position)
+        };
+        let state = match is_free {
+            false if self.stored.chunks.is_retained(position) => MessageState::Retained,
+            false => MessageState::Leaving,
+            true if until_ms > now_ms => MessageState::Delayed(until_ms),
+            true if is_blocked() => MessageState::Blocked,
+            true => MessageState::Ready,
+        };
+        Seen { seq, size, state, conditions, attempts: past.attempts.known(), note: past.notes[0] }
+    }
+}

@@ -1,0 +1,10 @@
+//! Operations other than messaging: topology changes, lists, quotas, schedules and rewinds.
+
+pub(crate) mod binding;
+pub(crate) mod browse;
+pub(crate) mod connections;
+pub(crate) mod list;
+pub(crate) mod rewind;
+pub(crate) mod route_preview;
+pub(crate) mod sample;
+pub(crate) mod topology;

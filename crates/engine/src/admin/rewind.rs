@@ -1,0 +1,111 @@
+//! Going back in time: messages that a queue keeps are delivered again, in it or in a fork of it.
+
+use crate::access::Operation;
+use crate::admin::topology::Admission;
+use crate::effect::Effects;
+use crate::engine::Engine;
+use crate::name::QueueId;
+use crate::queue::Queue;
+use crate::record::Record;
+use crate::refusal::Refusal;
+use crate::state::volatile::SessionId;
+
+/// Where somebody wants to go back to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Since {
+    /// To all that is kept.
+    Beginning,
+    /// To what came at that time or later, in milliseconds since 1970.
+    Time(u64),
+    /// To that message, and what came behind it.
+    Message(u64),
+}
+
+/// What was decided, unless a part of the queue has to be loaded first.
+pub type Decided<T> = Result<Option<T>, Refusal>;
+
+impl Engine {
+    /// The first message from there on. `None` if a part of the queue has to be loaded first: ask
+    /// again once what is in [`Effects::wanted`] was installed.
+    fn first_since(&mut self, queue: QueueId, since: Since, effects: &mut Effects) -> Option<u64> {
+        let first = self.queues.edit(queue, |queue| match since {
+            Since::Beginning => Ok(0),
+            Since::Time(time_ms) => queue.first_since(time_ms),
+            Since::Message(seq) => queue.pin(seq).map(|()| seq),
+        });
+        match first {
+            Some(Err(page)) => {
+                effects.wanted.push(page);
+                None
+            }
+            first => Some(first.and_then(Result::ok).unwrap_or(0)),
+        }
+    }
+
+    /// Decides to deliver again what was handled and is kept. Says how many messages that are.
+    pub fn admit_rewind(
+        &mut self,
+        session: SessionId,
+        (name, since): (&str, Since),
+        effects: &mut Effects,
+    ) -> Decided<(u64, Record<'static>)> {
+        let queue = self.queue_of(session, Operation::Consume, name)?;
+        let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
+        if !there.policies.retains() {
+            return Err(Refusal::NothingRetained);
+        }
+        let Some(first) = self.first_since(queue, since, effects) else { return Ok(None) };
+        let below = self.floor.next_seq;
+        let count = self.queues.get(queue).map_or(0, |queue| queue.retained_since(first));
+        Ok(Some((count, Record::Rewound { queue, first, below })))
+    }
+
+    /// Decides to make a queue that begins with the messages of another one, with the policies of
+    /// that. The records are to be written together, in this order.
+    pub fn admit_fork(
+        &mut self,
+        session: SessionId,
+        (name, since): (&str, Since),
+        fork: &str,
+        effects: &mut Effects,
+    ) -> Decided<[Record<'static>; 2]> {
+        let from = self.queue_of(session, Operation::Consume, name)?;
+        let there = self.queues.get(from).ok_or(Refusal::NoSuchQueue)?;
+        if !from.is_durable() {
+            return Err(Refusal::NothingRetained);
+        }
+        let (namespace, policies) = (there.namespace, there.policies.clone());
+        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        who.allow(Operation::Configure, fork)?;
+        // Also one that is about to go: to declare it would keep it.
+        let space = self.ledger.namespaces.get(&namespace);
+        let is_taken = space.is_some_and(|space| space.queues.contains_key(fork));
+        if is_taken || self.find_queue(namespace, fork).is_some() {
+            return Err(Refusal::QueueExists);
+        }
+        let Some(first) = self.first_since(from, since, effects) else { return Ok(None) };
+        match self.declare_queue((session, namespace), fork, &policies)? {
+            Admission::Log(record @ Record::QueueDeclared { id: to, .. }) => {
+                Ok(Some([record, Record::Forked { from, to, first }]))
+            }
+            _ => Err(Refusal::QueueExists),
+        }
+    }
+}
+
+impl Queue {
+    /// Keeps the chunk in memory that may have a message, until a record about it is applied. `Err`
+    /// is the page that is needed for that.
+    fn pin(&mut self, seq: u64) -> Result<(), u64> {
+        let chunks = &mut self.stored.chunks;
+        let slot = chunks.slot_of(seq);
+        match chunks.places.get_mut(slot) {
+            Some(place) if place.chunk.is_cold() && place.base < seq => Err(place.chunk.page),
+            Some(place) => {
+                place.chunk.is_pinned = true;
+                Ok(())
+            }
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Which way a message goes, for people who look: the bindings that lead it on.
+
+use crate::access::Operation;
+use crate::admin::list::{LOOKED_AT_MAX, ListedBinding};
+use crate::engine::{Engine, Publish, Route};
+use crate::exchange::{Exchange, ExchangeKind, Key, Table, Target};
+use crate::message::Header;
+use crate::name::Name;
+use crate::refusal::Refusal;
+use crate::state::volatile::SessionId;
+
+/// The way of a message, as far as a session may look at it.
+#[derive(Debug, Clone)]
+pub struct Trace {
+    /// What leads it on, in the order of the way; at most a thousand. One without a key may stand
+    /// for an alternate.
+    pub steps: Vec<ListedBinding>,
+    /// The queues that it reaches.
+    pub queues: Vec<Name>,
+    /// Its route.
+    pub route: Route,
+}
+
+impl Engine {
+    /// Follows a message that would be published there, for who may publish there or look at it.
+    pub fn trace(
+        &self,
+        session: SessionId,
+        to: Publish<'_>,
+        headers: &[Header<'_>],
+    ) -> Result<Trace, Refusal> {
+        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let (name, key) = match to {
+            Publish::Queue(name) | Publish::Topic(name) => (name, &b""[..]),
+            Publish::Exchange(name, key) => (name, key),
+        };
+        who.allow_one(&[Operation::Inspect, Operation::Publish], name)?;
+        let route = self.resolve_in(who.namespace, to, Some(headers))?;
+        let sees = |name: &Name| who.allow(Operation::Inspect, name.as_str()).is_ok();
+        let mut steps = Vec::new();
+        for (at, id) in route.through.iter().enumerate() {
+            let key = if at < route.with_key { key } else { name.as_bytes() };
+            if let Some(exchange) = self.ledger.exchanges.get(id).filter(|there| sees(&there.name))
+            {
+                self.trace_from(exchange, key, headers, &mut steps);
+            }
+        }
+        steps.retain(|step| sees(&step.to));
+        let queues = route.queues().filter_map(|id| self.queues.get(id).map(|it| it.name.clone()));
+        let queues = queues.filter(|name| sees(name)).collect();
+        Ok(Trace { steps, queues, route })
+    }
+
+    /// Adds what leads a message on from one exchange.
+    fn trace_from(
+        &self,
+        from: &Exchange,
+        key: &[u8],
+        headers: &[Header<'_>],
+        steps: &mut Vec<ListedBinding>,
+    ) {
+        let mut found = Vec::new();
+        self.find_targets(from, key, headers, &mut found);
+        found.sort_unstable();
+        found.dedup();
+        for target in &found {
+            let both = [&self.ledger.bindings, &self.floor.bindings];
+            let keys = both.into_iter().flat_map(|bindings| bindings.leading_to(*target));
+            let keys = keys.filter(|(exchange, _)| *exchange == from.id).take(LOOKED_AT_MAX);
+            let fits = keys.filter(|(_, rule)| leads_on((from.spec.kind, rule), key, headers));
+            for (_, rule) in fits {
+                if steps.len() == LOOKED_AT_MAX {
+                    return;
+                }
+                steps.extend(self.listed_binding(from, rule.clone(), *target));
+            }
+        }
+        let alternate = from.spec.alternate.filter(|_| found.is_empty()).map(Target::Exchange);
+        let nothing = Key::from(&b""[..]);
+        steps.extend(alternate.and_then(|to| self.listed_binding(from, nothing, to)));
+    }
+}
+
+/// Returns true if a binding fits a message. Of a hash exchange the one that was chosen does.
+fn leads_on((kind, rule): (ExchangeKind, &Key), key: &[u8], headers: &[Header<'_>]) -> bool {
+    let mut alone = Table::new(kind);
+    alone.bind(rule, 0_u32);
+    let mut found = Vec::new();
+    alone.find(key, headers, &mut found);
+    kind == ExchangeKind::Hash || !found.is_empty()
+}

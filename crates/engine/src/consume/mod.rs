@@ -1,0 +1,9 @@
+//! The consume path: subscriptions, dispatch, acknowledgments and dead letters.
+
+pub(crate) mod dispatch;
+pub(crate) mod moving;
+pub(crate) mod revocation;
+pub(crate) mod settle;
+pub(crate) mod settle_by_id;
+pub(crate) mod subscribe;
+pub(crate) mod watch;

@@ -1,0 +1,228 @@
+//! Messages on their way from one queue into another: dead letters, and what somebody moves.
+//!
+//! Such a message stays in its old queue, and nobody gets it, until a record says where it is now:
+//! [`Record::Published`](crate::Record::Published) with an origin takes it out of the old queue and
+//! puts it into the new ones, or does nothing. If the process ends before that is committed, it is
+//! in its old queue, and what made it a dead letter does so again.
+
+use crate::access::Operation;
+use crate::admin::topology::Admission;
+use crate::delivery::Cause;
+use crate::effect::Effects;
+use crate::engine::{Engine, Publish, Route};
+use crate::limits::{NAME_BYTES_MAX, STEP_MESSAGES_MAX};
+use crate::message::Header;
+use crate::name::{Name, QueueId};
+use crate::queue::chunks::{Entry, Next};
+use crate::queue::ready::Rank;
+use crate::queue::{Leaving, Need, Overflow, Queue, QueueOptions, QueuePolicies};
+use crate::refusal::Refusal;
+use crate::state::volatile::SessionId;
+
+/// Messages that a queue of dead letters holds if nobody declared it.
+pub const DEAD_LETTERS_MAX: u64 = 100_000;
+/// What its name ends with.
+const DEAD: &str = "/dead";
+
+/// The name of the queue for the dead letters of another one.
+pub fn dead_letter_queue(name: &str) -> String {
+    let end = name.floor_char_boundary(NAME_BYTES_MAX - DEAD.len());
+    format!("{}{DEAD}", &name[..end])
+}
+
+impl Engine {
+    /// Notes the messages that were dead letters when the process ended, and that nobody moved.
+    pub(crate) fn find_unmoved(&mut self) {
+        let unmoved = &mut self.floor.unmoved;
+        unmoved.clear();
+        for queue in self.queues.all.values() {
+            let past = queue.stored.past.iter();
+            let of_queue = past.filter(|(_, past)| queue.cause_of_death(past).is_some());
+            unmoved.extend(of_queue.map(|(seq, _)| (queue.id, *seq)));
+        }
+        unmoved.sort_unstable_by(|one, other| other.cmp(one));
+    }
+
+    /// Makes those dead letters again, a step's worth. Returns true if there is more to do: where
+    /// something is in [`Effects::wanted`], once that was installed.
+    pub fn find_dead(&mut self, effects: &mut Effects) -> bool {
+        for _ in 0..STEP_MESSAGES_MAX {
+            let Some((id, seq)) = self.floor.unmoved.pop() else { return false };
+            let done = self.queues.edit(id, |queue| queue.take_unmoved(seq, effects));
+            if done == Some(false) {
+                self.floor.unmoved.push((id, seq));
+                break;
+            }
+        }
+        !self.floor.unmoved.is_empty()
+    }
+
+    /// Returns true if there are dead letters that nobody moves yet.
+    pub fn has_dead(&self) -> bool {
+        !self.queues.lists.dead.is_empty()
+    }
+
+    /// Gives dead letters to be moved, a step's worth at most.
+    pub fn take_dead(&mut self) -> Vec<Leaving> {
+        let (mut left, mut found) = (STEP_MESSAGES_MAX, Vec::new());
+        while left > 0
+            && let Some(id) = self.queues.lists.dead.pop_front()
+        {
+            self.queues.edit(id, |queue| {
+                queue.filed &= !(Need::Mover as u8);
+                queue.take_dead(&mut left, &mut |leaving| found.push(leaving));
+            });
+        }
+        found
+    }
+
+    /// The name of a queue and its policies; `None` if it is gone.
+    pub fn policies_of(&self, queue: QueueId) -> Option<(&Name, &QueuePolicies)> {
+        self.queues.get(queue).map(|queue| (&queue.name, &queue.policies))
+    }
+
+    /// The name of the namespace that a queue is in; empty if it is gone.
+    pub fn namespace_of(&self, queue: QueueId) -> String {
+        let space = self.queues.get(queue).map(|queue| queue.namespace);
+        let space = space.and_then(|id| self.ledger.namespaces.get(&id));
+        space.map_or_else(String::new, |space| space.name.to_string())
+    }
+
+    /// A message that leaves has nowhere to go, or is in another queue by now without a record that
+    /// says so: it goes for good.
+    pub fn end_leaving(&mut self, leaving: &Leaving, effects: &mut Effects) {
+        self.queues.edit(leaving.queue, |queue| queue.end_leaving(leaving, effects));
+    }
+
+    /// Takes a message that nobody holds, in order to move it. `None` if a part of the queue has to
+    /// be loaded first: ask again once what is in [`Effects::wanted`] was installed.
+    pub fn take_to_move(
+        &mut self,
+        (session, queue): (SessionId, QueueId),
+        seq: u64,
+        effects: &mut Effects,
+    ) -> Result<Option<Leaving>, Refusal> {
+        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
+        who.allow_queue(session.0, Operation::Consume, there)?;
+        let taken = self.queues.edit(queue, |there| there.take_to_move(seq, effects));
+        taken.unwrap_or(Err(Refusal::NoSuchQueue))
+    }
+
+    /// A message that was to be moved stays where it is.
+    pub fn keep(&mut self, leaving: &Leaving) {
+        self.queues.edit(leaving.queue, |queue| queue.keep_leaving(leaving));
+    }
+
+    /// Where a message of a queue goes that is moved, queues in `barred` left out; nobody's
+    /// permission is asked.
+    pub fn route_from(
+        &self,
+        queue: QueueId,
+        to: Publish<'_>,
+        headers: &[Header<'_>],
+        barred: &[&str],
+    ) -> Result<Route, Refusal> {
+        let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
+        let mut route = self.resolve_in(there.namespace, to, Some(headers))?;
+        if !barred.is_empty() {
+            route.retain(|id| {
+                self.queues.get(id).is_some_and(|queue| !barred.contains(&queue.name.as_str()))
+            });
+        }
+        Ok(route)
+    }
+
+    /// Decides to make the queue for the dead letters of another one, if it is not there.
+    pub fn declare_dead_letter_queue(
+        &mut self,
+        queue: QueueId,
+    ) -> Result<Admission<'static>, Refusal> {
+        let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
+        let (namespace, name) = (there.namespace, dead_letter_queue(there.name.as_str()));
+        let name = Name::new(name.as_bytes()).map_err(|_| Refusal::BadName)?;
+        if self.find_queue(namespace, name.as_str()).is_some() {
+            return Ok(Admission::Done);
+        }
+        let options = QueueOptions {
+            max_length: Some(DEAD_LETTERS_MAX),
+            overflow: Overflow::DropOldest,
+            ..QueueOptions::default()
+        };
+        self.declare_durable(namespace, name, &QueuePolicies::from(options))
+    }
+}
+
+impl Queue {
+    /// Takes out a message that is a dead letter by what records say. `false` if its page has to be
+    /// loaded first.
+    fn take_unmoved(&mut self, seq: u64, effects: &mut Effects) -> bool {
+        match self.stored.chunks.at_or_after(seq) {
+            Next::Entry(entry) if entry.seq == seq => {
+                let is_free = matches!(
+                    self.stored.chunks.free_at(entry.position),
+                    Next::Entry(free) if free.seq == seq
+                );
+                if let Some(cause) = self.cause_of_death(&self.past_of(seq)).filter(|_| is_free) {
+                    self.take_out(entry, cause, effects);
+                }
+            }
+            Next::Cold(absent) if absent.seq_min <= seq => {
+                effects.wanted.push(absent.page);
+                return false;
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// An entry that is on its way out. Its chunk is in memory as long as it is held.
+    fn leaving_entry(&self, seq: u64) -> Option<Entry> {
+        match self.stored.chunks.at_or_after(seq) {
+            Next::Entry(entry) if entry.seq == seq => Some(entry),
+            _ => None,
+        }
+    }
+
+    fn take_to_move(
+        &mut self,
+        seq: u64,
+        effects: &mut Effects,
+    ) -> Result<Option<Leaving>, Refusal> {
+        match self.stored.chunks.at_or_after(seq) {
+            Next::Entry(entry) if entry.seq == seq => {
+                if matches!(self.stored.chunks.free_at(entry.position), Next::None) {
+                    return Err(Refusal::NoSuchMessage);
+                }
+                let leaving = self.leaving(&entry, Cause::Moved);
+                self.begin_leaving(&entry);
+                Ok(Some(leaving))
+            }
+            Next::Cold(absent) if absent.seq_min <= seq => {
+                effects.wanted.push(absent.page);
+                Ok(None)
+            }
+            _ => Err(Refusal::NoSuchMessage),
+        }
+    }
+
+    fn end_leaving(&mut self, leaving: &Leaving, effects: &mut Effects) {
+        if let Some(entry) = self.leaving_entry(leaving.seq) {
+            self.unsettle(entry.size);
+            self.end(entry, leaving.cause, effects);
+        }
+    }
+
+    fn keep_leaving(&mut self, leaving: &Leaving) {
+        if let Some(entry) = self.leaving_entry(leaving.seq) {
+            self.unsettle(entry.size);
+            self.stored.chunks.set_held(entry.position, false);
+            self.oldest = self.oldest.min(entry.position);
+            let has = self.conditions_of(entry.position);
+            self.ready.back.insert(Rank::new(has.priority, entry.position));
+            // Its deadline may have passed meanwhile.
+            self.look_again(entry.position);
+            self.needs(Need::Turn);
+        }
+    }
+}

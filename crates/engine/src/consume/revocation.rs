@@ -1,0 +1,126 @@
+//! What a session may do changes while it goes on.
+//!
+//! The new principal counts at once: routes are found again. A subscription that it may not have
+//! ends with [`Cause::NotAllowed`], and what it holds open goes back, as does what the session
+//! claimed from a queue that it may not consume any more: nobody else waits for the deadline of
+//! somebody who was shut out.
+
+use crate::access::{Operation, Principal};
+use crate::delivery::{Cause, Lease, Outcome, ReturnCause};
+use crate::effect::{Cancelled, Effects};
+use crate::engine::Engine;
+use crate::exchange::Target;
+use crate::limits::STEP_MESSAGES_MAX;
+use crate::name::{ExchangeId, QueueId};
+use crate::state::subscription::SubscriptionId;
+use crate::state::volatile::SessionId;
+use std::sync::Arc;
+
+impl Engine {
+    /// Every session and whose it is.
+    pub fn principals(&self) -> Vec<(SessionId, Arc<Principal>)> {
+        let all = self.floor.sessions.iter();
+        all.map(|(key, session)| (SessionId(key), Arc::clone(&session.principal))).collect()
+    }
+
+    /// Puts another principal in a session's place and takes back what that one may not have, a
+    /// step's worth of messages at a time. Returns true if there is more to take back: call it
+    /// again.
+    pub fn set_principal(
+        &mut self,
+        id: SessionId,
+        principal: Arc<Principal>,
+        effects: &mut Effects,
+    ) -> bool {
+        let Some(who) = self.floor.sessions.get_mut(id.0) else { return false };
+        let before = std::mem::replace(&mut who.principal, principal);
+        let now = Arc::clone(&who.principal);
+        let (claims, subscriptions) = (who.claims, who.subscriptions.clone());
+        if who.beside.is_none() {
+            self.floor.change_user(&before.name, &now.name);
+        }
+        self.forget_routes();
+        let mut left = STEP_MESSAGES_MAX;
+        for subscription in subscriptions {
+            left = if claims == Some(subscription) {
+                self.revoke_claims(id, subscription, left, effects)
+            } else {
+                self.revoke(id, subscription, left, effects)
+            };
+            if left == 0 {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns true if a session may consume a queue; what it consumes from an exchange through a
+    /// queue of its own, with or without a name, it consumes from the exchange.
+    fn may_consume(&self, id: SessionId, queue: QueueId) -> bool {
+        let Some(who) = self.floor.sessions.get(id.0) else { return false };
+        let Some(there) = self.queues.get(queue) else { return true };
+        if there.source.is_none() && who.own_name.as_deref() != Some(there.name.as_str()) {
+            return who.allow_queue(id.0, Operation::Consume, there).is_ok();
+        }
+        let both = [&self.ledger.bindings, &self.floor.bindings];
+        let mut all = both.into_iter().flat_map(|all| all.leading_to(Target::Queue(queue)));
+        all.all(|(exchange, key)| self.may_consume_from(id, exchange, key))
+    }
+
+    /// Returns true if a session may consume from an exchange that exists, with that binding key.
+    pub fn may_consume_from(&self, id: SessionId, exchange: ExchangeId, key: &[u8]) -> bool {
+        let Some(who) = self.floor.sessions.get(id.0) else { return false };
+        let name = self.exchange_name(exchange);
+        name.is_none_or(|name| who.allow_hearing(name.as_str(), key).is_ok())
+    }
+
+    /// Ends a subscription that is not allowed. Says how many of `most` messages are left.
+    fn revoke(
+        &mut self,
+        session: SessionId,
+        id: SubscriptionId,
+        most: usize,
+        effects: &mut Effects,
+    ) -> usize {
+        let Some(subscription) = self.floor.subscriptions.get(id.0) else { return most };
+        let (queue, is_ended) = (subscription.queue, subscription.is_ended);
+        if self.may_consume(session, queue) {
+            return most;
+        }
+        if !is_ended {
+            let cause = Cause::NotAllowed;
+            effects.cancelled.push(Cancelled { session: session.0, subscription: id, cause });
+            let _ = self.unsubscribe(session, id);
+        }
+        let left = self.give_back(id, most, effects);
+        if left > 0 {
+            self.forget_subscription(session, id);
+            if self.queues.get(queue).is_some_and(|queue| queue.source.is_some()) {
+                self.close_session_queue(session, queue, effects);
+            }
+        }
+        left
+    }
+
+    /// Gives back what was claimed from queues that are not allowed.
+    fn revoke_claims(
+        &mut self,
+        session: SessionId,
+        id: SubscriptionId,
+        most: usize,
+        effects: &mut Effects,
+    ) -> usize {
+        let Some(claims) = self.floor.subscriptions.get(id.0) else { return most };
+        let mut revoked: Vec<Lease> = Vec::new();
+        for open in self.floor.leases.iter(claims.open) {
+            if revoked.len() < most && !self.may_consume(session, open.queue) {
+                revoked.push(open.lease);
+            }
+        }
+        let left = most - revoked.len();
+        for lease in revoked {
+            self.close((id, lease), &Outcome::Ready(ReturnCause::Released).into(), effects);
+        }
+        left
+    }
+}

@@ -1,0 +1,488 @@
+//! Settling, deadlines, and the records that follow from them.
+
+use crate::delivery::{Cause, Handle, Lease, Outcome, ReturnCause, Selector, Verdict, outcome};
+use crate::effect::Effects;
+use crate::engine::Engine;
+use crate::limits::{STEP_MESSAGES_MAX, TTL_MS_MAX, VISIBILITY_MS_MAX};
+use crate::queue::Need;
+use crate::queue::leases::Open;
+use crate::record::Record;
+use crate::refusal::Refusal;
+use crate::state::subscription::SubscriptionId;
+use crate::state::volatile::SessionId;
+
+/// Longest text of a consumer that is kept with a message, in bytes.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// As much of a text as is kept.
+pub fn excerpt(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+}
+
+/// How a delivery is closed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Closing<'a> {
+    outcome: Outcome,
+    /// When the message comes back, if its consumer says so.
+    delay_ms: Option<u64>,
+    text: &'a str,
+}
+
+impl Closing<'_> {
+    const ACKED: Self = Self { outcome: Outcome::Gone(Cause::Acked), delay_ms: None, text: "" };
+}
+
+impl From<Outcome> for Closing<'_> {
+    fn from(outcome: Outcome) -> Self {
+        Self { outcome, delay_ms: None, text: "" }
+    }
+}
+
+/// Returns true if a client may say that.
+pub(crate) fn check_verdict(verdict: Verdict) -> Result<(), Refusal> {
+    let (ms, most) = match verdict {
+        Verdict::Extend(ms) => (ms.unwrap_or(0), VISIBILITY_MS_MAX),
+        Verdict::NackFor(ms) | Verdict::Snooze(ms) => (ms, TTL_MS_MAX),
+        _ => return Ok(()),
+    };
+    if ms > most { Err(Refusal::BadPolicy) } else { Ok(()) }
+}
+
+impl Engine {
+    /// Does what a client says of its open deliveries. Says how many it was about. Of all up to one
+    /// it closes a step's worth, the oldest first: more is to be done while that one
+    /// [is open](Self::is_open).
+    pub fn settle(
+        &mut self,
+        session: SessionId,
+        selector: Selector,
+        verdict: Verdict,
+        now_ms: u64,
+        effects: &mut Effects,
+    ) -> Result<u32, Refusal> {
+        self.settle_saying(session, selector, (verdict, ""), now_ms, effects)
+    }
+
+    /// The same, with a text that says why. It is kept with a message that comes back or becomes a
+    /// dead letter; see [`excerpt`].
+    pub fn settle_saying(
+        &mut self,
+        session: SessionId,
+        selector: Selector,
+        verdict: (Verdict, &str),
+        now_ms: u64,
+        effects: &mut Effects,
+    ) -> Result<u32, Refusal> {
+        check_verdict(verdict.0)?;
+        self.floor.now_ms = self.floor.now_ms.max(now_ms);
+        match selector {
+            Selector::One(handle) => {
+                let id = self.holder(session, handle)?;
+                let is_there = self.settle_one(id, handle.lease, verdict, now_ms, effects);
+                if is_there { Ok(1) } else { Err(Refusal::NotOpen) }
+            }
+            Selector::Message(seq) => {
+                let handle = self.only_open(session, seq)?;
+                let id = self.holder(session, handle)?;
+                self.settle_one(id, handle.lease, verdict, now_ms, effects);
+                Ok(1)
+            }
+            Selector::UpTo(handle) => {
+                let id = self.holder(session, handle)?;
+                let list = self.floor.subscriptions.get(id.0).map(|s| s.open).unwrap_or_default();
+                let named = self.floor.leases.at(handle.lease);
+                if named.is_none_or(|open| !self.queues.all.contains_key(&open.queue)) {
+                    return Err(Refusal::NotOpen);
+                }
+                let is_step = !matches!(verdict.0, Verdict::Extend(_));
+                let mut leases = Vec::new();
+                for open in self.floor.leases.iter(list) {
+                    leases.push(open.lease);
+                    if open.lease == handle.lease || is_step && leases.len() == STEP_MESSAGES_MAX {
+                        break;
+                    }
+                }
+                let mut settled = 0;
+                for lease in leases {
+                    settled += u32::from(self.settle_one(id, lease, verdict, now_ms, effects));
+                }
+                Ok(settled)
+            }
+        }
+    }
+
+    /// Refused if a session may not settle what a selector is about.
+    pub fn may_settle(&self, session: SessionId, selector: Selector) -> Result<(), Refusal> {
+        match selector {
+            Selector::One(handle) | Selector::UpTo(handle) => {
+                self.holder(session, handle)?;
+                let open = self.floor.leases.get(handle.lease, handle.seq);
+                let is_there = open.is_some_and(|open| self.queues.all.contains_key(&open.queue));
+                if is_there { Ok(()) } else { Err(Refusal::NotOpen) }
+            }
+            Selector::Message(seq) => self.only_open(session, seq).map(|_| ()),
+        }
+    }
+
+    /// Returns true if a delivery is open.
+    pub fn is_open(&self, handle: Handle) -> bool {
+        self.floor.leases.get(handle.lease, handle.seq).is_some()
+    }
+
+    /// The subscription of this session that holds the delivery open.
+    #[inline]
+    fn holder(&self, session: SessionId, handle: Handle) -> Result<SubscriptionId, Refusal> {
+        let open = self.floor.leases.get(handle.lease, handle.seq).ok_or(Refusal::NotOpen)?;
+        let holder = self.floor.subscriptions.get(open.subscription.0);
+        match holder {
+            Some(subscription) if subscription.session == session.0 => Ok(open.subscription),
+            _ => Err(Refusal::NotOpen),
+        }
+    }
+
+    /// The handle of the only open delivery of a message in a session.
+    fn only_open(&self, session: SessionId, seq: u64) -> Result<Handle, Refusal> {
+        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let mut found = None;
+        for id in &who.subscriptions {
+            let Some(subscription) = self.floor.subscriptions.get(id.0) else { continue };
+            for open in self.floor.leases.iter(subscription.open) {
+                if open.taken.seq == seq && self.queues.all.contains_key(&open.queue) {
+                    if found.is_some() {
+                        return Err(Refusal::Ambiguous);
+                    }
+                    found = Some(Handle { seq, lease: open.lease });
+                }
+            }
+        }
+        found.ok_or(Refusal::NotOpen)
+    }
+
+    /// Closes or extends one delivery. Returns true if its queue was still there: what a session
+    /// claimed, or holds of an ended subscription, may outlive that.
+    #[expect(clippy::inline_always, reason = "on the way of every message")]
+    #[inline(always)]
+    pub(crate) fn settle_one(
+        &mut self,
+        id: SubscriptionId,
+        lease: Lease,
+        (verdict, text): (Verdict, &str),
+        now_ms: u64,
+        effects: &mut Effects,
+    ) -> bool {
+        if verdict == Verdict::Nack && self.is_ended(id) {
+            // So clients give back what was in their buffer when they unsubscribed.
+            let outcome = Outcome::Ready(ReturnCause::Released);
+            return self.close((id, lease), &Closing { outcome, delay_ms: None, text }, effects);
+        }
+        self.settle_seen(id, lease, (verdict, text), now_ms, effects)
+    }
+
+    /// The same where somebody has looked at the message: a nack is an attempt that failed.
+    pub(crate) fn settle_seen(
+        &mut self,
+        id: SubscriptionId,
+        lease: Lease,
+        (verdict, text): (Verdict, &str),
+        now_ms: u64,
+        effects: &mut Effects,
+    ) -> bool {
+        if let Verdict::Extend(ms) = verdict {
+            let floor = &mut self.floor;
+            let Some(subscription) = floor.subscriptions.get_mut(id.0) else { return false };
+            let open = floor.leases.at(lease);
+            let Some(queue) = open.and_then(|open| self.queues.get(open.queue)) else {
+                return false;
+            };
+            let ms = ms.unwrap_or(queue.policies.visibility_ms);
+            let deadline_ms = now_ms.saturating_add(ms);
+            floor.leases.extend(lease, deadline_ms);
+            subscription.set_alarm(id, deadline_ms, &mut floor.alarms);
+            return true;
+        }
+        if verdict == Verdict::Ack {
+            return self.close((id, lease), &Closing::ACKED, effects);
+        }
+        let outcome = outcome(verdict);
+        let delay_ms = match verdict {
+            Verdict::NackFor(ms) | Verdict::Snooze(ms) => Some(ms),
+            _ => None,
+        };
+        self.close((id, lease), &Closing { outcome, delay_ms, text }, effects)
+    }
+
+    fn is_ended(&self, id: SubscriptionId) -> bool {
+        self.floor.subscriptions.get(id.0).is_some_and(|subscription| subscription.is_ended)
+    }
+
+    /// Closes a delivery. Returns true if its queue was still there.
+    #[inline]
+    pub(crate) fn close(
+        &mut self,
+        (id, lease): (SubscriptionId, Lease),
+        closing: &Closing<'_>,
+        effects: &mut Effects,
+    ) -> bool {
+        let floor = &mut self.floor;
+        let Some(subscription) = floor.subscriptions.get_mut(id.0) else { return false };
+        let Some(open) = floor.leases.close(&mut subscription.open, lease) else { return false };
+        subscription.credit.close(1, u64::from(open.taken.size));
+        subscription.settled += 1;
+        let is_done = subscription.is_ended && subscription.credit.messages == 0;
+        let wants_turn = !subscription.has_turn;
+        let session = SessionId(subscription.session);
+        let is_counted = subscription.is_counted();
+        if is_counted && let Some(who) = floor.sessions.get_mut(session.0) {
+            who.credit.close(1, u64::from(open.taken.size));
+        }
+        let is_there = self.finish(&open, closing, effects);
+        if is_done {
+            self.forget_subscription(session, id);
+        } else if wants_turn {
+            self.offer_turn(id);
+        }
+        if is_counted {
+            self.feed(session.0);
+        }
+        is_there
+    }
+
+    /// Does to the message of a closed delivery what its outcome says; nothing, and `false`, if
+    /// its queue is gone.
+    #[inline]
+    fn finish(&mut self, open: &Open, closing: &Closing<'_>, effects: &mut Effects) -> bool {
+        if open.is_watched {
+            self.floor.note_closed(open.lease, closing.outcome, closing.text);
+        }
+        if closing.outcome != Outcome::Gone(Cause::Acked) {
+            return self.finish_unhandled(open, closing, effects);
+        }
+        let done = self.queues.edit(open.queue, |queue| {
+            queue.leased = queue.leased.saturating_sub(1);
+            queue.settle(open.taken, Cause::Acked, effects);
+        });
+        done.is_some()
+    }
+
+    #[inline(never)]
+    fn finish_unhandled(
+        &mut self,
+        open: &Open,
+        &Closing { outcome, delay_ms, text }: &Closing<'_>,
+        effects: &mut Effects,
+    ) -> bool {
+        let now_ms = self.floor.now_ms;
+        let done = self.queues.edit(open.queue, |queue| {
+            queue.leased = queue.leased.saturating_sub(1);
+            match outcome {
+                Outcome::Gone(cause) => {
+                    queue.reject(open.taken, cause, (ReturnCause::Nacked, text), effects);
+                }
+                Outcome::Ready(why) => {
+                    queue.come_back(open.taken, (why, delay_ms, text), now_ms, effects);
+                }
+                Outcome::Leased => {}
+            }
+        });
+        done.is_some()
+    }
+
+    /// The connection of a session was lost: what each of its consumers was working on, the oldest
+    /// that it had, counts as a failed attempt. Called before [`Self::detach`].
+    pub fn lose(&mut self, session: SessionId, effects: &mut Effects) {
+        let Some(who) = self.floor.sessions.get_mut(session.0) else { return };
+        who.is_stalled = true;
+        for id in who.subscriptions.clone() {
+            let Some(subscription) = self.floor.subscriptions.get(id.0) else { continue };
+            if let Some(open) = self.floor.leases.first(subscription.open)
+                && !open.is_buffered
+            {
+                let lease = open.lease;
+                self.close((id, lease), &Outcome::Ready(ReturnCause::ConsumerLost).into(), effects);
+            }
+        }
+    }
+
+    /// Releases everything a session holds and ends it, in steps. Returns true if there is more.
+    pub fn detach(&mut self, session: SessionId, effects: &mut Effects) -> bool {
+        let Some(who) = self.floor.sessions.get_mut(session.0) else { return false };
+        who.is_stalled = true;
+        let subscriptions = who.subscriptions.clone();
+        let mut left = STEP_MESSAGES_MAX;
+        for id in subscriptions {
+            left = self.give_back(id, left, effects);
+            if left == 0 {
+                return true;
+            }
+            let _ = self.unsubscribe(session, id);
+            self.forget_subscription(session, id);
+        }
+        let owned = match self.floor.take_session(session) {
+            Some(who) => who.owned,
+            None => return false,
+        };
+        for queue in owned {
+            self.delete_transient(queue, effects);
+        }
+        false
+    }
+
+    /// Ends the subscriptions of a session whose open deliveries do not go back with it: they stay
+    /// open until their deadline, or until somebody [settles](Self::settle_in) them. Called before
+    /// [`Self::detach`].
+    pub fn leave_open(&mut self, session: SessionId) {
+        let Some(who) = self.floor.sessions.get_mut(session.0) else { return };
+        for id in std::mem::take(&mut who.subscriptions) {
+            let _ = self.unsubscribe(session, id);
+        }
+    }
+
+    /// Releases up to `most` open deliveries of a subscription; says how many of `most` are left.
+    pub(crate) fn give_back(
+        &mut self,
+        id: SubscriptionId,
+        most: usize,
+        effects: &mut Effects,
+    ) -> usize {
+        let mut left = most;
+        while left > 0 {
+            let Some(subscription) = self.floor.subscriptions.get_mut(id.0) else { break };
+            let Some(first) = self.floor.leases.first(subscription.open) else { break };
+            let lease = first.lease;
+            let Some(open) = self.floor.leases.close(&mut subscription.open, lease) else { break };
+            subscription.credit.close(1, u64::from(open.taken.size));
+            self.finish(&open, &Outcome::Ready(ReturnCause::Released).into(), effects);
+            left -= 1;
+        }
+        left
+    }
+
+    /// Returns deliveries whose deadline passed, and takes out messages whose own did, at most a
+    /// step's worth. Returns true if there may be more that is due.
+    pub fn expire(&mut self, now_ms: u64, effects: &mut Effects) -> bool {
+        self.floor.now_ms = self.floor.now_ms.max(now_ms);
+        let mut left = STEP_MESSAGES_MAX;
+        while let Some(&(alarm, id)) = self.floor.alarms.first()
+            && alarm <= now_ms
+        {
+            if left == 0 {
+                return true;
+            }
+            self.floor.alarms.pop_first();
+            let Some(subscription) = self.floor.subscriptions.get_mut(id.0) else { continue };
+            subscription.alarm_ms = None;
+            let list = subscription.open;
+            let mut next = u64::MAX;
+            let mut due = Vec::new();
+            for open in self.floor.leases.iter(list) {
+                if open.deadline_ms > now_ms {
+                    next = next.min(open.deadline_ms);
+                } else if due.len() < left {
+                    due.push(open.lease);
+                } else {
+                    next = now_ms;
+                    break;
+                }
+            }
+            left -= due.len();
+            for lease in due {
+                self.time_out(id, lease, effects);
+            }
+            if next < u64::MAX
+                && let Some(subscription) = self.floor.subscriptions.get_mut(id.0)
+                && subscription.alarm_ms.is_none()
+            {
+                subscription.alarm_ms = Some(next);
+                self.floor.alarms.insert((next, id));
+            }
+        }
+        self.expire_messages(now_ms, &mut left, effects)
+    }
+
+    /// Takes a delivery back that was not settled in time. Of all that a consumer holds then, it
+    /// was working on the oldest: the others go back as they are if their time passes, too.
+    fn time_out(&mut self, id: SubscriptionId, lease: Lease, effects: &mut Effects) {
+        let Some(open) = self.floor.leases.at(lease) else { return };
+        if open.is_buffered {
+            self.close((id, lease), &Outcome::Ready(ReturnCause::Released).into(), effects);
+            return;
+        }
+        self.close((id, lease), &Outcome::Ready(ReturnCause::TimedOut).into(), effects);
+        if let Some(subscription) = self.floor.subscriptions.get(id.0) {
+            self.floor.leases.presume_buffered(subscription.open);
+        }
+    }
+
+    /// Lets messages expire, for what is left of a step. Says whether there may be more that is
+    /// due.
+    fn expire_messages(&mut self, now_ms: u64, left: &mut usize, effects: &mut Effects) -> bool {
+        while let Some(&(due, id)) = self.queues.lists.timers.first()
+            && due <= now_ms
+        {
+            if *left == 0 {
+                return true;
+            }
+            let Some(queue) = self.queues.all.get_mut(&id) else {
+                self.queues.lists.timers.pop_first();
+                continue;
+            };
+            let is_disused = queue.is_disused(now_ms);
+            if is_disused {
+                queue.needs(Need::Timer);
+                *left -= 1;
+            } else {
+                queue.expire((now_ms, left), &mut self.queues.lists.loads, effects);
+            }
+            self.queues.lists.file(queue);
+            if is_disused {
+                self.mark_deleted(id);
+            }
+        }
+        self.queues.load_due(effects);
+        false
+    }
+
+    /// When [`Self::expire`] has something to do next.
+    pub fn next_alarm_ms(&self) -> Option<u64> {
+        let lease = self.floor.alarms.first().map(|(alarm, _)| *alarm);
+        let message = self.queues.lists.timers.first().map(|(timer, _)| *timer);
+        lease.into_iter().chain(message).min()
+    }
+
+    /// Returns true if [`Self::write_settles`] has something to write.
+    pub fn has_settles(&self) -> bool {
+        !self.queues.lists.unwritten.is_empty()
+            || !self.floor.ended.is_empty()
+            || self.floor.marked.iter().any(|id| id.is_durable())
+            || !self.floor.unused_exchanges.is_empty()
+    }
+
+    /// Gives the records for everything that was settled or came back since the last call, and for
+    /// what nobody uses any more, each with its number.
+    pub fn write_settles(&mut self, mut write: impl FnMut(u64, &Record<'_>)) {
+        let Self { queues, floor, .. } = self;
+        let mut number = || {
+            let number = floor.next_seq;
+            floor.next_seq = number.saturating_add(1);
+            number
+        };
+        for id in queues.lists.unwritten.drain(..) {
+            let Some(queue) = queues.all.get_mut(&id) else { continue };
+            queue.filed &= !(Need::Record as u8);
+            queue.write(floor.now_ms, |record| write(number(), record));
+        }
+        for id in floor.ended.drain(..) {
+            // That of a queue that is gone meanwhile ended with it.
+            if floor.workers.contains_key(&id) {
+                write(number(), &Record::WorkerEnded { id });
+            }
+        }
+        for id in floor.marked.extract_if(.., |id| id.is_durable()) {
+            write(number(), &Record::QueueDeleted { id });
+        }
+        while let Some(id) = self.take_unused_exchange() {
+            let seq = self.number();
+            write(seq, &Record::ExchangeDeleted { id });
+        }
+    }
+}

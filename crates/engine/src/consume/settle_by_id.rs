@@ -1,0 +1,169 @@
+//! Settling messages of a queue by their numbers, for whoever may consume there: open deliveries,
+//! whoever holds them, and messages that wait. So a message can be settled over another connection
+//! than the one that it came by, and after a restart.
+
+use crate::access::Operation;
+use crate::consume::settle::check_verdict;
+use crate::delivery::{Cause, Handle, Lease, Outcome, ReturnCause, Verdict, outcome};
+use crate::effect::Effects;
+use crate::engine::Engine;
+use crate::limits::STEP_MESSAGES_MAX;
+use crate::name::QueueId;
+use crate::queue::chunks::{Entry, Next, Position};
+use crate::refusal::Refusal;
+use crate::state::volatile::SessionId;
+use std::collections::BTreeMap;
+
+/// Where a message of a queue was found.
+enum Found {
+    /// Nobody holds it.
+    Waiting(Entry),
+    /// In a part of the queue that is not in memory; its page.
+    Cold(u64),
+    /// Not there; it may be handed over.
+    Nowhere,
+}
+
+impl Engine {
+    /// Settles messages of a queue. Each is named by its number, and by a lease where one is known,
+    /// which saves looking for who holds it. A message that waits can be acknowledged and rejected;
+    /// to give it back changes nothing. `None` stands where a part of the queue has to be loaded
+    /// first: ask for that one again once what is in [`Effects::wanted`] was installed.
+    pub fn settle_in(
+        &mut self,
+        (session, queue): (SessionId, QueueId),
+        messages: &[(u64, Option<Lease>)],
+        (verdict, now_ms): ((Verdict, &str), u64),
+        effects: &mut Effects,
+    ) -> Result<Vec<Option<Result<(), Refusal>>>, Refusal> {
+        check_verdict(verdict.0)?;
+        self.floor.now_ms = self.floor.now_ms.max(now_ms);
+        self.may_settle_in(session, queue)?;
+        self.queues.edit(queue, |there| there.note_use(now_ms));
+        let mut results = Vec::with_capacity(messages.len());
+        // Those that somebody may hold, by number.
+        let mut sought = BTreeMap::new();
+        for (place, (seq, lease)) in messages.iter().enumerate() {
+            let open = lease.and_then(|lease| self.floor.leases.get(lease, *seq));
+            if let Some(open) = open.filter(|open| open.queue == queue) {
+                let (id, lease) = (open.subscription, open.lease);
+                self.settle_seen(id, lease, verdict, now_ms, effects);
+                results.push(Some(Ok(())));
+                continue;
+            }
+            results.push(match self.find_waiting(queue, *seq) {
+                Found::Waiting(entry) => Some(self.settle_waiting(queue, entry, verdict, effects)),
+                Found::Cold(page) => {
+                    effects.wanted.push(page);
+                    None
+                }
+                Found::Nowhere => {
+                    sought.insert(*seq, place);
+                    Some(Err(Refusal::NoSuchMessage))
+                }
+            });
+        }
+        if sought.is_empty() {
+            return Ok(results);
+        }
+        let held: Vec<_> = self.floor.leases.of_queue(queue).collect();
+        for (seq, id, lease) in held {
+            if let Some(place) = sought.remove(&seq) {
+                self.settle_seen(id, lease, verdict, now_ms, effects);
+                results[place] = Some(Ok(()));
+            }
+        }
+        Ok(results)
+    }
+
+    /// Refused if a delivery of a queue is open no more, or this session may not settle it. Whose
+    /// delivery it is does not count.
+    pub fn may_settle_open(
+        &self,
+        (session, queue): (SessionId, QueueId),
+        handle: Handle,
+    ) -> Result<(), Refusal> {
+        self.may_settle_in(session, queue)?;
+        let open = self.floor.leases.get(handle.lease, handle.seq);
+        let is_there = open.is_some_and(|open| open.queue == queue);
+        if is_there { Ok(()) } else { Err(Refusal::NotOpen) }
+    }
+
+    fn may_settle_in(&self, session: SessionId, queue: QueueId) -> Result<(), Refusal> {
+        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
+        who.allow_queue(session.0, Operation::Consume, there)?;
+        if who.is_shut_out(session.0, there) { Err(Refusal::QueueExclusive) } else { Ok(()) }
+    }
+
+    /// Looks for a message that nobody holds.
+    fn find_waiting(&self, queue: QueueId, seq: u64) -> Found {
+        let Some(there) = self.queues.get(queue) else { return Found::Nowhere };
+        let chunks = &there.stored.chunks;
+        match chunks.at_or_after(seq) {
+            Next::Entry(entry) if entry.seq == seq => match chunks.free_at(entry.position) {
+                Next::Entry(entry) => Found::Waiting(entry),
+                _ => Found::Nowhere,
+            },
+            Next::Cold(absent) if absent.seq_min <= seq => Found::Cold(absent.page),
+            _ => Found::Nowhere,
+        }
+    }
+
+    /// Acknowledges every message of a queue up to a number, from a place in the queue on: those
+    /// that wait, and those that are open, whoever holds them. Does a step's worth, and says where
+    /// to go on; `None` if that was all. If it is the same place again, what is in
+    /// [`Effects::wanted`] has to be installed first.
+    pub fn acknowledge_up_to(
+        &mut self,
+        (session, queue): (SessionId, QueueId),
+        (last, from): (u64, Position),
+        effects: &mut Effects,
+    ) -> Result<Option<Position>, Refusal> {
+        self.may_settle_in(session, queue)?;
+        if from == Position::default() {
+            let held: Vec<_> = self.floor.leases.of_queue(queue).collect();
+            for (_, id, lease) in held.into_iter().filter(|(seq, ..)| *seq <= last) {
+                self.close((id, lease), &Outcome::Gone(Cause::Acked).into(), effects);
+            }
+        }
+        let acknowledged = self.queues.edit(queue, |there| {
+            let mut from = from;
+            for _ in 0..STEP_MESSAGES_MAX {
+                match there.stored.chunks.next_free(from) {
+                    Next::Entry(entry) if entry.seq <= last => {
+                        from = Position(entry.position.0 + 1);
+                        there.take_out(entry, Cause::Acked, effects);
+                    }
+                    Next::Cold(absent) if absent.seq_min <= last => {
+                        effects.wanted.push(absent.page);
+                        return Some(from);
+                    }
+                    _ => return None,
+                }
+            }
+            Some(from)
+        });
+        acknowledged.ok_or(Refusal::NoSuchQueue)
+    }
+
+    fn settle_waiting(
+        &mut self,
+        queue: QueueId,
+        entry: Entry,
+        (verdict, text): (Verdict, &str),
+        effects: &mut Effects,
+    ) -> Result<(), Refusal> {
+        let cause = match outcome(verdict) {
+            Outcome::Gone(cause) => cause,
+            Outcome::Ready(_) => return Ok(()),
+            Outcome::Leased => return Err(Refusal::NotOpen),
+        };
+        self.queues.edit(queue, |there| {
+            let attempts = there.past_of(entry.seq).attempts;
+            there.take_out(entry, cause, effects);
+            there.note_death(entry.seq, attempts, (ReturnCause::Nacked, text));
+        });
+        Ok(())
+    }
+}

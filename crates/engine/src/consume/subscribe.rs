@@ -1,0 +1,322 @@
+//! Consumers: their subscriptions, their credit, and claims without a subscription.
+
+use crate::access::Operation;
+use crate::consume::dispatch::delivery;
+use crate::delivery::{Cause, Lease};
+use crate::effect::{Delivery, Effects};
+use crate::engine::Engine;
+use crate::limits::{CREDIT_MAX, SUBSCRIPTIONS_MAX, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
+use crate::name::QueueId;
+use crate::queue::Need;
+use crate::queue::leases::OpenList;
+use crate::refusal::Refusal;
+use crate::state::credit::Credit;
+use crate::state::subscription::{Settling, Share, SubscribeOptions, Subscription, SubscriptionId};
+use crate::state::volatile::{Floor, SessionId};
+
+impl Engine {
+    /// Begins a subscription on a queue.
+    pub fn subscribe(
+        &mut self,
+        session: SessionId,
+        queue: QueueId,
+        options: SubscribeOptions,
+    ) -> Result<SubscriptionId, Refusal> {
+        if !options.is_valid() {
+            return Err(Refusal::BadPolicy);
+        }
+        let who = self.floor.sessions.get_mut(session.0).ok_or(Refusal::Closing)?;
+        if who.subscriptions.len() >= SUBSCRIPTIONS_MAX {
+            return Err(Refusal::TooManySubscriptions);
+        }
+        let there = self.queues.all.get_mut(&queue).ok_or(Refusal::NoSuchQueue)?;
+        who.allow_queue(session.0, Operation::Consume, there)?;
+        if who.is_shut_out(session.0, there) {
+            return Err(Refusal::QueueExclusive);
+        }
+        if there.consumers.alone.is_some() {
+            return Err(Refusal::QueueInUse);
+        }
+        let subscription = Subscription {
+            session: session.0,
+            queue,
+            settling: options.settling,
+            visibility_ms: options.visibility_ms.unwrap_or(there.policies.visibility_ms),
+            credit: Credit::new(Some(options.credit), options.credit_bytes),
+            open: OpenList::default(),
+            settled: 0,
+            has_turn: false,
+            share: if who.is_counted { Share::Counted } else { Share::Uncounted },
+            is_ended: false,
+            is_passing: false,
+            priority: 0,
+            alarm_ms: None,
+        };
+        let id = SubscriptionId(self.floor.subscriptions.insert(subscription));
+        there.consumers.all.push(id);
+        there.note_use(self.floor.now_ms);
+        who.subscriptions.push(id);
+        self.offer_turn(id);
+        Ok(id)
+    }
+
+    /// Begins a subscription that claims messages and goes: it is no consumer for a queue that is
+    /// deleted with the last one.
+    pub fn subscribe_in_passing(
+        &mut self,
+        session: SessionId,
+        queue: QueueId,
+        options: SubscribeOptions,
+    ) -> Result<SubscriptionId, Refusal> {
+        let id = self.subscribe(session, queue, options)?;
+        if let Some(subscription) = self.floor.subscriptions.get_mut(id.0) {
+            subscription.is_passing = true;
+        }
+        Ok(id)
+    }
+
+    /// Lets a subscription that was just begun wait until its turn is
+    /// [offered](Self::offer_turn): its client has to hear of it first.
+    pub fn hold_turn(&mut self, id: SubscriptionId) {
+        let Some(subscription) = self.floor.subscriptions.get_mut(id.0) else { return };
+        if let Some(queue) = self.queues.all.get_mut(&subscription.queue)
+            && queue.consumers.remove(id)
+        {
+            subscription.has_turn = false;
+        }
+    }
+
+    /// Keeps others from subscribing to the queue of a subscription as long as that is there.
+    pub fn consume_alone(&mut self, id: SubscriptionId) -> Result<(), Refusal> {
+        let queue = self.floor.subscriptions.get(id.0).map(|subscription| subscription.queue);
+        let there = queue.and_then(|queue| self.queues.all.get_mut(&queue));
+        let consumers = &mut there.ok_or(Refusal::NoSuchQueue)?.consumers;
+        if consumers.all.iter().any(|other| *other != id) {
+            return Err(Refusal::QueueInUse);
+        }
+        consumers.alone = Some(id);
+        Ok(())
+    }
+
+    /// Gives a subscription another priority than 0: those with a higher one get messages as long
+    /// as they have credit, and the others what is left.
+    pub fn set_priority(&mut self, id: SubscriptionId, priority: i32) {
+        let Some(subscription) = self.floor.subscriptions.get_mut(id.0) else { return };
+        subscription.priority = priority;
+        self.hold_turn(id);
+        self.offer_turn(id);
+    }
+
+    /// Gives a subscription its turn, if it has credit and its session keeps up.
+    pub fn offer_turn(&mut self, id: SubscriptionId) {
+        let Floor { subscriptions, sessions, .. } = &mut self.floor;
+        let Some(subscription) = subscriptions.get_mut(id.0) else { return };
+        if subscription.has_turn || !subscription.has_credit() {
+            return;
+        }
+        let Some(session) = sessions.get_mut(subscription.session) else { return };
+        if session.is_stalled {
+            return;
+        }
+        if subscription.is_without_room(session) {
+            session.starve(id, subscription);
+            return;
+        }
+        let given = self.queues.edit(subscription.queue, |queue| {
+            if !queue.may_serve(id) {
+                return false;
+            }
+            queue.consumers.push((id, subscription.priority));
+            queue.needs(Need::Turn);
+            true
+        });
+        subscription.has_turn = given == Some(true);
+    }
+
+    /// The consumer that got everything is gone, and all that it had open is closed: the most
+    /// important of the others takes over.
+    fn succeed(&mut self, gone: SubscriptionId, queue: QueueId) {
+        let Some(there) = self.queues.all.get_mut(&queue) else { return };
+        if there.consumers.active != Some(gone) {
+            return;
+        }
+        there.consumers.active = None;
+        let priority = |id: &SubscriptionId| {
+            self.floor
+                .subscriptions
+                .get(id.0)
+                .map_or(i32::MIN, |subscription| subscription.priority)
+        };
+        let mut others = there.consumers.all.clone();
+        others.sort_by_key(|id| std::cmp::Reverse(priority(id)));
+        for id in others {
+            self.offer_turn(id);
+        }
+    }
+
+    /// Ends a subscription. Its open deliveries stay the session's until they are settled, their
+    /// deadline passes or the session ends.
+    pub fn unsubscribe(&mut self, session: SessionId, id: SubscriptionId) -> Result<(), Refusal> {
+        let subscription = self.owned(session, id)?;
+        subscription.is_ended = true;
+        let is_done = subscription.credit.messages == 0;
+        let is_passing = subscription.is_passing;
+        let queue = subscription.queue;
+        if let Some(there) = self.queues.all.get_mut(&queue) {
+            let before = there.consumers.all.len();
+            there.consumers.leave(id);
+            // What holds a session's claims is none of the queue's subscriptions.
+            if there.consumers.all.len() < before {
+                there.note_use(self.floor.now_ms);
+                if !is_passing {
+                    self.end_unused(queue);
+                }
+            }
+        }
+        if let Some(subscription) = self.floor.subscriptions.get_mut(id.0) {
+            subscription.has_turn = false;
+        }
+        if is_done {
+            self.forget_subscription(session, id);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn forget_subscription(&mut self, session: SessionId, id: SubscriptionId) {
+        let gone = self.floor.subscriptions.remove(id.0);
+        if let Some(alarm) = gone.as_ref().and_then(|gone| gone.alarm_ms) {
+            self.floor.alarms.remove(&(alarm, id));
+        }
+        if let Some(who) = self.floor.sessions.get_mut(session.0) {
+            who.subscriptions.retain(|other| *other != id);
+            who.starved.retain(|other| *other != id);
+            if who.claims == Some(id) {
+                who.claims = None;
+            }
+        }
+        if let Some(gone) = gone {
+            self.succeed(id, gone.queue);
+        }
+    }
+
+    fn owned(
+        &mut self,
+        session: SessionId,
+        id: SubscriptionId,
+    ) -> Result<&mut Subscription, Refusal> {
+        self.floor
+            .subscriptions
+            .get_mut(id.0)
+            .filter(|subscription| subscription.session == session.0 && !subscription.is_ended)
+            .ok_or(Refusal::NoSuchSubscription)
+    }
+
+    /// Lets that many more deliveries of a subscription be open at a time, up to [`CREDIT_MAX`].
+    pub fn add_credit(
+        &mut self,
+        session: SessionId,
+        id: SubscriptionId,
+        more: u32,
+    ) -> Result<(), Refusal> {
+        let subscription = self.owned(session, id)?;
+        let messages_max = &mut subscription.credit.messages_max;
+        *messages_max = messages_max.saturating_add(more).min(CREDIT_MAX);
+        self.offer_turn(id);
+        Ok(())
+    }
+
+    /// Stops or goes on handing over to a session whose reader is too slow.
+    pub fn set_stalled(&mut self, session: SessionId, is_stalled: bool) {
+        let Some(who) = self.floor.sessions.get_mut(session.0) else { return };
+        if who.is_stalled == is_stalled {
+            return;
+        }
+        who.is_stalled = is_stalled;
+        if !is_stalled {
+            for id in who.subscriptions.clone() {
+                self.offer_turn(id);
+            }
+        }
+    }
+
+    /// Hands over one ready message without a subscription. `None` if it has to be loaded first:
+    /// ask again once what is in [`Effects::wanted`] was installed.
+    pub fn claim(
+        &mut self,
+        session: SessionId,
+        queue: QueueId,
+        (settling, visibility_ms): (Settling, Option<u64>),
+        now_ms: u64,
+        effects: &mut Effects,
+    ) -> Result<Option<Delivery>, Refusal> {
+        let in_range = VISIBILITY_MS_MIN..=VISIBILITY_MS_MAX;
+        if visibility_ms.is_some_and(|ms| !in_range.contains(&ms)) {
+            return Err(Refusal::BadPolicy);
+        }
+        let id = self.claims_of(session, queue)?;
+        let floor = &mut self.floor;
+        if floor.leases.is_full() {
+            return Err(Refusal::TooManyDeliveries);
+        }
+        let held = floor.subscriptions.get_mut(id.0).ok_or(Refusal::NoSuchSubscription)?;
+        if held.credit.messages >= CREDIT_MAX {
+            return Err(Refusal::TooManyDeliveries);
+        }
+        let leases = &mut floor.leases;
+        let claimed = self.queues.edit(queue, |there| {
+            there.note_use(now_ms);
+            if there.policies.paused || floor.is_draining {
+                return Err(Refusal::NothingWaiting);
+            }
+            let Some(taken) = there.next(now_ms, effects) else {
+                return if there.is_waiting() { Ok(None) } else { Err(Refusal::NothingWaiting) };
+            };
+            there.take(&taken, now_ms, &mut effects.wanted);
+            let mut lease = Lease::NONE;
+            if settling == Settling::Manual {
+                let visibility_ms = visibility_ms.unwrap_or(there.policies.visibility_ms);
+                let deadline_ms = now_ms.saturating_add(visibility_ms);
+                lease = leases.open(&mut held.open, taken, (queue, id, deadline_ms));
+                held.credit.open(1, u64::from(taken.size));
+                there.leased += 1;
+                held.set_alarm(id, deadline_ms, &mut floor.alarms);
+            } else {
+                there.settle(taken, Cause::Acked, effects);
+            }
+            let suspect_below = self.ledger.suspect_below.max(there.stored.suspect_below);
+            Ok(Some(delivery(&taken, (queue, lease), suspect_below)))
+        });
+        claimed.unwrap_or(Err(Refusal::NoSuchQueue))
+    }
+
+    /// The subscription without turns that holds what a session claimed.
+    fn claims_of(&mut self, session: SessionId, queue: QueueId) -> Result<SubscriptionId, Refusal> {
+        let who = self.floor.sessions.get_mut(session.0).ok_or(Refusal::Closing)?;
+        let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
+        who.allow_queue(session.0, Operation::Consume, there)?;
+        if who.is_shut_out(session.0, there) {
+            return Err(Refusal::QueueExclusive);
+        }
+        if let Some(id) = who.claims {
+            return Ok(id);
+        }
+        let id = SubscriptionId(self.floor.subscriptions.insert(Subscription {
+            session: session.0,
+            queue,
+            settling: Settling::Manual,
+            visibility_ms: there.policies.visibility_ms,
+            credit: Credit::new(Some(0), None),
+            open: OpenList::default(),
+            settled: 0,
+            has_turn: false,
+            share: Share::Uncounted,
+            is_ended: false,
+            is_passing: false,
+            priority: 0,
+            alarm_ms: None,
+        }));
+        who.claims = Some(id);
+        who.subscriptions.push(id);
+        Ok(id)
+    }
+}

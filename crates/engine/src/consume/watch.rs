@@ -1,0 +1,43 @@
+//! Watched deliveries: each is reported once when it ends, in whichever way.
+
+use crate::delivery::{Cause, Handle, Lease, Outcome};
+use crate::engine::Engine;
+use crate::name::QueueId;
+use crate::state::volatile::Floor;
+
+/// How a watched delivery ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Closed {
+    /// The delivery.
+    pub lease: Lease,
+    /// The word of its [`Cause`] or [`ReturnCause`](crate::ReturnCause).
+    pub outcome: &'static str,
+    /// Whether its consumer could not handle the message.
+    pub is_failure: bool,
+    /// What the consumer said; mostly nothing.
+    pub text: String,
+}
+
+impl Engine {
+    /// Has [`Self::take_closed`] report a delivery. Returns its queue; `None` if it is not open.
+    pub fn watch(&mut self, handle: Handle) -> Option<QueueId> {
+        self.floor.leases.watch(handle.lease, handle.seq)
+    }
+
+    /// The watched deliveries that ended since the last call.
+    pub fn take_closed(&mut self) -> impl Iterator<Item = Closed> {
+        self.floor.closed.drain(..)
+    }
+}
+
+impl Floor {
+    #[cold]
+    pub(crate) fn note_closed(&mut self, lease: Lease, outcome: Outcome, text: &str) {
+        let (outcome, is_failure) = match outcome {
+            Outcome::Gone(cause) => (cause.word(), cause == Cause::Rejected),
+            Outcome::Ready(cause) => (cause.word(), cause.is_failure()),
+            Outcome::Leased => return,
+        };
+        self.closed.push(Closed { lease, outcome, is_failure, text: text.to_owned() });
+    }
+}

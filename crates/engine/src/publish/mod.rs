@@ -1,0 +1,5 @@
+//! The publish path: routing, queue capacity and deduplication.
+
+pub(crate) mod cache_warming;
+pub(crate) mod capacity;
+pub(crate) mod route;

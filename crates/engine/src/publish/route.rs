@@ -1,0 +1,449 @@
+//! Where messages go: from the exchange of a destination to queues, over other exchanges.
+//!
+//! The walk is breadth first and enters every exchange once, so circles end; a queue gets a
+//! message once, by however many ways it is reached. An exchange at which a message finds no
+//! target hands it on to its alternate, which is entered once like any other.
+//!
+//! Topics and the exchange [`ALL_TOPICS`] are one space: a message for a topic comes through the
+//! exchange of that name, without a key, and through `ALL_TOPICS` with the name as its key; that
+//! one leads to every topic by its name.
+//!
+//! A route is found once for a destination and kept by whoever publishes there, until one of the
+//! counters that it hangs on rises ([`generations`](crate::exchange::generations)). If the walk
+//! comes to a headers exchange, it has to be found for each message again.
+
+use crate::access::Operation;
+use crate::engine::Engine;
+use crate::exchange::generations::{Generations, Slots, slot_of_binding};
+use crate::exchange::{ALL_TOPICS, Exchange, ExchangeKind, Target, has_wildcard};
+use crate::limits::{ROUTE_EXCHANGES_MAX, TARGETS_MAX};
+use crate::message::Header;
+use crate::name::{ExchangeId, NamespaceId, QueueId};
+use crate::refusal::Refusal;
+use crate::state::volatile::SessionId;
+use std::sync::Arc;
+
+/// Where a publisher wants a message to go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Publish<'a> {
+    /// To one queue, through the default exchange.
+    Queue(&'a str),
+    /// To a topic.
+    Topic(&'a str),
+    /// To an exchange, with a routing key.
+    Exchange(&'a str, &'a [u8]),
+}
+
+/// Where messages for one destination go, as long as nobody changes the topology.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub struct Route {
+    slots: Slots,
+    version: u64,
+    /// The exchange they come through first.
+    pub exchange: ExchangeId,
+    /// Every exchange they come through, that one first; none if they go to a queue by its name.
+    pub through: Arc<[ExchangeId]>,
+    /// How many of these they come through with the key that they were published with; through the
+    /// others they come with the name of their topic.
+    pub with_key: usize,
+    /// Whether a binding or an alternate leads from one of these to another.
+    pub is_branched: bool,
+    /// Whether it is a topic that nobody declared: a message that reaches nobody is refused.
+    pub is_undeclared: bool,
+    /// Durable queues, as they stand in a record.
+    pub durable: Arc<[u8]>,
+    /// Transient queues.
+    pub transient: Arc<[QueueId]>,
+    /// Whether one of them has limits for what comes in.
+    pub is_limited: bool,
+    /// Where they go depends on their headers too: [`Engine::resolve_with`] says it of each.
+    pub needs_headers: bool,
+}
+
+impl Route {
+    /// How many queues a message reaches.
+    pub fn reach(&self) -> usize {
+        self.durable.len() / 4 + self.transient.len()
+    }
+
+    /// The route of a message that goes both ways: each queue gets it once. `None` if it would
+    /// reach too many.
+    #[must_use]
+    pub fn and(mut self, other: &Self) -> Option<Self> {
+        let mut all: Vec<_> = self.queues().chain(other.queues()).collect();
+        once(&mut all);
+        self.is_limited |= other.is_limited;
+        self.is_undeclared &= other.is_undeclared;
+        self.set_queues(&all);
+        (all.len() <= TARGETS_MAX).then_some(self)
+    }
+
+    /// Leaves out the queues that `stays` does not want.
+    pub(crate) fn retain(&mut self, stays: impl Fn(QueueId) -> bool) {
+        let all: Vec<_> = self.queues().filter(|id| stays(*id)).collect();
+        self.set_queues(&all);
+    }
+
+    fn set_queues(&mut self, all: &[QueueId]) {
+        let durable = all.iter().filter(|id| id.is_durable());
+        self.durable = durable.flat_map(|id| id.0.to_le_bytes()).collect();
+        self.transient = all.iter().copied().filter(|id| !id.is_durable()).collect();
+    }
+
+    /// The queues that a message reaches.
+    pub fn queues(&self) -> impl Iterator<Item = QueueId> {
+        let (durable, _) = self.durable.as_chunks::<4>();
+        let durable = durable.iter().map(|id| QueueId(u32::from_le_bytes(*id)));
+        durable.chain(self.transient.iter().copied())
+    }
+}
+
+/// How far a walk has come.
+#[derive(Debug, Default)]
+struct Walk {
+    through: Vec<ExchangeId>,
+    /// Where those begin that are entered with the name of a topic as the key.
+    with_name: Option<usize>,
+    queues: Vec<QueueId>,
+    is_branched: bool,
+    needs_headers: bool,
+}
+
+impl Walk {
+    /// Enters an exchange once with the same key; the first one is never entered again.
+    fn enter(&mut self, exchange: ExchangeId) {
+        let mut with_this_key = self.through.iter().skip(self.with_name.unwrap_or(0));
+        if self.through.first() != Some(&exchange) && !with_this_key.any(|it| *it == exchange) {
+            self.through.push(exchange);
+        }
+    }
+
+    /// Follows a binding or an alternate.
+    fn branch(&mut self, exchange: ExchangeId) {
+        self.is_branched = true;
+        self.enter(exchange);
+    }
+}
+
+impl Engine {
+    /// Finds out where messages for a destination go, and whether the session may send them.
+    pub fn resolve(&self, session: SessionId, to: Publish<'_>) -> Result<Route, Refusal> {
+        self.resolve_with(session, to, None)
+    }
+
+    /// The same for a message with these headers.
+    pub fn resolve_with(
+        &self,
+        session: SessionId,
+        to: Publish<'_>,
+        headers: Option<&[Header<'_>]>,
+    ) -> Result<Route, Refusal> {
+        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let (Publish::Queue(name) | Publish::Topic(name) | Publish::Exchange(name, _)) = to;
+        match to {
+            // Who may publish to a topic may do so there.
+            Publish::Exchange(ALL_TOPICS, key) => {
+                let topic = std::str::from_utf8(key).unwrap_or(ALL_TOPICS);
+                let allowed = who.allow(Operation::Publish, topic);
+                allowed.or_else(|_| who.allow(Operation::Publish, name))?;
+            }
+            _ => who.allow(Operation::Publish, name)?,
+        }
+        self.resolve_in(who.namespace, to, headers)
+    }
+
+    /// Finds out where messages for a destination in a namespace go.
+    pub(crate) fn resolve_in(
+        &self,
+        namespace: NamespaceId,
+        to: Publish<'_>,
+        headers: Option<&[Header<'_>]>,
+    ) -> Result<Route, Refusal> {
+        let (Publish::Queue(name) | Publish::Topic(name) | Publish::Exchange(name, _)) = to;
+        let slots = self.slots_in(namespace, to);
+        let mut walk = Walk::default();
+        let (mut exchange, mut is_undeclared) = (ExchangeId::DEFAULT, false);
+        match to {
+            Publish::Queue(_) => {
+                let queue = self.find_queue(namespace, name).ok_or(Refusal::NoSuchQueue)?;
+                walk.queues.push(queue);
+            }
+            Publish::Topic(_) => {
+                let own = self.exchange_named(namespace, name);
+                exchange = self.walk_topic(&mut walk, (namespace, name, own), headers)?;
+                is_undeclared = own.is_none();
+            }
+            Publish::Exchange(_, key) => {
+                let found = self.find_exchange(namespace, name);
+                // Before anything is bound to the exchange of all topics, it leads to these.
+                let found = match found {
+                    None if name == ALL_TOPICS => self.find_topic(namespace, key),
+                    found => Some(found.ok_or(Refusal::NoSuchExchange)?),
+                };
+                if let Some(id) = found {
+                    self.walk(&mut walk, id, key, headers)?;
+                    exchange = id;
+                }
+            }
+        }
+        once(&mut walk.queues);
+        let is_limited = |id: &QueueId| self.queues.get(*id).is_some_and(|queue| queue.is_limited);
+        let is_limited = walk.queues.iter().any(is_limited);
+        let mut durable = Vec::new();
+        for queue in walk.queues.iter().filter(|queue| queue.is_durable()) {
+            durable.extend_from_slice(&queue.0.to_le_bytes());
+        }
+        let transient = walk.queues.iter().copied().filter(|queue| !queue.is_durable()).collect();
+        Ok(Route {
+            slots,
+            version: self.floor.routes.at(slots),
+            exchange,
+            with_key: walk.with_name.unwrap_or(walk.through.len()),
+            through: walk.through.into(),
+            is_branched: walk.is_branched,
+            is_undeclared,
+            durable: durable.into(),
+            transient,
+            is_limited,
+            needs_headers: walk.needs_headers,
+        })
+    }
+
+    /// What a route to a destination hangs on, whether there is one or not.
+    pub fn slots(&self, session: SessionId, to: Publish<'_>) -> Slots {
+        let who = self.floor.sessions.get(session.0);
+        who.map_or_else(Slots::default, |who| self.slots_in(who.namespace, to))
+    }
+
+    fn slots_in(&self, namespace: NamespaceId, to: Publish<'_>) -> Slots {
+        let (name, key) = match to {
+            Publish::Queue(name) => return Slots::of_name(namespace, name),
+            Publish::Topic(name) => (name, &b""[..]),
+            Publish::Exchange(name, key) => (name, key),
+        };
+        let slots_of = |found: Option<&Exchange>, name, key| match found {
+            Some(there) => Slots::of(there.id, there.spec.kind, key),
+            None => Slots::of_name(namespace, name),
+        };
+        let found = self.exchange_named(namespace, name);
+        let slots = slots_of(found, name, key);
+        match to {
+            Publish::Exchange(ALL_TOPICS, key) => match std::str::from_utf8(key) {
+                Ok(topic) => {
+                    let own = self.exchange_named(namespace, topic);
+                    Slots::of_topic(slots_of(own, topic, b""), slots)
+                }
+                Err(_) => slots,
+            },
+            Publish::Topic(name) if found.is_none_or(Exchange::is_topic) => {
+                let all = self.exchange_named(namespace, ALL_TOPICS);
+                Slots::of_topic(slots, slots_of(all, ALL_TOPICS, name.as_bytes()))
+            }
+            _ => slots,
+        }
+    }
+
+    /// The counters that routes hang on.
+    pub fn generations(&self) -> &Generations {
+        &self.floor.routes
+    }
+
+    /// Returns true if a route still holds.
+    pub fn is_current(&self, route: &Route) -> bool {
+        route.version == self.floor.routes.at(route.slots)
+    }
+
+    /// No kept route holds any more: what somebody may do has changed.
+    pub fn forget_routes(&mut self) {
+        self.floor.routes.raise_all();
+    }
+
+    fn exchange_named(&self, namespace: NamespaceId, name: &str) -> Option<&Exchange> {
+        self.ledger.exchanges.get(&self.find_exchange(namespace, name)?)
+    }
+
+    /// The topic of which a key on [`ALL_TOPICS`] is the name.
+    fn find_topic(&self, namespace: NamespaceId, key: &[u8]) -> Option<ExchangeId> {
+        let found = self.exchange_named(namespace, std::str::from_utf8(key).ok()?);
+        found.filter(|there| there.is_topic()).map(|there| there.id)
+    }
+
+    fn find_all_topics(&self, namespace: NamespaceId) -> Option<ExchangeId> {
+        let found = self.exchange_named(namespace, ALL_TOPICS);
+        found.filter(|there| there.has_all_topics()).map(|there| there.id)
+    }
+
+    /// Follows a message for a topic, of which `own` is the exchange if it was declared. Gives the
+    /// exchange that it comes through first.
+    fn walk_topic(
+        &self,
+        walk: &mut Walk,
+        (namespace, name, own): (NamespaceId, &str, Option<&Exchange>),
+        headers: Option<&[Header<'_>]>,
+    ) -> Result<ExchangeId, Refusal> {
+        if let Some(own) = own {
+            self.walk(walk, own.id, b"", headers)?;
+            if !own.is_topic() {
+                // An exchange of another kind can be published to like a topic, but is none.
+                return Ok(own.id);
+            }
+        } else if has_wildcard(name.as_bytes()) {
+            // A pattern is for those who listen.
+            return Err(Refusal::NoSuchTopic);
+        }
+        let all = self.find_all_topics(namespace);
+        if let Some(all) = all {
+            walk.with_name = Some(walk.through.len());
+            self.walk(walk, all, name.as_bytes(), headers)?;
+        }
+        own.map(|own| own.id).or(all).ok_or(Refusal::NoSuchTopic)
+    }
+
+    /// Follows a message from one exchange on.
+    fn walk(
+        &self,
+        walk: &mut Walk,
+        first: ExchangeId,
+        key: &[u8],
+        headers: Option<&[Header<'_>]>,
+    ) -> Result<(), Refusal> {
+        if self.ledger.exchanges.get(&first).is_some_and(|there| there.spec.is_internal) {
+            return Err(Refusal::ExchangeInternal);
+        }
+        let mut found = Vec::new();
+        let mut at = walk.through.len();
+        walk.enter(first);
+        while let Some(id) = walk.through.get(at) {
+            at += 1;
+            let exchange = self.ledger.exchanges.get(id);
+            let Some(exchange) = exchange.filter(|there| !self.is_going(there.id)) else {
+                continue;
+            };
+            if exchange.spec.kind == ExchangeKind::Headers && headers.is_none() {
+                walk.needs_headers = true;
+                continue;
+            }
+            found.clear();
+            self.find_targets(exchange, key, headers.unwrap_or_default(), &mut found);
+            if found.is_empty()
+                && let Some(alternate) = exchange.spec.alternate
+            {
+                walk.branch(alternate);
+            }
+            for target in &found {
+                match target {
+                    Target::Queue(queue) => walk.queues.push(*queue),
+                    Target::Exchange(exchange) => walk.branch(*exchange),
+                }
+            }
+            if exchange.has_all_topics()
+                && let Some(topic) = self.find_topic(exchange.namespace, key)
+            {
+                walk.enter(topic);
+            }
+            if walk.queues.len() > TARGETS_MAX {
+                once(&mut walk.queues);
+            }
+            if walk.queues.len() > TARGETS_MAX || walk.through.len() > ROUTE_EXCHANGES_MAX {
+                return Err(Refusal::TooManyTargets);
+            }
+        }
+        Ok(())
+    }
+
+    /// Where one exchange sends a message, but for what is about to go.
+    pub(crate) fn find_targets(
+        &self,
+        exchange: &Exchange,
+        key: &[u8],
+        headers: &[Header<'_>],
+        found: &mut Vec<Target>,
+    ) {
+        let pending = &self.floor.pending;
+        let stays = |target: Target| match target {
+            Target::Queue(id) => !pending.gone_queues.contains(&id),
+            Target::Exchange(id) => !pending.gone_exchanges.contains(&id),
+        };
+        let both = [&self.ledger.bindings, &self.floor.bindings];
+        let tables = both.into_iter().filter_map(|bindings| bindings.of(exchange.id));
+        if exchange.spec.kind == ExchangeKind::Hash {
+            let chosen = tables.filter_map(|table| table.choose(key, stays));
+            let best = chosen.reduce(|best, next| if next.0.beats(best.0) { next } else { best });
+            found.extend(best.map(|(_, target)| target));
+            return;
+        }
+        for table in tables {
+            table.find(key, headers, found);
+        }
+        if !pending.gone_queues.is_empty() || !pending.gone_exchanges.is_empty() {
+            found.retain(|target| stays(*target));
+        }
+    }
+
+    fn is_going(&self, exchange: ExchangeId) -> bool {
+        self.floor.pending.gone_exchanges.contains(&exchange)
+    }
+
+    /// Routes that a binding is about have to be found again.
+    pub(crate) fn binding_changed(&mut self, exchange: ExchangeId, key: &[u8]) {
+        let Some(there) = self.ledger.exchanges.get(&exchange) else { return };
+        if self.is_fed(exchange) {
+            self.floor.routes.raise_all();
+        } else {
+            self.floor.routes.raise(slot_of_binding(exchange, there.spec.kind, key));
+        }
+    }
+
+    /// Routes through an exchange have to be found again.
+    pub(crate) fn exchange_changed(&mut self, exchange: ExchangeId) {
+        if self.is_fed(exchange) {
+            self.floor.routes.raise_all();
+        } else {
+            self.floor.routes.raise_exchange(exchange);
+        }
+    }
+
+    /// Routes to a queue, and to what its name may mean, have to be found again.
+    pub(crate) fn queue_changed(&mut self, id: QueueId) {
+        if let Some(queue) = self.queues.get(id) {
+            self.floor.routes.raise_name(queue.namespace, queue.name.as_str());
+        }
+        let target = Target::Queue(id);
+        let both = [&self.ledger.bindings, &self.floor.bindings];
+        let leading = both.into_iter().flat_map(|bindings| bindings.leading_to(target));
+        let leading: Vec<_> = leading.map(|(exchange, key)| (exchange, key.clone())).collect();
+        for (exchange, key) in leading {
+            self.binding_changed(exchange, &key);
+        }
+    }
+
+    /// Routes to the name of an exchange that is new have to be found again.
+    pub(crate) fn exchange_appeared(&mut self, namespace: NamespaceId, name: &str) {
+        let all = self.find_all_topics(namespace);
+        if all.is_some_and(|all| self.is_bound_to(all)) {
+            self.floor.routes.raise_all();
+        } else {
+            self.floor.routes.raise_name(namespace, name);
+        }
+    }
+
+    /// Returns true if other exchanges send messages to that one, be it as a topic.
+    fn is_fed(&self, exchange: ExchangeId) -> bool {
+        let there = self.ledger.exchanges.get(&exchange).filter(|there| there.is_topic());
+        let all = there.and_then(|there| self.find_all_topics(there.namespace));
+        self.is_bound_to(exchange) || all.is_some_and(|all| self.is_bound_to(all))
+    }
+
+    fn is_bound_to(&self, exchange: ExchangeId) -> bool {
+        self.ledger.alternates.contains_key(&exchange)
+            || self.ledger.bindings.leading_to(Target::Exchange(exchange)).next().is_some()
+    }
+}
+
+fn once(queues: &mut Vec<QueueId>) {
+    if queues.len() > 1 {
+        queues.sort_unstable();
+        queues.dedup();
+    }
+}

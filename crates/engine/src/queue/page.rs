@@ -1,0 +1,317 @@
+//! Pages: the entries of one chunk, written once, read when they are needed again.
+//!
+//! ```text
+//!   queue u32 │ count u32 │ base u64 │ count × distance u32 │ count × size u32 │ rare columns
+//!     rare columns:  count × deadline u64 │ not before u64 │ ordering key u64 │ admitted u64
+//!                    │ priority u8
+//! ```
+//!
+//! Little-endian. `base` is the number of the first message, distances from it rise strictly; a
+//! deadline of all ones is none. Who was alive, and which of the rare columns there are, stands in
+//! the root of the snapshot. The kind of the page's frame is the first if there are none, the
+//! second if there are deadlines only, and else the third. A page of the fourth kind has
+//! deduplication keys: hash u128 │ message u64 │ until u64 each.
+
+use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
+use crate::conditions::{Conditions, PRIORITY_MAX};
+use crate::limits::CHUNK_ENTRIES;
+use crate::name::QueueId;
+use crate::queue::chunk::{Bits, Chunk, Columns, Outline, Rare, Row, next_bit};
+use crate::state::dedup::UsedKey;
+use std::sync::Arc;
+use thiserror::Error;
+
+/// Bytes before the columns.
+const HEAD_BYTES: usize = 16;
+
+/// What never changes and is written once, under a number.
+#[derive(Debug)]
+pub struct Page {
+    /// Its number, which is its seq in the state lane.
+    pub number: u64,
+    pub(crate) contents: Contents,
+}
+
+/// What a page has.
+#[derive(Debug)]
+pub(crate) enum Contents {
+    /// The entries of one chunk.
+    Entries { queue: QueueId, base: u64, columns: Arc<Columns> },
+    /// Deduplication keys.
+    Keys(Arc<Vec<UsedKey>>),
+}
+
+impl Page {
+    /// The kind of its frame in the log.
+    pub const KIND: u8 = 0x30;
+    /// The same for a page with deadlines.
+    pub const KIND_WITH_DEADLINES: u8 = 0x31;
+
+    /// The same for one with other rare columns.
+    pub const KIND_WITH_MORE: u8 = 0x33;
+    /// The same for one with deduplication keys.
+    pub const KIND_OF_KEYS: u8 = 0x34;
+
+    /// Its kind.
+    pub fn kind(&self) -> u8 {
+        let Contents::Entries { columns, .. } = &self.contents else { return Self::KIND_OF_KEYS };
+        match columns.outline().mask {
+            0 => Self::KIND,
+            Rare::DEADLINES => Self::KIND_WITH_DEADLINES,
+            _ => Self::KIND_WITH_MORE,
+        }
+    }
+
+    /// How many bytes it has.
+    pub fn size(&self) -> usize {
+        match &self.contents {
+            Contents::Entries { columns, .. } => {
+                HEAD_BYTES + columns.rows.len() * (8 + row_bytes(columns.outline().mask))
+            }
+            Contents::Keys(keys) => keys.len() * UsedKey::BYTES,
+        }
+    }
+
+    /// Appends its bytes.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.reserve(self.size());
+        let (queue, base, columns) = match &self.contents {
+            Contents::Entries { queue, base, columns } => (queue, base, columns),
+            Contents::Keys(keys) => return put_keys(out, keys),
+        };
+        let Columns { rows, rare } = &**columns;
+        put_u32(out, queue.0);
+        put_count(out, rows.len());
+        put_u64(out, *base);
+        for row in rows {
+            put_u32(out, row.delta);
+        }
+        for row in rows {
+            put_u32(out, row.size);
+        }
+        if let Some(rare) = rare {
+            put_rare(out, rare);
+        }
+    }
+}
+
+/// What the rare columns take for each entry.
+pub(crate) fn row_bytes(mask: u8) -> usize {
+    let wide = mask & (Rare::DEADLINES | Rare::NOT_BEFORES | Rare::KEYS | Rare::TIMES);
+    wide.count_ones() as usize * 8 + usize::from(mask & Rare::PRIORITIES != 0)
+}
+
+/// Writes the rare columns that there are.
+pub(crate) fn put_rare(out: &mut Vec<u8>, rare: &Rare) {
+    for column in [&rare.deadlines, &rare.not_befores, &rare.keys, &rare.times] {
+        for number in column {
+            put_u64(out, *number);
+        }
+    }
+    out.extend_from_slice(&rare.priorities);
+}
+
+/// Writes deduplication keys.
+pub(crate) fn put_keys(out: &mut Vec<u8>, keys: &[UsedKey]) {
+    for UsedKey { hash, seq, until_ms } in keys {
+        out.extend_from_slice(&hash.to_le_bytes());
+        put_u64(out, *seq);
+        put_u64(out, *until_ms);
+    }
+}
+
+/// Reads deduplication keys, whose messages rise.
+pub(crate) fn take_keys(bytes: &[u8]) -> Option<Vec<UsedKey>> {
+    let (whole, rest) = bytes.as_chunks::<{ UsedKey::BYTES }>();
+    let mut keys: Vec<UsedKey> = Vec::with_capacity(whole.len());
+    for key in whole {
+        let (hash, numbers) = key.split_first_chunk::<16>()?;
+        let (numbers, _) = numbers.as_chunks::<8>();
+        let [seq, until_ms] = numbers else { return None };
+        let (seq, until_ms) = (u64::from_le_bytes(*seq), u64::from_le_bytes(*until_ms));
+        keys.push(UsedKey { hash: u128::from_le_bytes(*hash), seq, until_ms });
+    }
+    let is_rising = keys.is_sorted_by(|a, b| a.seq < b.seq);
+    (rest.is_empty() && is_rising).then_some(keys)
+}
+
+/// Reads the rare columns of so many entries.
+pub(crate) fn take_rare(
+    mask: u8,
+    count: usize,
+    input: &mut Input<'_>,
+) -> Result<Option<Box<Rare>>, Bad> {
+    let mut rare = Rare::default();
+    let wide = [
+        (Rare::DEADLINES, &mut rare.deadlines),
+        (Rare::NOT_BEFORES, &mut rare.not_befores),
+        (Rare::KEYS, &mut rare.keys),
+        (Rare::TIMES, &mut rare.times),
+    ];
+    for (_, column) in wide.into_iter().filter(|(bit, _)| mask & bit != 0) {
+        let (numbers, _) = input.take(count * 8)?.as_chunks::<8>();
+        column.extend(numbers.iter().map(|bytes| u64::from_le_bytes(*bytes)));
+    }
+    if mask & Rare::PRIORITIES != 0 {
+        rare.priorities = input.take(count)?.to_vec();
+        if rare.priorities.iter().any(|priority| *priority > PRIORITY_MAX) {
+            return Err(input.bad("a priority"));
+        }
+    }
+    Ok((mask != 0).then(|| Box::new(rare)))
+}
+
+/// Why bytes are not the page that was asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum PageError {
+    /// It has too few or too many bytes.
+    #[error("a page of {count} entries has {found} bytes")]
+    Length {
+        /// Entries it says it has.
+        count: u64,
+        /// Bytes there are.
+        found: u64,
+    },
+    /// Its entries are of another chunk.
+    #[error(
+        "the page is of queue {queue} from message {base} on, and not the one that was asked for"
+    )]
+    Another {
+        /// The queue it says it is of.
+        queue: u32,
+        /// The first message it says it has.
+        base: u64,
+    },
+    /// Its entries are not in order, or do not add up to what the snapshot says.
+    #[error("the entries of the page of queue {queue} from message {base} on do not fit together")]
+    Entries {
+        /// The queue it says it is of.
+        queue: u32,
+        /// The first message it says it has.
+        base: u64,
+    },
+}
+
+/// A page could not be had.
+#[derive(Debug, Error)]
+pub enum LoadError<E> {
+    /// Whoever loads pages could not read it.
+    #[error("{0}")]
+    Unreadable(E),
+    /// It is not the page that was asked for.
+    #[error("page {page}: {cause}")]
+    Page {
+        /// Its number.
+        page: u64,
+        /// What is wrong with it.
+        cause: PageError,
+    },
+}
+
+/// Which chunk a page says it is of: the queue and the first message.
+pub(crate) fn owner(bytes: &[u8]) -> Option<(QueueId, u64)> {
+    let mut input = Input::new(bytes);
+    let queue = QueueId(input.u32().ok()?);
+    input.u32().ok()?;
+    Some((queue, input.u64().ok()?))
+}
+
+/// What a chunk that is not in memory expects of its page.
+#[derive(Debug, Clone)]
+pub struct Cold {
+    /// The number of the page.
+    pub page: u64,
+    queue: QueueId,
+    base: u64,
+    len: u32,
+    last_delta: u32,
+    bytes: u64,
+    outline: Outline,
+    bits: Bits,
+}
+
+impl Cold {
+    pub(crate) fn new(queue: QueueId, base: u64, chunk: &Chunk) -> Self {
+        let Chunk { page, len, last_delta, bytes, outline, bits, lender, .. } = *chunk;
+        let queue = lender.unwrap_or(queue);
+        Self { page, queue, base, len, last_delta, bytes, outline, bits }
+    }
+
+    /// The queue that the page names.
+    pub fn queue(&self) -> QueueId {
+        self.queue
+    }
+
+    /// The number of the first message of the chunk.
+    pub fn first(&self) -> u64 {
+        self.base
+    }
+
+    /// The number of its last message.
+    pub fn last(&self) -> u64 {
+        self.base + u64::from(self.last_delta)
+    }
+
+    /// Shows number, size and conditions of every living message.
+    pub fn decode(
+        &self,
+        bytes: &[u8],
+        see: &mut dyn FnMut(u64, u32, Conditions),
+    ) -> Result<(), PageError> {
+        let columns = self.columns(bytes)?;
+        let mut next = next_bit(&self.bits, 0);
+        while let Some(index) = next {
+            let has = columns.rare.as_ref().map(|rare| rare.at(index)).unwrap_or_default();
+            let Row { delta, size } = columns.rows[index];
+            see(self.base + u64::from(delta), size, has);
+            next = next_bit(&self.bits, index + 1);
+        }
+        Ok(())
+    }
+
+    /// The columns that a page holds, if it is the right one and makes sense.
+    pub(crate) fn columns(&self, bytes: &[u8]) -> Result<Columns, PageError> {
+        let short = |count| PageError::Length { count, found: bytes.len() as u64 };
+        let mut input = Input::new(bytes);
+        let (Ok(queue), Ok(count), Ok(base)) = (input.u32(), input.u32(), input.u64()) else {
+            return Err(short(0));
+        };
+        let each = 8 + row_bytes(self.outline.mask);
+        if count as usize > CHUNK_ENTRIES || input.left() != count as usize * each {
+            return Err(short(u64::from(count)));
+        }
+        if (QueueId(queue), base) != (self.queue, self.base) || count != self.len {
+            return Err(PageError::Another { queue, base });
+        }
+        let (plain, rare) = bytes[HEAD_BYTES..].split_at(count as usize * 8);
+        let (numbers, _) = plain.as_chunks::<4>();
+        let (deltas, sizes) = numbers.split_at(count as usize);
+        let row = |(delta, size): (&[u8; 4], &[u8; 4])| Row {
+            delta: u32::from_le_bytes(*delta),
+            size: u32::from_le_bytes(*size),
+        };
+        let rows = deltas.iter().zip(sizes).map(row).collect();
+        let rare = take_rare(self.outline.mask, count as usize, &mut Input::new(rare));
+        let rare = rare.map_err(|_| PageError::Entries { queue, base })?;
+        let columns = Columns { rows, rare };
+        let is_rising = columns.rows.is_sorted_by(|a, b| a.delta < b.delta);
+        let is_last = columns.rows.last().map(|row| row.delta) == Some(self.last_delta);
+        let is_alike = columns.outline() == self.outline;
+        if is_rising && is_last && is_alike && self.sum(&columns) == self.bytes {
+            Ok(columns)
+        } else {
+            Err(PageError::Entries { queue, base })
+        }
+    }
+
+    fn sum(&self, columns: &Columns) -> u64 {
+        let mut sum = 0;
+        let mut next = next_bit(&self.bits, 0);
+        while let Some(index) = next {
+            // No bit is set behind the last entry: the root was checked for that.
+            sum += u64::from(columns.rows.get(index).map_or(0, |row| row.size));
+            next = next_bit(&self.bits, index + 1);
+        }
+        sum
+    }
+}

@@ -1,0 +1,5 @@
+//! Queue settings: their values, and the table that describes them.
+
+pub mod options;
+pub mod policies;
+pub mod policy;

@@ -1,0 +1,349 @@
+//! The one table of queue policies: a row for each.
+
+use crate::conditions::PRIORITY_MAX;
+use crate::limits::{
+    CREDIT_MAX, MAX_ATTEMPTS_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX, QUEUE_BYTES_MAX,
+    QUEUE_LENGTH_MAX, TTL_MS_MAX, UNUSED_MS_MIN, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN,
+};
+use crate::setting::options::Overflow;
+use crate::setting::policies::Backoff;
+use crate::setting::policy::{Access, Policy, PolicyForm, VISIBILITY};
+
+const YES_NO: &str = "yes or no";
+
+const OVERFLOWS: &[(&str, &str)] = &[
+    ("reject", "Refuse the new message"),
+    ("block", "Make the publisher wait"),
+    ("drop-oldest", "Drop the oldest message, and count it"),
+];
+
+/// All policies, in the order in which records have them.
+pub const POLICIES: &[Policy] = &[
+    Policy {
+        name: "durable",
+        form: PolicyForm::YesNo,
+        range: (0, 1),
+        takes: YES_NO,
+        about: "Keep the queue and its messages when the broker stops",
+        tag: 0,
+        access: Access::Number(
+            |of| Some(of.durable.into()),
+            |of, value| of.options.durable = value == 1,
+        ),
+    },
+    Policy {
+        name: "exclusive",
+        form: PolicyForm::YesNo,
+        range: (0, 1),
+        takes: YES_NO,
+        about: "Let only this connection use the queue, and delete it when the connection ends; \
+                needs `durable` to be off",
+        tag: 0,
+        access: Access::Number(
+            |of| Some(of.exclusive.into()),
+            |of, value| of.options.exclusive = value == 1,
+        ),
+    },
+    Policy {
+        name: "visibility",
+        form: PolicyForm::Milliseconds,
+        range: (VISIBILITY_MS_MIN, VISIBILITY_MS_MAX),
+        takes: "milliseconds from 100 to 43200000 (12 hours)",
+        about: "Redeliver a message that was not acknowledged within this time",
+        tag: VISIBILITY,
+        access: Access::Number(
+            |of| Some(of.visibility_ms),
+            |of, value| of.options.visibility_ms = value,
+        ),
+    },
+    Policy {
+        name: "auto_delete",
+        form: PolicyForm::YesNo,
+        range: (0, 1),
+        takes: YES_NO,
+        about: "Delete the queue when its last consumer leaves",
+        tag: 2,
+        access: Access::Number(
+            |of| Some(of.auto_delete.into()),
+            |of, value| of.options.auto_delete = value == 1,
+        ),
+    },
+    Policy {
+        name: "max_length",
+        form: PolicyForm::Count,
+        range: (1, QUEUE_LENGTH_MAX),
+        takes: "a number of messages from 1 to 1099511627776 (2⁴⁰)",
+        about: "Hold at most this many messages, delivered but unacknowledged ones included",
+        tag: 3,
+        access: Access::Number(|of| of.max_length, |of, value| of.options.max_length = Some(value)),
+    },
+    Policy {
+        name: "max_bytes",
+        form: PolicyForm::Bytes,
+        range: (1, QUEUE_BYTES_MAX),
+        takes: "a number of bytes from 1 to 1125899906842624 (1 PiB)",
+        about: "Hold at most this many bytes of messages",
+        tag: 4,
+        access: Access::Number(|of| of.max_bytes, |of, value| of.options.max_bytes = Some(value)),
+    },
+    Policy {
+        name: "max_message_bytes",
+        form: PolicyForm::Bytes,
+        range: (1, MESSAGE_BYTES_MAX as u64),
+        takes: "a number of bytes from 1 to 16908288 (16 MiB and 128 KiB)",
+        about: "Refuse larger messages than this",
+        tag: 5,
+        access: Access::Number(
+            |of| of.max_message_bytes.map(u64::from),
+            |of, value| of.options.max_message_bytes = u32::try_from(value).ok(),
+        ),
+    },
+    Policy {
+        name: "overflow",
+        form: PolicyForm::Word(OVERFLOWS),
+        range: (1, OVERFLOWS.len() as u64),
+        takes: "reject, block or drop-oldest",
+        about: "What to do with a new message when the queue is full",
+        tag: 6,
+        access: Access::Number(
+            |of| Some(of.overflow as u64),
+            |of, value| {
+                let word = u8::try_from(value).ok().and_then(Overflow::from_number);
+                of.options.overflow = word.unwrap_or_default();
+            },
+        ),
+    },
+    Policy {
+        name: "message_ttl",
+        form: PolicyForm::Milliseconds,
+        range: (1, TTL_MS_MAX),
+        takes: "milliseconds from 1 to 3153600000000 (100 years)",
+        about: "Drop messages that have waited for this long",
+        tag: 7,
+        access: Access::Number(
+            |of| of.message_ttl_ms,
+            |of, value| of.options.message_ttl_ms = Some(value),
+        ),
+    },
+    Policy {
+        name: "expires",
+        form: PolicyForm::Milliseconds,
+        range: (UNUSED_MS_MIN, TTL_MS_MAX),
+        takes: "milliseconds from 100 to 3153600000000 (100 years)",
+        about: "Delete the queue when nobody has used it for this long",
+        tag: 8,
+        access: Access::Number(|of| of.expires_ms, |of, value| of.options.expires_ms = Some(value)),
+    },
+    Policy {
+        name: "max_attempts",
+        form: PolicyForm::Count,
+        range: (1, MAX_ATTEMPTS_MAX as u64),
+        takes: "a number from 1 to 65534",
+        about: "After this many failed attempts to process a message, make it a dead letter",
+        tag: 9,
+        access: Access::Number(
+            |of| of.max_attempts.map(u64::from),
+            |of, value| of.options.max_attempts = u16::try_from(value).ok(),
+        ),
+    },
+    Policy {
+        name: "retry_delay",
+        form: PolicyForm::Milliseconds,
+        range: (1, TTL_MS_MAX),
+        takes: "milliseconds from 1 to 3153600000000 (100 years)",
+        about: "Wait this long before a message that failed is delivered again",
+        tag: 10,
+        access: Access::Number(|of| of.retry_delay_ms, |of, value| of.retry_delay_ms = Some(value)),
+    },
+    Policy {
+        name: "retry_backoff",
+        form: PolicyForm::Word(BACKOFFS),
+        range: (1, BACKOFFS.len() as u64),
+        takes: "fixed or exponential",
+        about: "How the delay grows with each failed attempt",
+        tag: 11,
+        access: Access::Number(
+            |of| Some(of.retry_backoff as u64),
+            |of, value| {
+                of.retry_backoff = if value == 2 { Backoff::Exponential } else { Backoff::Fixed };
+            },
+        ),
+    },
+    Policy {
+        name: "retry_delay_max",
+        form: PolicyForm::Milliseconds,
+        range: (1, TTL_MS_MAX),
+        takes: "milliseconds from 1 to 3153600000000 (100 years)",
+        about: "Let an exponential delay grow no further than this",
+        tag: 12,
+        access: Access::Number(
+            |of| Some(of.retry_delay_max_ms),
+            |of, value| of.retry_delay_max_ms = value,
+        ),
+    },
+    Policy {
+        name: "retry_jitter",
+        form: PolicyForm::YesNo,
+        range: (0, 1),
+        takes: YES_NO,
+        about: "Shorten each delay by up to a half, at random, so that retries spread out",
+        tag: 13,
+        access: Access::Number(
+            |of| Some(of.retry_jitter.into()),
+            |of, value| of.retry_jitter = value == 1,
+        ),
+    },
+    Policy {
+        name: "dead_letter",
+        form: PolicyForm::Text,
+        range: (1, DEAD_LETTER_BYTES_MAX),
+        takes: "queue:NAME, topic:NAME, exchange:NAME, or none",
+        about: "Where messages go that were rejected, expired, failed too often or had no room; \
+                with `max_attempts` the usual place is the queue NAME/dead",
+        tag: 14,
+        access: Access::Text(
+            |of| of.dead_letter.as_ref(),
+            |of, value| of.dead_letter = Some(value),
+        ),
+    },
+    Policy {
+        name: "dead_letter_key",
+        form: PolicyForm::Text,
+        range: (0, NAME_BYTES_MAX as u64),
+        takes: "a routing key of at most 255 bytes",
+        about: "The routing key that dead letters get; the usual one is that of the message",
+        tag: 15,
+        access: Access::Text(
+            |of| of.dead_letter_key.as_ref(),
+            |of, value| of.dead_letter_key = Some(value),
+        ),
+    },
+    Policy {
+        name: "single_active",
+        form: PolicyForm::YesNo,
+        range: (0, 1),
+        takes: YES_NO,
+        about: "Give all messages to one consumer; the next one takes over when it is gone",
+        tag: 16,
+        access: Access::Number(
+            |of| Some(of.single_active.into()),
+            |of, value| of.single_active = value == 1,
+        ),
+    },
+    Policy {
+        name: "paused",
+        form: PolicyForm::YesNo,
+        range: (0, 1),
+        takes: YES_NO,
+        about: "Deliver nothing until this is off again; messages still come in",
+        tag: 17,
+        access: Access::Number(|of| Some(of.paused.into()), |of, value| of.paused = value == 1),
+    },
+    Policy {
+        name: "max_priority",
+        form: PolicyForm::Count,
+        range: (0, PRIORITY_MAX as u64),
+        takes: "a number from 0 to 31",
+        about: "Treat higher priorities of messages as this one; 0 keeps the order in which they \
+                came",
+        tag: 18,
+        access: Access::Number(
+            |of| Some(of.max_priority.into()),
+            |of, value| of.max_priority = u8::try_from(value).unwrap_or(PRIORITY_MAX),
+        ),
+    },
+    Policy {
+        name: "dedup_window",
+        form: PolicyForm::Milliseconds,
+        range: (0, DEDUP_WINDOW_MS_MAX),
+        takes: "milliseconds from 0 (off) to 604800000 (7 days)",
+        about: "Take a second message with the same deduplication key within this time for the \
+                first one sent again",
+        tag: 19,
+        access: Access::Number(
+            |of| Some(of.dedup_window_ms),
+            |of, value| of.dedup_window_ms = value,
+        ),
+    },
+    Policy {
+        name: "retain",
+        form: PolicyForm::Milliseconds,
+        range: (1, TTL_MS_MAX),
+        takes: "milliseconds from 1 to 3153600000000 (100 years)",
+        about: "Keep messages for this long after they came, also when they are acknowledged, so \
+                that the queue can be rewound",
+        tag: 20,
+        access: Access::Number(|of| of.retain_ms, |of, value| of.retain_ms = Some(value)),
+    },
+    Policy {
+        name: "retain_bytes",
+        form: PolicyForm::Bytes,
+        range: (1, QUEUE_BYTES_MAX),
+        takes: "a number of bytes from 1 to 1125899906842624 (1 PiB)",
+        about: "Keep at most this many bytes of acknowledged messages",
+        tag: 21,
+        access: Access::Number(|of| of.retain_bytes, |of, value| of.retain_bytes = Some(value)),
+    },
+    Policy {
+        name: "fair_share",
+        form: PolicyForm::YesNo,
+        range: (0, 1),
+        takes: YES_NO,
+        about: "Let ordering keys take turns, so that one with many messages does not hold up the \
+                others",
+        tag: 22,
+        access: Access::Number(
+            |of| Some(of.fair_share.into()),
+            |of, value| of.fair_share = value == 1,
+        ),
+    },
+    Policy {
+        name: "key_concurrency",
+        form: PolicyForm::Count,
+        range: (1, CREDIT_MAX as u64),
+        takes: "a number from 1 to 65535",
+        about: "With `fair_share`: deliver at most this many messages of an ordering key before \
+                some are acknowledged",
+        tag: 23,
+        access: Access::Number(
+            |of| of.key_concurrency.map(u64::from),
+            |of, value| of.key_concurrency = u32::try_from(value).ok(),
+        ),
+    },
+    Policy {
+        name: "key_rate",
+        form: PolicyForm::Count,
+        range: (1, 1_000_000),
+        takes: "a number from 1 to 1000000",
+        about: "With `fair_share`: deliver at most this many messages of an ordering key a second",
+        tag: 24,
+        access: Access::Number(
+            |of| of.key_rate.map(u64::from),
+            |of, value| of.key_rate = u32::try_from(value).ok(),
+        ),
+    },
+    Policy {
+        name: "key_weights",
+        form: PolicyForm::Text,
+        range: (1, KEY_WEIGHTS_BYTES_MAX),
+        takes: "KEY=WEIGHT,KEY=WEIGHT with weights from 1 to 1000",
+        about: "With `fair_share`: how many messages these ordering keys get in their turn; others \
+                get one",
+        tag: 25,
+        access: Access::Text(
+            |of| of.key_weights.as_ref(),
+            |of, value| of.key_weights = Some(value),
+        ),
+    },
+];
+
+/// Longest time for which a deduplication key counts.
+const DEDUP_WINDOW_MS_MAX: u64 = 7 * 86_400_000;
+/// Longest list of weights.
+const KEY_WEIGHTS_BYTES_MAX: u64 = 60_000;
+
+const BACKOFFS: &[(&str, &str)] =
+    &[("fixed", "Always the same"), ("exponential", "Twice as long after each failed attempt")];
+
+/// A kind and a name.
+const DEAD_LETTER_BYTES_MAX: u64 = 9 + NAME_BYTES_MAX as u64;

@@ -1,0 +1,278 @@
+//! What depends on records alone, beside the messages of queues: replicated, hashed, kept in
+//! snapshots.
+//!
+//! [`Ledger::apply`] is total. It never refuses, never routes, never looks at a clock. A record
+//! for something already gone is a counted no-op, so that the same records always lead to the
+//! same ledger, whatever happened on the floor. Numbers rise in the log and are never reused, so
+//! a declaration or message with a number that was seen before is such a record too: a prefix
+//! applied twice changes nothing.
+
+use crate::exchange::bindings::Bindings;
+use crate::exchange::{Exchange, Target, bindable};
+use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
+use crate::record::Record;
+use crate::state::dedup::UsedKeys;
+use crate::state::schedule::Schedule;
+use crate::state::task::{Task, WorkerId};
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+
+/// Names of one namespace.
+#[derive(Debug)]
+pub(crate) struct Namespace {
+    pub(crate) name: Name,
+    pub(crate) exchanges: BTreeMap<Name, ExchangeId>,
+    pub(crate) queues: BTreeMap<Name, QueueId>,
+}
+
+/// What records say of everything but messages.
+#[derive(Debug)]
+pub(crate) struct Ledger {
+    pub(crate) term: u64,
+    pub(crate) block: u64,
+    /// Messages below may have been handed over without a trace of it.
+    pub(crate) suspect_below: u64,
+    pub(crate) namespaces: BTreeMap<NamespaceId, Namespace>,
+    /// Which namespace a name means.
+    pub(crate) namespace_names: BTreeMap<Name, NamespaceId>,
+    pub(crate) exchanges: BTreeMap<ExchangeId, Exchange>,
+    /// Of how many exchanges each is the alternate.
+    pub(crate) alternates: BTreeMap<ExchangeId, u32>,
+    /// Bindings of durable queues and of exchanges.
+    pub(crate) bindings: Bindings,
+    pub(crate) next_namespace: u32,
+    pub(crate) next_exchange: u32,
+    pub(crate) next_queue: u32,
+    pub(crate) next_worker: u32,
+    /// Work that was begun and is not done.
+    pub(crate) workers: BTreeMap<WorkerId, Task>,
+    /// Deduplication keys.
+    pub(crate) used_keys: UsedKeys,
+    pub(crate) schedules: BTreeMap<(NamespaceId, Name), Schedule>,
+    pub(crate) last_seq: u64,
+}
+
+impl Default for Ledger {
+    fn default() -> Self {
+        let mut namespaces = BTreeMap::new();
+        let mut namespace_names = BTreeMap::new();
+        if let Ok(name) = Name::new(b"/") {
+            namespace_names.insert(name.clone(), NamespaceId::DEFAULT);
+            namespaces.insert(NamespaceId::DEFAULT, Namespace::new(name));
+        }
+        Self {
+            term: 0,
+            block: 0,
+            suspect_below: 0,
+            namespaces,
+            namespace_names,
+            exchanges: BTreeMap::new(),
+            alternates: BTreeMap::new(),
+            bindings: Bindings::default(),
+            next_namespace: 1,
+            next_exchange: 1,
+            next_queue: 0,
+            next_worker: 0,
+            workers: BTreeMap::new(),
+            used_keys: UsedKeys::default(),
+            schedules: BTreeMap::new(),
+            last_seq: 0,
+        }
+    }
+}
+
+impl Namespace {
+    pub(crate) fn new(name: Name) -> Self {
+        Self { name, exchanges: BTreeMap::new(), queues: BTreeMap::new() }
+    }
+}
+
+impl Ledger {
+    /// Applies one fact that is not about messages. `has_queue` knows which queues there are.
+    /// Returns false if it changes nothing.
+    pub(crate) fn apply(
+        &mut self,
+        record: &Record<'_>,
+        has_queue: impl Fn(QueueId) -> bool,
+    ) -> bool {
+        match *record {
+            Record::Opened { term, block } => {
+                self.term = self.term.max(term);
+                self.block = self.block.max(block);
+                true
+            }
+            Record::CutShort { below } => {
+                self.suspect_below = self.suspect_below.max(below);
+                true
+            }
+            Record::BlockReserved { block } => {
+                self.block = self.block.max(block);
+                true
+            }
+            Record::WorkerBegun { id, kind, queue, below } => {
+                let begins = is_new(id.0, &mut self.next_worker) && has_queue(queue);
+                if begins {
+                    self.workers.insert(id, Task { kind, queue, below });
+                }
+                begins
+            }
+            Record::WorkerEnded { id } => self.workers.remove(&id).is_some(),
+            Record::NamespaceDeclared { id, name } => {
+                if !is_new(id.0, &mut self.next_namespace) {
+                    return false;
+                }
+                let Ok(name) = Name::new(name.as_bytes()) else { return false };
+                self.add_namespace(id, name);
+                true
+            }
+            Record::ExchangeDeclared { id, namespace, name, spec } => {
+                if !is_new(id.0, &mut self.next_exchange) {
+                    return false;
+                }
+                let Ok(name) = Name::new(name.as_bytes()) else { return false };
+                let Some(space) = self.namespaces.get_mut(&namespace) else { return false };
+                space.exchanges.insert(name.clone(), id);
+                self.add_exchange(Exchange { id, namespace, name, spec });
+                true
+            }
+            Record::ExchangeDeleted { id } => self.delete_exchange(id),
+            Record::QueueDeclared { id, namespace, ref name, .. } => {
+                if !id.is_durable() || !is_new(id.0, &mut self.next_queue) {
+                    return false;
+                }
+                let Some(space) = self.namespaces.get_mut(&namespace) else { return false };
+                space.queues.insert(name.clone(), id);
+                true
+            }
+            Record::Bound { exchange, queue, key } => {
+                has_queue(queue) && self.bind(exchange, key, Target::Queue(queue))
+            }
+            Record::Unbound { exchange, queue, key } => {
+                self.bindings.unbind(exchange, key, Target::Queue(queue))
+            }
+            Record::ExchangeBound { from, to, key } => {
+                self.exchanges.contains_key(&to) && self.bind(from, key, Target::Exchange(to))
+            }
+            Record::ExchangeUnbound { from, to, key } => {
+                self.bindings.unbind(from, key, Target::Exchange(to))
+            }
+            Record::KeyUsed { key, time_ms } => self.used_keys.add(key, time_ms),
+            _ => self.apply_schedule(record),
+        }
+    }
+
+    fn apply_schedule(&mut self, record: &Record<'_>) -> bool {
+        let (Record::ScheduleSet { namespace, name, .. }
+        | Record::ScheduleEnded { namespace, name }
+        | Record::ScheduleRan { namespace, name, .. }) = *record
+        else {
+            return false;
+        };
+        let Ok(name) = Name::new(name.as_bytes()) else { return false };
+        let key = (namespace, name);
+        match *record {
+            Record::ScheduleSet { definition, done_ms, template, size, .. } => {
+                let there = self.schedules.get(&key);
+                let ran_ms = there.map_or(0, |there| there.ran_ms);
+                let is_new = there.is_none_or(|there| there.template < template);
+                if is_new && self.namespaces.contains_key(&namespace) {
+                    let definition = definition.into();
+                    let set = Schedule { definition, template, size, done_ms, ran_ms };
+                    self.schedules.insert(key, set);
+                }
+                is_new
+            }
+            Record::ScheduleRan { done_ms, ran_ms, .. } => {
+                let Some(there) = self.schedules.get_mut(&key) else { return false };
+                let has_changed = done_ms > there.done_ms || ran_ms > there.ran_ms;
+                there.done_ms = there.done_ms.max(done_ms);
+                there.ran_ms = there.ran_ms.max(ran_ms);
+                has_changed
+            }
+            _ => self.schedules.remove(&key).is_some(),
+        }
+    }
+
+    pub(crate) fn add_namespace(&mut self, id: NamespaceId, name: Name) {
+        self.namespace_names.entry(name.clone()).or_insert(id);
+        self.namespaces.insert(id, Namespace::new(name));
+    }
+
+    pub(crate) fn add_exchange(&mut self, exchange: Exchange) {
+        if let Some(alternate) = exchange.spec.alternate {
+            *self.alternates.entry(alternate).or_insert(0) += 1;
+        }
+        self.exchanges.insert(exchange.id, exchange);
+    }
+
+    /// Adds a binding from an exchange that is there, if the key says something to it.
+    pub(crate) fn bind(&mut self, exchange: ExchangeId, key: &[u8], target: Target) -> bool {
+        let Some(there) = self.exchanges.get(&exchange) else { return false };
+        let kind = there.spec.kind;
+        bindable(kind, key) && self.bindings.bind((exchange, there.namespace, kind), key, target)
+    }
+
+    fn delete_exchange(&mut self, id: ExchangeId) -> bool {
+        let Some(gone) = self.exchanges.remove(&id) else { return false };
+        if let Some(space) = self.namespaces.get_mut(&gone.namespace)
+            && space.exchanges.get(&gone.name) == Some(&id)
+        {
+            space.exchanges.remove(&gone.name);
+        }
+        if let Some(alternate) = gone.spec.alternate
+            && let Some(count) = self.alternates.get_mut(&alternate)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.alternates.remove(&alternate);
+            }
+        }
+        self.bindings.forget_exchange(id);
+        self.bindings.forget_target(Target::Exchange(id));
+        true
+    }
+
+    /// Forgets a queue that is gone.
+    pub(crate) fn delete_queue(&mut self, id: QueueId, namespace: NamespaceId, name: &Name) {
+        if let Some(space) = self.namespaces.get_mut(&namespace)
+            && space.queues.get(name) == Some(&id)
+        {
+            space.queues.remove(name);
+        }
+        self.bindings.forget_target(Target::Queue(id));
+        self.workers.retain(|_, task| task.queue != id);
+    }
+
+    /// Adds all it says to a hash, but who has which queue.
+    pub(crate) fn hash_into(&self, hasher: &mut impl Hasher) {
+        (self.term, self.block, self.suspect_below, self.last_seq).hash(hasher);
+        (self.next_namespace, self.next_exchange, self.next_queue).hash(hasher);
+        for (id, space) in &self.namespaces {
+            (id, &space.name, &space.exchanges, &space.queues).hash(hasher);
+        }
+        for (id, exchange) in &self.exchanges {
+            (id, exchange.id, exchange.namespace, &exchange.name, exchange.spec).hash(hasher);
+        }
+        for (exchange, table) in self.bindings.iter() {
+            for (key, target) in table.iter() {
+                (exchange, key, target).hash(hasher);
+            }
+        }
+        (self.next_worker, &self.workers).hash(hasher);
+        for key in self.used_keys.parts.iter().flat_map(|part| &*part.keys) {
+            key.hash(hasher);
+        }
+        for schedule in &self.schedules {
+            schedule.hash(hasher);
+        }
+    }
+}
+
+/// Returns true if a number was not given before; from now on it was. The highest one never is.
+fn is_new(number: u32, next: &mut u32) -> bool {
+    let is_new = number >= *next && number < u32::MAX;
+    if is_new {
+        *next = number + 1;
+    }
+    is_new
+}

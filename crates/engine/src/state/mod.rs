@@ -1,0 +1,15 @@
+//! The data that the engine holds. This directory has no `impl Engine`.
+//!
+//! `durable.rs` follows from records alone. `volatile.rs` belongs to this process: sessions,
+//! subscriptions, prefetch counts and leases.
+
+pub(crate) mod credit;
+pub(crate) mod dedup;
+pub(crate) mod durable;
+pub(crate) mod queues;
+pub(crate) mod quota;
+pub(crate) mod schedule;
+pub mod session;
+pub mod subscription;
+pub mod task;
+pub mod volatile;
