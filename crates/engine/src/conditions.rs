@@ -4,13 +4,11 @@
 //! of its queue: the numbers stand in its record, so that every replay comes to the same.
 
 use crate::exchange::hash::hash;
-use crate::queue::QueuePolicies;
+pub use crate::limits::PRIORITY_MAX;
+use crate::setting::QueuePolicies;
 
 /// A time that never comes: stands where there is no deadline.
 pub const NEVER: u64 = u64::MAX;
-
-/// The highest priority; what is higher counts as this.
-pub const PRIORITY_MAX: u8 = 31;
 
 /// What the record of a message says of its delivery. Times are milliseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! What the outside is asked to do. Buffers are reused; deliveries come in runs.
 
 use crate::delivery::{Cause, Lease};
+use crate::id::SubscriptionId;
 use crate::name::QueueId;
 use crate::slab::Key;
-use crate::state::subscription::SubscriptionId;
 
 /// One message handed over to one subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

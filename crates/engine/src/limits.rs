@@ -57,3 +57,9 @@ const _: () = assert!(CREDIT_MAX < LEASES_MAX);
 const _: () = assert!(VISIBILITY_MS_MIN < VISIBILITY_MS_DEFAULT);
 const _: () = assert!(VISIBILITY_MS_DEFAULT < VISIBILITY_MS_MAX);
 const _: () = assert!((TURN_MESSAGES_MAX as usize) < STEP_MESSAGES_MAX);
+
+/// Names, bindings or slots that one page looks at.
+pub(crate) const LOOKED_AT_MAX: usize = 1000;
+
+/// The highest priority; what is higher counts as this.
+pub const PRIORITY_MAX: u8 = 31;

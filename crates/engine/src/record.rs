@@ -3,10 +3,9 @@
 use crate::conditions::Conditions;
 use crate::delivery::{Attempts, Cause, ReturnCause};
 use crate::exchange::ExchangeSpec;
+use crate::id::WorkerId;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
-use crate::queue::QueuePolicies;
-use crate::state::dedup::UsedKey;
-use crate::state::task::{WorkerId, WorkerKind};
+use crate::setting::QueuePolicies;
 use std::sync::Arc;
 
 /// Sequence numbers `first..=last` of one queue. Every message of the queue in between is meant.
@@ -312,4 +311,42 @@ impl<'a> Targets<'a> {
         let (whole, _) = self.0.as_chunks::<4>();
         whole.iter().map(|bytes| QueueId(u32::from_le_bytes(*bytes)))
     }
+}
+
+/// What a worker does. The numbers are part of the log's format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[repr(u8)]
+pub enum WorkerKind {
+    /// Takes the ready messages out of a queue.
+    Purge = 1,
+}
+
+impl WorkerKind {
+    /// The kind with that number.
+    pub fn from_number(number: u8) -> Option<Self> {
+        (number == Self::Purge as u8).then_some(Self::Purge)
+    }
+
+    /// A word for people.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Purge => "purge",
+        }
+    }
+}
+
+/// The first message with a deduplication key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct UsedKey {
+    /// Stands for the destination and the key.
+    pub hash: u128,
+    /// The message.
+    pub seq: u64,
+    /// From then on another message with the key is a new one, in milliseconds since 1970.
+    pub until_ms: u64,
+}
+
+impl UsedKey {
+    /// What one takes in a page and a root.
+    pub(crate) const BYTES: usize = 32;
 }

@@ -5,16 +5,17 @@
 //! and leaves by a record like any other.
 
 use crate::access::Operation;
-use crate::admin::topology::{Admission, Topology, valid};
+use crate::admin::topology::valid;
 use crate::engine::Engine;
 use crate::exchange::{
     ALL_TOPICS, BindTo, ExchangeKind, ExchangeOptions, ExchangeSpec, Key, Target, bindable,
 };
+use crate::id::SessionId;
 use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX};
 use crate::name::{ExchangeId, Name, NamespaceId};
 use crate::record::Record;
 use crate::refusal::Refusal;
-use crate::state::volatile::SessionId;
+use crate::state::topology::{Admission, Topology};
 
 impl Engine {
     pub(crate) fn declare_exchange<'a>(

@@ -5,11 +5,11 @@ use crate::conditions::Conditions;
 use crate::delivery::Attempts;
 use crate::effect::Effects;
 use crate::engine::Engine;
+use crate::id::SessionId;
 use crate::name::QueueId;
 use crate::queue::Queue;
 use crate::queue::chunks::{Entry, Next, Position};
 use crate::refusal::Refusal;
-use crate::state::volatile::SessionId;
 use std::collections::BTreeMap;
 
 /// What a message of a queue waits for. More may be added in later releases.

@@ -5,15 +5,15 @@
 //! [`LOOKED_AT_MAX`] of them, give or take the subscriptions of one session.
 
 use crate::access::Operation;
-use crate::admin::list::LOOKED_AT_MAX;
 use crate::engine::Engine;
 use crate::exchange::{BindTo, Key, Target};
+use crate::id::{SessionId, SubscriptionId};
+use crate::limits::LOOKED_AT_MAX;
 use crate::name::{ExchangeId, Name};
 use crate::refusal::Refusal;
 use crate::slab;
 use crate::state::session::Session;
-use crate::state::subscription::{Settling, Subscription, SubscriptionId};
-use crate::state::volatile::SessionId;
+use crate::state::subscription::{Settling, Subscription};
 
 /// A session as a list shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]

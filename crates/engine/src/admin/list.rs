@@ -7,15 +7,13 @@
 use crate::access::Operation;
 use crate::engine::Engine;
 use crate::exchange::{BindTo, Exchange, ExchangeKind, ExchangeSpec, Key, Target};
+use crate::id::SessionId;
+use crate::limits::LOOKED_AT_MAX;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::{Queue, QueueCounts, QueueOptions, QueuePolicies};
 use crate::refusal::Refusal;
-use crate::state::volatile::SessionId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-
-/// Names, bindings or slots that one page looks at.
-pub(crate) const LOOKED_AT_MAX: usize = 1000;
 
 /// A queue as a list shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,7 +4,11 @@ pub(crate) mod binding;
 pub(crate) mod browse;
 pub(crate) mod connections;
 pub(crate) mod list;
+pub(crate) mod quota;
+#[cfg(test)]
+mod quota_tests;
 pub(crate) mod rewind;
 pub(crate) mod route_preview;
 pub(crate) mod sample;
+pub(crate) mod schedule;
 pub(crate) mod topology;

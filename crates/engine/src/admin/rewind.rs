@@ -1,14 +1,14 @@
 //! Going back in time: messages that a queue keeps are delivered again, in it or in a fork of it.
 
 use crate::access::Operation;
-use crate::admin::topology::Admission;
 use crate::effect::Effects;
 use crate::engine::Engine;
+use crate::id::SessionId;
 use crate::name::QueueId;
 use crate::queue::Queue;
 use crate::record::Record;
 use crate::refusal::Refusal;
-use crate::state::volatile::SessionId;
+use crate::state::topology::Admission;
 
 /// Where somebody wants to go back to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,13 +1,15 @@
 //! Which way a message goes, for people who look: the bindings that lead it on.
 
 use crate::access::Operation;
-use crate::admin::list::{LOOKED_AT_MAX, ListedBinding};
-use crate::engine::{Engine, Publish, Route};
+use crate::admin::list::ListedBinding;
+use crate::engine::Engine;
 use crate::exchange::{Exchange, ExchangeKind, Key, Table, Target};
+use crate::id::SessionId;
+use crate::limits::LOOKED_AT_MAX;
 use crate::message::Header;
 use crate::name::Name;
 use crate::refusal::Refusal;
-use crate::state::volatile::SessionId;
+use crate::state::route::{Publish, Route};
 
 /// The way of a message, as far as a session may look at it.
 #[derive(Debug, Clone)]

@@ -1,28 +1,19 @@
 //! Looking at all queues from time to time, a part of them in each step.
 
 use crate::access::Principal;
-use crate::admin::list::LOOKED_AT_MAX;
 use crate::consume::moving::dead_letter_queue;
-use crate::engine::{Engine, Publish};
+use crate::engine::Engine;
+use crate::id::SessionId;
+use crate::limits::LOOKED_AT_MAX;
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::chunks::{Next, Position};
+use crate::queue::totals::Totals;
 use crate::queue::{DeadLetters, Overflow, Queue, QueueCounts};
-use crate::state::volatile::SessionId;
+use crate::state::route::Publish;
 use std::sync::Arc;
 
 /// Messages that are looked at to find the one that waits.
 const WAITING_MAX: usize = 64;
-
-/// What a queue did since the opening.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Totals {
-    /// Messages that came into it; what it had at the opening is among them.
-    pub published: u64,
-    /// Messages that it handed over.
-    pub delivered: u64,
-    /// Messages that were handled or rejected.
-    pub settled: u64,
-}
 
 /// A queue as a round sees it.
 #[derive(Debug, Clone)]

@@ -7,77 +7,17 @@
 use crate::delivery::{Cause, Outcome};
 use crate::effect::{Cancelled, Effects};
 use crate::engine::Engine;
-use crate::exchange::{BindTo, ExchangeOptions, Target, bindable};
+use crate::exchange::{Target, bindable};
+use crate::id::{SessionId, SubscriptionId};
 use crate::limits::{BINDINGS_MAX, QUEUES_MAX, STEP_MESSAGES_MAX};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
-use crate::queue::{Queue, QueueOptions, QueuePolicies};
+use crate::queue::{Queue, QueuePolicies};
 use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::state::credit::Credit;
 use crate::state::session::check_name;
-use crate::state::subscription::SubscriptionId;
-use crate::state::volatile::SessionId;
+use crate::state::topology::{Admission, GIVEN, Topology};
 use std::sync::Arc;
-
-/// A request to change what exists.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Topology<'a> {
-    /// Make a namespace.
-    DeclareNamespace(&'a str),
-    /// Make an exchange, or see that it exists like this.
-    DeclareExchange(&'a str, ExchangeOptions<'a>),
-    /// Remove an exchange with its bindings.
-    DeleteExchange {
-        /// Which.
-        name: &'a str,
-        /// Only if there is no binding from it.
-        if_unused: bool,
-    },
-    /// Make a queue, or see that it exists like this.
-    DeclareQueue(&'a str, QueueOptions),
-    /// The same with any of its policies.
-    DeclareQueueWith(&'a str, &'a QueuePolicies),
-    /// Give a queue other policies. `durable` and `exclusive` stay as they are.
-    ChangeQueue(&'a str, &'a QueuePolicies),
-    /// Remove a queue with its messages.
-    DeleteQueue {
-        /// Which.
-        name: &'a str,
-        /// Only if it holds no message.
-        if_empty: bool,
-        /// Only if it has no subscription.
-        if_unused: bool,
-    },
-    /// Make an exchange route to a queue or exchange.
-    Bind {
-        /// From.
-        exchange: &'a str,
-        /// To.
-        to: BindTo<'a>,
-        /// With this key.
-        key: &'a [u8],
-    },
-    /// End that.
-    Unbind {
-        /// From.
-        exchange: &'a str,
-        /// To.
-        to: BindTo<'a>,
-        /// With this key.
-        key: &'a [u8],
-    },
-}
-
-/// What has to happen for an admitted request.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Admission<'a> {
-    /// Log this record, and apply it when it is committed.
-    Log(Record<'a>),
-    /// Nothing: it is so already.
-    Done,
-    /// The same is in flight: it is so once everything logged so far is committed.
-    Pending,
-}
 
 impl Engine {
     /// Decides a change of topology.
@@ -522,9 +462,6 @@ impl Engine {
         Ok(id)
     }
 }
-
-/// What names begin with that the broker gives to queues.
-pub(crate) const GIVEN: &str = "$q.";
 
 pub(crate) fn valid(name: &str) -> Result<Name, Refusal> {
     Name::new(name.as_bytes()).map_err(|_| Refusal::BadName)

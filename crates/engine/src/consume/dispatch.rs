@@ -7,6 +7,7 @@
 use crate::delivery::{Cause, Lease};
 use crate::effect::{Delivery, DeliveryRun, Effects};
 use crate::engine::Engine;
+use crate::id::SubscriptionId;
 use crate::limits::{STEP_BYTES_MAX, STEP_MESSAGES_MAX, TURN_MESSAGES_MAX};
 use crate::name::QueueId;
 use crate::queue::consumers::Turn;
@@ -14,7 +15,7 @@ use crate::queue::leases::Leases;
 use crate::queue::{Need, Queue, Taken};
 use crate::slab::Slab;
 use crate::state::session::Session;
-use crate::state::subscription::{Settling, Subscription, SubscriptionId};
+use crate::state::subscription::{Settling, Subscription};
 use crate::state::volatile::Floor;
 use std::collections::BTreeSet;
 

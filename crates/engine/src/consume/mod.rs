@@ -2,6 +2,7 @@
 
 pub(crate) mod dispatch;
 pub(crate) mod moving;
+pub(crate) mod prefetch;
 pub(crate) mod revocation;
 pub(crate) mod settle;
 pub(crate) mod settle_by_id;

@@ -6,10 +6,10 @@
 //! in its old queue, and what made it a dead letter does so again.
 
 use crate::access::Operation;
-use crate::admin::topology::Admission;
 use crate::delivery::Cause;
 use crate::effect::Effects;
-use crate::engine::{Engine, Publish, Route};
+use crate::engine::Engine;
+use crate::id::SessionId;
 use crate::limits::{NAME_BYTES_MAX, STEP_MESSAGES_MAX};
 use crate::message::Header;
 use crate::name::{Name, QueueId};
@@ -17,7 +17,8 @@ use crate::queue::chunks::{Entry, Next};
 use crate::queue::ready::Rank;
 use crate::queue::{Leaving, Need, Overflow, Queue, QueueOptions, QueuePolicies};
 use crate::refusal::Refusal;
-use crate::state::volatile::SessionId;
+use crate::state::route::{Publish, Route};
+use crate::state::topology::Admission;
 
 /// Messages that a queue of dead letters holds if nobody declared it.
 pub const DEAD_LETTERS_MAX: u64 = 100_000;

@@ -10,10 +10,9 @@ use crate::delivery::{Cause, Lease, Outcome, ReturnCause};
 use crate::effect::{Cancelled, Effects};
 use crate::engine::Engine;
 use crate::exchange::Target;
+use crate::id::{SessionId, SubscriptionId};
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::{ExchangeId, QueueId};
-use crate::state::subscription::SubscriptionId;
-use crate::state::volatile::SessionId;
 use std::sync::Arc;
 
 impl Engine {

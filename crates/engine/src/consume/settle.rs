@@ -3,13 +3,12 @@
 use crate::delivery::{Cause, Handle, Lease, Outcome, ReturnCause, Selector, Verdict, outcome};
 use crate::effect::Effects;
 use crate::engine::Engine;
+use crate::id::{SessionId, SubscriptionId};
 use crate::limits::{STEP_MESSAGES_MAX, TTL_MS_MAX, VISIBILITY_MS_MAX};
 use crate::queue::Need;
 use crate::queue::leases::Open;
 use crate::record::Record;
 use crate::refusal::Refusal;
-use crate::state::subscription::SubscriptionId;
-use crate::state::volatile::SessionId;
 
 /// Longest text of a consumer that is kept with a message, in bytes.
 const TEXT_BYTES_MAX: usize = 512;

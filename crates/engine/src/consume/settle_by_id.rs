@@ -7,11 +7,11 @@ use crate::consume::settle::check_verdict;
 use crate::delivery::{Cause, Handle, Lease, Outcome, ReturnCause, Verdict, outcome};
 use crate::effect::Effects;
 use crate::engine::Engine;
+use crate::id::SessionId;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::QueueId;
 use crate::queue::chunks::{Entry, Next, Position};
 use crate::refusal::Refusal;
-use crate::state::volatile::SessionId;
 use std::collections::BTreeMap;
 
 /// Where a message of a queue was found.

@@ -5,14 +5,15 @@ use crate::consume::dispatch::delivery;
 use crate::delivery::{Cause, Lease};
 use crate::effect::{Delivery, Effects};
 use crate::engine::Engine;
+use crate::id::{SessionId, SubscriptionId};
 use crate::limits::{CREDIT_MAX, SUBSCRIPTIONS_MAX, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
 use crate::name::QueueId;
 use crate::queue::Need;
 use crate::queue::leases::OpenList;
 use crate::refusal::Refusal;
 use crate::state::credit::Credit;
-use crate::state::subscription::{Settling, Share, SubscribeOptions, Subscription, SubscriptionId};
-use crate::state::volatile::{Floor, SessionId};
+use crate::state::subscription::{Settling, Share, SubscribeOptions, Subscription};
+use crate::state::volatile::Floor;
 
 impl Engine {
     /// Begins a subscription on a queue.

@@ -3,20 +3,7 @@
 use crate::delivery::{Cause, Handle, Lease, Outcome};
 use crate::engine::Engine;
 use crate::name::QueueId;
-use crate::state::volatile::Floor;
-
-/// How a watched delivery ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Closed {
-    /// The delivery.
-    pub lease: Lease,
-    /// The word of its [`Cause`] or [`ReturnCause`](crate::ReturnCause).
-    pub outcome: &'static str,
-    /// Whether its consumer could not handle the message.
-    pub is_failure: bool,
-    /// What the consumer said; mostly nothing.
-    pub text: String,
-}
+use crate::state::volatile::{Closed, Floor};
 
 impl Engine {
     /// Has [`Self::take_closed`] report a delivery. Returns its queue; `None` if it is not open.

@@ -1,9 +1,9 @@
 //! The bindings of all exchanges, found from either end: a queue that goes takes its own with it
 //! without a look at anybody else's.
 
+use crate::exchange::tally::Tally;
 use crate::exchange::{ExchangeKind, Key, Table, Target};
 use crate::name::{ExchangeId, NamespaceId};
-use crate::state::quota::Tally;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Every binding that records (or the floor) know.

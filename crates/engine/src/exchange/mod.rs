@@ -11,6 +11,7 @@ pub mod generations;
 pub mod hash;
 pub mod headers;
 mod table;
+pub(crate) mod tally;
 mod trie;
 
 use crate::limits::NAME_BYTES_MAX;

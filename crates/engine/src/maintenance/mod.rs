@@ -4,3 +4,4 @@
 pub(crate) mod corrupt;
 pub mod live_set;
 pub(crate) mod paging;
+pub(crate) mod purge;

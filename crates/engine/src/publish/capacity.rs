@@ -13,11 +13,12 @@
 //! Queues without limits pay nothing: their routes say that there is nothing to look at.
 
 use crate::effect::Effects;
-use crate::engine::{Engine, Route};
+use crate::engine::Engine;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::QueueId;
 use crate::queue::{Need, Overflow};
 use crate::refusal::Refusal;
+use crate::state::route::Route;
 
 /// Why a message is not admitted into its queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

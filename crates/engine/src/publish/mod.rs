@@ -2,4 +2,5 @@
 
 pub(crate) mod cache_warming;
 pub(crate) mod capacity;
+pub(crate) mod dedup;
 pub(crate) mod route;

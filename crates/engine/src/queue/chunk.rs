@@ -21,8 +21,8 @@
 //! them but those that are kept; `earliest` and `priorities` are about all entries, dead ones
 //! included.
 
-use crate::conditions::{Conditions, NEVER, PRIORITY_MAX};
-use crate::limits::CHUNK_ENTRIES;
+use crate::conditions::{Conditions, NEVER};
+use crate::limits::{CHUNK_ENTRIES, PRIORITY_MAX};
 use crate::name::QueueId;
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 //! so these get something only while it cannot take more. Where one consumer is to get everything,
 //! nobody else stands in line until it is gone and all that it had open is closed.
 
-use crate::state::subscription::SubscriptionId;
+use crate::id::SubscriptionId;
 use std::collections::VecDeque;
 
 /// A place in line: the consumer and its priority.

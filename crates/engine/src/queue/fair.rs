@@ -12,6 +12,7 @@ use crate::conditions::{Conditions, NEVER};
 use crate::effect::Effects;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::queue::QueuePolicies;
+use crate::setting::policies::weights_in;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use std::collections::{BTreeSet, VecDeque};
@@ -190,17 +191,6 @@ impl Fair {
         self.keys.values_mut().for_each(|key| key.waiting.clear());
         self.sorted = 0;
     }
-}
-
-/// The keys and weights that a text says: `gold=5,silver=2`; `None` if it says something else.
-pub(crate) fn weights_in(text: &str) -> Option<Vec<(&[u8], u32)>> {
-    text.split(',').map(weight_in).collect()
-}
-
-fn weight_in(part: &str) -> Option<(&[u8], u32)> {
-    let (key, weight) = part.trim().rsplit_once('=')?;
-    let weight = weight.parse().ok().filter(|weight| (1..=1000).contains(weight))?;
-    (!key.is_empty()).then_some((key.as_bytes(), weight))
 }
 
 impl Queue {

@@ -2,10 +2,10 @@
 //! handing over, so that "all up to this one" and "give back everything" walk a list.
 
 use crate::delivery::Lease;
+use crate::id::SubscriptionId;
 use crate::limits::LEASES_MAX;
 use crate::name::QueueId;
 use crate::queue::Taken;
-use crate::state::subscription::SubscriptionId;
 
 const NIL: u32 = u32::MAX;
 

@@ -26,11 +26,12 @@ pub mod page;
 pub(crate) mod ready;
 pub(crate) mod retention;
 pub(crate) mod stored;
+pub(crate) mod totals;
 
-use crate::admin::sample::Totals;
 use crate::conditions::{Conditions, NEVER};
 use crate::delivery::{Attempts, Cause, ReturnCause};
 use crate::effect::Effects;
+use crate::id::SubscriptionId;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 pub use crate::setting::options::{Overflow, QueueOptions};
@@ -38,7 +39,6 @@ pub use crate::setting::policies::{Backoff, DeadLetters, QueuePolicies};
 pub use crate::setting::policy::{BadValue, POLICIES, Policy, PolicyForm, PolicyValue};
 pub use crate::setting::{options, policies, policy};
 use crate::slab::Key;
-use crate::state::subscription::SubscriptionId;
 use chunks::{Entry, Next, Position, split};
 pub(crate) use consumers::Consumers;
 use disuse::Disuse;
@@ -49,6 +49,7 @@ use ready::{Rank, Ready};
 use retention::Retention;
 use std::collections::{BTreeMap, VecDeque};
 use stored::{Appended, Past, Stored};
+use totals::Totals;
 
 /// Numbers that say how a queue is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

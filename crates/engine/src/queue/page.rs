@@ -13,11 +13,11 @@
 //! deduplication keys: hash u128 │ message u64 │ until u64 each.
 
 use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
-use crate::conditions::{Conditions, PRIORITY_MAX};
-use crate::limits::CHUNK_ENTRIES;
+use crate::conditions::Conditions;
+use crate::limits::{CHUNK_ENTRIES, PRIORITY_MAX};
 use crate::name::QueueId;
 use crate::queue::chunk::{Bits, Chunk, Columns, Outline, Rare, Row, next_bit};
-use crate::state::dedup::UsedKey;
+use crate::record::UsedKey;
 use std::sync::Arc;
 use thiserror::Error;
 

@@ -10,7 +10,7 @@
 //! comes back, it is in `back`, which is looked at before the cursors. All that begins empty with
 //! the process: after a restart the cursors begin at the first message and sort again.
 
-use crate::conditions::PRIORITY_MAX;
+use crate::limits::PRIORITY_MAX;
 use crate::queue::chunks::{Chunks, Entry, Next, Position};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;

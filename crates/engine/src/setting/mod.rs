@@ -3,3 +3,6 @@
 pub mod options;
 pub mod policies;
 pub mod policy;
+
+pub(crate) use options::QueueOptions;
+pub(crate) use policies::QueuePolicies;

@@ -1,7 +1,7 @@
 //! All policies of a queue.
 
-use crate::conditions::PRIORITY_MAX;
-use crate::queue::QueueOptions;
+use crate::limits::PRIORITY_MAX;
+use crate::setting::QueueOptions;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -173,4 +173,15 @@ impl QueuePolicies {
         let half = delay_ms / 2;
         delay_ms - crate::exchange::hash::mix(salt ^ u64::from(failed)) % (half + 1)
     }
+}
+
+/// The keys and weights that a text says: `gold=5,silver=2`; `None` if it says something else.
+pub(crate) fn weights_in(text: &str) -> Option<Vec<(&[u8], u32)>> {
+    text.split(',').map(weight_in).collect()
+}
+
+pub(crate) fn weight_in(part: &str) -> Option<(&[u8], u32)> {
+    let (key, weight) = part.trim().rsplit_once('=')?;
+    let weight = weight.parse().ok().filter(|weight| (1..=1000).contains(weight))?;
+    (!key.is_empty()).then_some((key.as_bytes(), weight))
 }

@@ -9,16 +9,18 @@
 //! [`Engine::snapshot_done`]. Only then do chunks know their pages, and may their entries leave
 //! memory. A snapshot that was not finished leaves no trace; the numbers it gave are void.
 
+mod decode;
 mod more;
 mod root;
 
 pub use crate::queue::page;
+use crate::state::snapshots::{Fresh, Snapshots};
 
 use crate::engine::Engine;
 use crate::queue::Need;
 use crate::queue::page::Page;
 use crate::state::task::Worker;
-use root::{Fresh, Paging};
+use root::Paging;
 use thiserror::Error;
 
 /// What to do with something that commit 2a4f856 still read and this version does not.
@@ -42,19 +44,6 @@ pub struct RestoreError {
     pub at: usize,
     /// What is wrong there.
     pub what: &'static str,
-}
-
-/// What snapshots left behind.
-#[derive(Debug, Default)]
-pub(crate) struct Snapshots {
-    /// Pages that the last finished one refers to.
-    finished: Vec<u64>,
-    /// Pages that the one being written refers to, and those of them that are new.
-    unfinished: Vec<u64>,
-    fresh: Vec<Fresh>,
-    fresh_keys: Vec<(u64, u64)>,
-    /// Bytes of the last root: the next one is about as long.
-    root_bytes: usize,
 }
 
 impl Engine {
@@ -109,7 +98,7 @@ impl Engine {
         let mut engine = Self::default();
         let snapshots = &mut engine.snapshots;
         snapshots.root_bytes = root.len();
-        let (ledger, queues) = root::decode(root, &mut snapshots.finished)
+        let (ledger, queues) = decode::decode(root, &mut snapshots.finished)
             .map_err(|bad| RestoreError { at: bad.at, what: bad.what })?;
         engine.floor.routes.raise_all();
         engine.floor.leases.begin_term(ledger.term);

@@ -10,11 +10,9 @@
 //! its turn again when something of the session is settled. One that has no room itself gets it
 //! when something of its own is. Until then others may take the message that did not fit.
 
-use crate::engine::Engine;
-use crate::slab::Key;
+use crate::id::SubscriptionId;
 use crate::state::session::Session;
-use crate::state::subscription::{Share, Subscription, SubscriptionId};
-use crate::state::volatile::SessionId;
+use crate::state::subscription::{Share, Subscription};
 
 /// What is open, and what may be.
 #[derive(Debug, Clone, Copy)]
@@ -33,7 +31,7 @@ impl Credit {
         credit
     }
 
-    fn set(&mut self, messages_max: Option<u32>, bytes_max: Option<u64>) {
+    pub(crate) fn set(&mut self, messages_max: Option<u32>, bytes_max: Option<u64>) {
         self.messages_max = messages_max.unwrap_or(u32::MAX);
         self.bytes_max = bytes_max.unwrap_or(u64::MAX);
     }
@@ -78,41 +76,6 @@ impl Session {
         if subscription.share != Share::Starved {
             subscription.share = Share::Starved;
             self.starved.push(id);
-        }
-    }
-}
-
-impl Engine {
-    /// Lets so much of a session be open at a time, over all its subscriptions; `None` means no
-    /// bound. What is open stays so.
-    pub fn set_credit(&mut self, session: SessionId, messages: Option<u32>, bytes: Option<u64>) {
-        let Some(who) = self.floor.sessions.get_mut(session.0) else { return };
-        who.credit.set(messages, bytes);
-        if !who.is_counted {
-            who.is_counted = true;
-            let claims = who.claims;
-            for id in who.subscriptions.iter().filter(|id| claims != Some(**id)) {
-                if let Some(subscription) = self.floor.subscriptions.get_mut(id.0) {
-                    subscription.share = Share::Counted;
-                    who.credit.open(subscription.credit.messages, subscription.credit.bytes);
-                }
-            }
-        }
-        self.feed(session.0);
-    }
-
-    /// Gives the starved subscriptions of a session their turns, in the order in which they lost
-    /// them, if there is room.
-    pub(crate) fn feed(&mut self, session: Key) {
-        let Some(who) = self.floor.sessions.get_mut(session) else { return };
-        if who.starved.is_empty() || !who.credit.has_room() {
-            return;
-        }
-        for id in std::mem::take(&mut who.starved) {
-            if let Some(subscription) = self.floor.subscriptions.get_mut(id.0) {
-                subscription.share = Share::Counted;
-                self.offer_turn(id);
-            }
         }
     }
 }

@@ -4,8 +4,7 @@
 //! once the last of its windows is over, so that what is remembered follows from records alone. A
 //! snapshot writes each full part once, as a page; opening a folder reads them all.
 
-use crate::engine::{Engine, Route};
-use crate::name::QueueId;
+use crate::record::UsedKey;
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashTable};
 use std::collections::VecDeque;
@@ -15,22 +14,6 @@ use std::sync::Arc;
 pub(crate) const PART_KEYS: usize = 1024;
 /// Keys that are remembered; beyond that the oldest are forgotten before their time.
 pub const DEDUP_KEYS_MAX: usize = 1 << 20;
-
-/// The first message with a deduplication key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct UsedKey {
-    /// Stands for the destination and the key.
-    pub hash: u128,
-    /// The message.
-    pub seq: u64,
-    /// From then on another message with the key is a new one, in milliseconds since 1970.
-    pub until_ms: u64,
-}
-
-impl UsedKey {
-    /// What one takes in a page and a root.
-    pub(crate) const BYTES: usize = 32;
-}
 
 /// Keys that came one after another.
 #[derive(Debug, Clone, Default)]
@@ -61,7 +44,7 @@ pub(crate) struct UsedKeys {
     first: u64,
     places: HashTable<u64>,
     /// Keys that were forgotten while they still counted.
-    forgotten: u64,
+    pub(crate) forgotten: u64,
 }
 
 /// The table takes a part of what is a hash already.
@@ -190,9 +173,9 @@ impl UsedKeys {
 #[derive(Debug, Default)]
 pub(crate) struct LooseKeys {
     /// Those whose record is on its way.
-    in_flight: HashMap<u128, u64, FixedState>,
+    pub(crate) in_flight: HashMap<u128, u64, FixedState>,
     /// Those of messages that went into transient queues only.
-    transient: UsedKeys,
+    pub(crate) transient: UsedKeys,
 }
 
 impl LooseKeys {
@@ -201,41 +184,6 @@ impl LooseKeys {
         if self.in_flight.get(&key.hash) == Some(&key.seq) {
             self.in_flight.remove(&key.hash);
         }
-    }
-}
-
-impl Engine {
-    /// For how long a key counts with which a message goes this way: as long as the queue says that
-    /// remembers it longest. 0 if none does.
-    pub fn dedup_window_ms(&self, route: &Route) -> u64 {
-        let (durable, _) = route.durable.as_chunks::<4>();
-        let durable = durable.iter().map(|id| QueueId(u32::from_le_bytes(*id)));
-        let all = durable.chain(route.transient.iter().copied());
-        let window = |id| self.queues.get(id).map(|queue| queue.policies.dedup_window_ms);
-        all.filter_map(window).max().unwrap_or(0)
-    }
-
-    /// The first message with a key, if that still counts.
-    pub fn first_with(&self, hash: u128, now_ms: u64) -> Option<u64> {
-        let LooseKeys { in_flight, transient } = &self.floor.keys;
-        let in_flight = in_flight.get(&hash).copied();
-        let known = in_flight.or_else(|| self.ledger.used_keys.find(hash, now_ms));
-        known.or_else(|| transient.find(hash, now_ms))
-    }
-
-    /// Notes that a message is the first with its key. `is_logged`: a record says so, too.
-    pub fn note_key(&mut self, key: UsedKey, now_ms: u64, is_logged: bool) {
-        if is_logged {
-            self.floor.keys.in_flight.insert(key.hash, key.seq);
-        } else {
-            self.floor.keys.transient.add(key, now_ms);
-        }
-    }
-
-    /// How many keys were forgotten before their time since the last call.
-    pub fn take_forgotten_keys(&mut self) -> u64 {
-        std::mem::take(&mut self.ledger.used_keys.forgotten)
-            + std::mem::take(&mut self.floor.keys.transient.forgotten)
     }
 }
 

@@ -9,11 +9,12 @@
 
 use crate::exchange::bindings::Bindings;
 use crate::exchange::{Exchange, Target, bindable};
+use crate::id::WorkerId;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::record::Record;
 use crate::state::dedup::UsedKeys;
 use crate::state::schedule::Schedule;
-use crate::state::task::{Task, WorkerId};
+use crate::state::task::Task;
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 

@@ -1,14 +1,14 @@
 //! What one connection holds and must give back.
 
 use crate::access::{Operation, Principal};
-use crate::admin::topology::{GIVEN, Topology};
 use crate::exchange::{ALL_TOPICS, BindTo, ExchangeOptions, provided};
+use crate::id::SubscriptionId;
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::{DeadLetters, Queue};
 use crate::refusal::Refusal;
 use crate::slab::Key;
 use crate::state::credit::Credit;
-use crate::state::subscription::SubscriptionId;
+use crate::state::topology::{GIVEN, Topology};
 use std::sync::Arc;
 
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! A consumer's claim on a queue, with credit.
 
+pub use crate::id::SubscriptionId;
 use crate::limits::{CREDIT_DEFAULT, CREDIT_MAX};
 use crate::name::QueueId;
 use crate::queue::leases::OpenList;
@@ -7,10 +8,6 @@ use crate::slab::Key;
 use crate::state::credit::Credit;
 use crate::state::session::Session;
 use std::collections::BTreeSet;
-
-/// Names a subscription within its shard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SubscriptionId(pub Key);
 
 /// How the messages of a subscription are settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

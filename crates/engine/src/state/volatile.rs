@@ -2,25 +2,23 @@
 //! what was admitted and is not in the ledger yet. It is rebuilt empty at every opening; what must
 //! survive becomes a record.
 
-use crate::consume::watch::Closed;
+use crate::delivery::Lease;
 use crate::exchange::bindings::Bindings;
 use crate::exchange::generations::Generations;
 use crate::exchange::{ExchangeSpec, Target};
+pub use crate::id::SessionId;
+use crate::id::{SubscriptionId, WorkerId};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::QueuePolicies;
 use crate::queue::chunks::Chunks;
 use crate::queue::leases::Leases;
-use crate::slab::{Key, Slab};
+use crate::slab::Slab;
 use crate::state::dedup::LooseKeys;
 use crate::state::quota::Usage;
 use crate::state::session::Session;
-use crate::state::subscription::{Subscription, SubscriptionId};
-use crate::state::task::{Worker, WorkerId};
+use crate::state::subscription::Subscription;
+use crate::state::task::Worker;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Names a session within its shard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SessionId(pub Key);
 
 /// What is left of a long durable queue that is gone: to be dropped where nobody waits.
 #[derive(Debug)]
@@ -163,4 +161,17 @@ impl Floor {
             .take_while(move |((space, _), _)| *space == namespace)
             .map(|((_, name), id)| (name, id))
     }
+}
+
+/// How a watched delivery ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Closed {
+    /// The delivery.
+    pub lease: Lease,
+    /// The word of its [`Cause`] or [`ReturnCause`](crate::ReturnCause).
+    pub outcome: &'static str,
+    /// Whether its consumer could not handle the message.
+    pub is_failure: bool,
+    /// What the consumer said; mostly nothing.
+    pub text: String,
 }

@@ -3,8 +3,7 @@
 
 mod table;
 
-use crate::queue::fair::weights_in;
-use crate::setting::policies::{Backoff, QueuePolicies};
+use crate::setting::policies::{Backoff, QueuePolicies, weights_in};
 use std::fmt;
 use std::sync::Arc;
 

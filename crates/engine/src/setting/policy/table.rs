@@ -1,8 +1,7 @@
 //! The one table of queue policies: a row for each.
 
-use crate::conditions::PRIORITY_MAX;
 use crate::limits::{
-    CREDIT_MAX, MAX_ATTEMPTS_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX, QUEUE_BYTES_MAX,
+    CREDIT_MAX, MAX_ATTEMPTS_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX, PRIORITY_MAX, QUEUE_BYTES_MAX,
     QUEUE_LENGTH_MAX, TTL_MS_MAX, UNUSED_MS_MIN, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN,
 };
 use crate::setting::options::Overflow;

@@ -1,10 +1,11 @@
 //! Counts that must never drift, under random changes.
 
-use crate::admin::topology::{Admission, Topology};
 use crate::exchange::{BindTo, ExchangeKind, ExchangeOptions};
 use crate::state::quota::*;
+use crate::state::topology::{Admission, Topology};
 use crate::{Effects, Principal, QueueOptions, Record};
-use std::collections::VecDeque;
+use crate::{Engine, ExchangeId, NamespaceId, Refusal, SessionId};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 const SPACES: [&str; 3] = ["/", "a", "b"];

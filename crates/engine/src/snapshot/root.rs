@@ -42,8 +42,6 @@
 //! a living message does not stand there. Reading trusts nothing: a count is held against the bytes
 //! that are left before anything is made of it.
 
-mod decode;
-
 use crate::bytes::{put_count, put_u16, put_u32, put_u64};
 use crate::exchange::{Exchange, Table, Target};
 use crate::limits::CHUNK_ENTRIES;
@@ -56,44 +54,34 @@ use crate::queue::stored::Past;
 use crate::snapshot::more;
 use crate::state::durable::Ledger;
 use crate::state::queues::Queues;
+use crate::state::snapshots::Fresh;
 use std::sync::Arc;
 
-pub(super) use decode::{decode, take_name};
-
 /// The version that counts deliveries only.
-const WITHOUT_FAILED: u32 = 2;
+pub(crate) const WITHOUT_FAILED: u32 = 2;
 /// The version that counts failed attempts too.
-const WITH_FAILED: u32 = 3;
+pub(crate) const WITH_FAILED: u32 = 3;
 /// The version that has delays, ordering keys, priorities and all policies.
-const WITH_RARE: u32 = 4;
+pub(crate) const WITH_RARE: u32 = 4;
 /// The version that has all there is.
-const WITH_ALL: u32 = 5;
+pub(crate) const WITH_ALL: u32 = 5;
 /// A chunk that still grows gets a page if it has more living messages than that.
 const INLINE_MAX: usize = CHUNK_ENTRIES / 128;
 
-const INLINE: u8 = 1;
-const ALL_ALIVE: u8 = 2;
-const WITH_BITS: u8 = 3;
+pub(crate) const INLINE: u8 = 1;
+pub(crate) const ALL_ALIVE: u8 = 2;
+pub(crate) const WITH_BITS: u8 = 3;
 /// Added to the three above if some entry has a deadline, and nothing else that is rare.
-const WITH_DEADLINES: u8 = 3;
+pub(crate) const WITH_DEADLINES: u8 = 3;
 /// Added if some entry has more.
-const WITH_MORE: u8 = 6;
+pub(crate) const WITH_MORE: u8 = 6;
 /// Added if some entries were handled and are kept.
-const WITH_RETAINED: u8 = 64;
+pub(crate) const WITH_RETAINED: u8 = 64;
 /// Added if the page names another queue.
-const WITH_LENDER: u8 = 128;
+pub(crate) const WITH_LENDER: u8 = 128;
 
-const TO_QUEUE: u8 = 0;
-const TO_EXCHANGE: u8 = 1;
-
-/// A page that a snapshot made: what it will be of once it is committed.
-#[derive(Debug)]
-pub(crate) struct Fresh {
-    pub(crate) queue: QueueId,
-    pub(crate) base: u64,
-    pub(crate) page: u64,
-    pub(crate) len: u32,
-}
+pub(crate) const TO_QUEUE: u8 = 0;
+pub(crate) const TO_EXCHANGE: u8 = 1;
 
 /// Pages that a root refers to, and those of them that are new.
 #[derive(Debug)]
@@ -107,7 +95,7 @@ pub(crate) struct Paging<'a> {
 }
 
 /// The version that says all of some queues, and no more.
-fn version_of<'a>(queues: impl Iterator<Item = &'a Queue>) -> u32 {
+pub(crate) fn version_of<'a>(queues: impl Iterator<Item = &'a Queue>) -> u32 {
     let of_queue = |queue: &Queue| {
         let mut past = queue.stored.past.values();
         let mut chunks = queue.stored.chunks.places.iter().map(|place| &*place.chunk);

@@ -1,6 +1,6 @@
 //! Reads a root, in every version, and refuses one that contradicts itself.
 
-use super::{
+use super::root::{
     ALL_ALIVE, INLINE, TO_EXCHANGE, TO_QUEUE, WITH_ALL, WITH_BITS, WITH_DEADLINES, WITH_FAILED,
     WITH_LENDER, WITH_MORE, WITH_RARE, WITH_RETAINED, WITHOUT_FAILED, version_of,
 };
@@ -8,6 +8,7 @@ use crate::bytes::{Bad, Input};
 use crate::conditions::NEVER;
 use crate::delivery::Attempts;
 use crate::exchange::{Exchange, ExchangeKind, ExchangeSpec, Table, Target};
+use crate::id::WorkerId;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::chunk::{Bits, Chunk, Entries, Outline, Rare, Retained, Row, next_bit};
@@ -15,9 +16,10 @@ use crate::queue::chunks::Chunks;
 use crate::queue::page::{row_bytes, take_rare};
 use crate::queue::stored::{Past, Stored};
 use crate::queue::{Queue, QueuePolicies};
+use crate::record::WorkerKind;
 use crate::snapshot::{OUTDATED, more};
 use crate::state::durable::Ledger;
-use crate::state::task::{Task, WorkerId, WorkerKind};
+use crate::state::task::Task;
 use std::collections::BTreeMap;
 
 /// Reads a root: the ledger and the durable queues. `pages` gets the numbers of its pages.

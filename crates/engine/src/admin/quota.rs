@@ -1,0 +1,88 @@
+//! Checks requests against the quotas of namespaces and users.
+
+use crate::engine::Engine;
+use crate::id::SessionId;
+use crate::name::{ExchangeId, Name, NamespaceId};
+use crate::queue::Queue;
+use crate::refusal::Refusal;
+use crate::state::quota::{Quotas, Usage};
+use std::collections::BTreeMap;
+
+impl Engine {
+    /// Puts a queue there that is not there yet.
+    pub(crate) fn add_queue(&mut self, queue: Queue) {
+        self.floor.usage.queues.add(&queue.namespace);
+        self.queues.insert(queue);
+    }
+
+    /// Puts other quotas in the place of those there are.
+    pub fn set_quotas(&mut self, quotas: Quotas) {
+        self.floor.usage.quotas = quotas;
+    }
+
+    /// What the namespace of a session may not have more of, in words: `queues`, `bindings`.
+    pub fn used_up(&self, session: SessionId) -> Option<String> {
+        let namespace = self.floor.sessions.get(session.0)?.namespace;
+        let all = [
+            ("queues", self.room_for_queue(namespace)),
+            ("exchanges", self.room_for_exchange(namespace)),
+            ("bindings", self.room_for_binding(namespace)),
+        ];
+        let used_up: Vec<_> =
+            all.iter().filter(|(_, room)| room.is_err()).map(|(what, _)| *what).collect();
+        (!used_up.is_empty()).then(|| used_up.join(" and "))
+    }
+
+    /// Returns true if one queue more may be in a namespace.
+    pub(crate) fn room_for_queue(&self, namespace: NamespaceId) -> Result<(), Refusal> {
+        let Usage { quotas, queues, .. } = &self.floor.usage;
+        let (there, pending) = (queues.of(&namespace), &self.floor.pending.queues);
+        within(quotas.queues_per_namespace_max, there, pending.len(), || {
+            count_of(pending, namespace)
+        })
+    }
+
+    /// Returns true if one exchange more may be in a namespace.
+    pub(crate) fn room_for_exchange(&self, namespace: NamespaceId) -> Result<(), Refusal> {
+        let most = self.floor.usage.quotas.exchanges_per_namespace_max;
+        let there = self.ledger.namespaces.get(&namespace).map_or(0, |space| space.exchanges.len());
+        let pending = &self.floor.pending.exchanges;
+        within(most, there, pending.len(), || count_of(pending, namespace))
+    }
+
+    /// Returns true if one binding more may be in a namespace.
+    pub(crate) fn room_for_binding(&self, namespace: NamespaceId) -> Result<(), Refusal> {
+        let most = self.floor.usage.quotas.bindings_per_namespace_max;
+        let (ledger, floor) = (&self.ledger.bindings, &self.floor.bindings);
+        let there = ledger.count_in(namespace) + floor.count_in(namespace);
+        let pending = &self.floor.pending.bindings;
+        let is_here = |exchange: &ExchangeId| {
+            self.ledger.exchanges.get(exchange).is_some_and(|there| there.namespace == namespace)
+        };
+        within(most, there, pending.len(), || {
+            let made = pending.iter().filter(|(_, (is_bound, _))| *is_bound);
+            let here = made.filter(|((exchange, ..), _)| is_here(exchange));
+            here.filter(|((exchange, to, key), _)| !ledger.has(*exchange, key, *to)).count()
+        })
+    }
+}
+
+/// Returns true if one more is allowed. What is in flight is counted, by `count`, only where the
+/// most that it can be would matter.
+fn within(
+    most: usize,
+    there: usize,
+    pending_most: usize,
+    count: impl Fn() -> usize,
+) -> Result<(), Refusal> {
+    if there + pending_most < most || there + count() < most {
+        Ok(())
+    } else {
+        Err(Refusal::NamespaceQuota)
+    }
+}
+
+/// Names in flight in a namespace.
+fn count_of<T>(pending: &BTreeMap<(NamespaceId, Name), T>, namespace: NamespaceId) -> usize {
+    pending.keys().filter(|(space, _)| *space == namespace).count()
+}

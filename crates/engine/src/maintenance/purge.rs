@@ -1,0 +1,141 @@
+//! Purges queues in small steps. `state/task.rs` describes the life of such a task.
+
+use crate::access::Operation;
+use crate::effect::Effects;
+use crate::engine::Engine;
+use crate::id::{SessionId, WorkerId};
+use crate::limits::{LOOKED_AT_MAX, STEP_MESSAGES_MAX};
+use crate::queue::Queue;
+use crate::queue::chunks::Chunks;
+use crate::record::{Record, WorkerKind};
+use crate::refusal::Refusal;
+use crate::state::task::{Progress, Task, Worker};
+use std::ops::Bound;
+
+impl Engine {
+    /// Decides to empty a queue of what is ready in it now. Says how many messages that are, and
+    /// which record begins it, if one does.
+    pub fn admit_purge(
+        &mut self,
+        session: SessionId,
+        name: &str,
+    ) -> Result<(u64, Option<Record<'static>>), Refusal> {
+        let queue = self.queue_of(session, Operation::Consume, name)?;
+        let ready = self.counts(queue).map_or(0, |counts| counts.ready + counts.delayed);
+        let in_flight = self.queues.get(queue).map_or(0, Queue::in_flight);
+        if ready + in_flight == 0 {
+            return Ok((0, None));
+        }
+        let (kind, below) = (WorkerKind::Purge, self.floor.next_seq);
+        let next = &mut self.floor.pending.next_worker;
+        *next = (*next).max(self.ledger.next_worker);
+        let number = *next;
+        if number + 1 >= WorkerId::TRANSIENT {
+            return Err(Refusal::TooManyQueues);
+        }
+        *next += 1;
+        if queue.is_durable() {
+            let id = WorkerId(number);
+            return Ok((ready, Some(Record::WorkerBegun { id, kind, queue, below })));
+        }
+        let id = WorkerId(number | WorkerId::TRANSIENT);
+        self.floor.workers.insert(id, Worker::new(Task { kind, queue, below }));
+        Ok((ready, None))
+    }
+
+    /// Returns true if [`Self::work`] has something to do.
+    pub fn has_work(&self) -> bool {
+        self.floor.workers.values().any(|worker| !worker.is_over) || !self.floor.remains.is_empty()
+    }
+
+    /// Does a step of one worker. Says whether there may be more to do at once; if not, there may
+    /// be once what is in [`Effects::wanted`] was installed, or settles were written.
+    pub fn work(&mut self, now_ms: u64, effects: &mut Effects) -> bool {
+        let Self { queues, floor, .. } = self;
+        let (mut left, mut gone) = (STEP_MESSAGES_MAX, Vec::new());
+        for (id, worker) in floor.workers.iter_mut().filter(|(_, worker)| !worker.is_over) {
+            if left == 0 {
+                break;
+            }
+            let done = queues.edit(worker.task.queue, |queue| {
+                queue.purge((worker.task.below, now_ms), &mut left, effects)
+            });
+            let (done, is_over) = done.unwrap_or((0, true));
+            worker.done += done;
+            worker.is_over = is_over;
+            if is_over {
+                gone.push(*id);
+            }
+        }
+        for id in gone {
+            if id.is_recorded() {
+                if let Some(worker) = floor.workers.get_mut(&id) {
+                    worker.is_over = true;
+                    floor.ended.push(id);
+                }
+            } else {
+                floor.workers.remove(&id);
+            }
+        }
+        left == 0 || free_remains(&mut floor.remains, left, effects)
+    }
+
+    /// Every worker and how far it has come.
+    pub fn workers(&self) -> Vec<Progress> {
+        self.floor.workers.iter().filter_map(|(id, worker)| self.progress(*id, worker)).collect()
+    }
+
+    /// Workers behind one, at most `count`, that are about queues which the session may look at.
+    pub fn list_workers(
+        &self,
+        session: SessionId,
+        after: Option<WorkerId>,
+        count: usize,
+    ) -> Result<(Vec<Progress>, Option<WorkerId>), Refusal> {
+        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let mut found = Vec::new();
+        let mut last = None;
+        let first = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let behind = self.floor.workers.range((first, Bound::Unbounded));
+        for (looked_at, (id, worker)) in behind.enumerate() {
+            if found.len() >= count.max(1) || looked_at >= LOOKED_AT_MAX {
+                return Ok((found, last));
+            }
+            last = Some(*id);
+            let queue = self.queues.get(worker.task.queue);
+            let is_seen = queue.is_some_and(|queue| {
+                queue.namespace == who.namespace
+                    && who.allow_queue(session.0, Operation::Inspect, queue).is_ok()
+            });
+            found.extend(self.progress(*id, worker).filter(|_| is_seen));
+        }
+        Ok((found, None))
+    }
+
+    fn progress(&self, id: WorkerId, worker: &Worker) -> Option<Progress> {
+        let Task { kind, queue, .. } = worker.task;
+        let queue = self.queues.get(queue)?;
+        let namespace = self.ledger.namespaces.get(&queue.namespace)?.name.clone();
+        let ready = self.counts(queue.id).map_or(0, |counts| counts.ready);
+        Some(Progress { id, kind, namespace, queue: queue.name.clone(), done: worker.done, ready })
+    }
+}
+
+/// Frees the bodies of as many messages of queues that are gone. Returns true if there
+/// are more.
+fn free_remains(remains: &mut Vec<Chunks>, mut left: usize, effects: &mut Effects) -> bool {
+    while left > 0
+        && let Some(chunks) = remains.last_mut()
+    {
+        let step: Vec<_> = chunks.iter().take(left).collect();
+        left -= step.len();
+        for entry in &step {
+            chunks.kill(entry.position);
+            effects.freed.push(entry.seq);
+        }
+        if step.is_empty() || chunks.alive() == 0 {
+            remains.pop();
+        }
+    }
+    !remains.is_empty()
+}

@@ -1,0 +1,42 @@
+//! Looks up and records the deduplication keys of published messages.
+
+use crate::engine::Engine;
+use crate::name::QueueId;
+use crate::record::UsedKey;
+use crate::state::dedup::LooseKeys;
+use crate::state::route::Route;
+
+impl Engine {
+    /// For how long a key counts with which a message goes this way: as long as the queue says that
+    /// remembers it longest. 0 if none does.
+    pub fn dedup_window_ms(&self, route: &Route) -> u64 {
+        let (durable, _) = route.durable.as_chunks::<4>();
+        let durable = durable.iter().map(|id| QueueId(u32::from_le_bytes(*id)));
+        let all = durable.chain(route.transient.iter().copied());
+        let window = |id| self.queues.get(id).map(|queue| queue.policies.dedup_window_ms);
+        all.filter_map(window).max().unwrap_or(0)
+    }
+
+    /// The first message with a key, if that still counts.
+    pub fn first_with(&self, hash: u128, now_ms: u64) -> Option<u64> {
+        let LooseKeys { in_flight, transient } = &self.floor.keys;
+        let in_flight = in_flight.get(&hash).copied();
+        let known = in_flight.or_else(|| self.ledger.used_keys.find(hash, now_ms));
+        known.or_else(|| transient.find(hash, now_ms))
+    }
+
+    /// Notes that a message is the first with its key. `is_logged`: a record says so, too.
+    pub fn note_key(&mut self, key: UsedKey, now_ms: u64, is_logged: bool) {
+        if is_logged {
+            self.floor.keys.in_flight.insert(key.hash, key.seq);
+        } else {
+            self.floor.keys.transient.add(key, now_ms);
+        }
+    }
+
+    /// How many keys were forgotten before their time since the last call.
+    pub fn take_forgotten_keys(&mut self) -> u64 {
+        std::mem::take(&mut self.ledger.used_keys.forgotten)
+            + std::mem::take(&mut self.floor.keys.transient.forgotten)
+    }
+}

@@ -1,0 +1,110 @@
+//! How much of a shard namespaces and users take up, and how much they may.
+//!
+//! All of it follows from what exists: nothing here is a record's, and nothing of it is hashed.
+//! What is in flight counts as if it were there; what is being removed counts until it is gone.
+//! A quota that is lowered below what exists removes nothing: it refuses what comes next.
+
+use crate::exchange::tally::Tally;
+use crate::id::SessionId;
+use crate::name::NamespaceId;
+use crate::refusal::Refusal;
+use crate::state::session::Session;
+use crate::state::volatile::Floor;
+
+/// What is allowed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Quotas {
+    /// Sessions in one namespace at a time.
+    pub sessions_per_namespace_max: usize,
+    /// Sessions of one user at a time, in all namespaces together.
+    pub sessions_per_user_max: usize,
+    /// Queues in one namespace: durable ones, transient ones and those of sessions.
+    pub queues_per_namespace_max: usize,
+    /// Exchanges in one namespace.
+    pub exchanges_per_namespace_max: usize,
+    /// Bindings in one namespace.
+    pub bindings_per_namespace_max: usize,
+}
+
+impl Quotas {
+    /// As much as there is.
+    pub const NONE: Self = Self {
+        sessions_per_namespace_max: usize::MAX,
+        sessions_per_user_max: usize::MAX,
+        queues_per_namespace_max: usize::MAX,
+        exchanges_per_namespace_max: usize::MAX,
+        bindings_per_namespace_max: usize::MAX,
+    };
+}
+
+impl Default for Quotas {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
+
+/// What is on the floor, by whom it counts for.
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    /// What is allowed.
+    pub(crate) quotas: Quotas,
+    pub(crate) sessions: Tally<NamespaceId>,
+    pub(crate) users: Tally<String>,
+    pub(crate) queues: Tally<NamespaceId>,
+}
+
+impl Usage {
+    /// How many connections a namespace has.
+    pub(crate) fn connections(&self, namespace: NamespaceId) -> usize {
+        self.sessions.of(&namespace)
+    }
+
+    /// How many a user has.
+    pub(crate) fn connections_of(&self, user: &String) -> usize {
+        self.users.of(user)
+    }
+}
+
+impl Floor {
+    /// Lets a session in, if it is not one too many.
+    pub(crate) fn add_session(&mut self, session: Session) -> Result<SessionId, Refusal> {
+        let Usage { quotas, sessions, users, .. } = &mut self.usage;
+        let (namespace, user) = (session.namespace, &session.principal.name);
+        // A connection counts once.
+        if session.beside.is_none() {
+            if sessions.of(&namespace) >= quotas.sessions_per_namespace_max
+                || users.of(user) >= quotas.sessions_per_user_max
+            {
+                return Err(Refusal::TooManySessions);
+            }
+            sessions.add(&namespace);
+            users.add(user);
+        }
+        Ok(SessionId(self.sessions.insert(session)))
+    }
+
+    /// Takes a session out.
+    pub(crate) fn take_session(&mut self, id: SessionId) -> Option<Session> {
+        let session = self.sessions.remove(id.0)?;
+        if session.beside.is_none() {
+            self.usage.sessions.remove(&session.namespace, 1);
+            self.usage.users.remove(&session.principal.name, 1);
+        }
+        Some(session)
+    }
+
+    /// Notes that a session counts for another user.
+    pub(crate) fn change_user(&mut self, before: &String, after: &String) {
+        if before != after {
+            self.usage.users.remove(before, 1);
+            self.usage.users.add(after);
+        }
+    }
+}
+
+impl Usage {
+    /// A queue is gone.
+    pub(crate) fn forget_queue(&mut self, namespace: NamespaceId) {
+        self.queues.remove(&namespace, 1);
+    }
+}

@@ -1,0 +1,89 @@
+//! The destination of a message, and the queues that it resolves to.
+
+use crate::exchange::generations::Slots;
+use crate::limits::TARGETS_MAX;
+use crate::name::{ExchangeId, QueueId};
+use std::sync::Arc;
+
+/// Where a publisher wants a message to go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Publish<'a> {
+    /// To one queue, through the default exchange.
+    Queue(&'a str),
+    /// To a topic.
+    Topic(&'a str),
+    /// To an exchange, with a routing key.
+    Exchange(&'a str, &'a [u8]),
+}
+
+/// Where messages for one destination go, as long as nobody changes the topology.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub struct Route {
+    pub(crate) slots: Slots,
+    pub(crate) version: u64,
+    /// The exchange they come through first.
+    pub exchange: ExchangeId,
+    /// Every exchange they come through, that one first; none if they go to a queue by its name.
+    pub through: Arc<[ExchangeId]>,
+    /// How many of these they come through with the key that they were published with; through the
+    /// others they come with the name of their topic.
+    pub with_key: usize,
+    /// Whether a binding or an alternate leads from one of these to another.
+    pub is_branched: bool,
+    /// Whether it is a topic that nobody declared: a message that reaches nobody is refused.
+    pub is_undeclared: bool,
+    /// Durable queues, as they stand in a record.
+    pub durable: Arc<[u8]>,
+    /// Transient queues.
+    pub transient: Arc<[QueueId]>,
+    /// Whether one of them has limits for what comes in.
+    pub is_limited: bool,
+    /// Where they go depends on their headers too: [`Engine::resolve_with`] says it of each.
+    pub needs_headers: bool,
+}
+
+impl Route {
+    /// How many queues a message reaches.
+    pub fn reach(&self) -> usize {
+        self.durable.len() / 4 + self.transient.len()
+    }
+
+    /// The route of a message that goes both ways: each queue gets it once. `None` if it would
+    /// reach too many.
+    #[must_use]
+    pub fn and(mut self, other: &Self) -> Option<Self> {
+        let mut all: Vec<_> = self.queues().chain(other.queues()).collect();
+        once(&mut all);
+        self.is_limited |= other.is_limited;
+        self.is_undeclared &= other.is_undeclared;
+        self.set_queues(&all);
+        (all.len() <= TARGETS_MAX).then_some(self)
+    }
+
+    /// Leaves out the queues that `stays` does not want.
+    pub(crate) fn retain(&mut self, stays: impl Fn(QueueId) -> bool) {
+        let all: Vec<_> = self.queues().filter(|id| stays(*id)).collect();
+        self.set_queues(&all);
+    }
+
+    fn set_queues(&mut self, all: &[QueueId]) {
+        let durable = all.iter().filter(|id| id.is_durable());
+        self.durable = durable.flat_map(|id| id.0.to_le_bytes()).collect();
+        self.transient = all.iter().copied().filter(|id| !id.is_durable()).collect();
+    }
+
+    /// The queues that a message reaches.
+    pub fn queues(&self) -> impl Iterator<Item = QueueId> {
+        let (durable, _) = self.durable.as_chunks::<4>();
+        let durable = durable.iter().map(|id| QueueId(u32::from_le_bytes(*id)));
+        durable.chain(self.transient.iter().copied())
+    }
+}
+
+pub(crate) fn once(queues: &mut Vec<QueueId>) {
+    if queues.len() > 1 {
+        queues.sort_unstable();
+        queues.dedup();
+    }
+}
