@@ -14,12 +14,12 @@
 //! looks at the alarms with its own lock held, and whoever changes them tells all outboxes
 //! afterwards: so nobody is left with old news. A session that publishes in between tells its own.
 
-use crate::budget::Budget;
+use crate::jobs::compaction::Shutdown;
 use crate::memory;
+use crate::memory::budget::Budget;
 use crate::shard::{Shard, flush};
 use crate::stats::Stats;
-use crate::upkeep::Shutdown;
-use crate::worker;
+use crate::threads;
 use courant_engine::Refusal;
 use courant_storage::Space;
 use std::sync::Arc;
@@ -172,7 +172,7 @@ impl Watch {
     /// Looks now and, on a thread, until the shutdown rings.
     pub(crate) fn start(mut self, shutdown: Arc<Shutdown>) -> std::io::Result<JoinHandle<()>> {
         self.look();
-        worker::thread("courant-alarms", move || {
+        threads::thread("courant-alarms", move || {
             while !shutdown.wait(LOOK) {
                 self.look();
             }

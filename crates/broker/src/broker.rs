@@ -2,27 +2,27 @@
 
 use crate::access::{self, Access, Authenticator, Credentials, Revoked};
 use crate::alarm::{Alarm, AlarmSet, Watch};
-use crate::budget::Budget;
 use crate::clock::{Clock, Clocks, Stopwatch};
+use crate::delivery::outbox::Outbox;
+use crate::delivery::outlet::Outlet;
 use crate::embedded::EmbeddedSession;
 use crate::error::{CloseError, OpenError};
-use crate::keeper::Keeper;
-use crate::local_log::LocalLog;
-use crate::mover;
+use crate::jobs::compaction::{Bounds, Shutdown, Upkeep};
+use crate::jobs::mover;
+use crate::jobs::sample::Sampler;
+use crate::jobs::shutdown::Keeper;
+use crate::log::recovery::{self, Replayed};
+use crate::log::snapshot;
+use crate::memory::budget::Budget;
 use crate::options::Options;
-use crate::outbox::Outbox;
-use crate::outlet::Outlet;
-use crate::quota::Limits;
-use crate::recovery::{self, Replayed};
-use crate::sample::Sampler;
+use crate::options::quota::Limits;
 use crate::schedule;
 use crate::session::Session;
 use crate::shard::Shard;
-use crate::snapshot;
+use crate::shard::local_log::LocalLog;
 use crate::span::{Span, Tracer};
 use crate::stats::StatsSnapshot;
-use crate::upkeep::{Bounds, Shutdown, Upkeep};
-use crate::worker::{self, WorkerReport};
+use crate::threads::{self, WorkerReport};
 use courant_engine::{Engine, Name, Principal, QueueCounts, Record, Refusal, SessionId};
 use courant_storage::{
     Disk, Memory, MemoryOptions, Progress, Purpose, RealDisk, Recovered, Store, Urgency, Wal,
@@ -122,7 +122,7 @@ impl Broker {
             let disk = RealDisk::new(path).map_err(OpenError::Folder)?;
             Self::open_disk(Arc::new(disk), options)
         };
-        worker::blocking(open).await
+        threads::blocking(open).await
     }
 
     /// Opens a log on any disk, within a tokio runtime. Waits for it: not for a network thread.
@@ -224,15 +224,15 @@ impl Broker {
         let watch = Watch::new(Arc::clone(&shard), Arc::clone(&budget));
         let watch_thread = watch.start(Arc::clone(&shutdown))?;
         let folder_thread =
-            worker::start_folder_watch(Arc::clone(&shard.store), Arc::clone(&shutdown))?;
+            threads::start_folder_watch(Arc::clone(&shard.store), Arc::clone(&shutdown))?;
         let sampler = Arc::new(Mutex::new(Sampler::new(Arc::clone(&shard))));
-        let sampler_thread = worker::start_sampler(Arc::clone(&sampler), Arc::clone(&shutdown))?;
+        let sampler_thread = threads::start_sampler(Arc::clone(&sampler), Arc::clone(&shutdown))?;
         // The log is closed when nobody works on it any more.
         let last = move || {
             drop((thread.join(), watch_thread.join(), folder_thread.join(), sampler_thread.join()));
         };
         let reader_thread = shard.reader.start(Arc::clone(&shard), last)?;
-        worker::start_ticks(&shard)?;
+        threads::start_ticks(&shard)?;
         mover::start(&shard)?;
         let keeper = Arc::new(Keeper::new(Arc::clone(&shard.reader), shutdown));
         let reader_thread = Mutex::new(Some(reader_thread));
@@ -566,7 +566,7 @@ impl Broker {
         };
         let closing = {
             let _context = self.inner.runtime.enter();
-            worker::blocking(close)
+            threads::blocking(close)
         };
         Ok(closing.await?)
     }

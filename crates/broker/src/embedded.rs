@@ -1,13 +1,13 @@
 //! Sessions inside this process: the same queues without a protocol in between.
 
 use crate::alarm::Alarm;
-use crate::confirm::{Confirm, Level};
-use crate::destinations::Destination;
+use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::limits::{OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
-use crate::outlet::{Flush, Message, Outlet, Tag};
-use crate::publish::Outgoing;
+use crate::message::confirm::{Confirm, Level};
 use crate::session::Session;
-use crate::subscribe::Subscribed;
+use crate::session::publish::Outgoing;
+use crate::session::route_cache::Destination;
+use crate::session::subscribe::Subscribed;
 use courant_engine::{
     Cause, Handle, MessageId, Properties, QueueOptions, Refusal, Selector, SubscribeOptions,
     Verdict,

@@ -1,6 +1,6 @@
 //! Errors of opening and closing. Everything in between is a [`Refusal`](crate::Refusal).
 
-use crate::codec::CodecError;
+use crate::log::codec::CodecError;
 use thiserror::Error;
 
 /// A folder was not opened.

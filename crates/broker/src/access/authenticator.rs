@@ -8,7 +8,7 @@
 use super::Access;
 use super::credential::{Credentials, Digest, PasswordCheck};
 use super::source::Source;
-use crate::worker;
+use crate::threads;
 use courant_engine::{Principal, Refusal};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -123,7 +123,7 @@ impl Authenticator {
         }
         let check: PasswordCheck = found.map_or(&access.nobody, |(check, _)| check).clone();
         let (key, shown) = (self.key, password.to_owned());
-        let is_right = worker::blocking(move || {
+        let is_right = threads::blocking(move || {
             let _permit = permit;
             check.verify(&key, &shown)
         });

@@ -6,7 +6,7 @@
 
 use super::Access;
 use super::authenticator::Authenticator;
-use crate::outbox::Outbox;
+use crate::delivery::outbox::Outbox;
 use crate::shard::{Shard, Touched, flush, touch};
 use courant_engine::{Cause, Principal, Refusal, SessionId};
 use std::sync::Arc;

@@ -2,14 +2,14 @@
 //! only the broker understands.
 
 use super::{Refused, Resource};
+use crate::admin::browse::BrowsedMessage;
+use crate::admin::connections::{SessionReport, SubscriptionPlace, SubscriptionReport};
+use crate::admin::redrive::Died;
 use crate::broker::SHARD;
-use crate::browse::BrowsedMessage;
-use crate::redrive::Died;
-use crate::roster::{SessionReport, SubscriptionPlace, SubscriptionReport};
 use crate::schedule::ScheduleReport;
 use crate::session::Session;
-use crate::subscriber::subscriber_queue;
-use crate::worker::WorkerReport;
+use crate::session::subscriber::subscriber_queue;
+use crate::threads::WorkerReport;
 use courant_engine::exchange::Target;
 use courant_engine::{
     BindTo, BindingPlace, ExchangeId, ListedBinding, ListedExchange, ListedQueue, MessageId, Name,

@@ -1,22 +1,31 @@
 //! Everything that can be asked of the broker beside messages: one type of request, one of answer.
 //! Lines, frames and JSON are renderings of them. `list.rs` has the lists.
 
+pub(crate) mod browse;
+pub(crate) mod catalog;
+pub(crate) mod connections;
+pub(crate) mod explain;
 mod list;
+pub(crate) mod overview;
+pub(crate) mod purge;
+pub(crate) mod redrive;
+pub(crate) mod rewind;
+pub(crate) mod route_preview;
 
 pub use list::{Collection, Item, ListRequest, Page};
 
-use crate::destinations::Destination;
-use crate::explain::Finding;
-use crate::overview::{Find, FoundQueue, Overview, SortBy};
 use crate::schedule::ScheduleChange;
 use crate::session::Session;
+use crate::session::route_cache::Destination;
+use crate::session::subscriber::subscriber_queue;
 use crate::stats::StatsSnapshot;
-use crate::subscriber::subscriber_queue;
 use courant_engine::exchange::hash::WEIGHT_MAX;
 use courant_engine::{
     BindTo, ExchangeKind, ExchangeOptions, HeaderFilter, MessageId, Policy, PolicyValue,
     QueueCounts, QueuePolicies, Refusal, Since, Topology,
 };
+use explain::Finding;
+use overview::{Find, FoundQueue, Overview, SortBy};
 use std::borrow::Cow;
 use std::fmt;
 

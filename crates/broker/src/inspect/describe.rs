@@ -1,7 +1,7 @@
 //! Records as names and values that people can read.
 
 use super::RecordSeen;
-use crate::codec::{self, Scratch};
+use crate::log::codec::{self, Scratch};
 use courant_engine::{Attempts, Back, ExchangeSpec, NEVER, Page, Record, ReturnCause, UsedKey};
 use courant_storage::{Frame, Seen};
 use std::fmt::Write;

@@ -4,18 +4,19 @@
 //! message that ran for them. So each due time has one run, whatever ends the process in between,
 //! and also where somebody sets the clock back.
 
+pub(crate) mod calendar;
 mod thread;
 
 use crate::admin::Refused;
-use crate::calendar::Calendar;
-use crate::confirm::Level;
-use crate::destinations::Destination;
-use crate::envelope::{self, Envelope};
-use crate::mover::{Target, name_of};
-use crate::publish::Outgoing;
+use crate::jobs::mover::{Target, name_of};
+use crate::message::confirm::Level;
+use crate::message::envelope::{self, Envelope};
 use crate::session::Session;
-use crate::together::With;
-use crate::worker;
+use crate::session::publish::Outgoing;
+use crate::session::route_cache::Destination;
+use crate::session::transaction::With;
+use crate::threads;
+use calendar::Calendar;
 use courant_engine::{Name, NamespaceId, Properties, Record, Refusal, Schedule};
 use courant_storage::{Purpose, Ticket, Urgency};
 use serde::{Deserialize, Serialize};
@@ -225,7 +226,7 @@ impl Session {
 
     async fn template_of(&self, schedule: &Schedule) -> Result<Vec<u8>, Refusal> {
         let (shard, template) = (Arc::clone(&self.shard), schedule.template);
-        worker::blocking(move || shard.body_of(template, true)).await
+        threads::blocking(move || shard.body_of(template, true)).await
     }
 
     /// A schedule of the session's namespace.
@@ -418,7 +419,7 @@ fn message_of<'a>(
 }
 
 fn outgoing<'a>(
-    to: crate::publish::DestinationId,
+    to: crate::session::publish::DestinationId,
     properties: &'a Properties<'a>,
     payload: &'a [u8],
 ) -> Outgoing<'a> {

@@ -2,11 +2,11 @@
 
 use super::{Definition, Missed, PUBLISHER, Run, message_of, outgoing};
 use crate::broker::{Broker, WeakBroker};
-use crate::calendar::Calendar;
 use crate::clock::Stopwatch;
+use crate::schedule::calendar::Calendar;
+use crate::session::transaction::With;
 use crate::shard::Shard;
-use crate::together::With;
-use crate::worker;
+use crate::threads;
 use courant_engine::{Name, NamespaceId, Principal, Refusal, Schedule};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -92,7 +92,7 @@ impl Known {
 /// Starts the thread that publishes what is due; it ends with the broker.
 pub(crate) fn start(broker: &Broker) -> std::io::Result<()> {
     let weak = broker.downgrade();
-    let scheduler = worker::thread("courant-schedules", move || run(&weak))?;
+    let scheduler = threads::thread("courant-schedules", move || run(&weak))?;
     broker.note_scheduler(scheduler.thread().clone());
     Ok(())
 }
@@ -207,8 +207,8 @@ fn publish_once(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::destinations::Destination;
-    use crate::mover::Target;
+    use crate::jobs::mover::Target;
+    use crate::session::route_cache::Destination;
     use courant_engine::Publish;
 
     const HOUR: u64 = 3_600_000;

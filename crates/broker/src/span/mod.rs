@@ -5,10 +5,9 @@
 //! goes on over restarts and into dead-letter queues with nothing stored for it.
 
 mod context;
-mod tracer;
 
+pub(crate) use crate::shard::tracer::Tracer;
 pub use context::{TRACEPARENT, TRACESTATE, TraceContext};
-pub(crate) use tracer::Tracer;
 
 use courant_engine::MessageId;
 use std::net::IpAddr;

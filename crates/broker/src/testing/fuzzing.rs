@@ -3,7 +3,7 @@
 //! Bytes of `apply_records`: frames of `kind u8 │ version u8 │ step u8 │ len u8 │ head`. A frame's
 //! number is `step` and one above that of the one before; with the highest step, a block above.
 
-use crate::codec::{self, Form, Scratch};
+use crate::log::codec::{self, Form, Scratch};
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::{Effects, Engine, Page};
 use std::collections::BTreeMap;

@@ -1,0 +1,265 @@
+//! Looking at messages without taking them, moving some by hand, and taking some out.
+
+use crate::admin::redrive::Died;
+use crate::broker::SHARD;
+use crate::jobs::mover::{Moved, Target, name_of};
+use crate::message::dead_letter::{LastDeath, Letter};
+use crate::message::envelope::{self, Envelope};
+use crate::session::Session;
+use crate::session::route_cache::Destination;
+use crate::shard::Shard;
+use crate::stats::Stats;
+use crate::threads;
+use courant_engine::{
+    Cause, Header, Leaving, MessageId, MessageState, Operation, Properties, Publish, Refusal, Seen,
+    SessionId,
+};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long it waits for a part of the queue that is on disk.
+const PAGE_PATIENCE: Duration = Duration::from_secs(10);
+/// Bytes of messages that are shown at a time, unless a single one has more.
+const SHOWN_BYTES_MAX: u64 = 8 << 20;
+
+/// A message as it lies in its queue.
+#[derive(Debug, Clone)]
+pub struct BrowsedMessage {
+    /// Its id.
+    pub id: MessageId,
+    /// What it waits for.
+    pub state: MessageState,
+    /// How often it was delivered.
+    pub deliveries: u16,
+    /// How many of these were failed attempts.
+    pub failed: u16,
+    /// What a consumer said of it last; empty if none did.
+    pub reason: String,
+    body: Vec<u8>,
+}
+
+impl BrowsedMessage {
+    /// The exchange or topic that it was published to; empty for a queue.
+    pub fn exchange(&self) -> &[u8] {
+        envelope::decode(&self.body).map_or(b"", |envelope| envelope.exchange)
+    }
+
+    /// Its routing key; that of a message published to a queue is the queue's name.
+    pub fn key(&self) -> &[u8] {
+        envelope::decode(&self.body).map_or(b"", |envelope| envelope.key)
+    }
+
+    /// Its payload.
+    pub fn payload(&self) -> &[u8] {
+        envelope::decode(&self.body).map_or(b"", |envelope| envelope.payload)
+    }
+
+    /// The name of the user who published it, and the id of the client; empty where there is none.
+    pub fn publisher(&self) -> (&str, &str) {
+        envelope::decode(&self.body).map_or(("", ""), |it| envelope::names_of(it.publisher))
+    }
+
+    /// Returns true if it is a dead letter that died so.
+    pub(crate) fn died(&self, how: &Died<'_>) -> bool {
+        LastDeath::read(&self.body).is_some_and(|death| how.takes(&death))
+    }
+
+    /// What its publisher said of it; `headers` is room for the headers.
+    pub fn properties<'a>(&'a self, headers: &'a mut Vec<Header<'a>>) -> Properties<'a> {
+        let bytes = envelope::decode(&self.body).map_or(&b""[..], |envelope| envelope.properties);
+        envelope::decode_properties(bytes, headers)
+    }
+}
+
+/// Some messages of a queue.
+pub(crate) struct Part {
+    pub(crate) messages: Vec<Seen>,
+    pub(crate) has_more: bool,
+    pub(crate) is_durable: bool,
+}
+
+impl Session {
+    /// Shows messages of a queue behind one, the oldest first, at most `count`, without side
+    /// effects. Says whether there may be more. Those that were handled, and that the queue keeps,
+    /// are not shown. Needs the permission to consume.
+    pub async fn browse(
+        &mut self,
+        queue: &str,
+        after: Option<MessageId>,
+        count: usize,
+    ) -> Result<(Vec<BrowsedMessage>, bool), Refusal> {
+        self.browse_more(queue, after, count, false).await
+    }
+
+    /// The same, if that is wanted also of messages that were handled and are kept.
+    pub(crate) async fn browse_more(
+        &mut self,
+        queue: &str,
+        after: Option<MessageId>,
+        count: usize,
+        with_retained: bool,
+    ) -> Result<(Vec<BrowsedMessage>, bool), Refusal> {
+        let after = after.map_or(0, |id| id.seq);
+        let part = self.see(queue, (after, count), with_retained).await?;
+        let Part { messages: seen, has_more, is_durable } = part;
+        let mut bytes = 0;
+        let fits = |seen: &&Seen| {
+            bytes += u64::from(seen.size);
+            bytes <= SHOWN_BYTES_MAX
+        };
+        let some = seen.iter().take_while(fits).count().max(1).min(seen.len());
+        let has_more = has_more || some < seen.len();
+        let shard = Arc::clone(&self.shard);
+        let show = move || {
+            // One that was settled meanwhile may be gone.
+            let shown = seen[..some].iter().filter_map(|seen| shard.show(seen, is_durable));
+            shown.collect()
+        };
+        Ok((threads::blocking(show).await, has_more))
+    }
+
+    /// The same without what the messages say, which may have to be read from the disk.
+    pub(crate) async fn see(
+        &mut self,
+        queue: &str,
+        behind: (u64, usize),
+        with_retained: bool,
+    ) -> Result<Part, Refusal> {
+        let shard = Arc::clone(&self.shard);
+        loop {
+            let (loaded, session) = (shard.loaded.notified(), self.id);
+            let part = self.step(|engine, effects| {
+                let id = engine.queue_of(session, Operation::Consume, queue)?;
+                let seen = engine.browse((session, id), behind, with_retained, effects);
+                let (messages, has_more) = seen?;
+                Ok(Part { messages, has_more, is_durable: id.is_durable() })
+            })?;
+            if !part.messages.is_empty() || !part.has_more {
+                return Ok(part);
+            }
+            let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;
+            waited.map_err(|_| Refusal::BodyUnreadable)?;
+        }
+    }
+
+    /// Moves messages of a queue that no consumer has: there, or, where nothing is said, dead
+    /// letters back into the queue that they died in. Needs the permissions to consume and to
+    /// publish. One result each, in order; what was moved is on disk as the next
+    /// [`Session::sync_settles`] ends.
+    pub async fn move_messages(
+        &mut self,
+        queue: &str,
+        messages: &[MessageId],
+        to: Option<Destination<'_>>,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        let to = Arc::new(to.map(Target::from));
+        let mut results = Vec::with_capacity(messages.len());
+        for id in messages {
+            results.push(match self.take_to_move(queue, *id).await {
+                Ok(leaving) => {
+                    let (shard, to, session) = (Arc::clone(&self.shard), Arc::clone(&to), self.id);
+                    threads::blocking(move || {
+                        shard.send_on(session, &leaving, to.as_ref().as_ref())
+                    })
+                    .await
+                }
+                Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
+                Err(refusal) => return Err(refusal),
+            });
+        }
+        Ok(results)
+    }
+
+    /// Takes messages out of a queue that no consumer has, for good. One result each, in order; it
+    /// is on disk as the next [`Session::sync_settles`] ends.
+    pub async fn cancel_messages(
+        &mut self,
+        queue: &str,
+        messages: &[MessageId],
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        let mut results = Vec::with_capacity(messages.len());
+        for id in messages {
+            results.push(match self.take_to_move(queue, *id).await {
+                Ok(leaving) => {
+                    Stats::add(&self.shard.stats.purged, 1);
+                    let leaving = Leaving { cause: Cause::Purged, ..leaving };
+                    self.step(|engine, effects| engine.end_leaving(&leaving, effects));
+                    Ok(())
+                }
+                Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
+                Err(refusal) => return Err(refusal),
+            });
+        }
+        Ok(results)
+    }
+
+    async fn take_to_move(&mut self, queue: &str, id: MessageId) -> Result<Leaving, Refusal> {
+        if id.shard != SHARD {
+            return Err(Refusal::NoSuchMessage);
+        }
+        let shard = Arc::clone(&self.shard);
+        loop {
+            let loaded = shard.loaded.notified();
+            let session = self.id;
+            let taken = self.step(|engine, effects| {
+                let queue = engine.queue_of(session, Operation::Consume, queue)?;
+                engine.take_to_move((session, queue), id.seq, effects)
+            });
+            if let Some(leaving) = taken? {
+                return Ok(leaving);
+            }
+            let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;
+            waited.map_err(|_| Refusal::BodyUnreadable)?;
+        }
+    }
+}
+
+impl Shard {
+    fn show(&self, seen: &Seen, is_durable: bool) -> Option<BrowsedMessage> {
+        let Seen { seq, state, attempts, note, .. } = *seen;
+        let body = self.body_of(seq, is_durable).ok()?;
+        let id = MessageId { shard: self.number, seq };
+        let (deliveries, reason) = (attempts.deliveries, self.text_of(note));
+        Some(BrowsedMessage { id, state, deliveries, failed: attempts.failed, reason, body })
+    }
+
+    /// Sends a message on that somebody moves. Where that is refused it stays.
+    fn send_on(
+        &self,
+        session: SessionId,
+        leaving: &Leaving,
+        to: Option<&Target>,
+    ) -> Result<(), Refusal> {
+        let sent = self.try_to_send_on(session, leaving, to);
+        match sent {
+            Ok(()) => Stats::add(&self.stats.moved, 1),
+            Err(_) => self.lock().engine.keep(leaving),
+        }
+        sent
+    }
+
+    fn try_to_send_on(
+        &self,
+        session: SessionId,
+        leaving: &Leaving,
+        to: Option<&Target>,
+    ) -> Result<(), Refusal> {
+        let body = self.body_of(leaving.seq, leaving.queue.is_durable())?;
+        let mut room = Vec::new();
+        let letter = Letter::read(&body, &mut room).ok_or(Refusal::BodyUnreadable)?;
+        let own: Vec<Header<'_>> = letter.own_headers().collect();
+        let (to, name, headers) = if let Some(to) = to {
+            let to = to.publish(letter.envelope.key);
+            (to, name_of(to), letter.properties.headers)
+        } else {
+            let (queue, exchange, key) = letter.past().ok_or(Refusal::NotDeadLetter)?;
+            (Publish::Queue(queue), (exchange.as_bytes(), key.as_bytes()), &own[..])
+        };
+        self.lock().engine.resolve_with(session, to, Some(headers))?;
+        let properties = Properties { headers, ..letter.properties };
+        let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
+        let properties = &properties;
+        let moved = Moved { to, name, publisher, is_transient, properties, payload };
+        self.forward(leaving, &moved, &[])
+    }
+}

@@ -1,0 +1,335 @@
+//! Why a message does not come: a few sentences about a queue, a message, or a place to publish to,
+//! each with the command that helps.
+
+use crate::admin::connections::{Listening, SubscriptionReport};
+use crate::session::Session;
+use crate::session::route_cache::Destination;
+use courant_engine::{
+    BindTo, Cause, DeadLetters, ListedQueue, MessageId, MessageState, Overflow, Publish,
+    QueueCounts, Refusal, Seen,
+};
+
+/// Messages and consumers that are looked at.
+const LOOKED_AT_MAX: usize = 100;
+
+/// One thing that is so.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// A sentence for people.
+    pub sentence: String,
+    /// The command that helps, or that shows more; empty where none does.
+    pub command: String,
+}
+
+impl Finding {
+    fn new(sentence: impl Into<String>, command: impl Into<String>) -> Self {
+        Self { sentence: sentence.into(), command: command.into() }
+    }
+}
+
+/// A name as it is typed behind a kind and a colon, for a shell.
+fn typed(kind: &str, name: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_./:".contains(c);
+    if name.chars().all(is_plain) {
+        return format!("{kind}:{name}");
+    }
+    format!("'{kind}:{}'", name.replace('%', "%25").replace('\'', "%27"))
+}
+
+/// A number with its noun.
+fn plural(count: u64, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
+}
+
+/// How long it is until then.
+fn until(then_ms: u64, now_ms: u64) -> String {
+    let seconds = then_ms.saturating_sub(now_ms).div_ceil(1000);
+    match seconds {
+        0..=119 => plural(seconds, "second", "seconds"),
+        120..=7199 => format!("{} minutes", seconds / 60),
+        7200..=172_799 => format!("{} hours", seconds / 3600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+impl Session {
+    /// Says how a queue is doing, and what its messages, consumers and publishers wait for.
+    pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
+        let queue = self.queue(name)?;
+        let QueueCounts { ready, delayed, leased, subscriptions, .. } = queue.counts;
+        let messages = plural(ready, "message is", "messages are");
+        let consumers = plural(subscriptions.into(), "consumer", "consumers");
+        let are = if subscriptions == 1 { "is" } else { "are" };
+        let sentence = format!(
+            "{messages} ready, {delayed} wait for their time, {leased} are delivered and not \
+             settled; there {are} {consumers}."
+        );
+        let mut findings = vec![Finding::new(sentence, "")];
+        findings.extend(self.explain_deliveries(name, &queue).await);
+        findings.extend(self.explain_alarms());
+        findings.extend(full(name, &queue));
+        findings.extend(explain_retained(name, &queue.counts));
+        Ok(findings)
+    }
+
+    /// Says why nothing is delivered, if that is so.
+    pub(crate) async fn explain_deliveries(
+        &mut self,
+        name: &str,
+        queue: &ListedQueue,
+    ) -> Option<Finding> {
+        let (counts, place) = (&queue.counts, typed("queue", name));
+        let messages = format!("courant ls messages {place}");
+        if queue.policies.paused {
+            let command = format!("courant resume {place}");
+            return Some(Finding::new("Nothing is delivered: the queue is paused.", command));
+        }
+        if counts.ready == 0 && counts.delayed > 0 {
+            let now_ms = self.now_ms();
+            let waiting = self.look(name).await;
+            let times = waiting.iter().filter_map(|message| match message.state {
+                MessageState::Delayed(due_ms) => Some(due_ms),
+                _ => None,
+            });
+            let first = times.min().map(|due_ms| until(due_ms, now_ms)).unwrap_or_default();
+            let sentence = format!("All that waits does so for its time; the first in {first}.");
+            return Some(Finding::new(sentence, messages));
+        }
+        if counts.ready == 0 {
+            return explain_dead(&place, queue);
+        }
+        if counts.subscriptions == 0 {
+            let sentence = "Nobody gets them: no consumer is subscribed.";
+            return Some(Finding::new(sentence, format!("courant sub {place}")));
+        }
+        let (consumers, _) =
+            self.subscriptions(Some(BindTo::Queue(name)), None, LOOKED_AT_MAX).ok()?;
+        let subscriptions = format!("courant ls subscriptions {place}");
+        if consumers.iter().all(SubscriptionReport::is_busy) {
+            let sentence = "Its consumers have as many messages open as their credit allows: they \
+                            work on them, or do not acknowledge them.";
+            return Some(Finding::new(sentence, subscriptions));
+        }
+        if consumers.iter().all(|consumer| consumer.is_stalled) {
+            let sentence = "Its consumers do not read what they are sent.";
+            return Some(Finding::new(sentence, subscriptions));
+        }
+        let waiting = self.look(name).await;
+        let mut free = waiting.iter().filter(|message| message.state == MessageState::Ready);
+        if free.next().is_none() && !waiting.is_empty() {
+            let sentence = format!("What is ready {}.", held_up(queue));
+            return Some(Finding::new(sentence, messages));
+        }
+        None
+    }
+
+    /// The first messages; none if this session may not look at them.
+    async fn look(&mut self, queue: &str) -> Vec<Seen> {
+        self.see(queue, (0, LOOKED_AT_MAX), false)
+            .await
+            .map(|seen| seen.messages)
+            .unwrap_or_default()
+    }
+
+    fn explain_alarms(&self) -> Option<Finding> {
+        let refusal = self.shard.alarms.refusal()?;
+        Some(Finding::new(
+            format!("Nothing can be published: {}.", refusal.sentence()),
+            "courant stats",
+        ))
+    }
+
+    /// Says what a message of a queue waits for; refused if it is not there.
+    pub async fn explain_message(
+        &mut self,
+        queue: &str,
+        id: MessageId,
+    ) -> Result<Vec<Finding>, Refusal> {
+        let before = MessageId { seq: id.seq.saturating_sub(1), ..id };
+        let (found, _) = self.browse_more(queue, Some(before), 1, true).await?;
+        let place = typed("queue", queue);
+        let message = found.into_iter().find(|message| message.id == id);
+        let message = message.ok_or(Refusal::NoSuchMessage)?;
+        let mut findings: Vec<_> = published_by(message.publisher()).into_iter().collect();
+        if message.deliveries > 0 {
+            let times = plural(message.deliveries.into(), "time", "times");
+            let mut sentence =
+                format!("It was delivered {times} before; {} attempts failed.", message.failed);
+            if !message.reason.is_empty() {
+                sentence.push_str(" The last reason: ");
+                sentence.push_str(&message.reason);
+            }
+            findings.push(Finding::new(sentence, ""));
+        }
+        findings.push(match message.state {
+            MessageState::Delayed(due_ms) => {
+                let time = until(due_ms, self.now_ms());
+                Finding::new(format!("It waits for its time, in {time}."), "")
+            }
+            MessageState::Blocked => {
+                let sentence = format!("It {}.", held_up(&self.queue(queue)?));
+                Finding::new(sentence, format!("courant ls messages {place}"))
+            }
+            MessageState::Retained => {
+                let again = format!("courant rewind {place} --all");
+                Finding::new("It was handled, and the queue keeps it.", again)
+            }
+            MessageState::Delivered(session) => {
+                let of = Some(BindTo::Queue(queue));
+                let consumers = self.subscriptions(of, None, LOOKED_AT_MAX)?.0;
+                let mut holder = consumers.iter().filter(|consumer| consumer.session == session);
+                let client = holder.next().map_or("", |consumer| &*consumer.client_id);
+                let client = if client.is_empty() { "a consumer" } else { client };
+                Finding::new(
+                    format!("It was delivered to {client}, and is not settled yet."),
+                    format!("courant ls subscriptions {place}"),
+                )
+            }
+            MessageState::Leaving => Finding::new(
+                "It is about to leave: it was settled, or waits for room where dead letters go.",
+                format!("courant dlq ls {place}"),
+            ),
+            _ => {
+                findings.push(Finding::new("It is ready for a consumer.", ""));
+                findings.extend(self.explain_queue(queue).await?);
+                return Ok(findings);
+            }
+        });
+        Ok(findings)
+    }
+
+    /// Says what becomes of a message that is published there.
+    pub fn explain_publishing(&self, to: Destination<'_>) -> Result<Vec<Finding>, Refusal> {
+        let (kind, name, key, publish) = match to {
+            Destination::Queue(name) => ("queue", name, &b""[..], Publish::Queue(name)),
+            Destination::Topic(name) => ("topic", name, &b""[..], Publish::Topic(name)),
+            Destination::Exchange(name, key) => {
+                ("exchange", name, key, Publish::Exchange(name, key))
+            }
+        };
+        let place = typed(kind, name);
+        let names = {
+            let state = self.shard.lock();
+            let route = match state.engine.resolve(self.id, publish) {
+                Err(Refusal::NotAllowed) => {
+                    let sentence = format!("You may not publish to {kind} {name}: ask for that.");
+                    return Ok(vec![Finding::new(sentence, "")]);
+                }
+                route => route?,
+            };
+            let names = route.queues().filter_map(|id| state.engine.policies_of(id));
+            names.map(|(name, _)| name.to_string()).collect::<Vec<_>>()
+        };
+        let mut findings: Vec<_> = self.explain_alarms().into_iter().collect();
+        if names.is_empty() {
+            let key = String::from_utf8_lossy(key);
+            let sentence =
+                format!("No queue gets it: no binding of {kind} {name} fits the key \"{key}\".");
+            findings.push(Finding::new(sentence, format!("courant ls bindings {place}")));
+            return Ok(findings);
+        }
+        let some = names.iter().take(10).map(String::as_str).collect::<Vec<_>>().join(", ");
+        let count = plural(names.len() as u64, "queue", "queues");
+        findings.push(Finding::new(format!("It goes into {count}: {some}."), ""));
+        for name in names.iter().take(LOOKED_AT_MAX) {
+            // Those that it may not look at are left out.
+            findings.extend(self.queue(name).ok().and_then(|queue| full(name, &queue)));
+        }
+        Ok(findings)
+    }
+}
+
+impl SubscriptionReport {
+    /// Returns true if it has as much as it may.
+    fn is_busy(&self) -> bool {
+        match &self.listening {
+            Listening::Queue(queue) => {
+                let bytes = queue.credit_bytes.is_some_and(|most| queue.open_bytes >= most);
+                queue.open >= queue.credit || bytes
+            }
+            Listening::Live(..) => false,
+        }
+    }
+}
+
+/// What messages do that are otherwise ready, because of their keys.
+fn held_up(queue: &ListedQueue) -> &'static str {
+    if queue.policies.fair_share {
+        "waits for its key, which has as many messages open as key_concurrency allows, or had its \
+         key_rate for this second"
+    } else {
+        "waits until an earlier message with the same ordering key is settled"
+    }
+}
+
+/// What a queue keeps of what was handled.
+fn explain_retained(name: &str, counts: &QueueCounts) -> Option<Finding> {
+    let QueueCounts { retained, retained_bytes, .. } = *counts;
+    let messages = plural(retained, "message is", "messages are");
+    let sentence = || {
+        format!(
+            "{messages} kept that were handled, with {retained_bytes} bytes: they can come again."
+        )
+    };
+    let again = || format!("courant rewind {} --all", typed("queue", name));
+    (retained > 0).then(|| Finding::new(sentence(), again()))
+}
+
+/// Who published a message, if anybody said so.
+fn published_by((user, client_id): (&str, &str)) -> Option<Finding> {
+    let names = [("user", user), ("client", client_id)].into_iter();
+    let names = names.filter(|(_, name)| !name.is_empty());
+    let names: Vec<_> = names.map(|(kind, name)| format!("{kind} {name}")).collect();
+    let sentence = || format!("It was published by {}.", names.join(", "));
+    (!names.is_empty()).then(|| Finding::new(sentence(), ""))
+}
+
+/// An empty queue may have dead letters.
+fn explain_dead(place: &str, queue: &ListedQueue) -> Option<Finding> {
+    let causes = [Cause::MaxAttempts, Cause::Rejected, Cause::Expired, Cause::Overflow];
+    let dead: u64 = causes.into_iter().map(|cause| queue.counts.left.of(cause)).sum();
+    if dead == 0 {
+        return None;
+    }
+    let messages = plural(dead, "message", "messages");
+    if queue.policies.dead_letters() == DeadLetters::None {
+        let sentence = format!(
+            "{messages} left it without being handled since the broker was started, and are gone."
+        );
+        return Some(Finding::new(sentence, format!("courant show {place}")));
+    }
+    let sentence = format!("{messages} became dead letters since the broker was started.");
+    Some(Finding::new(sentence, format!("courant dlq ls {place}")))
+}
+
+/// Says so if a queue has no room.
+pub(crate) fn full(name: &str, queue: &ListedQueue) -> Option<Finding> {
+    let (counts, policies) = (&queue.counts, &queue.policies);
+    let count = counts.ready + counts.delayed + counts.leased;
+    let (policy, held, most) = match (policies.max_length, policies.max_bytes) {
+        (Some(most), _) if count >= most => ("max-length", count, most),
+        (_, Some(most)) if counts.bytes >= most => ("max-bytes", counts.bytes, most),
+        _ => return None,
+    };
+    let then = match policies.overflow {
+        Overflow::Block => "publishers wait",
+        Overflow::DropOldest => "for each new message the oldest one leaves",
+        Overflow::Reject => "new messages are refused",
+    };
+    let sentence = format!("Queue {name} is full, with {held} of {most} ({policy}): {then}.");
+    let command =
+        format!("courant set {} {policy}={}", typed("queue", name), most.saturating_mul(2));
+    Some(Finding::new(sentence, command))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_names_in_commands() {
+        assert_eq!(typed("queue", "orders/dead"), "queue:orders/dead");
+        assert_eq!(typed("queue", "a b"), "'queue:a b'");
+        assert_eq!(typed("queue", "$(x)'%"), "'queue:$(x)%27%25'");
+    }
+}

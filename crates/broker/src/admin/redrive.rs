@@ -1,0 +1,336 @@
+//! Dead letters: grouped by what they died of, and sent back, as fast as somebody wants.
+//!
+//! What a message died of stands in it and never changes, so it is read once and remembered.
+//! Sending back is done by a task with the session of who asked: it goes on when that one is gone,
+//! may do no more than that one may, and ends with the broker.
+
+use crate::admin::browse::Part;
+use crate::delivery::outbox::Outbox;
+use crate::message::dead_letter::LastDeath;
+use crate::session::Session;
+use crate::shard::Shard;
+use crate::threads::{self, WorkerReport};
+use courant_engine::{MessageId, MessageState, Refusal, Seen};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Dead letters that are grouped at a time.
+const GROUPED_MAX: usize = 10_000;
+/// Groups that are shown.
+const GROUPS_MAX: usize = 1_000;
+/// Dead letters that are sent back at a time.
+const CHOSEN_MAX: usize = 100_000;
+/// Deaths that are remembered.
+const KNOWN_MAX: usize = 20_000;
+/// Messages of which it is looked up at a time.
+const STEP: usize = 1_000;
+/// How many times a second some are sent back, if there is a rate.
+const STEPS_A_SECOND: u32 = 10;
+/// Tasks that send back at a time.
+const TASKS_MAX: usize = 16;
+/// Their numbers are above those of the engine's workers.
+const FIRST_ID: u32 = 3 << 30;
+
+/// Which dead letters are meant; what is `None` does not matter.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Died<'a> {
+    /// The queue that they died in last.
+    pub queue: Option<&'a str>,
+    /// The word for the cause, as in `max-attempts`.
+    pub cause: Option<&'a str>,
+    /// What the last consumer said.
+    pub error: Option<&'a str>,
+}
+
+impl Died<'_> {
+    pub(crate) fn takes(&self, death: &LastDeath) -> bool {
+        let is = |wanted: Option<&str>, said: &str| wanted.is_none_or(|wanted| wanted == said);
+        is(self.queue, &death.queue) && is(self.cause, &death.cause) && is(self.error, &death.error)
+    }
+}
+
+/// Dead letters that lie in one queue and died of the same.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadGroup {
+    /// The queue that holds them.
+    pub queue: String,
+    /// The queue that they died in last.
+    pub from: String,
+    /// The word for the cause.
+    pub cause: String,
+    /// What the last consumer said; may be empty.
+    pub error: String,
+    /// How many there are.
+    pub messages: u64,
+    /// When the first died, in milliseconds since 1970.
+    pub oldest_ms: u64,
+    /// When the last did.
+    pub newest_ms: u64,
+}
+
+/// Dead letters that were chosen.
+#[derive(Debug, Clone, Default)]
+pub struct Chosen {
+    /// Their ids.
+    pub messages: Vec<MessageId>,
+    /// How many go back into which queue.
+    pub to: BTreeMap<String, u64>,
+}
+
+/// What messages died of, by their numbers.
+#[derive(Debug, Default)]
+pub(crate) struct Deaths(Mutex<HashMap<u64, Arc<LastDeath>>>);
+
+impl Deaths {
+    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Arc<LastDeath>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn remember(&self, found: &[(u64, Arc<LastDeath>)]) {
+        let mut known = self.lock();
+        if known.len() + found.len() > KNOWN_MAX {
+            known.clear();
+        }
+        known.extend(found.iter().take(KNOWN_MAX).cloned());
+    }
+}
+
+/// Tasks that send dead letters back.
+#[derive(Debug, Default)]
+pub(crate) struct Redrives(Mutex<Tasks>);
+
+#[derive(Debug, Default)]
+struct Tasks {
+    begun: u32,
+    running: BTreeMap<u32, WorkerReport>,
+}
+
+impl Redrives {
+    fn lock(&self) -> MutexGuard<'_, Tasks> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Those behind a number, in order.
+    pub(crate) fn behind(&self, after: Option<u32>) -> Vec<WorkerReport> {
+        let first = after.map_or(0, |after| after.saturating_add(1));
+        self.lock().running.range(first..).map(|(_, report)| report.clone()).collect()
+    }
+
+    fn begin(&self, namespace: String, queue: &str, ready: u64) -> Result<u32, Refusal> {
+        let mut tasks = self.lock();
+        if tasks.running.len() >= TASKS_MAX {
+            return Err(Refusal::TooManyRequests);
+        }
+        let id = FIRST_ID + tasks.begun % FIRST_ID;
+        tasks.begun = tasks.begun.wrapping_add(1);
+        let (kind, queue, done) = ("redrive", queue.to_owned(), 0);
+        tasks.running.insert(id, WorkerReport { id, kind, namespace, queue, done, ready });
+        Ok(id)
+    }
+
+    fn note(&self, id: u32, moved: u64, left: u64) {
+        if let Some(report) = self.lock().running.get_mut(&id) {
+            report.done += moved;
+            report.ready = left;
+        }
+    }
+}
+
+impl Session {
+    /// Groups the dead letters that the session may consume. Says whether that is all of them: no
+    /// more than 10,000 are looked at.
+    pub async fn dead_letters(&mut self) -> Result<(Vec<DeadGroup>, bool), Refusal> {
+        let (mut groups, mut left, mut is_complete) = (BTreeMap::new(), GROUPED_MAX, true);
+        for queue in self.view()?.dead_letter_queues() {
+            let (found, has_more) = match self.deaths_in(&queue, left).await {
+                Err(Refusal::NotAllowed | Refusal::NoSuchQueue) => continue,
+                found => found?,
+            };
+            left -= found.len();
+            is_complete &= !has_more;
+            for (_, death) in found {
+                let LastDeath { queue: from, cause, error, time_ms } = &*death;
+                let key = (queue.clone(), from.clone(), cause.clone(), error.clone());
+                if groups.len() == GROUPS_MAX && !groups.contains_key(&key) {
+                    is_complete = false;
+                    continue;
+                }
+                let (count, oldest_ms, newest_ms) = groups.entry(key).or_insert((0, *time_ms, 0));
+                *count += 1;
+                *oldest_ms = (*oldest_ms).min(*time_ms);
+                *newest_ms = (*newest_ms).max(*time_ms);
+            }
+        }
+        let group = |((queue, from, cause, error), (messages, oldest_ms, newest_ms))| DeadGroup {
+            queue,
+            from,
+            cause,
+            error,
+            messages,
+            oldest_ms,
+            newest_ms,
+        };
+        Ok((groups.into_iter().map(group).collect(), is_complete))
+    }
+
+    /// Chooses dead letters of a queue: those that died so, and of these only `messages` if some
+    /// are named; at most 100,000.
+    pub async fn choose_dead_letters(
+        &mut self,
+        queue: &str,
+        died: &Died<'_>,
+        messages: Option<&[MessageId]>,
+    ) -> Result<Chosen, Refusal> {
+        let found = match messages {
+            Some(named) => self.deaths_at(queue, named).await?,
+            None => self.deaths_in(queue, CHOSEN_MAX).await?.0,
+        };
+        let mut chosen = Chosen::default();
+        for (seq, death) in found {
+            if died.takes(&death) {
+                chosen.messages.push(MessageId { shard: self.shard.number, seq });
+                *chosen.to.entry(death.queue.clone()).or_default() += 1;
+            }
+        }
+        Ok(chosen)
+    }
+
+    /// What the first messages of a queue died of, and whether there are more. Those that are no
+    /// dead letters, and those that somebody has, are left out.
+    async fn deaths_in(
+        &mut self,
+        queue: &str,
+        most: usize,
+    ) -> Result<(Vec<(u64, Arc<LastDeath>)>, bool), Refusal> {
+        let (mut found, mut after, mut looked_at) = (Vec::new(), 0, 0);
+        while looked_at < most {
+            let part = self.see(queue, (after, STEP.min(most - looked_at)), false).await?;
+            let Some(last) = part.messages.last() else { break };
+            (after, looked_at) = (last.seq, looked_at + part.messages.len());
+            let has_more = part.has_more;
+            found.extend(self.read_deaths(part).await);
+            if !has_more {
+                return Ok((found, false));
+            }
+        }
+        Ok((found, looked_at >= most))
+    }
+
+    /// The same of those that are named.
+    async fn deaths_at(
+        &mut self,
+        queue: &str,
+        named: &[MessageId],
+    ) -> Result<Vec<(u64, Arc<LastDeath>)>, Refusal> {
+        let mut found = Vec::new();
+        for id in named {
+            let mut part = self.see(queue, (id.seq.saturating_sub(1), 1), false).await?;
+            part.messages.retain(|seen| seen.seq == id.seq);
+            found.extend(self.read_deaths(part).await);
+        }
+        Ok(found)
+    }
+
+    async fn read_deaths(&self, part: Part) -> Vec<(u64, Arc<LastDeath>)> {
+        let Part { messages, is_durable, .. } = part;
+        let is_free =
+            |seen: &&Seen| matches!(seen.state, MessageState::Ready | MessageState::Delayed(_));
+        let seqs: Vec<_> = messages.iter().filter(is_free).map(|seen| seen.seq).collect();
+        let shard = Arc::clone(&self.shard);
+        threads::blocking(move || shard.deaths_of(seqs.into_iter(), is_durable)).await
+    }
+
+    /// Sends dead letters of a queue back into those that they died in, at most so many a second if
+    /// a rate is said, and returns at once. Gives the number that [`Session::workers`] shows until
+    /// it is done.
+    pub fn redrive(
+        self,
+        queue: &str,
+        messages: Vec<MessageId>,
+        rate: Option<u32>,
+    ) -> Result<u32, Refusal> {
+        let namespace = self.shard.lock().engine.owner_of(self.id).ok_or(Refusal::Closing)?.1;
+        let redrives = &self.shard.redrives;
+        let id = redrives.begin(namespace.to_string(), queue, messages.len() as u64)?;
+        threads::start_redrive(self.send_back(id, queue.to_owned(), messages, rate));
+        Ok(id)
+    }
+
+    async fn send_back(
+        mut self,
+        id: u32,
+        queue: String,
+        messages: Vec<MessageId>,
+        rate: Option<u32>,
+    ) {
+        let running = Running { shard: Arc::clone(&self.shard), id };
+        let outbox: Arc<Outbox> = Arc::clone(&self.outbox);
+        // Some times a second, or one by one.
+        let together = rate
+            .map_or(STEP, |rate| usize::try_from((rate / STEPS_A_SECOND).max(1)).unwrap_or(STEP));
+        let pause = rate.map(|rate| {
+            Duration::from_secs(1) * u32::try_from(together).unwrap_or(1) / rate.max(1)
+        });
+        let (mut left, mut stayed) = (messages.len(), 0);
+        for some in messages.chunks(together) {
+            if outbox.is_closed() {
+                break;
+            }
+            let moved = match self.move_messages(&queue, some, None).await {
+                Ok(results) => results.iter().filter(|result| result.is_ok()).count(),
+                Err(refusal) => {
+                    tracing::warn!(queue, left, %refusal, "dead letters are not sent back");
+                    return;
+                }
+            };
+            left -= some.len();
+            stayed += some.len() - moved;
+            running.shard.redrives.note(id, moved as u64, left as u64);
+            if let Some(pause) = pause.filter(|_| left > 0) {
+                tokio::time::sleep(pause).await;
+            }
+        }
+        let sent = messages.len() - left - stayed;
+        tracing::info!(queue, sent, stayed, "dead letters were sent back");
+    }
+}
+
+/// A task as long as it runs.
+struct Running {
+    shard: Arc<Shard>,
+    id: u32,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.shard.redrives.lock().running.remove(&self.id);
+    }
+}
+
+impl Shard {
+    /// What messages died of. Waits for the disk.
+    fn deaths_of(
+        &self,
+        seqs: impl Iterator<Item = u64>,
+        is_durable: bool,
+    ) -> Vec<(u64, Arc<LastDeath>)> {
+        let all: Vec<_> = {
+            let known = self.deaths.lock();
+            seqs.map(|seq| (seq, known.get(&seq).cloned())).collect()
+        };
+        let (mut found, mut new) = (Vec::new(), Vec::new());
+        for (seq, death) in all {
+            if let Some(death) = death {
+                found.push((seq, death));
+            } else if let Ok(body) = self.body_of(seq, is_durable)
+                && let Some(death) = LastDeath::read(&body)
+            {
+                new.push((seq, Arc::new(death)));
+                found.extend(new.last().cloned());
+            }
+        }
+        self.deaths.remember(&new);
+        found
+    }
+}

@@ -1,0 +1,10 @@
+//! The path from the broker to one client. `outbox.rs` is the entry point.
+
+pub(crate) mod body;
+pub(crate) mod client_info;
+pub(crate) mod encoder;
+pub(crate) mod live_router;
+pub(crate) mod outbox;
+pub(crate) mod outlet;
+pub(crate) mod pending;
+pub(crate) mod route_versions;

@@ -1,0 +1,226 @@
+//! From the inbox through the pipe to the client: all that is done with the pipe held.
+
+use crate::delivery::client_info::Client;
+use crate::delivery::encoder::Pipe;
+use crate::delivery::outbox::{Outbox, lock};
+use crate::delivery::outlet::Flush;
+use crate::delivery::pending::Queue;
+use crate::stats::Stats;
+use courant_engine::{Delivery, Refusal};
+use courant_storage::Batch;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// A client that takes nothing for so long is closed.
+const WRITE_PATIENCE: Duration = Duration::from_secs(30);
+
+impl Outbox {
+    /// Encodes what is in the inbox and gives it to the client. Never waits, not even for the
+    /// lock: whoever holds the pipe does it.
+    pub fn flush(self: &Arc<Self>) {
+        loop {
+            let Ok(mut pipe) = self.pipe.try_lock() else { return };
+            self.drain(&mut pipe);
+            drop(pipe);
+            self.tell_waiters();
+            if !self.wake_owner() && !self.is_dirty.load(Ordering::SeqCst) {
+                return;
+            }
+        }
+    }
+
+    fn tell_waiters(&self) {
+        if self.has_waiters.swap(false, Ordering::SeqCst) {
+            self.news.notify_waiters();
+        }
+    }
+
+    /// Flushes if anything was added since somebody did: for who may have added something.
+    #[inline]
+    pub fn flush_news(self: &Arc<Self>) {
+        if self.is_dirty.load(Ordering::SeqCst) {
+            self.flush();
+        }
+    }
+
+    fn drain(self: &Arc<Self>, pipe: &mut Pipe) {
+        while self.is_dirty.swap(false, Ordering::SeqCst) {
+            let committed = {
+                let mut inbox = lock(&self.inbox);
+                std::mem::swap(&mut inbox.queue, &mut pipe.queue);
+                self.queued.store(inbox.span_bytes.len(), Ordering::Relaxed);
+                inbox.committed
+            };
+            pipe.outlet.committed(committed);
+            pipe.encode(self.shard_number);
+            pipe.queue.shrink();
+        }
+        self.push_out(pipe);
+        let wants_reader = !pipe.waiting.items.is_empty() && !pipe.has_reader;
+        if wants_reader && pipe.outlet.held_bytes() <= self.share.allowance() && !pipe.is_gone {
+            pipe.has_reader = self.reader.want(self);
+            if !pipe.has_reader {
+                pipe.abandon();
+                self.push_out(pipe);
+            }
+        }
+        self.hold(pipe);
+    }
+
+    /// Notes what the pipe holds.
+    fn hold(&self, pipe: &Pipe) {
+        self.held.store(pipe.outlet.held_bytes() + pipe.waiting_bytes, Ordering::SeqCst);
+        self.share.count(|| self.pressure());
+    }
+
+    /// Notes that nobody is there any more.
+    fn lose(&self, pipe: &mut Pipe) {
+        pipe.is_gone = true;
+        pipe.waiting = Queue::default();
+        pipe.waiting_bytes = 0;
+        self.is_gone.store(true, Ordering::Release);
+        self.is_closed.store(true, Ordering::Release);
+        self.news.notify_waiters();
+        self.ended.notify_waiters();
+    }
+
+    fn push_out(self: &Arc<Self>, pipe: &mut Pipe) {
+        if pipe.has_writer || pipe.is_gone {
+            return;
+        }
+        match pipe.outlet.flush() {
+            Flush::Done => {}
+            Flush::Gone => self.lose(pipe),
+            Flush::Blocked => {
+                pipe.has_writer = true;
+                let writable = pipe.outlet.writable();
+                let this = Arc::clone(self);
+                // The writer exists only while the socket is full.
+                self.runtime.spawn(async move { this.write_when_ready(writable).await });
+            }
+        }
+    }
+
+    async fn write_when_ready(
+        self: Arc<Self>,
+        mut writable: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>,
+    ) {
+        loop {
+            if tokio::time::timeout(WRITE_PATIENCE, writable).await.is_err() {
+                if self.close(Refusal::SlowReader) {
+                    self.tell_slow();
+                }
+                self.lose(&mut lock(&self.pipe));
+                return;
+            }
+            {
+                let mut pipe = lock(&self.pipe);
+                match pipe.outlet.flush() {
+                    Flush::Blocked => {
+                        self.hold(&pipe);
+                        if self.share.is_low(self.pressure()) {
+                            self.tell_waiters();
+                        }
+                        writable = pipe.outlet.writable();
+                        continue;
+                    }
+                    Flush::Gone => self.lose(&mut pipe),
+                    Flush::Done => {}
+                }
+                pipe.has_writer = false;
+            }
+            self.flush();
+            return;
+        }
+    }
+
+    /// Counts a client that was closed because it did not read, and says who it was.
+    fn tell_slow(&self) {
+        let Some((shard, session)) = self.owner.get() else { return };
+        if let Some(shard) = shard.upgrade() {
+            Stats::add(&shard.stats.slow_closed, 1);
+        }
+        let Client { id, door, source, .. } = &self.client;
+        let source = source.map(tracing::field::display);
+        let session = format!("{}.{}", session.0.index, session.0.generation);
+        tracing::warn!(
+            session, client_id = %id, door, source, live_dropped = self.dropped(),
+            "closed: it read nothing for {} s", WRITE_PATIENCE.as_secs()
+        );
+    }
+
+    /// Tells the engine that this client caught up, once it has; says whether there is more to
+    /// flush. That may fill this outbox again and flush it: whoever does so finds `is_resuming`
+    /// and leaves the rest to this loop, so that a long backlog needs no deep stack.
+    fn wake_owner(&self) -> bool {
+        if !self.share.is_low(self.pressure())
+            || self.is_closed()
+            || !self.is_stalled.load(Ordering::SeqCst)
+        {
+            return false;
+        }
+        if self.is_resuming.swap(true, Ordering::SeqCst) {
+            return false;
+        }
+        self.is_stalled.store(false, Ordering::SeqCst);
+        if let Some((shard, session)) = self.owner.get()
+            && let Some(shard) = shard.upgrade()
+        {
+            shard.resume(*session);
+        }
+        self.is_resuming.store(false, Ordering::SeqCst);
+        true
+    }
+
+    /// Notes that the engine holds deliveries back. Called with the shard's lock held.
+    pub(crate) fn stall(&self) {
+        self.is_stalled.store(true, Ordering::SeqCst);
+    }
+
+    /// The next deliveries whose bodies are to be read from disk.
+    pub(crate) fn wanted(&self, most: usize, wanted: &mut Vec<Delivery>) {
+        wanted.clear();
+        let pipe = lock(&self.pipe);
+        pipe.wanted((most, self.share.allowance()), wanted);
+    }
+
+    /// Sends the deliveries that [`Self::wanted`] named, with the bodies that were read; one that
+    /// could not be read is left out. Says whether the reader should come back.
+    pub(crate) fn supply(self: &Arc<Self>, bodies: &Batch, count: usize) -> bool {
+        let mut pipe = lock(&self.pipe);
+        pipe.supply(self.shard_number, bodies, count);
+        let more = !pipe.waiting.items.is_empty();
+        let again = more && pipe.outlet.held_bytes() <= self.share.allowance() && !pipe.is_gone;
+        pipe.has_reader = again;
+        self.push_out(&mut pipe);
+        self.hold(&pipe);
+        drop(pipe);
+        self.flush();
+        again
+    }
+
+    /// Shows the durable messages that wait here: their bodies are still needed.
+    pub(crate) fn needed(self: &Arc<Self>, see: &mut dyn FnMut(u64, u32)) {
+        let pipe = lock(&self.pipe);
+        let inbox = lock(&self.inbox);
+        let waiting = pipe.waiting.deliveries.iter().chain(&inbox.queue.deliveries);
+        for placed in waiting.filter(|placed| placed.delivery.durable) {
+            see(placed.delivery.seq, placed.delivery.size);
+        }
+        drop((pipe, inbox));
+        // Whoever found the pipe taken left it to us.
+        self.flush();
+    }
+
+    /// Nothing is read any more: sends what needs no reading, such as the reason why.
+    pub(crate) fn abandon(self: &Arc<Self>) {
+        let mut pipe = lock(&self.pipe);
+        pipe.has_reader = false;
+        pipe.abandon();
+        self.push_out(&mut pipe);
+        self.hold(&pipe);
+        drop(pipe);
+        self.flush();
+    }
+}

@@ -1,0 +1,459 @@
+//! One per session: what is on its way to a client.
+//!
+//! Two locks. The *inbox* (`inbox.rs`) is pushed to by anybody with news, often with the shard's
+//! lock held; only descriptors and bytes move there. The *pipe* (`pipe.rs`) is held by whoever
+//! flushes: it encodes through the door's [`Outlet`] and gives bytes to the socket, with no other
+//! lock held. Who finds the pipe taken leaves: its holder looks at the inbox again before it goes.
+//!
+//! Order: items leave in the order of pushing. Replies leave in the order of their requests, and
+//! those that wait for a commit hold back the later ones, but not deliveries. A delivery whose
+//! body must be read from disk holds its place: later deliveries wait behind it.
+//!
+//! Bounds: deliveries stop when as many bytes wait as the outbox's share of the common budget
+//! allows (`budget.rs`), those that are still on disk among them (the engine is told that the
+//! session is stalled), publishers of live messages wait a while, after which these are dropped and
+//! counted, and doors stop reading commands.
+//!
+//! A client *lags* from the moment at which too much waits for it until it has caught up, which is
+//! when little does. Publishers of live messages wait for it during the first [`LIVE_WAIT_MS`] of
+//! that time, all of them together, and not again before it has caught up.
+//!
+//! [`LIVE_WAIT_MS`]: crate::limits::LIVE_WAIT_MS
+
+mod flush;
+
+use crate::alarm::Alarms;
+use crate::delivery::body::{Placed, Source};
+use crate::delivery::client_info::Client;
+use crate::delivery::encoder::Pipe;
+use crate::delivery::outlet::{Outlet, Tag};
+use crate::delivery::pending::{Inbox, Item, Span};
+use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX};
+use crate::memory::account::Account;
+use crate::memory::budget::{Budget, Share};
+use crate::message::confirm::Level;
+use crate::shard::Shard;
+use crate::shard::reader::Reader;
+use courant_engine::{Cause, Refusal, SessionId};
+use courant_storage::Ticket;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// What is on its way to one client.
+pub struct Outbox {
+    shard_number: u16,
+    inbox: Mutex<Inbox>,
+    pipe: Mutex<Pipe>,
+    /// Bytes in the inbox, of bodies where it holds deliveries.
+    queued: AtomicUsize,
+    /// Bytes that the outlet holds.
+    held: AtomicUsize,
+    share: Share,
+    /// Something was pushed since the pipe's holder looked last.
+    is_dirty: AtomicBool,
+    is_stalled: AtomicBool,
+    /// Since when the client lags; 0: it does not.
+    lags_since_ms: AtomicU64,
+    /// Somebody tells the engine that the client caught up.
+    is_resuming: AtomicBool,
+    is_closed: AtomicBool,
+    is_gone: AtomicBool,
+    /// Its client is told of alarms.
+    is_publisher: AtomicBool,
+    /// Its client was told of an alarm, and not yet of its end. Changed with the inbox held.
+    is_blocked: AtomicBool,
+    alarms: Arc<Alarms>,
+    news: Notify,
+    /// The client is gone or was closed. Apart from the news, which come with every commit.
+    ended: Notify,
+    /// Somebody waits for the client to take what there is.
+    has_waiters: AtomicBool,
+    runtime: tokio::runtime::Handle,
+    reader: Arc<Reader>,
+    owner: OnceLock<(Weak<Shard>, SessionId)>,
+    pub(crate) client: Client,
+    /// When it came, in milliseconds since 1970.
+    pub(crate) since_ms: u64,
+    /// How many live subscriptions lead here.
+    lives: AtomicU32,
+    /// Live messages that did not get here.
+    dropped: AtomicU64,
+    /// Messages that its client published, and that it settled.
+    published: AtomicU64,
+    settled: AtomicU64,
+}
+
+/// Why a live subscriber does not get a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dropped {
+    /// It reads too slowly.
+    Slow,
+    /// All connections together hold too much, and it more than its part.
+    Crowded,
+    /// Its connection ends.
+    Closed,
+}
+
+impl std::fmt::Debug for Outbox {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Outbox").field("pressure", &self.pressure()).finish_non_exhaustive()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic while holding it was reported by the thread that panicked.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Outbox {
+    pub(crate) fn new(
+        shard_number: u16,
+        outlet: Box<dyn Outlet>,
+        (reader, alarms): (Arc<Reader>, Arc<Alarms>),
+        (budget, account): (&Arc<Budget>, Arc<Account>),
+        since_ms: u64,
+    ) -> Arc<Self> {
+        let client = outlet.client();
+        Arc::new(Self {
+            shard_number,
+            inbox: Mutex::default(),
+            pipe: Mutex::new(Pipe::new(outlet)),
+            queued: AtomicUsize::new(0),
+            held: AtomicUsize::new(0),
+            share: Share::new(budget, account),
+            is_dirty: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
+            lags_since_ms: AtomicU64::new(0),
+            is_resuming: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
+            is_gone: AtomicBool::new(false),
+            is_publisher: AtomicBool::new(false),
+            is_blocked: AtomicBool::new(false),
+            alarms,
+            news: Notify::new(),
+            ended: Notify::new(),
+            has_waiters: AtomicBool::new(false),
+            runtime: tokio::runtime::Handle::current(),
+            reader,
+            owner: OnceLock::new(),
+            client,
+            since_ms,
+            lives: AtomicU32::new(0),
+            dropped: AtomicU64::new(0),
+            published: AtomicU64::new(0),
+            settled: AtomicU64::new(0),
+        })
+    }
+
+    pub(crate) fn belongs_to(&self, shard: Weak<Shard>, session: SessionId) {
+        let _ = self.owner.set((shard, session));
+    }
+
+    /// Whose it is, once that is known.
+    pub(crate) fn session(&self) -> Option<SessionId> {
+        self.owner.get().map(|(_, session)| *session)
+    }
+
+    /// Counts a live subscription that came or went.
+    pub(crate) fn count_live(&self, comes: bool) {
+        if comes {
+            self.lives.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.lives.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// How many live subscriptions lead here.
+    pub(crate) fn lives(&self) -> u32 {
+        self.lives.load(Ordering::Relaxed)
+    }
+
+    /// Counts what its client did.
+    pub(crate) fn note_done(&self, published: u64, settled: u64) {
+        self.published.fetch_add(published, Ordering::Relaxed);
+        self.settled.fetch_add(settled, Ordering::Relaxed);
+    }
+
+    /// Messages that its client published, and that it settled.
+    pub(crate) fn done(&self) -> (u64, u64) {
+        (self.published.load(Ordering::Relaxed), self.settled.load(Ordering::Relaxed))
+    }
+
+    /// Counts live messages that were not added.
+    pub(crate) fn note_dropped(&self, count: u64) {
+        self.dropped.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Live messages that were not added.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped.load(Ordering::Relaxed)
+    }
+
+    fn mark(&self) {
+        self.is_dirty.store(true, Ordering::SeqCst);
+    }
+
+    /// Bytes on their way to the client.
+    pub fn pressure(&self) -> usize {
+        self.queued.load(Ordering::SeqCst) + self.held.load(Ordering::SeqCst)
+    }
+
+    /// Bytes on their way to all clients that are behind.
+    pub(crate) fn held_by_all(&self) -> usize {
+        self.share.held_by_all()
+    }
+
+    /// Returns true if so much waits that nothing should be added that can wait elsewhere.
+    pub fn is_congested(&self) -> bool {
+        let pressure = self.pressure();
+        self.share.is_above(pressure)
+    }
+
+    /// Returns true if the client is gone or was closed.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Is ready when the client caught up, or is gone.
+    pub async fn drained(&self) {
+        loop {
+            let news = self.news.notified();
+            self.has_waiters.store(true, Ordering::SeqCst);
+            if !self.is_congested() || self.is_closed() {
+                return;
+            }
+            news.await;
+        }
+    }
+
+    /// Is ready when the client is gone or was closed.
+    pub async fn closed(&self) {
+        let ended = self.ended.notified();
+        if !self.is_closed() {
+            ended.await;
+        }
+    }
+
+    /// Is ready when the client has everything, or is gone.
+    pub async fn emptied(&self) {
+        loop {
+            let news = self.news.notified();
+            self.has_waiters.store(true, Ordering::SeqCst);
+            if self.pressure() == 0 || self.is_gone.load(Ordering::Acquire) {
+                return;
+            }
+            news.await;
+        }
+    }
+
+    /// Adds replies in the door's own form: to go out after all replies before them, and not
+    /// before the ticket has reached the level.
+    pub fn reply(&self, bytes: &[u8], after: Option<(Ticket, Level)>) {
+        if bytes.is_empty() {
+            return;
+        }
+        let mut inbox = lock(&self.inbox);
+        self.queued.fetch_add(bytes.len(), Ordering::Relaxed);
+        let (after, level) = after.unwrap_or((Ticket(0), Level::Memory));
+        if inbox.spans.is_empty() && inbox.reached(after, level) {
+            inbox.push_bytes(bytes);
+            self.mark();
+            return;
+        }
+        inbox.span_bytes.extend(bytes);
+        match inbox.spans.back_mut() {
+            Some(last) if last.after == after && last.level == level => last.bytes += bytes.len(),
+            _ => inbox.spans.push_back(Span { after, level, bytes: bytes.len() }),
+        }
+    }
+
+    /// Adds bytes that belong to no request, such as pings.
+    pub fn notice(&self, bytes: &[u8]) {
+        let mut inbox = lock(&self.inbox);
+        self.queued.fetch_add(bytes.len(), Ordering::Relaxed);
+        inbox.push_bytes(bytes);
+        drop(inbox);
+        self.mark();
+    }
+
+    /// Adds live frames, unless the client is gone, or lags and nobody waits for it any more.
+    pub(crate) fn live(&self, frames: &[u8], shard: &Shard) -> Result<(), Dropped> {
+        if self.is_closed() {
+            return Err(Dropped::Closed);
+        }
+        // A publisher that did not wait saw room, as others did at the same time.
+        if self.is_lagging() && (!self.is_awaited(shard) || self.pressure() > LAGGING_BYTES_MAX) {
+            return Err(self.why_dropped());
+        }
+        self.notice(frames);
+        Ok(())
+    }
+
+    #[cold]
+    fn why_dropped(&self) -> Dropped {
+        let is_crowded = self.pressure() <= OUTBOX_BYTES_MAX && self.share.is_crowded();
+        if is_crowded { Dropped::Crowded } else { Dropped::Slow }
+    }
+
+    /// Returns true if more waited for the client than may, and it has not caught up since.
+    fn is_lagging(&self) -> bool {
+        if self.lags_since_ms.load(Ordering::Relaxed) == 0 {
+            return self.is_congested();
+        }
+        let has_caught_up = self.share.is_low(self.pressure());
+        if has_caught_up {
+            self.lags_since_ms.store(0, Ordering::Relaxed);
+        }
+        !has_caught_up
+    }
+
+    /// Returns true if a publisher of live messages has to wait for the client.
+    pub(crate) fn is_awaited(&self, shard: &Shard) -> bool {
+        self.is_lagging() && self.wait_left_ms(shard) > 0
+    }
+
+    /// How long publishers go on waiting for a client that lags.
+    #[cold]
+    fn wait_left_ms(&self, shard: &Shard) -> u64 {
+        let now_ms = shard.clock.now_ms();
+        let relaxed = Ordering::Relaxed;
+        let began = self.lags_since_ms.compare_exchange(0, now_ms, relaxed, relaxed);
+        let since_ms = began.map_or_else(|since_ms| since_ms, |_| now_ms);
+        let until_ms = since_ms.saturating_add(shard.live_wait_ms.load(relaxed));
+        if self.is_closed() { 0 } else { until_ms.saturating_sub(now_ms) }
+    }
+
+    /// Is ready when a publisher of live messages need not wait for the client any more.
+    pub(crate) async fn caught_up(&self, shard: &Shard) {
+        loop {
+            let news = self.news.notified();
+            self.has_waiters.store(true, Ordering::SeqCst);
+            if !self.is_awaited(shard) {
+                return;
+            }
+            let left = Duration::from_millis(self.wait_left_ms(shard));
+            let _ = tokio::time::timeout(left, news).await;
+        }
+    }
+
+    /// Adds deliveries, unless the session ends: then they stay open and go back with it. Called
+    /// with the shard's lock held.
+    pub(crate) fn deliver(&self, tag: Tag, source: Source, run: &[Placed]) {
+        let bytes: usize = run.iter().map(|placed| placed.delivery.size as usize).sum();
+        let mut inbox = lock(&self.inbox);
+        if inbox.failed.is_some() {
+            return;
+        }
+        self.queued.fetch_add(bytes, Ordering::SeqCst);
+        inbox.queue.deliveries.extend(run);
+        inbox.queue.items.push_back(Item::Run(tag, source, run.len()));
+        drop(inbox);
+        self.share.count(|| self.pressure());
+        self.mark();
+    }
+
+    pub(crate) fn cancel(&self, tag: Tag, cause: Cause) {
+        lock(&self.inbox).queue.items.push_back(Item::Cancelled(tag, cause));
+        self.mark();
+    }
+
+    /// From here on the client is told of alarms.
+    pub(crate) fn begin_publishing(&self) {
+        self.is_publisher.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns true if the client was told of an alarm, and not yet of its end.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_blocked.load(Ordering::SeqCst)
+    }
+
+    /// Tells a client that publishes of alarms that came on since, or that all are off. Says
+    /// whether there was anything to tell.
+    pub(crate) fn tell_alarms(&self) -> bool {
+        if !self.is_publisher.load(Ordering::SeqCst) {
+            return false;
+        }
+        let mut guard = lock(&self.inbox);
+        let inbox = &mut *guard;
+        let on = self.alarms.on();
+        let before = inbox.queue.items.len();
+        if on.is_empty() {
+            if !inbox.told.is_empty() {
+                inbox.queue.items.push_back(Item::Unblocked);
+            }
+            inbox.told = on;
+        } else {
+            inbox.queue.items.extend(on.without(inbox.told).map(Item::Blocked));
+            inbox.told = inbox.told.and(on);
+        }
+        self.is_blocked.store(!on.is_empty(), Ordering::SeqCst);
+        let has_news = inbox.queue.items.len() > before;
+        drop(guard);
+        if has_news {
+            self.mark();
+        }
+        has_news
+    }
+
+    /// Why the session was ended, if it was.
+    pub fn refusal(&self) -> Option<Refusal> {
+        lock(&self.inbox).failed
+    }
+
+    /// Who is at the other end.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Ends the session after everything that was added before. Says whether it had not ended.
+    pub fn close(&self, refusal: Refusal) -> bool {
+        let mut inbox = lock(&self.inbox);
+        let is_first = inbox.failed.is_none();
+        if is_first {
+            inbox.failed = Some(refusal);
+            inbox.queue.items.push_back(Item::Refused(refusal));
+        }
+        drop(inbox);
+        self.mark();
+        self.is_closed.store(true, Ordering::Release);
+        self.news.notify_waiters();
+        self.ended.notify_waiters();
+        is_first
+    }
+
+    pub(crate) fn note(&self, ticket: Ticket, level: Level) {
+        let mut inbox = lock(&self.inbox);
+        match level {
+            Level::Committed => inbox.committed = inbox.committed.max(ticket),
+            _ => inbox.written = inbox.written.max(ticket),
+        }
+        inbox.release_replies();
+        drop(inbox);
+        self.mark();
+        self.news.notify_waiters();
+    }
+
+    /// Waits until a ticket of this session is committed.
+    pub async fn committed(&self, ticket: Ticket) -> Result<(), Refusal> {
+        self.reached(ticket, Level::Committed).await
+    }
+
+    /// Waits until a ticket of this session has reached a level.
+    pub(crate) async fn reached(&self, ticket: Ticket, level: Level) -> Result<(), Refusal> {
+        loop {
+            let news = self.news.notified();
+            {
+                let inbox = lock(&self.inbox);
+                if inbox.reached(ticket, level) {
+                    return Ok(());
+                }
+                if let Some(refusal) = inbox.failed {
+                    return Err(refusal);
+                }
+            }
+            news.await;
+        }
+    }
+}

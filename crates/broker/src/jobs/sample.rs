@@ -1,0 +1,348 @@
+//! How all queues are doing, looked at every ten seconds: so lists can be searched and sorted, and
+//! plots drawn, without a look at every queue for each request.
+//!
+//! A round goes through the queues a thousand at a time, with the shard's lock held for no more
+//! than that. Of more than [`IDLE_MAX`] queues those that are empty and idle are left out.
+
+use crate::jobs::history::{History, Point};
+use crate::log::codec::{self, Scratch};
+use crate::shard::Shard;
+use crate::stats::Stats;
+use courant_engine::{Name, NamespaceId, QueueId, Record, Round, SampledQueue, Totals};
+use courant_storage::{LaneId, Seq};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// From one round to the next.
+pub(crate) const PAUSE: Duration = Duration::from_secs(10);
+/// What is kept of the whole broker: an hour.
+pub(crate) const POINTS: usize = 360;
+/// Rounds from one point of a queue's history to the next: a minute.
+const ROUNDS_A_POINT: u32 = 6;
+pub(crate) const STEP_OF_QUEUE: Duration = PAUSE.saturating_mul(ROUNDS_A_POINT);
+/// What is kept of each queue: an hour.
+pub(crate) const POINTS_OF_QUEUE: usize = 60;
+/// So many queues are kept whether something is in them or not.
+const IDLE_MAX: usize = 100_000;
+/// Moments for which it is known how many messages there had been.
+const MARKS_MAX: usize = 1024;
+/// Messages of before the opening that are looked up in a round.
+const LOOKUPS_MAX: usize = 32;
+
+/// Messages a second.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub struct Rates {
+    /// Published.
+    pub published: f64,
+    /// Handed over.
+    pub delivered: f64,
+    /// Settled.
+    pub settled: f64,
+}
+
+impl Rates {
+    /// What was done between two moments.
+    fn between(before: &Totals, now: &Totals, passed_ms: u64) -> Self {
+        let rate = |before: u64, now: u64| {
+            let count = u32::try_from(now.saturating_sub(before)).unwrap_or(u32::MAX);
+            let passed_ms = u32::try_from(passed_ms.max(1)).unwrap_or(u32::MAX);
+            f64::from(count) * 1000.0 / f64::from(passed_ms)
+        };
+        Self {
+            published: rate(before.published, now.published),
+            delivered: rate(before.delivered, now.delivered),
+            settled: rate(before.settled, now.settled),
+        }
+    }
+
+    pub(crate) fn add(&mut self, more: &Self) {
+        self.published += more.published;
+        self.delivered += more.delivered;
+        self.settled += more.settled;
+    }
+}
+
+/// A queue as the last round saw it.
+#[derive(Debug, Clone)]
+pub(crate) struct Row {
+    pub(crate) queue: SampledQueue,
+    pub(crate) rates: Rates,
+    /// Since when its oldest message waits, in milliseconds since 1970.
+    pub(crate) since_ms: Option<u64>,
+    /// Whether it holds dead letters of others.
+    pub(crate) is_dead: bool,
+}
+
+impl Row {
+    fn is_idle(&self) -> bool {
+        let counts = &self.queue.counts;
+        counts.bytes == 0 && counts.subscriptions == 0 && self.rates == Rates::default()
+    }
+
+    fn place(&self) -> (NamespaceId, &Name) {
+        (self.queue.namespace, &self.queue.name)
+    }
+}
+
+/// What one round found.
+#[derive(Debug, Default)]
+pub(crate) struct Sample {
+    /// When it was; 0 before the first.
+    pub(crate) time_ms: u64,
+    /// In order of namespaces and names.
+    pub(crate) rows: Vec<Row>,
+    /// Of the whole broker, also what reached live subscribers.
+    pub(crate) rates: Rates,
+    totals: Totals,
+}
+
+impl Sample {
+    /// A queue of a namespace.
+    pub(crate) fn find(&self, namespace: NamespaceId, name: &str) -> Option<&Row> {
+        let place = (namespace, name);
+        let at = |row: &Row| (row.queue.namespace, row.queue.name.as_str()).cmp(&place);
+        self.rows.binary_search_by(at).ok().map(|at| &self.rows[at])
+    }
+
+    /// All queues of a namespace.
+    pub(crate) fn of(&self, namespace: NamespaceId) -> &[Row] {
+        let first = self.rows.partition_point(|row| row.queue.namespace < namespace);
+        let behind = self.rows.partition_point(|row| row.queue.namespace <= namespace);
+        &self.rows[first..behind]
+    }
+}
+
+/// The last minutes of a queue.
+#[derive(Debug, Default)]
+struct QueueHistory {
+    points: History,
+    /// At the last point.
+    totals: Totals,
+}
+
+#[derive(Debug, Default)]
+struct Kept {
+    last: Arc<Sample>,
+    all: History,
+    queues: HashMap<QueueId, QueueHistory>,
+    started_ms: u64,
+    /// When the last points of queues were added.
+    minute_ms: u64,
+}
+
+/// What all rounds left.
+#[derive(Debug, Default)]
+pub(crate) struct Samples(Mutex<Kept>);
+
+impl Samples {
+    fn lock(&self) -> MutexGuard<'_, Kept> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The last round.
+    pub(crate) fn last(&self) -> Arc<Sample> {
+        Arc::clone(&self.lock().last)
+    }
+
+    /// When the first round was.
+    pub(crate) fn started_ms(&self) -> u64 {
+        self.lock().started_ms
+    }
+
+    /// The points of the whole broker, and when the last one was.
+    pub(crate) fn history(&self) -> (Vec<Point>, u64) {
+        let kept = self.lock();
+        (kept.all.points(), kept.last.time_ms)
+    }
+
+    /// The points of a queue, and when the last one was: that is the minute that has begun, as if
+    /// it went on like this.
+    pub(crate) fn history_of(&self, id: QueueId, row: Option<&Row>) -> (Vec<Point>, u64) {
+        let kept = self.lock();
+        let there = kept.queues.get(&id);
+        let mut points = there.map(|there| there.points.points()).unwrap_or_default();
+        let passed_ms = kept.last.time_ms.saturating_sub(kept.minute_ms);
+        let Some(row) = row.filter(|row| passed_ms > 0 && row.queue.totals != Totals::default())
+        else {
+            return (points, kept.minute_ms);
+        };
+        let before = there.map(|there| there.totals).unwrap_or_default();
+        let step_ms = u64::try_from(STEP_OF_QUEUE.as_millis()).unwrap_or(u64::MAX);
+        let whole = |part: u64| part.saturating_mul(step_ms) / passed_ms;
+        let Point { published, delivered, settled, .. } = done(&before, &row.queue.totals);
+        points.push(Point {
+            published: whole(published),
+            delivered: whole(delivered),
+            settled: whole(settled),
+            waiting: row.queue.counts.ready,
+            bytes: row.queue.counts.bytes,
+        });
+        if points.len() > POINTS_OF_QUEUE {
+            points.remove(0);
+        }
+        (points, kept.last.time_ms)
+    }
+}
+
+/// Who goes through the queues.
+pub(crate) struct Sampler {
+    shard: Arc<Shard>,
+    rounds: u32,
+    /// How many messages there had been at which time.
+    marks: Vec<(u64, u64)>,
+    /// The first message of this opening.
+    first_seq: u64,
+}
+
+impl Sampler {
+    pub(crate) fn new(shard: Arc<Shard>) -> Self {
+        let first_seq = shard.lock().engine.next_seq();
+        Self { shard, rounds: 0, marks: Vec::new(), first_seq }
+    }
+
+    /// Goes through all queues once.
+    pub(crate) fn round(&mut self) {
+        let shard = Arc::clone(&self.shard);
+        let (before, time_ms) = (shard.samples.last(), shard.clock.now_ms());
+        if before.time_ms == time_ms {
+            return;
+        }
+        self.mark(time_ms);
+        let mut sample = Sample { time_ms, ..Sample::default() };
+        sample.rows.reserve(before.rows.len());
+        let dead = self.see_queues(&before, &mut sample);
+        for row in &mut sample.rows {
+            row.is_dead = dead.contains(&row.queue.id);
+        }
+        let stats = &shard.stats;
+        sample.totals = Totals {
+            published: Stats::get(&stats.published),
+            delivered: Stats::get(&stats.delivered) + Stats::get(&stats.live_delivered),
+            settled: Stats::get(&stats.settled),
+        };
+        let passed_ms = time_ms.saturating_sub(before.time_ms);
+        if before.time_ms > 0 {
+            sample.rates = Rates::between(&before.totals, &sample.totals, passed_ms);
+        }
+        self.note(&before, sample);
+    }
+
+    /// Looks at every queue. Gives those that hold dead letters of others.
+    fn see_queues(&mut self, before: &Sample, sample: &mut Sample) -> HashSet<QueueId> {
+        let passed_ms = sample.time_ms.saturating_sub(before.time_ms);
+        let (mut round, mut found, mut dead) = (Round::default(), Vec::new(), HashSet::new());
+        let (mut earlier, mut lookups) = (before.rows.iter().peekable(), LOOKUPS_MAX);
+        let mut has_more = true;
+        while has_more {
+            has_more = self.shard.lock().engine.sample(&mut round, &mut |queue, letters| {
+                found.push(queue);
+                dead.extend(letters);
+            });
+            for queue in found.drain(..) {
+                let mut row =
+                    Row { queue, rates: Rates::default(), since_ms: None, is_dead: false };
+                while earlier.next_if(|one| one.place() < row.place()).is_some() {}
+                let known = earlier.next_if(|one| one.place() == row.place());
+                let known = known.filter(|known| known.queue.id == row.queue.id);
+                let totals = known.map(|known| known.queue.totals).unwrap_or_default();
+                if before.time_ms > 0 {
+                    row.rates = Rates::between(&totals, &row.queue.totals, passed_ms);
+                }
+                row.since_ms = match known {
+                    Some(known) if known.queue.oldest == row.queue.oldest => known.since_ms,
+                    _ => None,
+                };
+                if let (None, Some(seq)) = (row.since_ms, row.queue.oldest) {
+                    row.since_ms = self.time_of(seq, &mut lookups);
+                }
+                if sample.rows.len() < IDLE_MAX || !row.is_idle() {
+                    sample.rows.push(row);
+                }
+            }
+        }
+        dead
+    }
+
+    /// Remembers how many messages there had been by now, ever less exactly the longer ago it is.
+    fn mark(&mut self, time_ms: u64) {
+        if self.marks.len() >= MARKS_MAX {
+            let mut at = 0;
+            self.marks.retain(|_| {
+                at += 1;
+                at > MARKS_MAX / 2 || at % 2 == 0
+            });
+        }
+        let next_seq = self.shard.lock().engine.next_seq();
+        self.marks.push((next_seq, time_ms));
+    }
+
+    /// When a message came: to within a round, or as the log says of one from before the opening.
+    fn time_of(&self, seq: u64, lookups: &mut usize) -> Option<u64> {
+        if seq >= self.first_seq {
+            let at = self.marks.partition_point(|(next_seq, _)| *next_seq <= seq);
+            // One that came during the round came now.
+            return self.marks.get(at).or(self.marks.last()).map(|(_, time_ms)| *time_ms);
+        }
+        *lookups = lookups.checked_sub(1)?;
+        let (mut time_ms, mut scratch) = (None, Scratch::default());
+        let lane = LaneId(self.shard.number);
+        // What cannot be read is found by others, who say so.
+        let _ = self.shard.store.heads(lane, (Seq(seq), Seq(seq)), &mut |frame| {
+            let (kind, size) = ((frame.kind, frame.version), (frame.seq.0, frame.body_len));
+            let record = codec::decode(kind, size, frame.head, &mut scratch);
+            if let Ok(Record::Published { conditions, .. }) = record {
+                time_ms = Some(conditions.admitted_ms);
+            }
+        });
+        time_ms
+    }
+
+    /// Keeps what was found.
+    fn note(&mut self, before: &Sample, sample: Sample) {
+        let mut kept = self.shard.samples.lock();
+        let sum = |of: fn(&Row) -> u64| sample.rows.iter().map(of).sum();
+        let is_first = before.time_ms == 0;
+        if is_first {
+            kept.started_ms = sample.time_ms;
+        } else {
+            let point = Point {
+                waiting: sum(|row| row.queue.counts.ready),
+                bytes: sum(|row| row.queue.counts.bytes),
+                ..done(&before.totals, &sample.totals)
+            };
+            kept.all.push(point, POINTS);
+        }
+        if self.rounds.is_multiple_of(ROUNDS_A_POINT) {
+            kept.minute_ms = sample.time_ms;
+            let mut there = std::mem::take(&mut kept.queues);
+            for Row { queue, .. } in &sample.rows {
+                let known = there.remove(&queue.id);
+                if known.is_none() && queue.totals == Totals::default() {
+                    continue;
+                }
+                let mut history = known.unwrap_or_default();
+                let baseline = if is_first { queue.totals } else { history.totals };
+                if !is_first {
+                    let (waiting, bytes) = (queue.counts.ready, queue.counts.bytes);
+                    let point = Point { waiting, bytes, ..done(&baseline, &queue.totals) };
+                    history.points.push(point, POINTS_OF_QUEUE);
+                }
+                history.totals = queue.totals;
+                kept.queues.insert(queue.id, history);
+            }
+        }
+        self.rounds = self.rounds.wrapping_add(1);
+        kept.last = Arc::new(sample);
+    }
+}
+
+/// What was done between two moments.
+fn done(before: &Totals, now: &Totals) -> Point {
+    Point {
+        published: now.published.saturating_sub(before.published),
+        delivered: now.delivered.saturating_sub(before.delivered),
+        settled: now.settled.saturating_sub(before.settled),
+        ..Point::default()
+    }
+}

@@ -1,0 +1,417 @@
+//! Records ⇄ bytes, as drawn in `docs/internals/storage-format.md`. Little-endian throughout.
+//!
+//! To change a record: give it a new version (never change an old one), keep reading the old ones
+//! in `codec/decode.rs`, draw the new form in `docs/internals/storage-format.md`, and add a
+//! fixture.
+
+mod decode;
+
+use courant_engine::{
+    Back, Cause, Conditions, ExchangeId, NEVER, Origin, Record, ReturnCause, UsedKey,
+};
+use courant_storage::limits;
+use thiserror::Error;
+
+pub(crate) use crate::log::codec::decode::{Scratch, decode, first_target};
+
+/// A message went into queues.
+pub(crate) const PUBLISHED: u8 = 0x10;
+const SETTLED: u8 = 0x11;
+const RETURNED: u8 = 0x12;
+const ACKED: u8 = 0x13;
+const FORKED: u8 = 0x15;
+const REWOUND: u8 = 0x16;
+const KEY_USED: u8 = 0x17;
+const SCHEDULE_SET: u8 = 0x18;
+const SCHEDULE_ENDED: u8 = 0x19;
+const SCHEDULE_RAN: u8 = 0x1a;
+const OPENED: u8 = 0x20;
+const BLOCK_RESERVED: u8 = 0x21;
+const NAMESPACE_DECLARED: u8 = 0x22;
+const EXCHANGE_DECLARED: u8 = 0x23;
+const EXCHANGE_DELETED: u8 = 0x24;
+const QUEUE_DECLARED: u8 = 0x25;
+const QUEUE_DELETED: u8 = 0x26;
+const CUT_SHORT: u8 = 0x29;
+const BOUND: u8 = 0x27;
+const UNBOUND: u8 = 0x28;
+const EXCHANGE_BOUND: u8 = 0x2a;
+const EXCHANGE_UNBOUND: u8 = 0x2b;
+const WORKER_BEGUN: u8 = 0x2c;
+const WORKER_ENDED: u8 = 0x2d;
+const QUEUE_CHANGED: u8 = 0x2e;
+
+/// A part of the root of a snapshot, in the state lane. Pages have a kind of the engine's.
+pub(crate) const SNAPSHOT_ROOT: u8 = 0x32;
+
+/// Version of every kind above, but of those in [`version`].
+pub(crate) const VERSION: u8 = 1;
+
+/// Bytes before the targets of a published record: flags, exchange, stamp.
+const PUBLISHED_FIXED: usize = 2 + 4 + 8;
+/// Flags of a published record: what stands between stamp and targets, in this order.
+const HAS_DEADLINE: u16 = 1;
+const HAS_NOT_BEFORE: u16 = 2;
+const HAS_KEY: u16 = 4;
+const HAS_PRIORITY: u16 = 8;
+const HAS_ORIGIN: u16 = 16;
+/// The origin: queue, number and cause.
+const ORIGIN_BYTES: usize = 4 + 8 + 1;
+
+/// What a published record takes beside its targets and its body, with its frame.
+pub(crate) const PUBLISHED_BYTES_MAX: usize = PUBLISHED_FIXED
+    + 3 * 8
+    + 1
+    + ORIGIN_BYTES
+    + limits::FRAME_HEADER_BYTES
+    + limits::FRAME_ALIGN_BYTES;
+
+/// The same for a record about a deduplication key.
+pub(crate) const KEY_USED_BYTES_MAX: usize =
+    16 + 3 * 8 + limits::FRAME_HEADER_BYTES + limits::FRAME_ALIGN_BYTES;
+
+/// Why bytes are not a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum CodecError {
+    /// The kind is unknown.
+    #[error("unknown kind; use the version that wrote it")]
+    Kind,
+    /// The version is newer than this program.
+    #[error("unknown version; use the version that wrote it")]
+    Version,
+    /// The version is one that commit 2a4f856 still read.
+    #[error("{}", courant_engine::OUTDATED)]
+    Outdated,
+    /// The length does not fit the kind.
+    #[error("wrong length")]
+    Length,
+    /// A field has a value that its kind does not have.
+    #[error("wrong value")]
+    Value,
+}
+
+/// The kind of a record.
+pub(crate) fn kind(record: &Record<'_>) -> u8 {
+    match record {
+        Record::Published { .. } => PUBLISHED,
+        Record::Settled { .. } => SETTLED,
+        Record::Returned { .. } => RETURNED,
+        Record::Acked { .. } => ACKED,
+        Record::Forked { .. } => FORKED,
+        Record::Rewound { .. } => REWOUND,
+        Record::KeyUsed { .. } => KEY_USED,
+        Record::ScheduleSet { .. } => SCHEDULE_SET,
+        Record::ScheduleEnded { .. } => SCHEDULE_ENDED,
+        Record::ScheduleRan { .. } => SCHEDULE_RAN,
+        Record::Opened { .. } => OPENED,
+        Record::CutShort { .. } => CUT_SHORT,
+        Record::BlockReserved { .. } => BLOCK_RESERVED,
+        Record::NamespaceDeclared { .. } => NAMESPACE_DECLARED,
+        Record::ExchangeDeclared { .. } => EXCHANGE_DECLARED,
+        Record::ExchangeDeleted { .. } => EXCHANGE_DELETED,
+        Record::QueueDeclared { .. } => QUEUE_DECLARED,
+        Record::QueueChanged { .. } => QUEUE_CHANGED,
+        Record::QueueDeleted { .. } => QUEUE_DELETED,
+        Record::Bound { .. } => BOUND,
+        Record::Unbound { .. } => UNBOUND,
+        Record::WorkerBegun { .. } => WORKER_BEGUN,
+        Record::WorkerEnded { .. } => WORKER_ENDED,
+        Record::ExchangeBound { .. } => EXCHANGE_BOUND,
+        Record::ExchangeUnbound { .. } => EXCHANGE_UNBOUND,
+    }
+}
+
+/// How a record is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Form {
+    pub(crate) kind: u8,
+    pub(crate) version: u8,
+    /// The version that the folder must have before: older programs do not know this one.
+    pub(crate) folder: u32,
+}
+
+impl Form {
+    /// That of a message which says nothing that few do.
+    pub(crate) const PLAIN: Self = Self { kind: PUBLISHED, version: VERSION, folder: 2 };
+
+    /// That of a published record.
+    pub(crate) fn of_published(conditions: &Conditions, origin: Option<Origin>) -> Self {
+        if conditions.is_special() || origin.is_some() {
+            Self { kind: PUBLISHED, version: 2, folder: 4 }
+        } else {
+            Self::PLAIN
+        }
+    }
+
+    pub(crate) fn of(record: &Record<'_>) -> Self {
+        let kind = kind(record);
+        let (version, folder) = match record {
+            Record::Published { conditions, origin, .. } => {
+                return Self::of_published(conditions, *origin);
+            }
+            Record::QueueDeclared { policies, .. } if policies.is_old() => (2, 2),
+            Record::QueueDeclared { policies, .. } => (3, policies.folder_version()),
+            Record::QueueChanged { policies, .. } => (VERSION, policies.folder_version().max(4)),
+            // Older programs do not know the cause.
+            Record::Settled { cause: Cause::Moved, .. } => (VERSION, 4),
+            Record::Settled { cause: Cause::Retained | Cause::Forgotten, .. }
+            | Record::Forked { .. }
+            | Record::Rewound { .. }
+            | Record::KeyUsed { .. }
+            | Record::ScheduleSet { .. }
+            | Record::ScheduleEnded { .. }
+            | Record::ScheduleRan { .. } => (VERSION, 6),
+            Record::ExchangeDeclared { .. } => (2, 2),
+            Record::Returned { messages, text, cause, .. } => {
+                let is_new = *cause == Some(ReturnCause::Snoozed)
+                    || !text.is_empty()
+                    || messages.iter().any(|back| back.not_before_ms > 0);
+                (2, if is_new { 4 } else { 3 })
+            }
+            _ => (VERSION, 2),
+        };
+        Self { kind, version, folder }
+    }
+}
+
+/// The newest version of a kind.
+fn newest_version(kind: u8) -> u8 {
+    match kind {
+        QUEUE_DECLARED => 3,
+        EXCHANGE_DECLARED | RETURNED | PUBLISHED => 2,
+        _ => VERSION,
+    }
+}
+
+/// The oldest version of a kind that is read: that of commit 2a4f856.
+fn oldest_version(kind: u8) -> u8 {
+    match kind {
+        QUEUE_DECLARED | EXCHANGE_DECLARED => 2,
+        _ => VERSION,
+    }
+}
+
+/// The name of a kind, for people.
+pub(crate) fn name(kind: u8) -> Option<&'static str> {
+    Some(match kind {
+        PUBLISHED => "published",
+        SETTLED => "settled",
+        RETURNED => "returned",
+        ACKED => "acked",
+        FORKED => "forked",
+        REWOUND => "rewound",
+        KEY_USED => "key-used",
+        SCHEDULE_SET => "schedule-set",
+        SCHEDULE_ENDED => "schedule-ended",
+        SCHEDULE_RAN => "schedule-ran",
+        OPENED => "opened",
+        BLOCK_RESERVED => "block-reserved",
+        NAMESPACE_DECLARED => "namespace-declared",
+        EXCHANGE_DECLARED => "exchange-declared",
+        EXCHANGE_DELETED => "exchange-deleted",
+        QUEUE_DECLARED => "queue-declared",
+        QUEUE_CHANGED => "queue-changed",
+        QUEUE_DELETED => "queue-deleted",
+        CUT_SHORT => "cut-short",
+        BOUND => "bound",
+        UNBOUND => "unbound",
+        WORKER_BEGUN => "worker-begun",
+        WORKER_ENDED => "worker-ended",
+        EXCHANGE_BOUND => "exchange-bound",
+        EXCHANGE_UNBOUND => "exchange-unbound",
+        _ => return None,
+    })
+}
+
+/// Writes the head of a published record.
+pub(crate) fn encode_published(
+    out: &mut Vec<u8>,
+    exchange: ExchangeId,
+    (conditions, origin): (&Conditions, Option<Origin>),
+    to: &[u8],
+) {
+    let Conditions { admitted_ms, deadline_ms, .. } = *conditions;
+    let is_rare = conditions.is_special() || origin.is_some();
+    let mut flags = if deadline_ms == NEVER { 0 } else { HAS_DEADLINE };
+    if is_rare {
+        flags |= rare_flags(conditions, origin);
+    }
+    // Each where it belongs: to copy at once what was written in pieces makes the processor wait.
+    out.extend_from_slice(&flags.to_le_bytes());
+    out.extend_from_slice(&exchange.0.to_le_bytes());
+    out.extend_from_slice(&admitted_ms.to_le_bytes());
+    if deadline_ms != NEVER {
+        out.extend_from_slice(&deadline_ms.to_le_bytes());
+    }
+    if is_rare {
+        put_rare(out, conditions, origin);
+    }
+    out.extend_from_slice(to);
+}
+
+fn rare_flags(conditions: &Conditions, origin: Option<Origin>) -> u16 {
+    let flag = |is: bool, flag| if is { flag } else { 0 };
+    flag(conditions.not_before_ms > 0, HAS_NOT_BEFORE)
+        | flag(conditions.key > 0, HAS_KEY)
+        | flag(conditions.priority > 0, HAS_PRIORITY)
+        | flag(origin.is_some(), HAS_ORIGIN)
+}
+
+#[cold]
+fn put_rare(out: &mut Vec<u8>, conditions: &Conditions, origin: Option<Origin>) {
+    let Conditions { not_before_ms, key, priority, .. } = *conditions;
+    for number in [not_before_ms, key].into_iter().filter(|number| *number > 0) {
+        out.extend_from_slice(&number.to_le_bytes());
+    }
+    if priority > 0 {
+        out.push(priority);
+    }
+    if let Some(Origin { queue, seq, cause }) = origin {
+        out.extend_from_slice(&queue.0.to_le_bytes());
+        out.extend_from_slice(&seq.to_le_bytes());
+        out.push(cause as u8);
+    }
+}
+
+/// Writes the head of any record but a published one.
+pub(crate) fn encode(record: &Record<'_>, out: &mut Vec<u8>) {
+    match *record {
+        Record::Published { exchange, ref conditions, targets, origin, .. } => {
+            encode_published(out, exchange, (conditions, origin), targets.as_bytes());
+        }
+        Record::Settled { queue, cause, ranges } => {
+            out.extend_from_slice(&queue.0.to_le_bytes());
+            out.extend_from_slice(&u32::from(cause as u8).to_le_bytes());
+            for (first, last) in ranges {
+                out.extend_from_slice(&first.to_le_bytes());
+                out.extend_from_slice(&last.to_le_bytes());
+            }
+        }
+        Record::Acked { each } => out.extend_from_slice(each.as_bytes()),
+        Record::Returned { queue, cause, time_ms, messages, .. } => {
+            out.extend_from_slice(&queue.0.to_le_bytes());
+            out.push(cause.map_or(0, |cause| cause as u8));
+            out.extend_from_slice(&time_ms.to_le_bytes());
+            for Back { seq, attempts, not_before_ms } in messages {
+                out.extend_from_slice(&seq.to_le_bytes());
+                out.extend_from_slice(&attempts.deliveries.to_le_bytes());
+                out.extend_from_slice(&attempts.failed.to_le_bytes());
+                out.extend_from_slice(&not_before_ms.to_le_bytes());
+            }
+        }
+        Record::Opened { term, block } => {
+            out.extend_from_slice(&term.to_le_bytes());
+            out.extend_from_slice(&block.to_le_bytes());
+        }
+        Record::CutShort { below } => out.extend_from_slice(&below.to_le_bytes()),
+        Record::BlockReserved { block } => out.extend_from_slice(&block.to_le_bytes()),
+        Record::Forked { from, to, first } => {
+            out.extend_from_slice(&from.0.to_le_bytes());
+            out.extend_from_slice(&to.0.to_le_bytes());
+            out.extend_from_slice(&first.to_le_bytes());
+        }
+        Record::Rewound { queue, first, below } => {
+            out.extend_from_slice(&queue.0.to_le_bytes());
+            out.extend_from_slice(&first.to_le_bytes());
+            out.extend_from_slice(&below.to_le_bytes());
+        }
+        Record::KeyUsed { key: UsedKey { hash, seq, until_ms }, time_ms } => {
+            out.extend_from_slice(&hash.to_le_bytes());
+            for number in [seq, until_ms, time_ms] {
+                out.extend_from_slice(&number.to_le_bytes());
+            }
+        }
+        Record::ScheduleSet { namespace, name, .. }
+        | Record::ScheduleEnded { namespace, name }
+        | Record::ScheduleRan { namespace, name, .. } => {
+            out.extend_from_slice(&namespace.0.to_le_bytes());
+            put_name(out, name);
+            put_schedule(record, out);
+        }
+        _ => encode_topology(record, out),
+    }
+}
+
+/// What a record says of a schedule beside its name.
+fn put_schedule(record: &Record<'_>, out: &mut Vec<u8>) {
+    match *record {
+        Record::ScheduleSet { definition, done_ms, .. } => {
+            out.extend_from_slice(&done_ms.to_le_bytes());
+            out.extend_from_slice(definition.as_bytes());
+        }
+        Record::ScheduleRan { done_ms, ran_ms, .. } => {
+            out.extend_from_slice(&done_ms.to_le_bytes());
+            out.extend_from_slice(&ran_ms.to_le_bytes());
+        }
+        _ => {}
+    }
+}
+
+/// The same of what is about namespaces, exchanges, queues and workers.
+fn encode_topology(record: &Record<'_>, out: &mut Vec<u8>) {
+    match *record {
+        Record::NamespaceDeclared { id, name } => {
+            out.extend_from_slice(&id.0.to_le_bytes());
+            out.extend_from_slice(name.as_bytes());
+        }
+        Record::ExchangeDeclared { id, namespace, name, spec } => {
+            out.extend_from_slice(&id.0.to_le_bytes());
+            out.extend_from_slice(&namespace.0.to_le_bytes());
+            out.push(spec.kind as u8);
+            put_name(out, name);
+            put_tags(out, spec.tags());
+        }
+        Record::ExchangeDeleted { id } => out.extend_from_slice(&id.0.to_le_bytes()),
+        Record::QueueDeclared { id, namespace, ref name, ref policies } => {
+            out.extend_from_slice(&id.0.to_le_bytes());
+            out.extend_from_slice(&namespace.0.to_le_bytes());
+            put_name(out, name.as_str());
+            if policies.is_old() {
+                put_tags(out, policies.old_tags());
+            } else {
+                policies.encode(out);
+            }
+        }
+        Record::QueueChanged { id, ref policies } => {
+            out.extend_from_slice(&id.0.to_le_bytes());
+            policies.encode(out);
+        }
+        Record::WorkerBegun { id, kind, queue, below } => {
+            out.extend_from_slice(&id.0.to_le_bytes());
+            out.push(kind as u8);
+            out.extend_from_slice(&queue.0.to_le_bytes());
+            out.extend_from_slice(&below.to_le_bytes());
+        }
+        Record::WorkerEnded { id } => out.extend_from_slice(&id.0.to_le_bytes()),
+        Record::QueueDeleted { id } => out.extend_from_slice(&id.0.to_le_bytes()),
+        Record::Bound { exchange, queue, key } | Record::Unbound { exchange, queue, key } => {
+            out.extend_from_slice(&exchange.0.to_le_bytes());
+            out.extend_from_slice(&queue.0.to_le_bytes());
+            out.extend_from_slice(key);
+        }
+        Record::ExchangeBound { from, to, key } | Record::ExchangeUnbound { from, to, key } => {
+            out.extend_from_slice(&from.0.to_le_bytes());
+            out.extend_from_slice(&to.0.to_le_bytes());
+            out.extend_from_slice(key);
+        }
+        // The others are messages, and the numbers of openings.
+        _ => {}
+    }
+}
+
+fn put_name(out: &mut Vec<u8>, name: &str) {
+    // A name has at most 255 bytes.
+    let len = u16::try_from(name.len()).unwrap_or(u16::MAX);
+    out.extend_from_slice(&len.to_le_bytes());
+    out.extend_from_slice(name.as_bytes());
+}
+
+fn put_tags(out: &mut Vec<u8>, tags: impl Iterator<Item = (u8, u64)>) {
+    for (tag, value) in tags {
+        out.push(tag);
+        out.extend_from_slice(&value.to_le_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests;

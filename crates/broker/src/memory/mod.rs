@@ -1,0 +1,148 @@
+//! How much memory there is, and how much this process takes.
+
+pub(crate) mod account;
+pub(crate) mod budget;
+
+use std::path::Path;
+
+/// The part of the memory there is that a broker may take before publishers have to wait, in
+/// percent. The rest is for the page cache, and for what was begun before they wait.
+pub const SHARE_PERCENT: u8 = 60;
+
+/// Where control groups are.
+const GROUPS: &str = "/sys/fs/cgroup";
+
+/// Bytes that this process may take now: of the machine, or of its control group if that is less.
+/// As good as endless where nobody knows.
+pub fn available_bytes() -> u64 {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    machine_bytes().min(group_bytes(&groups, Path::new(GROUPS)))
+}
+
+/// A part of [`available_bytes`].
+pub fn percent_bytes(percent: u8) -> u64 {
+    available_bytes() / 100 * u64::from(percent)
+}
+
+/// The default of a size, or that part of what a broker may take if it is less: so that a broker
+/// with little memory refuses messages before the kernel kills it. In whole MiB.
+pub fn default_or_part(default_bytes: u64, part: u64) -> u64 {
+    let part_bytes = percent_bytes(SHARE_PERCENT) / part;
+    default_bytes.min((part_bytes >> 20).max(1) << 20)
+}
+
+/// Bytes of memory that this process has at hand; `None` where nobody knows.
+pub fn resident_bytes() -> Option<u64> {
+    kib(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+}
+
+fn machine_bytes() -> u64 {
+    let text = std::fs::read_to_string("/proc/meminfo").ok();
+    text.and_then(|text| kib(&text, "MemTotal:")).unwrap_or(u64::MAX)
+}
+
+/// The number behind a word at the beginning of a line, which counts KiB.
+fn kib(text: &str, word: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(word))?;
+    line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1 << 10)
+}
+
+/// The least that a group around this process may take. `groups` are the lines of
+/// `/proc/self/cgroup`.
+fn group_bytes(groups: &str, root: &Path) -> u64 {
+    let bounds = groups.lines().flat_map(|line| {
+        let mut parts = line.splitn(3, ':').skip(1);
+        let (controllers, path) = (parts.next().unwrap_or(""), parts.next().unwrap_or(""));
+        let (roots, files): (&[&str], &[&str]) = match controllers {
+            // Version 2, which stands aside where version 1 is there too.
+            "" => (&["", "unified"], &["memory.max", "memory.high"]),
+            _ if controllers.split(',').any(|controller| controller == "memory") => {
+                (&["memory"], &["memory.limit_in_bytes"])
+            }
+            _ => (&[], &[]),
+        };
+        let path = Path::new(path.trim_start_matches('/'));
+        let folders = roots.iter().flat_map(move |top| {
+            // Within a container the path may be one of the outside: then the root counts.
+            path.ancestors().map(move |group| root.join(top).join(group))
+        });
+        folders.flat_map(|folder| files.iter().filter_map(move |file| bound(&folder.join(file))))
+    });
+    bounds.min().unwrap_or(u64::MAX)
+}
+
+/// `max` is none.
+fn bound(file: &Path) -> Option<u64> {
+    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_found_behind_their_words() {
+        let text = "VmPeak:\t    1234 kB\nVmRSS:\t     567 kB\nRssAnon:\t 5 kB\n";
+        assert_eq!(kib(text, "VmRSS:"), Some(567 << 10));
+        assert_eq!(kib(text, "VmSwap:"), None);
+    }
+
+    /// Below a root of its own, files with what is in them.
+    fn tree(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        for (file, content) in files {
+            let file = root.path().join(file);
+            std::fs::create_dir_all(file.parent().expect("a folder")).expect("it is made");
+            std::fs::write(file, content).expect("it is written");
+        }
+        root
+    }
+
+    #[test]
+    fn the_least_bound_up_to_the_root_counts_in_version_2() {
+        let root = tree(&[
+            ("a/b/c/memory.max", "max\n"),
+            ("a/b/memory.max", "300\n"),
+            ("a/b/memory.high", "max\n"),
+            ("a/memory.max", "500\n"),
+            ("other/memory.max", "1\n"),
+        ]);
+        assert_eq!(group_bytes("0::/a/b/c\n", root.path()), 300);
+        assert_eq!(group_bytes("0::/a\n", root.path()), 500);
+        assert_eq!(group_bytes("0::/\n", root.path()), u64::MAX);
+        std::fs::write(root.path().join("a/memory.high"), "200\n").expect("it is written");
+        assert_eq!(group_bytes("0::/a/b/c\n", root.path()), 200);
+    }
+
+    #[test]
+    fn the_least_bound_up_to_the_root_counts_in_version_1() {
+        let root = tree(&[
+            ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/a/memory.limit_in_bytes", "300\n"),
+            ("memory/a/b/memory.limit_in_bytes", "500\n"),
+            ("memory/tasks/memory.limit_in_bytes", "1\n"),
+            ("unified/a/memory.max", "200\n"),
+        ]);
+        let groups = "5:pids:/tasks\n4:memory:/a/b\n0::/\n";
+        assert_eq!(group_bytes(groups, root.path()), 300);
+        assert_eq!(group_bytes("4:cpu,memory:/a\n0::/a\n", root.path()), 200);
+    }
+
+    /// Its path is that of the outside, what it sees is its own group.
+    #[test]
+    fn a_container_finds_its_bound_at_the_root() {
+        for (file, groups) in [
+            ("memory.max", "0::/system.slice/docker-1.scope\n"),
+            ("memory/memory.limit_in_bytes", "4:memory:/docker/1\n"),
+        ] {
+            assert_eq!(group_bytes(groups, tree(&[(file, "268435456\n")]).path()), 256 << 20);
+        }
+    }
+
+    #[test]
+    fn this_process_takes_some_of_what_there_is() {
+        let resident = resident_bytes().expect("a number");
+        assert!(resident > 100 << 10 && resident < available_bytes());
+        assert!(percent_bytes(SHARE_PERCENT) < available_bytes());
+    }
+}

@@ -1,0 +1,175 @@
+//! What a dead letter says of its past, in headers that every protocol has.
+
+use crate::jobs::mover::Target;
+use crate::message::envelope::{self, Envelope};
+use courant_engine::{Cause, Header, Leaving, Name, Properties, Value};
+use serde::{Deserialize, Serialize};
+
+/// What the names of these headers begin with.
+const PREFIX: &str = "dead-letter-";
+const QUEUE: &str = "dead-letter-queue";
+const CAUSE: &str = "dead-letter-cause";
+const ERROR: &str = "dead-letter-error";
+const ATTEMPTS: &str = "dead-letter-attempts";
+const TIME: &str = "dead-letter-time";
+const EXCHANGE: &str = "dead-letter-exchange";
+const KEY: &str = "dead-letter-key";
+const HOPS: &str = "dead-letter-hops";
+/// More queues and causes than these are not remembered.
+const HOPS_MAX: usize = 16;
+
+/// What is known of a death beside the message.
+pub(crate) struct Death {
+    /// The queue that it died in.
+    pub(crate) queue: Name,
+    /// Where it goes.
+    pub(crate) to: Target,
+    /// Whether that is the queue that is made for it.
+    pub(crate) is_own: bool,
+    pub(crate) time_ms: u64,
+}
+
+/// What a dead letter says of its last death.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LastDeath {
+    /// The queue that it died in.
+    pub(crate) queue: String,
+    /// The word for the cause.
+    pub(crate) cause: String,
+    /// What the last consumer said; may be empty.
+    pub(crate) error: String,
+    pub(crate) time_ms: u64,
+}
+
+impl LastDeath {
+    /// `None` if these bytes are no dead letter.
+    pub(crate) fn read(body: &[u8]) -> Option<Self> {
+        let mut headers = Vec::new();
+        let letter = Letter::read(body, &mut headers)?;
+        let text = |name| letter.text(name).unwrap_or_default().to_owned();
+        let time = letter.properties.headers.iter().find(|header| header.name == TIME);
+        let time_ms = match time.map(|header| header.value) {
+            Some(Value::Time(ms)) => ms,
+            _ => 0,
+        };
+        let queue = letter.text(QUEUE)?.to_owned();
+        Some(Self { queue, cause: text(CAUSE), error: text(ERROR), time_ms })
+    }
+}
+
+/// Deaths in one queue for one cause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Hop {
+    queue: String,
+    cause: String,
+    count: u64,
+    /// When the first was, in milliseconds since 1970.
+    time: u64,
+    /// Where the message had been published to.
+    exchange: String,
+    key: String,
+}
+
+impl Hop {
+    /// Returns true if a consumer brought it about.
+    fn is_judged(&self) -> bool {
+        [Cause::Rejected, Cause::MaxAttempts].iter().any(|cause| cause.word() == self.cause)
+    }
+}
+
+/// A message that is to be moved, taken apart.
+pub(crate) struct Letter<'a> {
+    pub(crate) envelope: Envelope<'a>,
+    pub(crate) properties: Properties<'a>,
+}
+
+impl<'a> Letter<'a> {
+    /// `headers` is room for them. `None` if these bytes are no message.
+    pub(crate) fn read(body: &'a [u8], headers: &'a mut Vec<Header<'a>>) -> Option<Self> {
+        let envelope = envelope::decode(body)?;
+        let mut properties = envelope::decode_properties(envelope.properties, headers);
+        // Its times were about where it has been.
+        (properties.deadline_ms, properties.deliver_at_ms) = (None, None);
+        Some(Self { envelope, properties })
+    }
+
+    fn text(&self, name: &str) -> Option<&'a str> {
+        let header = self.properties.headers.iter().find(|header| header.name == name)?;
+        if let Value::Text(text) = header.value { Some(text) } else { None }
+    }
+
+    /// Its headers but for those about its past.
+    pub(crate) fn own_headers(&self) -> impl Iterator<Item = Header<'a>> {
+        let headers = self.properties.headers.iter().copied();
+        headers.filter(|header| !header.name.starts_with(PREFIX))
+    }
+
+    /// The queue that it died in last, and where it was published to first.
+    pub(crate) fn past(&self) -> Option<(&'a str, &'a str, &'a str)> {
+        let text = |name| self.text(name).unwrap_or_default();
+        Some((self.text(QUEUE)?, text(EXCHANGE), text(KEY)))
+    }
+
+    /// What it says of its past after this death too.
+    pub(crate) fn note(&self, leaving: &Leaving, death: &Death, error: &str) -> Note {
+        let mut hops: Vec<Hop> =
+            self.text(HOPS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        let (queue, cause) = (death.queue.to_string(), leaving.cause.word().to_owned());
+        let known = hops.iter().position(|hop| hop.queue == queue && hop.cause == cause);
+        let words = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        let (exchange, key) = (words(self.envelope.exchange), words(self.envelope.key));
+        let first = self.past().map(|(_, exchange, key)| (exchange.to_owned(), key.to_owned()));
+        let origin = first.unwrap_or_else(|| (exchange.clone(), key.clone()));
+        let hop = match known {
+            Some(at) => {
+                let hop = hops.remove(at);
+                Hop { count: hop.count.saturating_add(1), ..hop }
+            }
+            None => Hop { queue, cause, count: 1, time: death.time_ms, exchange, key },
+        };
+        hops.insert(0, hop);
+        hops.truncate(HOPS_MAX);
+        let all = serde_json::to_string(&hops).unwrap_or_default();
+        let (attempts, time_ms) = (leaving.attempts.failed.into(), death.time_ms);
+        Note { hops, all, origin, attempts, error: error.to_owned(), time_ms }
+    }
+}
+
+/// What a dead letter says of its past.
+pub(crate) struct Note {
+    /// The last one first.
+    hops: Vec<Hop>,
+    all: String,
+    /// Exchange and key that it was published with first.
+    origin: (String, String),
+    attempts: i64,
+    error: String,
+    time_ms: u64,
+}
+
+impl Note {
+    /// The headers of the dead letter.
+    pub(crate) fn headers<'a>(&'a self, letter: &Letter<'a>) -> Vec<Header<'a>> {
+        let mut headers: Vec<_> = letter.own_headers().collect();
+        let mut add = |name, value| headers.push(Header { name, value });
+        if let Some(hop) = self.hops.first() {
+            add(QUEUE, Value::Text(&hop.queue));
+            add(CAUSE, Value::Text(&hop.cause));
+        }
+        if !self.error.is_empty() {
+            add(ERROR, Value::Text(&self.error));
+        }
+        add(ATTEMPTS, Value::Int(self.attempts));
+        add(TIME, Value::Time(self.time_ms));
+        add(EXCHANGE, Value::Text(&self.origin.0));
+        add(KEY, Value::Text(&self.origin.1));
+        add(HOPS, Value::Text(&self.all));
+        headers
+    }
+
+    /// Queues that it does not go to: it has been there since a consumer had it last, and would go
+    /// round for ever.
+    pub(crate) fn barred(&self) -> Vec<&str> {
+        self.hops.iter().take_while(|hop| !hop.is_judged()).map(|hop| &*hop.queue).collect()
+    }
+}

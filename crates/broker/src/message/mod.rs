@@ -1,0 +1,5 @@
+//! The stored form of a message, its destination, and its confirmation.
+
+pub(crate) mod confirm;
+pub(crate) mod dead_letter;
+pub(crate) mod envelope;

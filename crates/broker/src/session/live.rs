@@ -1,0 +1,148 @@
+//! The live path: from a publisher's own thread to the outboxes of live subscribers, encoded once
+//! per format and run. No queue, no hop, no id.
+//!
+//! Before a batch is admitted its publisher waits for subscribers that lag (`outbox.rs`).
+
+use crate::delivery::live_router::LiveTargets;
+use crate::delivery::outlet::LiveMessage;
+use crate::session::Session;
+use crate::session::publish::{Outgoing, PublishBuffers, Published, Room};
+use crate::session::route_cache::Known;
+use crate::shard::{Shard, Touched, touch};
+use crate::stats::Stats;
+use courant_engine::Refusal;
+use std::sync::Arc;
+
+impl Session {
+    /// Finds the live subscribers of a batch whose routes are known. There is no room for it while
+    /// its publisher has to wait for one of them.
+    pub(crate) fn find_live(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        buffers: &mut PublishBuffers,
+    ) -> Result<(), Room> {
+        for run in batch.chunk_by(|one, next| one.to == next.to) {
+            let known = run.first().and_then(|first| self.known.get_mut(first.to.0 as usize));
+            let Some(known) = known else { continue };
+            // Behind a headers exchange the subscribers of the last message stand for those of
+            // the next ones.
+            if !known.needs_headers() {
+                refresh_live(known, &self.shard);
+            }
+            // All are looked at: the time for each that lags begins now.
+            for target in known.live.iter() {
+                if target.outbox.is_awaited(&self.shard) {
+                    buffers.lagging = Some(Arc::clone(&target.outbox));
+                }
+            }
+        }
+        if buffers.lagging.is_some() { Err(Room) } else { Ok(()) }
+    }
+
+    /// Gives the admitted messages to live subscribers, and notes which of them reached nobody.
+    pub(crate) fn send_live(&mut self, batch: &[Outgoing<'_>], buffers: &mut PublishBuffers) {
+        let mut routes = std::mem::take(&mut buffers.routes);
+        let mut each = routes.drain(..);
+        let mut start = 0;
+        while let Some(first) = batch.get(start) {
+            let Some(known) = self.known.get_mut(first.to.0 as usize) else { return };
+            let (length, live) = if known.needs_headers() {
+                let route = each.next().and_then(Result::ok);
+                let name = (known.text.exchange(), known.text.key());
+                let live = route.map(|route| self.shard.router.targets(&route, name));
+                known.live = live.unwrap_or_default();
+                (1, Arc::clone(&known.live))
+            } else {
+                let run = batch[start..].iter().take_while(|message| message.to == first.to);
+                (run.count(), Arc::clone(&known.live))
+            };
+            let run = start..start + length;
+            start += length;
+            let outcomes = &mut buffers.outcomes[run.clone()];
+            if live.is_empty() {
+                let is_kept = known.route.as_ref().is_ok_and(|route| route.reach() > 0);
+                for published in outcomes.iter_mut().flatten().filter(|_| !is_kept) {
+                    published.is_unroutable = published.queues == 0;
+                }
+                if known.route.as_ref().is_ok_and(|route| route.is_undeclared) {
+                    outcomes.iter_mut().for_each(refuse_unheard);
+                }
+                continue;
+            }
+            let text = known.text.clone();
+            let key = text.key();
+            let is_new = |outcome: &Result<Published, Refusal>| {
+                matches!(outcome, Ok(Published { is_duplicate: false, .. }))
+            };
+            let count = outcomes.iter().filter(|outcome| is_new(outcome)).count() as u64;
+            let messages = batch[run].iter().zip(&*outcomes).filter(|(_, o)| is_new(o));
+            let messages = messages.map(|(message, _)| LiveMessage {
+                exchange: text.exchange(),
+                key,
+                properties: message.properties,
+                payload: message.payload,
+            });
+            fan_out(&self.shard, &live, &messages, count, &mut buffers.frames, &mut self.touched);
+        }
+        drop(each);
+        buffers.routes = routes;
+    }
+}
+
+/// Finds the live subscribers of a destination again if some came or went.
+fn refresh_live(known: &mut Known, shard: &Shard) {
+    let Ok(route) = &known.route else {
+        known.live = Arc::default();
+        return;
+    };
+    let version = shard.router.version(known.slots, route);
+    if known.live_version != version {
+        known.live = shard.router.targets(route, (known.text.exchange(), known.text.key()));
+        known.live_version = version;
+    }
+}
+
+/// A topic that nobody declared is there for those who listen to it, and for nobody else.
+fn refuse_unheard(outcome: &mut Result<Published, Refusal>) {
+    if outcome.is_ok_and(|published| published.is_unroutable) {
+        *outcome = Err(Refusal::NoSuchTopic);
+    }
+}
+
+/// Encodes a run once per format and adds it to every target.
+fn fan_out<'a>(
+    shard: &Shard,
+    targets: &LiveTargets,
+    messages: &(impl Iterator<Item = LiveMessage<'a>> + Clone),
+    count: u64,
+    frames: &mut Vec<u8>,
+    touched: &mut Touched,
+) {
+    let mut format: Option<(u8, &[u8])> = None;
+    // What was dropped, by cause.
+    let (mut delivered, mut dropped) = (0, [0; 3]);
+    for target in targets.iter() {
+        let wanted = (target.format.door(), target.format.prefix());
+        if format != Some(wanted) {
+            format = Some(wanted);
+            frames.clear();
+            for message in messages.clone() {
+                target.format.encode(frames, &message);
+            }
+        }
+        match target.outbox.live(frames, shard) {
+            Ok(()) => {
+                delivered += count;
+                touch(touched, &target.outbox);
+            }
+            Err(why) => {
+                dropped[why as usize] += count;
+                target.note_dropped(count);
+            }
+        }
+    }
+    Stats::add(&shard.stats.live_delivered, delivered);
+    if dropped != [0; 3] {
+        shard.stats.note_dropped(&dropped);
+    }
+}

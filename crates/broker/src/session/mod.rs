@@ -1,0 +1,516 @@
+//! A session: all that a door can ask of the broker.
+//!
+//! A session belongs to one connection and is used by one task at a time. What it holds
+//! (subscriptions, open deliveries, queues of its own) is given back when it is closed or dropped.
+
+pub(crate) mod backpressure;
+pub(crate) mod claim;
+pub(crate) mod dedup;
+pub(crate) mod in_flight;
+pub(crate) mod live;
+pub(crate) mod publish;
+pub(crate) mod route_cache;
+pub(crate) mod settle_by_id;
+pub(crate) mod subscribe;
+pub(crate) mod subscriber;
+pub(crate) mod transaction;
+
+use crate::broker::SHARD;
+use crate::delivery::outbox::Outbox;
+use crate::delivery::outlet::Tag;
+use crate::jobs::mover::Target;
+use crate::jobs::shutdown::Keeper;
+use crate::memory::account::Account;
+use crate::message::confirm::Level;
+use crate::message::envelope;
+use crate::shard::{Shard, Touched, flush};
+use crate::stats::Stats;
+use backpressure::Hold;
+use courant_engine::{
+    Admission, BindTo, Engine, ExchangeKind, ExchangeOptions, Handle, Lease, Operation,
+    QueueCounts, QueueOptions, QueuePolicies, Refusal, Selector, SessionId, SubscriptionId,
+    Topology, Verdict,
+};
+use courant_storage::{Purpose, Ticket, Urgency};
+use in_flight::Flight;
+use publish::{DestinationId, PublishBuffers};
+use route_cache::{Destination, Destinations, Known};
+use std::collections::HashMap;
+use std::sync::Arc;
+use subscribe::Held;
+
+/// One connection's hold on the broker.
+pub struct Session {
+    pub(crate) shard: Arc<Shard>,
+    _keeper: Arc<Keeper>,
+    pub(crate) id: SessionId,
+    pub(crate) outbox: Arc<Outbox>,
+    pub(crate) known: Destinations,
+    pub(crate) held: HashMap<Tag, Held>,
+    /// Subscriptions whose client has not heard yet that they are there.
+    pub(crate) begun: Vec<SubscriptionId>,
+    pub(crate) last_ticket: Ticket,
+    pub(crate) buffers: PublishBuffers,
+    pub(crate) touched: Touched,
+    pub(crate) in_flight_bytes_max: usize,
+    /// What it has in the log, not committed.
+    pub(crate) flight: Flight,
+    /// What has to be committed before more may be.
+    pub(crate) waits_for: Option<Ticket>,
+    /// The memory of its namespace.
+    pub(crate) account: Arc<Account>,
+    /// Whether it has published.
+    pub(crate) is_publisher: bool,
+    /// What a message of this session waits for.
+    pub(crate) hold: Option<Hold>,
+    is_open: bool,
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Session").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl Session {
+    pub(crate) fn new(
+        (shard, keeper): (Arc<Shard>, Arc<Keeper>),
+        (id, user): (SessionId, &str),
+        (outbox, account): (Arc<Outbox>, Arc<Account>),
+        in_flight_bytes_max: usize,
+    ) -> Self {
+        let publisher = envelope::publisher(user, &outbox.client().id);
+        let known = Destinations::new(Arc::clone(&shard.routes_shared), publisher);
+        Self {
+            shard,
+            _keeper: keeper,
+            id,
+            outbox,
+            known,
+            held: HashMap::new(),
+            begun: Vec::new(),
+            last_ticket: Ticket::default(),
+            buffers: PublishBuffers::default(),
+            touched: Touched::new(),
+            in_flight_bytes_max,
+            flight: Flight::default(),
+            waits_for: None,
+            account,
+            is_publisher: false,
+            hold: None,
+            is_open: true,
+        }
+    }
+
+    /// Looks up a destination, so that a batch can name it by a number. Numbers stay valid until
+    /// [`Session::forget_destinations`].
+    pub fn destination(&mut self, to: Destination<'_>) -> DestinationId {
+        self.known.number(to)
+    }
+
+    /// The same for messages with several routing keys, which reach each queue once. With an empty
+    /// name the keys are those of queues. Not remembered: each call gives another number.
+    pub fn destination_with_keys(&mut self, exchange: &str, keys: &[&[u8]]) -> DestinationId {
+        self.known.several(exchange, keys)
+    }
+
+    /// The same for messages that go into a queue besides, in the same record.
+    pub fn destination_and_queue(&mut self, exchange: (&str, &[u8]), queue: &str) -> DestinationId {
+        self.known.beside(exchange, queue)
+    }
+
+    /// Lets the session do anything with queues of that name, or whose names begin with it and `/`:
+    /// they are its client's own, whatever that one may do besides.
+    pub fn give_name(&mut self, name: &str) {
+        self.shard.lock().engine.give_name(self.id, name);
+    }
+
+    /// The name of the queue, topic or exchange that a destination is.
+    pub fn name_of(&self, to: DestinationId) -> &str {
+        self.known.get(to.0 as usize).map_or("", Known::name)
+    }
+
+    /// Refused if the session may not publish there, whether anybody listens or not.
+    pub fn may_publish(&self, to: Destination<'_>) -> Result<(), Refusal> {
+        let to = Target::from(to);
+        match self.shard.lock().engine.resolve(self.id, to.publish(b"")) {
+            Err(Refusal::NotAllowed) => Err(Refusal::NotAllowed),
+            _ => Ok(()),
+        }
+    }
+
+    /// Forgets some destinations if there are too many; says whether it did. Call it between
+    /// batches.
+    pub fn forget_destinations(&mut self) -> bool {
+        self.known.forget_some()
+    }
+
+    /// Finds the route of a destination again if the topology changed.
+    pub(crate) fn refresh(&mut self, engine: &Engine, to: DestinationId) {
+        if let Some(known) = self.known.get_mut(to.0 as usize) {
+            known.refresh(engine, self.id);
+        }
+    }
+
+    /// Changes the topology and waits until that is committed. While the log is full it waits
+    /// for room.
+    pub async fn change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        if let Topology::Bind { exchange, to, .. } = request {
+            self.provide(exchange).await?;
+            if let BindTo::Exchange(name) = to {
+                self.provide(name).await?;
+            }
+        }
+        self.change_one(request).await
+    }
+
+    pub(crate) async fn change_one(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        let ticket = loop {
+            match self.begin_change(request) {
+                Err(Refusal::TooManyInFlight) => self.log_room().await,
+                begun => break begun?,
+            }
+        };
+        flush(&self.touched);
+        self.touched.clear();
+        match ticket {
+            Some(ticket) => self.outbox.committed(ticket).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Admits a change and writes its record, or neither. Gives the ticket to wait for.
+    fn begin_change(&mut self, request: Topology<'_>) -> Result<Option<Ticket>, Refusal> {
+        let shard = Arc::clone(&self.shard);
+        let mut guard = shard.lock();
+        let state = &mut *guard;
+        shard.flush_settles(state);
+        let mut has_to_wait = Ok(false);
+        let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
+            let (engine, effects) = (&mut state.engine, &mut state.effects);
+            has_to_wait = engine.admit_topology(self.id, request, effects).map(|admission| {
+                if let Admission::Log(record) = &admission {
+                    shard.put(open, engine.number(), record);
+                }
+                !matches!(admission, Admission::Done)
+            });
+        })?;
+        let has_to_wait = has_to_wait?;
+        shard.hand_out(state, &mut self.touched);
+        if has_to_wait {
+            state.wait(ticket, &self.outbox);
+        }
+        Ok(has_to_wait.then_some(ticket))
+    }
+
+    /// What the namespace may not have more of, in words.
+    pub fn used_up(&self) -> Option<String> {
+        self.shard.lock().engine.used_up(self.id)
+    }
+
+    /// A name for a queue that nobody has chosen and nobody will get again.
+    pub fn give_queue_name(&self) -> String {
+        self.shard.lock().engine.give_queue_name()
+    }
+
+    /// The policies of a queue, for who may do that with it.
+    pub fn queue_policies(
+        &self,
+        name: &str,
+        operation: Operation,
+    ) -> Result<QueuePolicies, Refusal> {
+        let state = self.shard.lock();
+        let id = state.engine.queue_of(self.id, operation, name)?;
+        let policies = state.engine.policies_of(id).map(|(_, policies)| policies.clone());
+        policies.ok_or(Refusal::NoSuchQueue)
+    }
+
+    /// Makes a queue, or sees that it exists like this. Says its name: one that nobody has used
+    /// if `name` is empty.
+    pub async fn declare_queue(
+        &mut self,
+        name: &str,
+        options: QueueOptions,
+    ) -> Result<String, Refusal> {
+        let name = match name {
+            "" => self.shard.lock().engine.give_queue_name(),
+            name => name.to_owned(),
+        };
+        self.change(Topology::DeclareQueue(&name, options)).await?;
+        Ok(name)
+    }
+
+    /// The same with any of its policies.
+    pub async fn declare_queue_with(
+        &mut self,
+        name: &str,
+        policies: &QueuePolicies,
+    ) -> Result<String, Refusal> {
+        let name = match name {
+            "" => self.shard.lock().engine.give_queue_name(),
+            name => name.to_owned(),
+        };
+        self.change(Topology::DeclareQueueWith(&name, policies)).await?;
+        Ok(name)
+    }
+
+    /// After [`Refusal::DeclaredOtherwise`]: the word for the first policy in which the queue
+    /// differs.
+    pub fn queue_difference(&self, name: &str, options: &QueueOptions) -> Option<&'static str> {
+        self.difference(name, &(*options).into())
+    }
+
+    pub(crate) fn difference(&self, name: &str, policies: &QueuePolicies) -> Option<&'static str> {
+        self.shard.lock().engine.queue_difference(self.id, name, policies)
+    }
+
+    /// Makes a topic, or sees that it exists.
+    pub async fn declare_topic(&mut self, name: &str) -> Result<(), Refusal> {
+        self.change(Topology::DeclareExchange(name, ExchangeOptions::of(ExchangeKind::Fanout)))
+            .await
+    }
+
+    /// How a queue is doing; refused if it does not exist.
+    pub fn inspect(&self, queue: &str) -> Result<QueueCounts, Refusal> {
+        let state = self.shard.lock();
+        let id = state.engine.queue_of(self.id, Operation::Inspect, queue)?;
+        state.engine.counts(id).ok_or(Refusal::NoSuchQueue)
+    }
+
+    /// Returns true if a topic or exchange exists.
+    pub fn inspect_exchange(&self, name: &str) -> Result<(), Refusal> {
+        self.shard.lock().engine.exchange_of(self.id, Operation::Inspect, name).map(|_| ())
+    }
+
+    /// How an exchange routes, for who may make this binding; `None` if it is not there, and for
+    /// others.
+    pub fn exchange_kind(&self, exchange: &str, to: BindTo<'_>) -> Option<ExchangeKind> {
+        self.shard.lock().engine.kind_of(self.id, exchange, to)
+    }
+
+    /// The wire key of the first option by which an exchange that is there differs.
+    pub fn exchange_difference(
+        &self,
+        name: &str,
+        options: ExchangeOptions<'_>,
+    ) -> Option<&'static str> {
+        self.shard.lock().engine.exchange_difference(self.id, name, options)
+    }
+
+    /// The broker's time, milliseconds since 1970: deadlines are looked at by it.
+    pub fn now_ms(&self) -> u64 {
+        self.shard.clock.now_ms()
+    }
+
+    /// Runs a step of the engine, hands over what follows, and flushes.
+    pub(crate) fn step<T>(
+        &mut self,
+        run: impl FnOnce(&mut Engine, &mut courant_engine::Effects) -> T,
+    ) -> T {
+        let shard = Arc::clone(&self.shard);
+        let result = {
+            let mut guard = shard.lock();
+            let state = &mut *guard;
+            let result = run(&mut state.engine, &mut state.effects);
+            shard.hand_out(state, &mut self.touched);
+            result
+        };
+        flush(&self.touched);
+        self.touched.clear();
+        result
+    }
+
+    /// Settles open deliveries, in order; one result each, appended to `results`.
+    pub fn settle(
+        &mut self,
+        verdicts: &[(Selector, Verdict)],
+        results: &mut Vec<Result<u32, Refusal>>,
+    ) {
+        let verdicts = verdicts.iter().map(|(selector, verdict)| (*selector, (*verdict, "")));
+        self.settle_each(verdicts, results);
+    }
+
+    /// The same, each with a text that says why. It goes with a message that comes back or becomes
+    /// a dead letter; what is longer than 512 bytes is cut off.
+    pub fn settle_saying(
+        &mut self,
+        verdicts: &[(Selector, Verdict, &str)],
+        results: &mut Vec<Result<u32, Refusal>>,
+    ) {
+        let verdicts = verdicts.iter().map(|(selector, verdict, text)| {
+            (*selector, (*verdict, courant_engine::excerpt(text)))
+        });
+        self.settle_each(verdicts, results);
+    }
+
+    fn settle_each<'a>(
+        &mut self,
+        verdicts: impl Iterator<Item = (Selector, (Verdict, &'a str))>,
+        results: &mut Vec<Result<u32, Refusal>>,
+    ) {
+        let shard = Arc::clone(&self.shard);
+        let (mut settled, mut rejected) = (0, 0);
+        {
+            let mut guard = shard.lock();
+            let now_ms = shard.clock.now_ms();
+            for (selector, said) in verdicts {
+                let verdict = said.0;
+                let state = &mut *guard;
+                let (engine, effects) = (&mut state.engine, &mut state.effects);
+                let mut result = engine.settle_saying(self.id, selector, said, now_ms, effects);
+                // All up to one go in steps, between which others get the shard.
+                while let (Selector::UpTo(handle), Ok(count)) = (selector, result)
+                    && !matches!(verdict, Verdict::Extend(_))
+                    && guard.engine.is_open(handle)
+                {
+                    shard.hand_out(&mut guard, &mut self.touched);
+                    drop(guard);
+                    guard = shard.lock();
+                    let state = &mut *guard;
+                    let (engine, effects) = (&mut state.engine, &mut state.effects);
+                    let more = engine.settle_saying(self.id, selector, said, now_ms, effects);
+                    result = more.map(|more| count + more).or(Ok(count));
+                    if more.is_err() {
+                        break;
+                    }
+                }
+                let count = u64::from(result.unwrap_or(0));
+                settled += count;
+                if verdict == Verdict::Reject {
+                    rejected += count;
+                }
+                results.push(result);
+            }
+            shard.hand_out(&mut guard, &mut self.touched);
+        }
+        Stats::add(&shard.stats.settled, settled);
+        self.outbox.note_done(0, settled);
+        if rejected > 0 {
+            Stats::add(&shard.stats.rejected, rejected);
+        }
+        flush(&self.touched);
+        self.touched.clear();
+    }
+
+    /// The ticket whose commit makes all settles so far durable.
+    pub fn settles_synced(&mut self) -> Result<Ticket, Refusal> {
+        let shard = Arc::clone(&self.shard);
+        let mut guard = shard.lock();
+        let state = &mut *guard;
+        let ticket = shard.log_settles(state, Urgency::Now)?;
+        state.wait(ticket, &self.outbox);
+        Ok(ticket)
+    }
+
+    /// The same, once there is room for it.
+    pub async fn settles_logged(&mut self) -> Result<Ticket, Refusal> {
+        loop {
+            match self.settles_synced() {
+                Err(Refusal::TooManyInFlight) => self.log_room().await,
+                ticket => return ticket,
+            }
+        }
+    }
+
+    /// Waits until everything settled so far is on disk.
+    pub async fn sync_settles(&mut self) -> Result<(), Refusal> {
+        let ticket = self.settles_logged().await?;
+        self.outbox.committed(ticket).await
+    }
+
+    /// Closes the session if more is held for its connection than may be: `carried` bytes that the
+    /// door read and that could not be done yet, what is on its way into the log, and what is on
+    /// its way to the client. Says whether it was closed.
+    pub fn look_at_memory(&mut self, carried: usize) -> bool {
+        let more = self.flight.bytes().saturating_add(carried);
+        self.shard.look_at_memory(&self.outbox, more)
+    }
+
+    /// Counts the connection as one that is closed because it says nothing.
+    pub fn note_silent(&self) {
+        Stats::add(&self.shard.stats.silent_closed, 1);
+    }
+
+    /// Waits until a ticket of this session is committed.
+    pub async fn committed(&self, ticket: Ticket) -> Result<Level, Refusal> {
+        self.outbox.committed(ticket).await.map(|()| Level::Committed)
+    }
+
+    /// Waits until all that this session published is committed, so that it can be seen.
+    pub async fn published(&self) -> Result<(), Refusal> {
+        self.outbox.committed(self.last_ticket).await
+    }
+
+    /// Waits until a ticket of this session has reached a level.
+    pub async fn reached(&self, ticket: Ticket, level: Level) -> Result<(), Refusal> {
+        self.outbox.reached(ticket, level).await
+    }
+
+    /// Which open delivery a client means that names a message of a shard, and perhaps a lease.
+    /// There is one shard: what is of another is not open.
+    pub fn selector(shard: u16, seq: u64, lease: Option<Lease>) -> Selector {
+        match lease {
+            _ if shard != SHARD => Selector::One(Handle { seq, lease: Lease::NONE }),
+            Some(lease) => Selector::One(Handle { seq, lease }),
+            None => Selector::Message(seq),
+        }
+    }
+
+    /// Ends the session of a client whose connection was lost: it did not say that it goes. What
+    /// each of its consumers was working on, the oldest delivery that it had, counts as a failed
+    /// attempt, unless the broker ended the session.
+    pub fn close_lost(&mut self) {
+        if self.is_open && self.outbox.refusal().is_none() {
+            let session = self.id;
+            self.step(|engine, effects| engine.lose(session, effects));
+        }
+        self.close();
+    }
+
+    /// Ends the session and leaves its deliveries open: until they are settled by
+    /// [`Session::settle_in`], over whichever session, or their time is over.
+    pub fn leave(mut self) {
+        let session = self.id;
+        self.step(|engine, _| engine.leave_open(session));
+        self.close();
+    }
+
+    /// Releases everything and ends the session.
+    pub fn close(&mut self) {
+        if !self.is_open {
+            return;
+        }
+        self.is_open = false;
+        for (_, held) in self.held.drain() {
+            match held {
+                Held::Live(id) => self.shard.router.remove(id),
+                Held::Copies(queue, id) => self.shard.router.remove_copies(queue, id),
+                Held::Queue(..) => {}
+            }
+        }
+        let mut touched = Touched::new();
+        let mut more = true;
+        while more {
+            let mut guard = self.shard.lock();
+            let state = &mut *guard;
+            more = state.engine.detach(self.id, &mut state.effects);
+            if !more {
+                state.leave(self.id);
+            }
+            self.shard.hand_out(state, &mut touched);
+            self.shard.flush_settles(state);
+        }
+        flush(&touched);
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            // Its consumer crashed.
+            self.close_lost();
+        } else {
+            self.close();
+        }
+    }
+}

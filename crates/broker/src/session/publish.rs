@@ -1,0 +1,573 @@
+//! Publishing: a batch of messages, one lock, one append.
+
+use crate::alarm::held_bytes;
+use crate::clock;
+use crate::delivery::outbox::Outbox;
+use crate::log::codec::{self, Form};
+use crate::message::confirm::Level;
+use crate::message::envelope;
+use crate::session::Session;
+use crate::session::backpressure::Hold;
+use crate::session::dedup::{self, Sent};
+use crate::session::route_cache::Known;
+use crate::session::transaction::{Undone, With};
+use crate::shard::{Shard, State};
+use crate::stats::Stats;
+use courant_engine::limits::TTL_MS_MAX;
+use courant_engine::{
+    Conditions, Engine, MessageId, NEVER, NoRoom, Origin, PRIORITY_MAX, Properties, Refusal, Route,
+    UsedKey,
+};
+use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How long it takes until something is tried again that was refused for now.
+const REFUSED_PAUSE: Duration = Duration::from_millis(20);
+
+/// Stands for a destination that a session looked up; see [`Session::destination`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DestinationId(pub(crate) u32);
+
+/// One message to be published.
+#[derive(Debug, Clone, Copy)]
+pub struct Outgoing<'a> {
+    /// Where it goes.
+    pub to: DestinationId,
+    /// What is said of it.
+    pub properties: &'a Properties<'a>,
+    /// Its payload.
+    pub payload: &'a [u8],
+    /// How far it must have come before it is confirmed, where it goes into a durable queue.
+    pub level: Level,
+    /// Whether its publisher wants to know that it is on disk. If not it is confirmed at once: as
+    /// [`Level::Memory`], whatever `level` says. Durable queues keep it in the log all the same.
+    pub is_durable: bool,
+}
+
+/// What became of one message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Published {
+    /// Its id; `None` if nobody asked and no queue needed one.
+    pub id: Option<MessageId>,
+    /// The level it is confirmed at, once `after` has reached it.
+    pub level: Level,
+    /// How many queues it reached.
+    pub queues: u32,
+    /// Whether it reached nobody: no queue, and no live subscriber.
+    pub is_unroutable: bool,
+    /// The ticket that has to reach the level; `None` if it has.
+    pub after: Option<Ticket>,
+    /// Whether a message with its deduplication key was there already: nothing was published, and
+    /// `id` is that of the first one.
+    pub is_duplicate: bool,
+}
+
+/// There is no room now, in the log, in a queue that blocks, or for a live subscriber that lags: of
+/// the batch only so much was done as there are [`Session::outcomes`]. Wait with
+/// [`Session::room`], then publish the rest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Room;
+
+/// Room that is reused from batch to batch.
+#[derive(Debug, Default)]
+pub(crate) struct PublishBuffers {
+    /// What became of each message of the batch.
+    pub(crate) outcomes: Vec<Result<Published, Refusal>>,
+    /// How often transient queues got a message of the batch.
+    copies: u64,
+    /// Envelope of a message with properties.
+    envelope: Vec<u8>,
+    /// Live frames of a run.
+    pub(crate) frames: Vec<u8>,
+    /// Where those messages of the batch go whose headers decide it, in order.
+    pub(crate) routes: Vec<Result<Route, Refusal>>,
+    /// At most how many bytes of the batch are kept in memory.
+    kept_bytes_max: usize,
+    /// Whether nothing more may be kept in memory for the namespace.
+    is_used_up: bool,
+    /// Whether a message may wait for room in a queue.
+    may_hold: bool,
+    /// Whether the first message without an outcome waits for room in a queue.
+    pub(crate) is_held: bool,
+    /// What goes into the log together with the batch.
+    pub(crate) with: Option<With>,
+    /// Why nothing of all that was done.
+    pub(crate) undone: Option<Undone>,
+    /// The live subscriber that the batch waits for.
+    pub(crate) lagging: Option<Arc<Outbox>>,
+}
+
+impl Session {
+    /// Publishes a batch, in order. The outcomes are in [`Session::outcomes`], one a message.
+    /// With `wants_ids` each message that was admitted has an id.
+    pub fn publish(&mut self, batch: &[Outgoing<'_>], wants_ids: bool) -> Result<(), Room> {
+        let mut buffers = std::mem::take(&mut self.buffers);
+        buffers.outcomes.clear();
+        buffers.is_held = false;
+        buffers.routes.clear();
+        buffers.lagging = None;
+        if !self.is_publisher {
+            self.is_publisher = true;
+            self.outbox.begin_publishing();
+        }
+        let traced_ns = self.shard.is_tracing.load(Ordering::Relaxed).then(clock::wall_ns);
+        let done = if let Some(refusal) = self.shard.alarms.refusal() {
+            self.hold = None;
+            Stats::add(&self.shard.stats.alarm_refused, batch.len() as u64);
+            buffers.outcomes.extend(batch.iter().map(|_| Err(refusal)));
+            Ok(())
+        } else if !wants_ids && buffers.with.is_none() && self.is_all_live(batch) {
+            self.admit_live(batch, &mut buffers)
+        } else {
+            self.admit_batch(batch, &mut buffers)
+        };
+        self.tell_alarms();
+        let admitted = buffers.outcomes.iter().filter(|outcome| outcome.is_ok()).count();
+        if done.is_ok() && admitted > 0 {
+            Stats::add(&self.shard.stats.published, admitted as u64);
+            self.outbox.note_done(admitted as u64, 0);
+            self.send_live(&batch[..buffers.outcomes.len()], &mut buffers);
+        }
+        if let Some(start_ns) = traced_ns {
+            self.trace_publishes(start_ns, batch, &buffers.outcomes);
+        }
+        let is_held = buffers.is_held;
+        self.buffers = buffers;
+        self.flush_touched();
+        if is_held { Err(Room) } else { done }
+    }
+
+    /// Tells the client of alarms that came on or went off, ahead of the replies to its batch. The
+    /// thread that changed them may not have come to this client yet.
+    fn tell_alarms(&mut self) {
+        let may_have_news = !self.shard.alarms.on().is_empty() || self.outbox.is_blocked();
+        if may_have_news && self.outbox.tell_alarms() {
+            crate::shard::touch(&mut self.touched, &self.outbox);
+        }
+    }
+
+    /// What became of each message of the last batch.
+    pub fn outcomes(&self) -> &[Result<Published, Refusal>] {
+        &self.buffers.outcomes
+    }
+
+    /// Returns true if what has no room waits for a live subscriber: mostly that is a moment.
+    pub fn waits_for_subscriber(&self) -> bool {
+        self.buffers.lagging.is_some()
+    }
+
+    /// Is ready when there may be room again for the subscriber or in the queue that a message
+    /// waits for, or in the log.
+    pub async fn room(&self) {
+        if let Some(lagging) = &self.buffers.lagging {
+            return lagging.caught_up(&self.shard).await;
+        }
+        match (&self.hold, self.waits_for) {
+            (Some(hold), _) => hold.wait(&self.shard).await,
+            // If it fails, so does what comes next.
+            (None, Some(ticket)) => drop(self.outbox.committed(ticket).await),
+            // It was refused because of an alarm: that may be over soon.
+            (None, None) if self.buffers.outcomes.last().is_some_and(Result::is_err) => {
+                tokio::time::sleep(REFUSED_PAUSE).await;
+            }
+            (None, None) => self.log_room().await,
+        }
+    }
+
+    /// Is ready when the log may have room again.
+    pub(crate) async fn log_room(&self) {
+        let room = self.shard.room.notified();
+        if self.shard.store.in_flight_bytes() > self.in_flight_bytes_max / 2 {
+            // The log says when it has room; the clock covers the moment before we listened.
+            let _ = tokio::time::timeout(std::time::Duration::from_millis(20), room).await;
+        }
+    }
+
+    /// Returns true if no message of the batch goes into a queue, by routes that still hold.
+    fn is_all_live(&self, batch: &[Outgoing<'_>]) -> bool {
+        let mut last = None;
+        batch.iter().all(|message| {
+            if last == Some(message.to) {
+                return true;
+            }
+            last = Some(message.to);
+            self.known.get(message.to.0 as usize).is_some_and(|known| {
+                known.version == self.shard.routes.at(known.slots)
+                    && known.route.as_ref().is_ok_and(|r| r.reach() == 0 && !r.needs_headers)
+            })
+        })
+    }
+
+    fn admit_live(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        buffers: &mut PublishBuffers,
+    ) -> Result<(), Room> {
+        self.find_live(batch, buffers)?;
+        buffers.outcomes.extend(batch.iter().map(|message| {
+            let known = self.known.get(message.to.0 as usize);
+            let envelope = known.map_or(0, |known| known.text.envelope_bytes());
+            if size_of_message(envelope, message.payload.len()).is_err() {
+                return Err(Refusal::MessageTooLarge);
+            }
+            let level = Level::Memory;
+            Ok(Published { id: None, queues: 0, ..Published::new(level) })
+        }));
+        Ok(())
+    }
+
+    fn admit_batch(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        buffers: &mut PublishBuffers,
+    ) -> Result<(), Room> {
+        let shard = Arc::clone(&self.shard);
+        let mut guard = shard.lock();
+        let state = &mut *guard;
+        if state.is_closing {
+            buffers.outcomes.extend(batch.iter().map(|_| Err(Refusal::Closing)));
+            return Ok(());
+        }
+        let bytes = self.find_routes(&state.engine, batch, buffers);
+        self.find_live(batch, buffers)?;
+        self.flight.land(state.applied);
+        let flight_bytes_max = shard.memory_bounds.connection_max_bytes() / 2;
+        self.waits_for = bytes.and_then(|more| self.flight.has_to_land(more, flight_bytes_max));
+        if self.waits_for.is_some() {
+            self.hold = None;
+            return Err(Room);
+        }
+        let (stamp, mut transient) = (shard.clock.now_ms(), None);
+        (buffers.copies, buffers.is_used_up) = (0, shard.memory_bounds.is_used_up(&self.account));
+        buffers.may_hold = self.hold.as_ref().is_none_or(|hold| !hold.is_over(stamp));
+        let is_together = buffers.with.is_some();
+        let bytes = bytes.or(is_together.then_some(0));
+        if is_together && !self.may_go_together(state, stamp, batch, buffers) {
+            return Ok(());
+        }
+        let who = self.id;
+        let mut admit = |mut open: Option<&mut OpenBatch>| {
+            let sinks = (stamp, open.as_deref_mut(), &mut transient);
+            admit_all(&shard, state, &self.known, batch, sinks, buffers);
+            if let Some((open, with)) = open.zip(buffers.with.take()) {
+                shard.put_with(state, (who, stamp), with, open);
+            }
+        };
+        let ticket = if let Some(bytes) = bytes.filter(|_| !shard.alarms.is_disk_short()) {
+            let purpose = Purpose::Messages { bytes };
+            match shard.append(Urgency::Now, purpose, &mut |open| admit(Some(open))) {
+                Ok(ticket) => Some(ticket),
+                Err(Refusal::TooManyInFlight) => {
+                    self.hold = None;
+                    return Err(Room);
+                }
+                // What needs no log goes on.
+                Err(Refusal::DiskFull) if !is_together => {
+                    admit(None);
+                    None
+                }
+                Err(refusal) => {
+                    buffers.outcomes.extend(batch.iter().map(|_| Err(refusal)));
+                    return Ok(());
+                }
+            }
+        } else {
+            admit(None);
+            None
+        };
+        self.hold = Hold::after(self.hold.take(), (&shard, stamp), buffers);
+        if let Some(ticket) = ticket {
+            self.flight.push(ticket, bytes.unwrap_or(0));
+            self.note_logged(state, ticket, batch, buffers);
+        }
+        if let Some(open) = transient {
+            self.keep(state, open, buffers.copies);
+        }
+        shard.hand_out(state, &mut self.touched);
+        Ok(())
+    }
+
+    /// Finds the routes of a batch, and how much of it goes into the log at most, if anything does.
+    fn find_routes(
+        &mut self,
+        engine: &Engine,
+        batch: &[Outgoing<'_>],
+        buffers: &mut PublishBuffers,
+    ) -> Option<usize> {
+        let mut log = None;
+        let mut last = None;
+        buffers.kept_bytes_max = 0;
+        for message in batch {
+            if last != Some(message.to) {
+                last = Some(message.to);
+                self.refresh(engine, message.to);
+            }
+            let Some(known) = self.known.get(message.to.0 as usize) else { continue };
+            let route = if known.needs_headers() {
+                let headers = message.properties.headers;
+                let found = engine.resolve_with(self.id, known.publish(), Some(headers));
+                buffers.routes.push(found);
+                buffers.routes.last().unwrap_or(&known.route)
+            } else {
+                &known.route
+            };
+            let Ok(Route { durable, transient, .. }) = route else { continue };
+            if !durable.is_empty() {
+                *log.get_or_insert(0) += durable.len() + known.bytes_max(message);
+            }
+            if !transient.is_empty() {
+                buffers.kept_bytes_max += known.bytes_max(message);
+            }
+        }
+        log
+    }
+
+    /// Puts the ticket of an append into the outcomes that wait for it.
+    fn note_logged(
+        &mut self,
+        state: &mut State,
+        ticket: Ticket,
+        batch: &[Outgoing<'_>],
+        buffers: &mut PublishBuffers,
+    ) {
+        self.last_ticket = ticket;
+        let mut wants_written = false;
+        for (outcome, message) in buffers.outcomes.iter_mut().zip(batch) {
+            if let Ok(published) = outcome
+                && published.level > Level::Memory
+            {
+                published.after = Some(ticket);
+                wants_written |= message.level == Level::Written;
+            }
+        }
+        state.wait(ticket, &self.outbox);
+        if wants_written {
+            state.wait_written(ticket, &self.outbox);
+        }
+    }
+
+    /// Keeps the bodies of messages that went into transient queues.
+    fn keep(&self, state: &mut State, open: OpenBatch, copies: u64) {
+        state.transient.keep(self.shard.number, open.seal(), (copies, &self.account));
+        let (transient, outboxes) = (state.transient.bytes(), self.outbox.held_by_all());
+        self.shard.alarms.note_held(held_bytes(&self.shard, transient, outboxes));
+    }
+
+    pub(crate) fn flush_touched(&mut self) {
+        crate::shard::flush(&self.touched);
+        self.touched.clear();
+    }
+}
+
+/// What a message says of when it is handed over, and in which order. Refused if it never would be.
+pub(crate) fn conditions_of(
+    now_ms: u64,
+    properties: &Properties<'_>,
+) -> Result<Conditions, Refusal> {
+    let deadline_ms = properties.deadline_ms.unwrap_or(NEVER);
+    let not_before_ms = properties.deliver_at_ms.filter(|at_ms| *at_ms > now_ms).unwrap_or(0);
+    if not_before_ms >= deadline_ms || not_before_ms > now_ms.saturating_add(TTL_MS_MAX) {
+        return Err(Refusal::BadDeliveryTime);
+    }
+    let key = properties.ordering_key.filter(|key| !key.is_empty());
+    let key = key.map_or(0, Conditions::key_of);
+    // What keeps its order has no priority.
+    let priority = properties.priority.filter(|_| key == 0).unwrap_or(0).min(PRIORITY_MAX);
+    Ok(Conditions { admitted_ms: now_ms, deadline_ms, not_before_ms, key, priority })
+}
+
+pub(crate) fn size_of_message(envelope: usize, payload: usize) -> Result<u32, Refusal> {
+    u32::try_from(envelope + payload)
+        .ok()
+        .filter(|size| *size <= courant_engine::limits::MESSAGE_BYTES_MAX)
+        .ok_or(Refusal::MessageTooLarge)
+}
+
+/// Where admitted messages are written: their stamp, the log's open batch if one is needed, and
+/// the batch of transient ones, made when the first comes.
+type Sinks<'a> = (u64, Option<&'a mut OpenBatch>, &'a mut Option<OpenBatch>);
+
+fn admit_all(
+    shard: &Shard,
+    state: &mut State,
+    known: &[Known],
+    batch: &[Outgoing<'_>],
+    (stamp, mut log, transient): Sinks<'_>,
+    buffers: &mut PublishBuffers,
+) {
+    let routes = std::mem::take(&mut buffers.routes);
+    let mut each = routes.iter();
+    for message in batch {
+        let outcome = match known.get(message.to.0 as usize) {
+            None => Err(Refusal::NoSuchQueue),
+            Some(known) => {
+                let sinks = (stamp, log.as_deref_mut(), &mut *transient);
+                let own = if known.needs_headers() { each.next() } else { None };
+                let placed = match own.unwrap_or(&known.route) {
+                    Ok(route) => admit_one(shard, state, (known, route), message, sinks, buffers),
+                    Err(refusal) => Err(NoRoom::Refused(*refusal)),
+                };
+                match placed {
+                    Ok(published) => Ok(published),
+                    Err(NoRoom::Refused(refusal)) => Err(refusal),
+                    Err(NoRoom::Held) => {
+                        buffers.is_held = true;
+                        break;
+                    }
+                }
+            }
+        };
+        buffers.outcomes.push(outcome);
+    }
+    buffers.routes = routes;
+}
+
+fn admit_one(
+    shard: &Shard,
+    state: &mut State,
+    (known, route): (&Known, &Route),
+    message: &Outgoing<'_>,
+    (stamp, log, transient): Sinks<'_>,
+    buffers: &mut PublishBuffers,
+) -> Result<Published, NoRoom> {
+    let is_plain = message.properties.is_empty();
+    if !is_plain {
+        buffers.envelope.clear();
+        let (text, properties) = (&known.text, message.properties);
+        let names = (text.exchange(), text.key());
+        envelope::encode(&mut buffers.envelope, names, text.publisher(), properties);
+    }
+    let envelope = if is_plain { known.text.envelope() } else { &buffers.envelope[..] };
+    let size = size_of_message(envelope.len(), message.payload.len()).map_err(NoRoom::Refused)?;
+    let conditions = if is_plain {
+        Conditions { admitted_ms: stamp, ..Conditions::default() }
+    } else {
+        conditions_of(stamp, message.properties).map_err(NoRoom::Refused)?
+    };
+    let (is_logged, is_placed) = (!route.durable.is_empty(), !route.transient.is_empty());
+    let sent = (!is_plain).then(|| {
+        let exchange = known.text.exchange();
+        dedup::look_up(&state.engine, (exchange, route), message.properties, stamp)
+    });
+    let key = match sent.flatten() {
+        Some(Sent::First(key)) => Some(key),
+        Some(Sent::Again(seq)) => {
+            Stats::add(&shard.stats.deduplicated, 1);
+            let level = if is_logged { message.level } else { Level::Memory };
+            return Ok(Published { is_duplicate: true, ..published(shard, route, seq, level) });
+        }
+        None => None,
+    };
+    let has_no_log = is_logged && log.is_none();
+    check_place(shard, state, (is_placed, has_no_log), buffers).map_err(NoRoom::Refused)?;
+    // The sum is a u32, and so is a part of it.
+    let body = u32::try_from(message.payload.len()).unwrap_or(size);
+    state.engine.find_room(route, (size, body), buffers.may_hold)?;
+    let seq = state.engine.admit(size).map_err(NoRoom::Refused)?;
+    let write_body = |out: &mut Vec<u8>| {
+        envelope::put_envelope(out, envelope, !message.is_durable);
+        out.extend_from_slice(message.payload);
+    };
+    let mut level = Level::Memory;
+    let mut log = log;
+    if is_logged && let Some(log) = &mut log {
+        shard.put_message(log, seq, (route, &conditions, None), write_body);
+        if message.is_durable {
+            level = message.level;
+        }
+        state.engine.note_in_flight(size, &route.durable);
+    }
+    if is_placed {
+        // Room for all at once: where a batch grows by itself it may take twice what it holds.
+        let room = std::mem::take(&mut buffers.kept_bytes_max);
+        let open = transient.get_or_insert_with(OpenBatch::new);
+        let meta = shard.meta(Form::PLAIN, seq);
+        open.push_with(meta, |out| out.reserve_exact(room), write_body);
+        // Nothing is handed over before the batch is kept.
+        buffers.copies += u64::from(state.engine.place(seq, size, conditions, &route.transient));
+    }
+    if let Some(key) = key {
+        let key = (UsedKey { seq, ..key }, stamp);
+        dedup::note(shard, state, key, log.filter(|_| is_logged));
+    }
+    Ok(published(shard, route, seq, level))
+}
+
+/// Refused if a message that is kept in memory, or one that belongs into the log, has no place now.
+fn check_place(
+    shard: &Shard,
+    state: &State,
+    (is_placed, has_no_log): (bool, bool),
+    buffers: &PublishBuffers,
+) -> Result<(), Refusal> {
+    if is_placed && state.transient.is_full() {
+        Err(Refusal::MemoryFull)
+    } else if is_placed && buffers.is_used_up {
+        Err(Refusal::NamespaceQuota)
+    } else if has_no_log {
+        Stats::add(&shard.stats.disk_full, 1);
+        Err(Refusal::DiskFull)
+    } else {
+        Ok(())
+    }
+}
+
+/// What its publisher hears of a message that went this way.
+fn published(shard: &Shard, route: &Route, seq: u64, level: Level) -> Published {
+    let queues = u32::try_from(route.reach()).unwrap_or(u32::MAX);
+    let id = Some(MessageId { shard: shard.number, seq });
+    Published { id, queues, ..Published::new(level) }
+}
+
+impl Published {
+    fn new(level: Level) -> Self {
+        let (is_unroutable, is_duplicate) = (false, false);
+        Self { id: None, level, queues: 0, is_unroutable, after: None, is_duplicate }
+    }
+}
+
+impl Known {
+    /// Returns true if the route has to be found for each message.
+    pub(crate) fn needs_headers(&self) -> bool {
+        self.route.as_ref().is_ok_and(|route| route.needs_headers)
+    }
+
+    /// The most that a message adds to the log, beside its targets.
+    fn bytes_max(&self, message: &Outgoing<'_>) -> usize {
+        let properties = envelope::properties_bytes_max(message.properties);
+        let envelope = self.text.envelope_bytes() + properties;
+        let key = message.properties.dedup_key.map_or(0, |_| codec::KEY_USED_BYTES_MAX);
+        codec::PUBLISHED_BYTES_MAX + key + envelope + message.payload.len()
+    }
+}
+
+impl Shard {
+    /// Writes a message for durable queues into an open batch.
+    #[inline]
+    pub(crate) fn put_message(
+        &self,
+        open: &mut OpenBatch,
+        seq: u64,
+        (route, conditions, origin): (&Route, &Conditions, Option<Origin>),
+        write_body: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let form = Form::of_published(conditions, origin);
+        if form != Form::PLAIN {
+            open.needs_folder_version(form.folder);
+        }
+        let head = |out: &mut Vec<u8>| {
+            codec::encode_published(out, route.exchange, (conditions, origin), &route.durable);
+        };
+        open.push_with(self.meta(form, seq), head, write_body);
+    }
+}
+
+/// A session's outbox, for doors that reply.
+impl Session {
+    /// What is on its way to this session's client.
+    pub fn outbox(&self) -> &Arc<Outbox> {
+        &self.outbox
+    }
+}

@@ -1,0 +1,350 @@
+//! The destinations that a session publishes to, and where the messages for each go.
+//!
+//! They are found by their names without a copy of these. Each session may remember
+//! [`ROUTES_MIN`] of them; more count for all sessions of the shard together. Where those are too
+//! many, as many leave as came, whichever: who publishes to more of them in turn than there is
+//! room for still finds a part, and what is never used again goes in time.
+
+use crate::delivery::live_router::LiveTargets;
+use crate::limits::{ROUTES_MIN, ROUTES_SHARED_MAX};
+use crate::message::envelope;
+use crate::session::publish::DestinationId;
+use courant_engine::exchange::generations::Slots;
+use courant_engine::{Engine, Properties, Publish, Refusal, Route, SessionId};
+use foldhash::fast::RandomState;
+use hashbrown::HashTable;
+use std::hash::BuildHasher;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Where a publisher wants its messages to go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Destination<'a> {
+    /// To one queue.
+    Queue(&'a str),
+    /// To a topic.
+    Topic(&'a str),
+    /// To an exchange with a routing key.
+    Exchange(&'a str, &'a [u8]),
+}
+
+/// A destination that a session looked up, and where its messages go.
+pub(crate) struct Known {
+    kind: Kind,
+    pub(crate) text: Text,
+    /// Where its messages go besides.
+    others: Box<[(Kind, Box<[u8]>)]>,
+    /// What the route hangs on.
+    pub(crate) slots: Slots,
+    /// What stood there when it was found.
+    pub(crate) version: u64,
+    pub(crate) route: Result<Route, Refusal>,
+    pub(crate) live: LiveTargets,
+    pub(crate) live_version: u64,
+}
+
+/// Exchange, key, and the envelope of a message without properties. They stand together: who
+/// publishes to thousands of destinations waits for the memory of each.
+#[derive(Clone)]
+pub(crate) struct Text {
+    bytes: Arc<[u8]>,
+    /// Where the key begins, and where it ends.
+    key: (usize, usize),
+}
+
+impl Text {
+    fn new(exchange: &[u8], key: &[u8], publisher: &[u8]) -> Self {
+        let mut bytes = [exchange, key].concat();
+        let ends = (exchange.len(), bytes.len());
+        envelope::encode(&mut bytes, (exchange, key), publisher, &Properties::NONE);
+        Self { bytes: bytes.into(), key: ends }
+    }
+
+    pub(crate) fn exchange(&self) -> &[u8] {
+        &self.bytes[..self.key.0]
+    }
+
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.bytes[self.key.0..self.key.1]
+    }
+
+    pub(crate) fn envelope_bytes(&self) -> usize {
+        self.bytes.len() - self.key.1
+    }
+
+    /// Who publishes there.
+    pub(crate) fn publisher(&self) -> &[u8] {
+        envelope::decode(self.envelope()).map_or(&[], |envelope| envelope.publisher)
+    }
+
+    pub(crate) fn envelope(&self) -> &[u8] {
+        &self.bytes[self.key.1..]
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Kind {
+    Queue,
+    Topic,
+    Exchange,
+}
+
+/// Kind, exchange and key.
+type Named<'a> = (Kind, &'a [u8], &'a [u8]);
+
+impl Known {
+    fn new((kind, exchange, key): Named<'_>, publisher: &[u8]) -> Self {
+        Self {
+            kind,
+            text: Text::new(exchange, key, publisher),
+            others: Box::default(),
+            slots: Slots::default(),
+            version: u64::MAX,
+            route: Err(Refusal::NoSuchQueue),
+            live: Arc::default(),
+            live_version: u64::MAX,
+        }
+    }
+
+    fn named(&self) -> Named<'_> {
+        (self.kind, self.text.exchange(), self.text.key())
+    }
+
+    /// The name of the queue, topic or exchange that it is.
+    pub(crate) fn name(&self) -> &str {
+        let (_, exchange, key) = self.named();
+        let name = if self.kind == Kind::Queue { key } else { exchange };
+        std::str::from_utf8(name).unwrap_or_default()
+    }
+
+    /// The destination as the engine takes it.
+    pub(crate) fn publish(&self) -> Publish<'_> {
+        self.publish_with(self.kind, self.text.key())
+    }
+
+    fn publish_with<'a>(&'a self, kind: Kind, key: &'a [u8]) -> Publish<'a> {
+        match kind {
+            Kind::Queue => Publish::Queue(std::str::from_utf8(key).unwrap_or_default()),
+            Kind::Topic => Publish::Topic(self.name()),
+            Kind::Exchange => Publish::Exchange(self.name(), key),
+        }
+    }
+
+    /// Finds the route again, if something that it hangs on changed.
+    pub(crate) fn refresh(&mut self, engine: &Engine, session: SessionId) {
+        if self.version == engine.generations().at(self.slots) {
+            return;
+        }
+        let to = self.publish();
+        let slots = engine.slots(session, to);
+        let route = engine.resolve(session, to);
+        if !self.others.is_empty() {
+            // What the other keys hang on is not noted: it is found each time.
+            self.route = self.join(route, engine, session);
+            return;
+        }
+        self.route = route;
+        self.slots = slots;
+        self.version = engine.generations().at(slots);
+        self.live_version = u64::MAX;
+    }
+
+    /// The queues of all keys; one that leads nowhere is left out.
+    fn join(
+        &self,
+        first: Result<Route, Refusal>,
+        engine: &Engine,
+        session: SessionId,
+    ) -> Result<Route, Refusal> {
+        self.others.iter().fold(first, |joined, (kind, key)| {
+            match (joined, engine.resolve(session, self.publish_with(*kind, key))) {
+                (Ok(joined), Ok(route)) => joined.and(&route).ok_or(Refusal::TooManyTargets),
+                (Err(_), Ok(route)) => Ok(route),
+                (joined, Err(_)) => joined,
+            }
+        })
+    }
+}
+
+/// All that a session remembers, by their numbers.
+pub(crate) struct Destinations {
+    all: Vec<Known>,
+    /// Who publishes there; see [`envelope::publisher`].
+    publisher: Vec<u8>,
+    names: HashTable<u32>,
+    hasher: RandomState,
+    /// How many are remembered beyond the minimum of each session.
+    shared: Arc<AtomicUsize>,
+    /// How many of them are counted there.
+    counted: usize,
+    /// Chooses who leaves.
+    dice: u64,
+}
+
+impl Destinations {
+    pub(crate) fn new(shared: Arc<AtomicUsize>, publisher: Vec<u8>) -> Self {
+        Self {
+            all: Vec::new(),
+            publisher,
+            names: HashTable::new(),
+            hasher: RandomState::default(),
+            shared,
+            counted: 0,
+            dice: 1,
+        }
+    }
+
+    /// The number of a destination, which holds until some are forgotten.
+    pub(crate) fn number(&mut self, to: Destination<'_>) -> DestinationId {
+        let named = match to {
+            Destination::Queue(name) => (Kind::Queue, &b""[..], name.as_bytes()),
+            Destination::Topic(name) => (Kind::Topic, name.as_bytes(), &b""[..]),
+            Destination::Exchange(name, key) => (Kind::Exchange, name.as_bytes(), key),
+        };
+        let Self { all, publisher, names, hasher, .. } = self;
+        let hash = hasher.hash_one(named);
+        let is_it = |number: &u32| all.get(*number as usize).is_some_and(|it| it.named() == named);
+        if let Some(number) = names.find(hash, is_it) {
+            return DestinationId(*number);
+        }
+        let number = u32::try_from(all.len()).unwrap_or(u32::MAX);
+        all.push(Known::new(named, publisher));
+        names.insert_unique(hash, number, |number| {
+            all.get(*number as usize).map_or(0, |known| hasher.hash_one(known.named()))
+        });
+        DestinationId(number)
+    }
+
+    /// The number of an exchange with several keys; with an empty name, of several queues.
+    pub(crate) fn several(&mut self, exchange: &str, keys: &[&[u8]]) -> DestinationId {
+        let first = keys.first().copied().unwrap_or_default();
+        let others = keys.get(1..).unwrap_or_default();
+        let kind = if exchange.is_empty() { Kind::Queue } else { Kind::Exchange };
+        let mut known = Known::new((kind, exchange.as_bytes(), first), &self.publisher);
+        known.others = others.iter().map(|key| (kind, Box::from(*key))).collect();
+        self.push(known)
+    }
+
+    /// The number of an exchange with a key, and a queue beside it.
+    pub(crate) fn beside(&mut self, (exchange, key): (&str, &[u8]), queue: &str) -> DestinationId {
+        let mut known = Known::new((Kind::Exchange, exchange.as_bytes(), key), &self.publisher);
+        known.others = Box::from([(Kind::Queue, Box::from(queue.as_bytes()))]);
+        self.push(known)
+    }
+
+    fn push(&mut self, known: Known) -> DestinationId {
+        self.all.push(known);
+        DestinationId(u32::try_from(self.all.len() - 1).unwrap_or(u32::MAX))
+    }
+
+    /// Forgets some if there are too many. Then numbers mean others.
+    pub(crate) fn forget_some(&mut self) -> bool {
+        if self.all.len() <= ROUTES_MIN {
+            return false;
+        }
+        let mut beyond = self.all.len() - ROUTES_MIN;
+        self.shared.fetch_add(beyond - self.counted, Ordering::Relaxed);
+        let total = self.shared.load(Ordering::Relaxed);
+        let too_many = total.saturating_sub(ROUTES_SHARED_MAX).min(beyond);
+        for _ in 0..too_many {
+            self.forget_one();
+        }
+        beyond -= too_many;
+        self.shared.fetch_sub(too_many, Ordering::Relaxed);
+        self.counted = beyond;
+        too_many > 0
+    }
+
+    /// The last one takes the place of the one that leaves.
+    fn forget_one(&mut self) {
+        let Self { all, names, hasher, dice, .. } = self;
+        *dice =
+            dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        let Some(last) = all.len().checked_sub(1) else { return };
+        let leaves = usize::try_from(*dice >> 33).unwrap_or(0) % all.len();
+        let is_at = |place: usize| move |number: &u32| *number as usize == place;
+        if let Ok(entry) = names.find_entry(hasher.hash_one(all[leaves].named()), is_at(leaves)) {
+            entry.remove();
+        }
+        if let Some(number) = names.find_mut(hasher.hash_one(all[last].named()), is_at(last)) {
+            *number = u32::try_from(leaves).unwrap_or(u32::MAX);
+        }
+        all.swap_remove(leaves);
+    }
+}
+
+impl Deref for Destinations {
+    type Target = [Known];
+
+    fn deref(&self) -> &[Known] {
+        &self.all
+    }
+}
+
+impl DerefMut for Destinations {
+    fn deref_mut(&mut self) -> &mut [Known] {
+        &mut self.all
+    }
+}
+
+impl Drop for Destinations {
+    fn drop(&mut self) {
+        self.shared.fetch_sub(self.counted, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn number(known: &mut Destinations, nth: usize) -> DestinationId {
+        known.number(Destination::Queue(&nth.to_string()))
+    }
+
+    #[test]
+    fn names_are_told_apart_and_found_again() {
+        let mut known = Destinations::new(Arc::default(), Vec::new());
+        let all = [
+            Destination::Queue("a"),
+            Destination::Topic("a"),
+            Destination::Exchange("a", b""),
+            Destination::Exchange("", b"a"),
+            Destination::Exchange("a", b"a"),
+        ];
+        let numbers = all.map(|to| known.number(to));
+        assert_eq!(numbers, [0, 1, 2, 3, 4].map(DestinationId));
+        assert_eq!(all.map(|to| known.number(to)), numbers);
+        assert!(matches!(known[2].publish(), Publish::Exchange("a", b"")));
+    }
+
+    #[test]
+    fn as_many_leave_as_came_and_the_others_stay_known() {
+        let shared = Arc::new(AtomicUsize::new(0));
+        let mut known = Destinations::new(Arc::clone(&shared), Vec::new());
+        let most = ROUTES_MIN + ROUTES_SHARED_MAX;
+        for nth in 0..most {
+            number(&mut known, nth);
+        }
+        assert!(!known.forget_some());
+        for nth in most..most + 1000 {
+            number(&mut known, nth);
+        }
+        assert!(known.forget_some());
+        assert_eq!((known.len(), shared.load(Ordering::Relaxed)), (most, ROUTES_SHARED_MAX));
+        assert_eq!(known.names.len(), most);
+        for place in 0..most {
+            let Publish::Queue(name) = known[place].publish() else { panic!("a queue") };
+            let name = name.to_owned();
+            assert_eq!(known.number(Destination::Queue(&name)).0 as usize, place);
+        }
+        let mut other = Destinations::new(Arc::clone(&shared), Vec::new());
+        for nth in 0..2 * ROUTES_MIN {
+            number(&mut other, nth);
+        }
+        assert!(other.forget_some());
+        assert_eq!(other.len(), ROUTES_MIN, "nothing is left of what is shared");
+        drop((known, other));
+        assert_eq!(shared.load(Ordering::Relaxed), 0);
+    }
+}

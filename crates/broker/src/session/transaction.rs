@@ -1,0 +1,238 @@
+//! What goes into the log together: messages, and what is settled or noted with them. An append is
+//! there as a whole after a crash, or not at all; so is all that is in one.
+
+use crate::message::envelope;
+use crate::schedule;
+use crate::session::Session;
+use crate::session::publish::{Outgoing, PublishBuffers, Room, conditions_of, size_of_message};
+use crate::shard::{Shard, State};
+use crate::stats::Stats;
+use courant_engine::{Handle, NoRoom, Operation, QueueId, Refusal, Selector, SessionId, Verdict};
+use courant_storage::OpenBatch;
+use std::time::Duration;
+
+/// How long a commit waits for room.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// What goes with a batch of messages.
+#[derive(Debug, Clone)]
+pub(crate) enum With {
+    /// Verdicts on open deliveries of the session.
+    Settles(Vec<(Selector, Verdict)>),
+    /// Verdicts on open deliveries of a queue, whoever has them.
+    SettlesIn(QueueId, Vec<(Handle, Verdict)>),
+    /// That a schedule ran.
+    Run(schedule::Run),
+}
+
+/// Why nothing was done of what was to be done together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Undone {
+    /// What was refused: the place of a message, or of a verdict behind all messages.
+    pub place: usize,
+    /// Why.
+    pub refusal: Refusal,
+}
+
+impl Session {
+    /// Publishes messages and settles open deliveries together: all of it is on disk when this
+    /// returns, or nothing of it was done, whatever happens meanwhile. For a consumer that
+    /// publishes what it made of a message: neither is there without the other. What became of
+    /// each message is in [`Session::outcomes`].
+    pub async fn commit(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        verdicts: &[(Selector, Verdict)],
+    ) -> Result<(), Undone> {
+        self.commit_with(batch, With::Settles(verdicts.to_vec())).await
+    }
+
+    /// The same with open deliveries of a queue from which this session may consume, whichever
+    /// session has them; see [`Session::settle_in`].
+    pub async fn commit_in(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        queue: &str,
+        verdicts: &[(Handle, Verdict)],
+    ) -> Result<(), Undone> {
+        let undone = |refusal| Undone { place: batch.len(), refusal };
+        let id = self.shard.lock().engine.queue_of(self.id, Operation::Consume, queue);
+        let id = id.map_err(undone)?;
+        self.commit_with(batch, With::SettlesIn(id, verdicts.to_vec())).await
+    }
+
+    async fn commit_with(&mut self, batch: &[Outgoing<'_>], with: With) -> Result<(), Undone> {
+        self.publish_with(batch, with).await?;
+        let committed = self.outbox().clone().committed(self.last_ticket).await;
+        committed.map_err(|refusal| Undone { place: 0, refusal })
+    }
+
+    /// Publishes a batch and writes what goes with it, or does nothing of that.
+    pub(crate) async fn publish_with(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        with: With,
+    ) -> Result<(), Undone> {
+        loop {
+            if let Ok(done) = self.publish_at_once(batch, with.clone()) {
+                return done;
+            }
+            let room = tokio::time::timeout(PATIENCE, self.room()).await;
+            room.map_err(|_| Undone { place: 0, refusal: Refusal::TooManyInFlight })?;
+        }
+    }
+
+    /// The same, unless there is no room now.
+    pub(crate) fn publish_at_once(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        with: With,
+    ) -> Result<Result<(), Undone>, Room> {
+        self.buffers.with = Some(with);
+        self.buffers.undone = None;
+        let published = self.publish(batch, true);
+        let is_undone = self.buffers.with.take().is_some();
+        published?;
+        Ok(match self.buffers.undone.take() {
+            Some(undone) => Err(undone),
+            None if is_undone => {
+                // It was refused as a whole.
+                let refusal = self.outcomes().iter().find_map(|outcome| outcome.err());
+                Err(Undone { place: 0, refusal: refusal.unwrap_or(Refusal::Closing) })
+            }
+            None => Ok(()),
+        })
+    }
+
+    /// Returns true if all of a batch can be done, and what goes with it. Called with the lock
+    /// held, just before.
+    pub(crate) fn may_go_together(
+        &self,
+        state: &mut State,
+        now_ms: u64,
+        batch: &[Outgoing<'_>],
+        buffers: &mut PublishBuffers,
+    ) -> bool {
+        let mut noted = Vec::new();
+        let checked = if self.shard.alarms.is_disk_short() {
+            Err(Undone { place: 0, refusal: Refusal::DiskFull })
+        } else {
+            self.check_messages(state, now_ms, (batch, buffers), &mut noted)
+        };
+        // What was noted makes room for nobody else: it only told the later ones of the earlier.
+        for (size, targets) in noted {
+            state.engine.forget_in_flight(size, &targets);
+        }
+        let checked = checked.and_then(|()| {
+            let engine = &state.engine;
+            let settles = match &buffers.with {
+                Some(With::Settles(verdicts)) => {
+                    let mut all = verdicts.iter();
+                    all.try_fold(0, |nth, (selector, _)| {
+                        engine.may_settle(self.id, *selector).map_err(|why| (nth, why))?;
+                        Ok(nth + 1)
+                    })
+                }
+                Some(With::SettlesIn(queue, verdicts)) => {
+                    let mut all = verdicts.iter();
+                    all.try_fold(0, |nth, (handle, _)| {
+                        let may = engine.may_settle_open((self.id, *queue), *handle);
+                        may.map_err(|why| (nth, why))?;
+                        Ok(nth + 1)
+                    })
+                }
+                _ => Ok(0),
+            };
+            let undone = |(nth, refusal)| Undone { place: batch.len() + nth, refusal };
+            settles.map(drop).map_err(undone)
+        });
+        if let Err(undone) = checked {
+            buffers.outcomes.extend(batch.iter().map(|_| Err(undone.refusal)));
+            buffers.undone = Some(undone);
+        }
+        checked.is_ok()
+    }
+
+    fn check_messages(
+        &self,
+        state: &mut State,
+        now_ms: u64,
+        (batch, buffers): (&[Outgoing<'_>], &PublishBuffers),
+        noted: &mut Vec<(u32, Vec<u8>)>,
+    ) -> Result<(), Undone> {
+        let mut routes = buffers.routes.iter();
+        for (place, message) in batch.iter().enumerate() {
+            let undone = |refusal| Undone { place, refusal };
+            let known = self.known.get(message.to.0 as usize);
+            let known = known.ok_or(undone(Refusal::NoSuchQueue))?;
+            let own = if known.needs_headers() { routes.next() } else { None };
+            let route = own.unwrap_or(&known.route).as_ref().map_err(|refusal| undone(*refusal))?;
+            if route.is_undeclared && route.reach() == 0 && known.live.is_empty() {
+                return Err(undone(Refusal::NoSuchTopic));
+            }
+            let mut envelope = Vec::new();
+            let names = (known.text.exchange(), known.text.key());
+            envelope::encode(&mut envelope, names, known.text.publisher(), message.properties);
+            let size = size_of_message(envelope.len(), message.payload.len()).map_err(undone)?;
+            conditions_of(now_ms, message.properties).map_err(undone)?;
+            if !route.transient.is_empty() && state.transient.is_full() {
+                return Err(undone(Refusal::MemoryFull));
+            }
+            let body = u32::try_from(message.payload.len()).unwrap_or(size);
+            let room = state.engine.find_room(route, (size, body), false);
+            room.map_err(|why| match why {
+                NoRoom::Refused(refusal) => undone(refusal),
+                NoRoom::Held => undone(Refusal::QueueFull),
+            })?;
+            let mut targets = route.durable.to_vec();
+            route.transient.iter().for_each(|id| targets.extend_from_slice(&id.0.to_le_bytes()));
+            state.engine.note_in_flight(size, &targets);
+            noted.push((size, targets));
+        }
+        Ok(())
+    }
+}
+
+impl Shard {
+    /// Writes what goes with a batch behind it.
+    pub(crate) fn put_with(
+        &self,
+        state: &mut State,
+        (session, now_ms): (SessionId, u64),
+        with: With,
+        open: &mut OpenBatch,
+    ) {
+        let verdicts = match with {
+            With::Settles(verdicts) => verdicts,
+            With::SettlesIn(queue, verdicts) => {
+                for (Handle { seq, lease }, verdict) in verdicts {
+                    let (said, effects) = (((verdict, ""), now_ms), &mut state.effects);
+                    let message = [(seq, Some(lease))];
+                    // It was looked at: it is open.
+                    let _ = state.engine.settle_in((session, queue), &message, said, effects);
+                    Stats::add(&self.stats.settled, 1);
+                }
+                self.put_settles(state, open);
+                return;
+            }
+            With::Run(run) => {
+                self.put(open, state.engine.number(), &run.record());
+                return;
+            }
+        };
+        for (selector, verdict) in verdicts {
+            let (engine, effects) = (&mut state.engine, &mut state.effects);
+            let mut settled = 0;
+            while let Ok(count) = engine.settle(session, selector, verdict, now_ms, effects) {
+                settled += u64::from(count);
+                // All up to one go in steps.
+                let is_done = !matches!(selector, Selector::UpTo(handle) if engine.is_open(handle));
+                if is_done || count == 0 {
+                    break;
+                }
+            }
+            Stats::add(&self.stats.settled, settled);
+        }
+        self.put_settles(state, open);
+    }
+}

@@ -1,0 +1,171 @@
+//! Settles into the log. Who acks messages of thousands of queues settles one of each: these go
+//! into one record, since a frame costs more than what it says.
+
+use crate::shard::{Shard, State};
+use courant_engine::record::Acked;
+use courant_engine::{Cause, QueueId, Record, Refusal};
+use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};
+
+/// Most messages of one record: it is applied in one go.
+const TOGETHER_MAX: usize = 64;
+
+/// How long settles are gathered on a full disk.
+const FULL_DISK_PAUSE_MS: u64 = 250;
+
+/// When settles that nobody waits for are written: at once, unless the disk is full. Then they are
+/// gathered, so that neighbours become one range. A record for each would use up the log's reserve
+/// before a snapshot fits, and without a snapshot no space is given back.
+#[derive(Debug, Default)]
+pub(crate) struct Pace {
+    pub(crate) is_disk_full: bool,
+    next_ms: u64,
+}
+
+impl Pace {
+    /// Returns true if they are to be written now, and then begins the next pause.
+    pub(crate) fn is_due(&mut self, now_ms: u64) -> bool {
+        let is_due = !self.is_disk_full || now_ms >= self.next_ms;
+        if is_due {
+            self.next_ms = now_ms.saturating_add(FULL_DISK_PAUSE_MS);
+        }
+        is_due
+    }
+}
+
+/// Acked messages, one of each queue, that wait for others.
+#[derive(Debug, Default)]
+pub(crate) struct AckedBatch {
+    /// As they lie in the record.
+    bytes: Vec<u8>,
+    /// The first of them, and the number of its record.
+    first: Option<(QueueId, u64, u64)>,
+}
+
+impl AckedBatch {
+    /// Takes a record if it is about one acked message.
+    fn take(&mut self, number: u64, record: &Record<'_>) -> bool {
+        let Record::Settled { queue, cause: Cause::Acked, ranges: &[(seq, last)] } = *record else {
+            return false;
+        };
+        if seq == last {
+            self.first.get_or_insert((queue, seq, number));
+            Acked::put(&mut self.bytes, queue, seq);
+        }
+        seq == last
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes.len() >= TOGETHER_MAX * Acked::EACH_BYTES
+    }
+
+    /// Writes them. One alone is an ordinary settle.
+    fn write(&mut self, write: &mut impl FnMut(u64, &Record<'_>)) {
+        let Some((queue, seq, number)) = self.first.take() else { return };
+        let ranges = [(seq, seq)];
+        let record = match Acked::new(&self.bytes) {
+            Some(each) if each.iter().len() > 1 => Record::Acked { each },
+            _ => Record::Settled { queue, cause: Cause::Acked, ranges: &ranges },
+        };
+        write(number, &record);
+        self.bytes.clear();
+    }
+}
+
+impl Shard {
+    /// Writes what was settled, whatever the [`Pace`]. What is refused stays in the engine and goes
+    /// with the next ones.
+    pub(crate) fn flush_settles(&self, state: &mut State) {
+        if state.engine.has_settles() {
+            let _ = self.log_settles(state, Urgency::Soon);
+        }
+    }
+
+    /// Writes the records for what was settled. If the log has no room they stay where they are
+    /// and are written with the next ones.
+    pub(crate) fn log_settles(
+        &self,
+        state: &mut State,
+        urgency: Urgency,
+    ) -> Result<Ticket, Refusal> {
+        self.append(urgency, Purpose::Upkeep, &mut |open| self.put_settles(state, open))
+    }
+
+    /// Writes them into an open batch.
+    pub(crate) fn put_settles(&self, state: &mut State, open: &mut OpenBatch) {
+        #[cfg(feature = "testing")]
+        let forgets = state.defect == Some(crate::testing::Defect::AttemptLost);
+        let State { engine, acked, .. } = state;
+        let mut write = |number, record: &Record<'_>| {
+            self.put(open, number, record);
+        };
+        engine.write_settles(|number, record| {
+            #[cfg(feature = "testing")]
+            if forgets && matches!(record, Record::Returned { .. }) {
+                return;
+            }
+            if acked.take(number, record) {
+                if acked.is_full() {
+                    acked.write(&mut write);
+                }
+            } else {
+                // Numbers rise.
+                acked.write(&mut write);
+                write(number, record);
+            }
+        });
+        acked.write(&mut write);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::codec;
+
+    /// What becomes of these settles: number, kind, and how many messages.
+    fn written(settles: &[(u32, Cause, u64, u64)]) -> Vec<(u64, &'static str, usize)> {
+        let (mut acked, mut written) = (AckedBatch::default(), Vec::new());
+        let mut write = |number, record: &Record<'_>| {
+            let count = match record {
+                Record::Acked { each } => each.iter().len(),
+                Record::Settled { ranges, .. } => ranges.len(),
+                _ => 0,
+            };
+            written.push((number, codec::name(codec::kind(record)).unwrap(), count));
+        };
+        for (number, &(queue, cause, first, last)) in (1..).zip(settles) {
+            let ranges = [(first, last)];
+            let record = Record::Settled { queue: QueueId(queue), cause, ranges: &ranges };
+            if !acked.take(number, &record) {
+                acked.write(&mut write);
+                write(number, &record);
+            }
+        }
+        acked.write(&mut write);
+        written
+    }
+
+    #[test]
+    fn one_message_of_each_queue_goes_together() {
+        let (acked, rejected) = (Cause::Acked, Cause::Rejected);
+        let settles = [
+            (1, acked, 10, 10),
+            (2, acked, 11, 11),
+            (3, acked, 12, 13),
+            (4, acked, 14, 14),
+            (5, rejected, 15, 15),
+            (6, acked, 16, 16),
+            (7, acked, 17, 17),
+            (8, acked, 18, 18),
+        ];
+        let expected = [
+            (1, "acked", 2),
+            (3, "settled", 1),
+            (4, "settled", 1),
+            (5, "settled", 1),
+            (6, "acked", 3),
+        ];
+        assert_eq!(written(&settles), expected);
+        assert_eq!(written(&[]), []);
+    }
+}

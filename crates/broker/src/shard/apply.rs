@@ -1,0 +1,135 @@
+//! What the log committed: its records are applied, in steps, and what follows is handed over.
+
+use crate::log::codec::{self, CodecError};
+use crate::shard::{Shard, State, Touched, touch};
+use crate::stats::Stats;
+use courant_engine::{AHEAD, QueueId, Record};
+use courant_storage::kind::CALLERS_FIRST;
+use courant_storage::{Batch, Frame};
+use std::sync::Arc;
+
+/// Records that are applied before the lock is let go for others.
+const APPLY_STEP: usize = 1024;
+
+/// What a record of one message has at most: larger ones count for more.
+const RECORD_BYTES: usize = 64;
+
+/// Queues that have something to hand over before they do: few enough to be still in the
+/// processor's caches.
+const DIRTY_STEP: usize = 64;
+
+impl Shard {
+    /// Applies a committed batch, in steps, up to a record that is not understood: the state would
+    /// not be that of the log any more.
+    pub(crate) fn apply(
+        &self,
+        batch: &Arc<Batch>,
+        touched: &mut Touched,
+    ) -> Result<(), CodecError> {
+        let mut frames = batch
+            .frames()
+            .filter(|(_, frame)| frame.lane == self.lane() && frame.kind >= CALLERS_FIRST)
+            .map(|(_, frame)| frame)
+            .fuse();
+        let mut is_done = false;
+        while !is_done {
+            let mut guard = self.lock();
+            let state = &mut *guard;
+            state.recent = Some(Arc::clone(batch));
+            let mut left = APPLY_STEP;
+            while !is_done && left > 0 && state.engine.dirty() < DIRTY_STEP {
+                let next: [_; AHEAD] = std::array::from_fn(|_| frames.next());
+                let records =
+                    next.iter().flatten().map(|frame| 1 + frame.head.len() / RECORD_BYTES);
+                state.read_ahead(&next);
+                for frame in next.iter().flatten() {
+                    self.apply_frame(state, frame, touched)?;
+                }
+                is_done = next.last().is_none_or(Option::is_none);
+                left = left.saturating_sub(records.sum());
+            }
+            self.hand_out(state, touched);
+        }
+        Stats::add(&self.stats.batches_committed, 1);
+        Ok(())
+    }
+
+    fn apply_frame(
+        &self,
+        state: &mut State,
+        frame: &Frame<'_>,
+        touched: &mut Touched,
+    ) -> Result<(), CodecError> {
+        state.applied_seq = frame.seq.0;
+        let (kind, seq) = ((frame.kind, frame.version), (frame.seq.0, frame.body_len));
+        // Taken by reference: a copy would be read in wider pieces than it was written, for which
+        // the processor waits until all that was written before is in its cache.
+        match &codec::decode(kind, seq, frame.head, &mut state.scratch) {
+            Ok(record) => {
+                state.engine.apply(record, &mut state.effects);
+                self.follow(record, touched);
+                state.freeing += u64::from(frees_space(record));
+                Ok(())
+            }
+            Err(error) => Err(*error),
+        }
+    }
+
+    /// What a record means outside the engine.
+    fn follow(&self, record: &Record<'_>, touched: &mut Touched) {
+        if let Record::ExchangeDeleted { id } = *record {
+            for target in self.router.remove_exchange(id) {
+                target.outbox.cancel(target.tag, courant_engine::Cause::QueueDeleted);
+                touch(touched, &target.outbox);
+            }
+        }
+    }
+}
+
+impl State {
+    /// Reads what the next frames need, if they bring messages for several queues.
+    fn read_ahead(&self, frames: &[Option<Frame<'_>>; AHEAD]) {
+        let (mut ids, mut count) = ([QueueId(0); AHEAD], 0);
+        for frame in frames.iter().flatten() {
+            if let Some(id) = codec::first_target(frame.kind, frame.head)
+                && (count == 0 || ids[count - 1] != id)
+            {
+                ids[count] = id;
+                count += 1;
+            }
+        }
+        if count > 1 {
+            self.engine.read_ahead(&ids[..count]);
+        }
+    }
+}
+
+fn frees_space(record: &Record<'_>) -> bool {
+    matches!(record, Record::Settled { .. } | Record::Acked { .. } | Record::QueueDeleted { .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::log::codec::Form;
+    use crate::{Broker, Options, QueueOptions, Refusal};
+    use courant_storage::{Purpose, Urgency};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn after_a_record_that_is_not_understood_nothing_is_confirmed() {
+        let broker = Broker::in_memory(Options::default()).expect("it opens");
+        let mut client = broker.session("client").expect("a session");
+        client.declare_queue("before", QueueOptions::default()).await.expect("declared");
+        {
+            let shard = &client.session().shard;
+            let mut state = shard.lock();
+            let meta = shard.meta(Form { kind: 0x7f, ..Form::PLAIN }, state.engine.number());
+            let append = &mut |open: &mut courant_storage::OpenBatch| {
+                open.push(meta, &[b"of another kind"], &[]);
+            };
+            shard.append(Urgency::Now, Purpose::Upkeep, append).expect("appended");
+        }
+        let declared = client.declare_queue("behind", QueueOptions::default()).await;
+        assert_eq!(declared, Err(Refusal::LogPoisoned));
+        assert!(broker.is_poisoned());
+    }
+}
