@@ -1,19 +1,18 @@
 //! The handle that programs and doors hold.
 
 use crate::access::{self, Access, Authenticator, Credentials, Revoked};
-use crate::alarm::{Alarm, AlarmSet, Watch};
+use crate::alarm::{Alarm, AlarmSet};
 use crate::clock::{Clock, Clocks, Stopwatch};
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Outlet;
 use crate::embedded::EmbeddedSession;
 use crate::error::{CloseError, OpenError};
-use crate::jobs::compaction::{Bounds, Shutdown, Upkeep};
-use crate::jobs::mover;
-use crate::jobs::sample::Sampler;
-use crate::jobs::shutdown::Keeper;
+use crate::jobs::Jobs;
+use crate::jobs::report::WorkerReport;
+use crate::limits::SHARD;
 use crate::log::recovery::{self, Replayed};
 use crate::log::snapshot;
-use crate::memory::budget::Budget;
+use crate::memory::budget::{Budget, Share};
 use crate::options::Options;
 use crate::options::quota::Limits;
 use crate::schedule;
@@ -22,7 +21,7 @@ use crate::shard::Shard;
 use crate::shard::local_log::LocalLog;
 use crate::span::{Span, Tracer};
 use crate::stats::StatsSnapshot;
-use crate::threads::{self, WorkerReport};
+use crate::threads;
 use courant_engine::{Engine, Name, Principal, QueueCounts, Record, Refusal, SessionId};
 use courant_storage::{
     Disk, Memory, MemoryOptions, Progress, Purpose, RealDisk, Recovered, Store, Urgency, Wal,
@@ -32,11 +31,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::thread::{JoinHandle, Thread};
 use tokio::runtime::Handle;
 
-/// The number of the only shard of a node that stands alone.
-pub(crate) const SHARD: u16 = 0;
 /// An opening says how far it has come so often.
 const PROGRESS_MS: u64 = 1_000;
 
@@ -72,12 +68,7 @@ pub struct UserReport {
 
 struct Inner {
     shard: Arc<Shard>,
-    keeper: Arc<Keeper>,
-    reader_thread: Mutex<Option<JoinHandle<()>>>,
-    #[cfg_attr(not(feature = "testing"), expect(dead_code, reason = "for tests"))]
-    upkeep: Arc<Mutex<Upkeep>>,
-    #[cfg_attr(not(feature = "testing"), expect(dead_code, reason = "for tests"))]
-    sampler: Arc<Mutex<Sampler>>,
+    jobs: Arc<Jobs>,
     budget: Arc<Budget>,
     authenticator: Authenticator,
     limits: Mutex<Limits>,
@@ -91,15 +82,6 @@ struct Inner {
 #[derive(Clone)]
 pub struct Broker {
     inner: Arc<Inner>,
-}
-
-/// A broker that ends when nobody else has it.
-pub(crate) struct WeakBroker(Weak<Inner>);
-
-impl WeakBroker {
-    pub(crate) fn upgrade(&self) -> Option<Broker> {
-        self.0.upgrade().map(|inner| Broker { inner })
-    }
 }
 
 impl std::fmt::Debug for Broker {
@@ -201,85 +183,62 @@ impl Broker {
         let Replayed { records, messages, has_snapshot, .. } = replayed;
         let ms = watch.passed_ms();
         let opened = Opened { records, messages, ready, has_snapshot, ms, term, log };
-        Self::run(shard, &replayed, options, (opened, runtime))
+        Self::run(shard, &replayed, options, opened, runtime)
     }
 
-    /// Starts what runs beside.
+    /// Starts the background jobs.
     fn run(
         shard: Arc<Shard>,
         replayed: &Replayed,
         options: Options,
-        (opened, runtime): (Opened, Handle),
+        opened: Opened,
+        runtime: Handle,
     ) -> Result<Self, OpenError> {
         shard.is_mended.store(replayed.is_mended, std::sync::atomic::Ordering::Release);
-        let shutdown = Arc::new(Shutdown::default());
-        let Options { segment_bytes, chunk_bytes_max, .. } = options;
-        let bounds = Bounds { segment_bytes, chunk_bytes_max };
-        let known = (replayed.next_page, replayed.bytes);
-        let upkeep = Upkeep::new(Arc::clone(&shard), Arc::clone(&shutdown), bounds, known);
-        let upkeep = Arc::new(Mutex::new(upkeep));
-        let thread = Upkeep::start(Arc::clone(&upkeep))?;
-        let budget = Budget::new(options.outboxes_bytes_max);
         shard.set_limits(&options.limits);
-        let watch = Watch::new(Arc::clone(&shard), Arc::clone(&budget));
-        let watch_thread = watch.start(Arc::clone(&shutdown))?;
-        let folder_thread =
-            threads::start_folder_watch(Arc::clone(&shard.store), Arc::clone(&shutdown))?;
-        let sampler = Arc::new(Mutex::new(Sampler::new(Arc::clone(&shard))));
-        let sampler_thread = threads::start_sampler(Arc::clone(&sampler), Arc::clone(&shutdown))?;
-        // The log is closed when nobody works on it any more.
-        let last = move || {
-            drop((thread.join(), watch_thread.join(), folder_thread.join(), sampler_thread.join()));
-        };
-        let reader_thread = shard.reader.start(Arc::clone(&shard), last)?;
-        threads::start_ticks(&shard)?;
-        mover::start(&shard)?;
-        let keeper = Arc::new(Keeper::new(Arc::clone(&shard.reader), shutdown));
-        let reader_thread = Mutex::new(Some(reader_thread));
+        let budget = Budget::new(options.outboxes_bytes_max);
+        let jobs = Jobs::start(&shard, &budget, replayed, &options)?;
         let authenticator = Authenticator::new().map_err(|_| OpenError::Randomness)?;
         let limits = Mutex::new(options.limits);
-        let inner = Inner {
+        let inner = Arc::new(Inner {
             shard,
-            keeper,
-            reader_thread,
-            upkeep,
-            sampler,
+            jobs,
             budget,
             authenticator,
             limits,
             options,
             opened,
             runtime,
+        });
+        // A strong reference would keep the broker alive for ever.
+        let weak = Arc::downgrade(&inner);
+        let open_session = move |namespace: &str, principal: &Arc<Principal>| {
+            Some(Self { inner: weak.upgrade()? }.session_as(namespace, principal))
         };
-        let broker = Self { inner: Arc::new(inner) };
-        schedule::start(&broker)?;
-        Ok(broker)
+        let scheduler = inner.jobs.spawn("courant-schedules", move |shard, shutdown| {
+            schedule::run(shard, shutdown, &open_session);
+        })?;
+        inner.shard.scheduler.register(scheduler);
+        Ok(Self { inner })
     }
 
-    pub(crate) fn downgrade(&self) -> WeakBroker {
-        WeakBroker(Arc::downgrade(&self.inner))
-    }
-
+    #[cfg(feature = "testing")]
     pub(crate) fn shard(&self) -> &Arc<Shard> {
         &self.inner.shard
     }
 
-    pub(crate) fn note_scheduler(&self, thread: Thread) {
-        // Nobody else sets it.
-        let _ = self.inner.shard.scheduler.set(thread);
-    }
-
     #[cfg(feature = "testing")]
     pub(crate) fn keep_up(&self) -> bool {
-        if self.inner.options.testing.defect == Some(crate::testing::Defect::ChunkBitLost) {
+        if self.inner.options.testing.defect == Some(crate::options::testing::Defect::ChunkBitLost)
+        {
             crate::testing::lose_bits(&mut self.inner.shard.lock().engine);
         }
-        self.inner.upkeep.lock().unwrap_or_else(PoisonError::into_inner).force()
+        crate::jobs::lock(&self.inner.jobs.compaction).force()
     }
 
     #[cfg(feature = "testing")]
     pub(crate) fn sample(&self) {
-        self.inner.sampler.lock().unwrap_or_else(PoisonError::into_inner).round();
+        crate::jobs::lock(&self.inner.jobs.sampler).round();
     }
 
     /// What the opening found.
@@ -387,23 +346,21 @@ impl Broker {
     ) -> Result<Session, Refusal> {
         let _context = self.inner.runtime.enter();
         let shard = &self.inner.shard;
-        let reader = Arc::clone(&shard.reader);
         let now_ms = shard.clock.now_ms();
         let (id, user, outbox, account) = {
             let mut state = shard.lock();
             let id = attach(&mut state.engine)?;
             let (user, namespace) = state.engine.owner_of(id).ok_or(Refusal::Closing)?;
             let account = state.accounts.of(namespace.as_str());
-            let memory = (&self.inner.budget, Arc::clone(&account));
-            let alarms = Arc::clone(&shard.alarms);
-            let outbox = Outbox::new(SHARD, outlet, (reader, alarms), memory, now_ms);
-            outbox.belongs_to(Arc::downgrade(shard), id);
+            let share = Share::new(&self.inner.budget, Arc::clone(&account));
+            let outbox = Outbox::new(SHARD, outlet, Arc::clone(&shard.alarms), share, now_ms);
+            outbox.belongs_to(Arc::downgrade(shard) as Weak<Shard>, id);
             state.join(id, Arc::clone(&outbox));
             (id, user, outbox, account)
         };
         let most = self.inner.options.in_flight_bytes_max;
-        let keeper = Arc::clone(&self.inner.keeper);
-        Ok(Session::new((Arc::clone(shard), keeper), (id, &user), (outbox, account), most))
+        let jobs = Arc::clone(&self.inner.jobs);
+        Ok(Session::new(Arc::clone(shard), jobs, id, &user, outbox, account, most))
     }
 
     /// Begins a session in this process, in the namespace `/`, without restrictions.
@@ -427,7 +384,8 @@ impl Broker {
 
     /// Work that goes on in steps, such as emptying a long queue.
     pub fn workers(&self) -> Vec<WorkerReport> {
-        self.inner.shard.workers()
+        let purges = self.inner.shard.lock().engine.workers().into_iter().map(WorkerReport::from);
+        purges.chain(self.inner.jobs.redrives.behind(None)).collect()
     }
 
     /// Every queue and how it is doing.
@@ -557,11 +515,7 @@ impl Broker {
         let close = move || {
             inner.shard.close_sessions(Refusal::Closing);
             inner.shard.flush_settles(&mut inner.shard.lock());
-            inner.keeper.close();
-            let thread = inner.reader_thread.lock().unwrap_or_else(PoisonError::into_inner).take();
-            if let Some(thread) = thread {
-                let _ = thread.join();
-            }
+            inner.jobs.stop();
             inner.shard.store.close()
         };
         let closing = {

@@ -4,9 +4,9 @@ use crate::alarm::Alarm;
 use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::limits::{OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
 use crate::message::confirm::{Confirm, Level};
+use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::session::publish::Outgoing;
-use crate::session::route_cache::Destination;
 use crate::session::subscribe::Subscribed;
 use courant_engine::{
     Cause, Handle, MessageId, Properties, QueueOptions, Refusal, Selector, SubscribeOptions,

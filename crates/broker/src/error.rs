@@ -1,6 +1,7 @@
 //! Errors of opening and closing. Everything in between is a [`Refusal`](crate::Refusal).
 
-use crate::log::codec::CodecError;
+use courant_engine::Refusal;
+use std::fmt;
 use thiserror::Error;
 
 /// A folder was not opened.
@@ -72,4 +73,48 @@ pub enum CloseError {
     /// The log could not be sealed.
     #[error(transparent)]
     Log(#[from] courant_storage::CloseError),
+}
+
+/// Why bytes are not a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum CodecError {
+    /// The kind is unknown.
+    #[error("unknown kind; use the version that wrote it")]
+    Kind,
+    /// The version is newer than this program.
+    #[error("unknown version; use the version that wrote it")]
+    Version,
+    /// The version is one that commit 2a4f856 still read.
+    #[error("{}", courant_engine::OUTDATED)]
+    Outdated,
+    /// The length does not fit the kind.
+    #[error("wrong length")]
+    Length,
+    /// A field has a value that its kind does not have.
+    #[error("wrong value")]
+    Value,
+}
+
+/// Why something was not done, and what it was about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refused {
+    /// The reason.
+    pub refusal: Refusal,
+    /// Reason and remedy, with the names that they are about.
+    pub sentence: String,
+}
+
+impl fmt::Display for Refused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}: {}", self.refusal.number(), self.refusal.name(), self.sentence)
+    }
+}
+
+impl std::error::Error for Refused {}
+
+impl Refused {
+    /// A refusal about something that can be named.
+    pub fn about(refusal: Refusal, subject: &str) -> Self {
+        Self { refusal, sentence: refusal.explain(subject) }
+    }
 }

@@ -1,12 +1,12 @@
 //! Looking at messages without taking them, moving some by hand, and taking some out.
 
 use crate::admin::redrive::Died;
-use crate::broker::SHARD;
-use crate::jobs::mover::{Moved, Target, name_of};
+use crate::jobs::mover::Moved;
+use crate::limits::SHARD;
 use crate::message::dead_letter::{LastDeath, Letter};
+use crate::message::destination::{Destination, Target, name_of};
 use crate::message::envelope::{self, Envelope};
 use crate::session::Session;
-use crate::session::route_cache::Destination;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use crate::threads;

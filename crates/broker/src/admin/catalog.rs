@@ -1,9 +1,9 @@
 //! Lists of what there is, a page at a time: see `crates/engine/src/list.rs`. Who is there is
 //! listed by `roster.rs`.
 
+use crate::jobs::report::WorkerReport;
 use crate::session::Session;
 use crate::stats::StatsSnapshot;
-use crate::threads::WorkerReport;
 use courant_engine::{
     BindTo, BindingPlace, ListedBinding, ListedExchange, ListedQueue, Operation, Part, Refusal,
     WorkerId,
@@ -65,7 +65,7 @@ impl Session {
             return Ok((found, more.map(|id| id.0)));
         }
         // Their numbers are above all of the engine's.
-        let redrives = self.shard.redrives.behind(after).into_iter();
+        let redrives = self.jobs.redrives.behind(after).into_iter();
         found.extend(redrives.filter(|it| view.sees_in(&it.namespace, &it.queue)));
         let is_cut = found.len() > count.max(1);
         found.truncate(count.max(1));

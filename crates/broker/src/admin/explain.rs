@@ -2,8 +2,8 @@
 //! each with the command that helps.
 
 use crate::admin::connections::{Listening, SubscriptionReport};
+use crate::message::destination::Destination;
 use crate::session::Session;
-use crate::session::route_cache::Destination;
 use courant_engine::{
     BindTo, Cause, DeadLetters, ListedQueue, MessageId, MessageState, Overflow, Publish,
     QueueCounts, Refusal, Seen,

@@ -1,15 +1,16 @@
 //! Lists of what there is, a page at a time. A page says where the next one begins, in a text that
 //! only the broker understands.
 
-use super::{Refused, Resource};
+use super::Resource;
 use crate::admin::browse::BrowsedMessage;
 use crate::admin::connections::{SessionReport, SubscriptionPlace, SubscriptionReport};
 use crate::admin::redrive::Died;
-use crate::broker::SHARD;
+use crate::error::Refused;
+use crate::jobs::report::WorkerReport;
+use crate::limits::SHARD;
 use crate::schedule::ScheduleReport;
 use crate::session::Session;
 use crate::session::subscriber::subscriber_queue;
-use crate::threads::WorkerReport;
 use courant_engine::exchange::Target;
 use courant_engine::{
     BindTo, BindingPlace, ExchangeId, ListedBinding, ListedExchange, ListedQueue, MessageId, Name,

@@ -12,11 +12,12 @@ pub(crate) mod redrive;
 pub(crate) mod rewind;
 pub(crate) mod route_preview;
 
+use crate::error::Refused;
 pub use list::{Collection, Item, ListRequest, Page};
 
+use crate::message::destination::Destination;
 use crate::schedule::ScheduleChange;
 use crate::session::Session;
-use crate::session::route_cache::Destination;
 use crate::session::subscriber::subscriber_queue;
 use crate::stats::StatsSnapshot;
 use courant_engine::exchange::hash::WEIGHT_MAX;
@@ -27,7 +28,6 @@ use courant_engine::{
 use explain::Finding;
 use overview::{Find, FoundQueue, Overview, SortBy};
 use std::borrow::Cow;
-use std::fmt;
 
 /// Something that has a name, called as its client calls it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,21 +143,7 @@ pub enum AdminAnswer {
     Messages(u64),
 }
 
-/// Why something was not done, and what it was about.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
-    /// The reason.
-    pub refusal: Refusal,
-    /// Reason and remedy, with the names that they are about.
-    pub sentence: String,
-}
-
 impl Refused {
-    /// A refusal about something that can be named.
-    pub fn about(refusal: Refusal, subject: &str) -> Self {
-        Self { refusal, sentence: refusal.explain(subject) }
-    }
-
     /// A refusal about a resource. A topic is an exchange to the broker; here it is called as its
     /// client calls it.
     pub fn at(what: Resource<'_>, refusal: Refusal) -> Self {
@@ -182,14 +168,6 @@ impl Refused {
         Self { sentence, ..refused }
     }
 }
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}: {}", self.refusal.number(), self.refusal.name(), self.sentence)
-    }
-}
-
-impl std::error::Error for Refused {}
 
 impl<'a> Resource<'a> {
     /// Its name; of a subscriber, that of its topic.

@@ -321,20 +321,20 @@ impl Session {
     pub fn view(&self) -> Result<View, Refusal> {
         let who = self.shard.lock().engine.principal_of(self.id);
         let (principal, namespace, namespace_name) = who.ok_or(Refusal::Closing)?;
-        Ok(View { principal, namespace, namespace_name, sample: self.shard.samples.last() })
+        Ok(View { principal, namespace, namespace_name, sample: self.jobs.samples.last() })
     }
 
     /// The last hour of the whole broker, for who may look at everything in its namespace.
     pub fn history(&self) -> Result<History, Refusal> {
         self.shard.lock().engine.allow_all(self.id, Operation::Inspect)?;
-        Ok(History::new(sample::PAUSE, self.shard.samples.history(), sample::POINTS))
+        Ok(History::new(sample::PAUSE, self.jobs.samples.history(), sample::POINTS))
     }
 
     /// The last hour of a queue.
     pub fn history_of(&self, queue: &str) -> Result<History, Refusal> {
         let id = self.shard.lock().engine.queue_of(self.id, Operation::Inspect, queue)?;
         let view = self.view()?;
-        let points = self.shard.samples.history_of(id, view.sample.find(view.namespace, queue));
+        let points = self.jobs.samples.history_of(id, view.sample.find(view.namespace, queue));
         Ok(History::new(sample::STEP_OF_QUEUE, points, sample::POINTS_OF_QUEUE))
     }
 
@@ -342,7 +342,7 @@ impl Session {
     pub async fn overview(&mut self) -> Result<Overview, Refusal> {
         let view = self.view()?;
         let mut overview = Overview {
-            started_ms: self.shard.samples.started_ms(),
+            started_ms: self.jobs.samples.started_ms(),
             now_ms: self.now_ms(),
             problems: self.shard.problems(),
             ..Overview::default()

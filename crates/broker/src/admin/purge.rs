@@ -1,8 +1,6 @@
 //! Emptying queues: begun by a session, done by the shard's own thread in small steps.
 
 use crate::session::Session;
-use crate::shard::{Shard, Touched, flush};
-use crate::threads::WorkerReport;
 use courant_engine::Refusal;
 use courant_storage::{Purpose, Ticket, Urgency};
 use std::sync::Arc;
@@ -23,7 +21,7 @@ impl Session {
         }
         // A short queue is empty when this returns.
         if self.shard.work_step() {
-            self.shard.wake_worker();
+            self.shard.ticks.wake();
         }
         Ok(ready)
     }
@@ -47,38 +45,5 @@ impl Session {
             state.wait(ticket, &self.outbox);
         }
         Ok((ready, has_to_wait.then_some(ticket)))
-    }
-}
-
-impl Shard {
-    /// A worker may have something to do.
-    pub(crate) fn wake_worker(&self) {
-        if let Some(ticks) = self.ticks.get() {
-            ticks.unpark();
-        }
-    }
-
-    /// Does a step of what workers have to do. Says whether there is more to do at once.
-    pub(crate) fn work_step(&self) -> bool {
-        let mut touched = Touched::new();
-        let more = {
-            let mut guard = self.lock();
-            let state = &mut *guard;
-            if !state.engine.has_work() {
-                return false;
-            }
-            let more = state.engine.work(self.clock.now_ms(), &mut state.effects);
-            self.hand_out(state, &mut touched);
-            self.flush_settles(state);
-            more
-        };
-        flush(&touched);
-        more
-    }
-
-    /// Every worker and how far it has come.
-    pub(crate) fn workers(&self) -> Vec<WorkerReport> {
-        let all = self.lock().engine.workers();
-        all.into_iter().map(WorkerReport::from).chain(self.redrives.behind(None)).collect()
     }
 }

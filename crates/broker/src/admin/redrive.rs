@@ -6,13 +6,15 @@
 
 use crate::admin::browse::Part;
 use crate::delivery::outbox::Outbox;
+use crate::jobs::Jobs;
+use crate::jobs::redrive::Deaths;
 use crate::message::dead_letter::LastDeath;
 use crate::session::Session;
 use crate::shard::Shard;
-use crate::threads::{self, WorkerReport};
+use crate::threads;
 use courant_engine::{MessageId, MessageState, Refusal, Seen};
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Dead letters that are grouped at a time.
@@ -21,16 +23,10 @@ const GROUPED_MAX: usize = 10_000;
 const GROUPS_MAX: usize = 1_000;
 /// Dead letters that are sent back at a time.
 const CHOSEN_MAX: usize = 100_000;
-/// Deaths that are remembered.
-const KNOWN_MAX: usize = 20_000;
 /// Messages of which it is looked up at a time.
 const STEP: usize = 1_000;
 /// How many times a second some are sent back, if there is a rate.
 const STEPS_A_SECOND: u32 = 10;
-/// Tasks that send back at a time.
-const TASKS_MAX: usize = 16;
-/// Their numbers are above those of the engine's workers.
-const FIRST_ID: u32 = 3 << 30;
 
 /// Which dead letters are meant; what is `None` does not matter.
 #[derive(Debug, Clone, Copy, Default)]
@@ -76,65 +72,6 @@ pub struct Chosen {
     pub messages: Vec<MessageId>,
     /// How many go back into which queue.
     pub to: BTreeMap<String, u64>,
-}
-
-/// What messages died of, by their numbers.
-#[derive(Debug, Default)]
-pub(crate) struct Deaths(Mutex<HashMap<u64, Arc<LastDeath>>>);
-
-impl Deaths {
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Arc<LastDeath>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn remember(&self, found: &[(u64, Arc<LastDeath>)]) {
-        let mut known = self.lock();
-        if known.len() + found.len() > KNOWN_MAX {
-            known.clear();
-        }
-        known.extend(found.iter().take(KNOWN_MAX).cloned());
-    }
-}
-
-/// Tasks that send dead letters back.
-#[derive(Debug, Default)]
-pub(crate) struct Redrives(Mutex<Tasks>);
-
-#[derive(Debug, Default)]
-struct Tasks {
-    begun: u32,
-    running: BTreeMap<u32, WorkerReport>,
-}
-
-impl Redrives {
-    fn lock(&self) -> MutexGuard<'_, Tasks> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Those behind a number, in order.
-    pub(crate) fn behind(&self, after: Option<u32>) -> Vec<WorkerReport> {
-        let first = after.map_or(0, |after| after.saturating_add(1));
-        self.lock().running.range(first..).map(|(_, report)| report.clone()).collect()
-    }
-
-    fn begin(&self, namespace: String, queue: &str, ready: u64) -> Result<u32, Refusal> {
-        let mut tasks = self.lock();
-        if tasks.running.len() >= TASKS_MAX {
-            return Err(Refusal::TooManyRequests);
-        }
-        let id = FIRST_ID + tasks.begun % FIRST_ID;
-        tasks.begun = tasks.begun.wrapping_add(1);
-        let (kind, queue, done) = ("redrive", queue.to_owned(), 0);
-        tasks.running.insert(id, WorkerReport { id, kind, namespace, queue, done, ready });
-        Ok(id)
-    }
-
-    fn note(&self, id: u32, moved: u64, left: u64) {
-        if let Some(report) = self.lock().running.get_mut(&id) {
-            report.done += moved;
-            report.ready = left;
-        }
-    }
 }
 
 impl Session {
@@ -237,8 +174,8 @@ impl Session {
         let is_free =
             |seen: &&Seen| matches!(seen.state, MessageState::Ready | MessageState::Delayed(_));
         let seqs: Vec<_> = messages.iter().filter(is_free).map(|seen| seen.seq).collect();
-        let shard = Arc::clone(&self.shard);
-        threads::blocking(move || shard.deaths_of(seqs.into_iter(), is_durable)).await
+        let (shard, jobs) = (Arc::clone(&self.shard), Arc::clone(&self.jobs));
+        threads::blocking(move || shard.deaths_of(&jobs.deaths, &seqs, is_durable)).await
     }
 
     /// Sends dead letters of a queue back into those that they died in, at most so many a second if
@@ -251,9 +188,9 @@ impl Session {
         rate: Option<u32>,
     ) -> Result<u32, Refusal> {
         let namespace = self.shard.lock().engine.owner_of(self.id).ok_or(Refusal::Closing)?.1;
-        let redrives = &self.shard.redrives;
+        let redrives = &self.jobs.redrives;
         let id = redrives.begin(namespace.to_string(), queue, messages.len() as u64)?;
-        threads::start_redrive(self.send_back(id, queue.to_owned(), messages, rate));
+        drop(tokio::spawn(self.send_back(id, queue.to_owned(), messages, rate)));
         Ok(id)
     }
 
@@ -264,7 +201,7 @@ impl Session {
         messages: Vec<MessageId>,
         rate: Option<u32>,
     ) {
-        let running = Running { shard: Arc::clone(&self.shard), id };
+        let running = Running { jobs: Arc::clone(&self.jobs), id };
         let outbox: Arc<Outbox> = Arc::clone(&self.outbox);
         // Some times a second, or one by one.
         let together = rate
@@ -286,7 +223,7 @@ impl Session {
             };
             left -= some.len();
             stayed += some.len() - moved;
-            running.shard.redrives.note(id, moved as u64, left as u64);
+            running.jobs.redrives.note(id, moved as u64, left as u64);
             if let Some(pause) = pause.filter(|_| left > 0) {
                 tokio::time::sleep(pause).await;
             }
@@ -298,13 +235,13 @@ impl Session {
 
 /// A task as long as it runs.
 struct Running {
-    shard: Arc<Shard>,
+    jobs: Arc<Jobs>,
     id: u32,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.shard.redrives.lock().running.remove(&self.id);
+        self.jobs.redrives.end(self.id);
     }
 }
 
@@ -312,12 +249,13 @@ impl Shard {
     /// What messages died of. Waits for the disk.
     fn deaths_of(
         &self,
-        seqs: impl Iterator<Item = u64>,
+        cache: &Deaths,
+        seqs: &[u64],
         is_durable: bool,
     ) -> Vec<(u64, Arc<LastDeath>)> {
         let all: Vec<_> = {
-            let known = self.deaths.lock();
-            seqs.map(|seq| (seq, known.get(&seq).cloned())).collect()
+            let known = cache.lock();
+            seqs.iter().map(|&seq| (seq, known.get(&seq).cloned())).collect()
         };
         let (mut found, mut new) = (Vec::new(), Vec::new());
         for (seq, death) in all {
@@ -330,7 +268,7 @@ impl Shard {
                 found.extend(new.last().cloned());
             }
         }
-        self.deaths.remember(&new);
+        cache.remember(&new);
         found
     }
 }

@@ -1,8 +1,7 @@
 //! Where a message would go, without one.
 
-use crate::jobs::mover::Target;
+use crate::message::destination::{Destination, Target};
 use crate::session::Session;
-use crate::session::route_cache::Destination;
 use courant_engine::{Header, ListedBinding, Name, Refusal};
 
 /// The way of a message, as far as the session may look at it.

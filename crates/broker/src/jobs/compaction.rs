@@ -14,18 +14,18 @@
 //! The shard's lock is held for one step of each at a time.
 
 use crate::clock::Stopwatch;
+use crate::jobs::shutdown::Shutdown;
+use crate::log::recovery::Replayed;
 use crate::log::snapshot::{Writing, fetch, state_lane};
 use crate::shard::{Shard, Touched, flush};
 use crate::stats::Stats;
-use crate::threads;
 use courant_engine::{Cold, LiveCursor, Living};
 use courant_storage::{AppendError, LaneId, Purpose, ReadError, Reclaimed, Seq, Ticket, Urgency};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-const PASS: Duration = Duration::from_millis(250);
+pub(crate) const PASS: Duration = Duration::from_millis(250);
 /// How soon it is looked again whether something is committed, or has room.
 const LOOK: Duration = Duration::from_millis(2);
 /// Appended bytes after which a snapshot is due at once.
@@ -50,28 +50,6 @@ const SCRUB_MS: u64 = 1_000;
 const SCRUB_REST_MS: u64 = 24 * 3_600_000;
 /// When pages that could not be read are asked for again.
 const MISSED_MS: u64 = 10_000;
-
-/// Ends the thread, and lets it be woken for that.
-#[derive(Debug, Default)]
-pub(crate) struct Shutdown {
-    is_closing: Mutex<bool>,
-    changed: Condvar,
-}
-
-impl Shutdown {
-    pub(crate) fn close(&self) {
-        *self.is_closing.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.changed.notify_all();
-    }
-
-    /// Waits; says whether the broker closes.
-    pub(crate) fn wait(&self, at_most: Duration) -> bool {
-        let is_closing = self.is_closing.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited =
-            self.changed.wait_timeout_while(is_closing, at_most, |is_closing| !*is_closing);
-        *waited.unwrap_or_else(PoisonError::into_inner).0
-    }
-}
 
 /// Why something was not finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,20 +85,19 @@ pub(crate) struct Upkeep {
 }
 
 impl Upkeep {
-    /// `replayed_bytes` are behind the last snapshot already.
     pub(crate) fn new(
         shard: Arc<Shard>,
         shutdown: Arc<Shutdown>,
         bounds: Bounds,
-        (next_page, replayed_bytes): (u64, u64),
+        replayed: &Replayed,
     ) -> Self {
         let now = Stopwatch::start();
         Self {
             shard,
             shutdown,
             bounds,
-            next_page,
-            appended: 0_u64.wrapping_sub(replayed_bytes),
+            next_page: replayed.next_page,
+            appended: 0_u64.wrapping_sub(replayed.bytes),
             freeing: None,
             since_snapshot: now,
             reclaimed_at: None,
@@ -131,19 +108,6 @@ impl Upkeep {
             activity: 0,
             since_missed: now,
         }
-    }
-
-    /// Starts the thread.
-    pub(crate) fn start(upkeep: Arc<Mutex<Self>>) -> std::io::Result<JoinHandle<()>> {
-        let shutdown = {
-            let this = upkeep.lock().unwrap_or_else(PoisonError::into_inner);
-            Arc::clone(&this.shutdown)
-        };
-        threads::thread("courant-upkeep", move || {
-            while !shutdown.wait(PASS) {
-                upkeep.lock().unwrap_or_else(PoisonError::into_inner).pass();
-            }
-        })
     }
 
     /// Counts deduplication keys that had to go before their time. The first are told.
@@ -158,7 +122,7 @@ impl Upkeep {
         Stats::add(before, count);
     }
 
-    fn pass(&mut self) {
+    pub(crate) fn pass(&mut self) {
         if self.shard.is_poisoned.load(Ordering::Acquire) {
             return;
         }
@@ -312,7 +276,7 @@ impl Upkeep {
             total.rewritten_segments += part.rewritten_segments;
             total.freed_bytes += part.freed_bytes;
             (total.live_bytes, total.used_bytes) = (part.live_bytes, part.used_bytes);
-            if !part.more || self.shutdown.wait(Duration::ZERO) {
+            if !part.more || self.shutdown.is_requested() {
                 break Ok(part);
             }
         };
@@ -349,7 +313,7 @@ impl Upkeep {
         let mut cursor = LiveCursor::default();
         let mut page = Vec::new();
         loop {
-            if self.shutdown.wait(Duration::ZERO) {
+            if self.shutdown.is_requested() {
                 return false;
             }
             let mut see = |seq, size| see(data, Seq(seq), size);

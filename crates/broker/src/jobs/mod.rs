@@ -1,7 +1,173 @@
-//! Background work.
+//! Background work. One [`Jobs`] value starts all of it and stops all of it.
+//!
+//! | Thread | Work |
+//! | --- | --- |
+//! | `courant-reader` | Reads bodies and pages from disk (`shard/reader.rs`) |
+//! | `courant-upkeep` | Writes snapshots, reclaims space and scrubs (`compaction.rs`) |
+//! | `courant-alarms` | Checks memory and disk space (`alarm_watch.rs`) |
+//! | `courant-folder` | Checks that the data directory still exists |
+//! | `courant-sampler` | Samples all queues for the dashboard (`sample.rs`) |
+//! | `courant-ticks` | Checks deadlines and purges queues (`ticks.rs`) |
+//! | `courant-mover` | Moves dead letters (`mover.rs`) |
+//! | `courant-schedules` | Publishes scheduled messages (`schedule/`, through [`Jobs::spawn`]) |
 
+pub(crate) mod alarm_watch;
 pub(crate) mod compaction;
 pub(crate) mod history;
 pub(crate) mod mover;
+pub(crate) mod redrive;
+pub(crate) mod report;
 pub(crate) mod sample;
 pub(crate) mod shutdown;
+mod ticks;
+
+use crate::log::recovery::Replayed;
+use crate::memory::budget::Budget;
+use crate::options::Options;
+use crate::shard::Shard;
+use crate::threads;
+use alarm_watch::Watch;
+use compaction::{Bounds, Upkeep};
+use redrive::{Deaths, Redrives};
+use sample::{Sampler, Samples};
+use shutdown::Shutdown;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{JoinHandle, Thread};
+use std::time::Duration;
+
+/// The interval between checks that the data directory still exists.
+const DIRECTORY_CHECK: Duration = Duration::from_millis(250);
+
+/// The background jobs of one shard.
+///
+/// The broker and every session hold a reference. Dropping the last one stops the jobs without
+/// waiting for them, and the write-ahead log is closed once they have all ended.
+pub(crate) struct Jobs {
+    shard: Arc<Shard>,
+    shutdown: Arc<Shutdown>,
+    /// Every thread except the reader, which joins these before it closes the log.
+    threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
+    reader: Mutex<Option<JoinHandle<()>>>,
+    pub(crate) compaction: Arc<Mutex<Upkeep>>,
+    pub(crate) sampler: Arc<Mutex<Sampler>>,
+    /// The results of the sampler.
+    pub(crate) samples: Arc<Samples>,
+    pub(crate) redrives: Redrives,
+    pub(crate) deaths: Deaths,
+}
+
+impl Jobs {
+    /// Starts the jobs of a shard that has been recovered.
+    pub(crate) fn start(
+        shard: &Arc<Shard>,
+        budget: &Arc<Budget>,
+        replayed: &Replayed,
+        options: &Options,
+    ) -> io::Result<Arc<Self>> {
+        let shutdown = Arc::<Shutdown>::default();
+        let samples = Arc::<Samples>::default();
+        let Options { segment_bytes, chunk_bytes_max, .. } = *options;
+        let bounds = Bounds { segment_bytes, chunk_bytes_max };
+        let compaction = Upkeep::new(Arc::clone(shard), Arc::clone(&shutdown), bounds, replayed);
+        let sampler = Sampler::new(Arc::clone(shard), Arc::clone(&samples));
+        // If a thread cannot be started, dropping this value stops the earlier ones.
+        let jobs = Arc::new(Self {
+            shard: Arc::clone(shard),
+            shutdown,
+            threads: Arc::default(),
+            reader: Mutex::default(),
+            compaction: Arc::new(Mutex::new(compaction)),
+            sampler: Arc::new(Mutex::new(sampler)),
+            samples,
+            redrives: Redrives::default(),
+            deaths: Deaths::default(),
+        });
+        jobs.start_reader()?;
+        let compaction = Arc::clone(&jobs.compaction);
+        jobs.repeat("courant-upkeep", compaction::PASS, move |_| lock(&compaction).pass())?;
+        let mut watch = Watch::new(Arc::clone(shard), Arc::clone(budget));
+        watch.look();
+        jobs.repeat("courant-alarms", alarm_watch::LOOK, move |_| watch.look())?;
+        jobs.repeat("courant-folder", DIRECTORY_CHECK, |shard| shard.store.look_for_loss())?;
+        let sampler = Arc::clone(&jobs.sampler);
+        jobs.spawn("courant-sampler", move |_, shutdown| {
+            lock(&sampler).round();
+            while !shutdown.wait(sample::PAUSE) {
+                lock(&sampler).round();
+            }
+        })?;
+        shard.ticks.register(jobs.spawn("courant-ticks", ticks::run)?);
+        shard.mover.register(jobs.spawn("courant-mover", mover::run)?);
+        Ok(jobs)
+    }
+
+    fn start_reader(&self) -> io::Result<()> {
+        let (shard, others) = (Arc::clone(&self.shard), Arc::clone(&self.threads));
+        let reader = threads::spawn("courant-reader", move || {
+            shard.reader.run(&shard);
+            let others = std::mem::take(&mut *lock(&others));
+            for thread in others {
+                let _ = thread.join();
+            }
+            // The log's own thread cannot do this, because closing waits for that thread.
+            let _ = shard.store.close();
+        })?;
+        *lock(&self.reader) = Some(reader);
+        Ok(())
+    }
+
+    /// Starts a job on its own thread. The job must return soon after the shutdown is requested.
+    pub(crate) fn spawn(
+        &self,
+        name: &str,
+        job: impl FnOnce(&Shard, &Shutdown) + Send + 'static,
+    ) -> io::Result<Thread> {
+        let (shard, shutdown) = (Arc::clone(&self.shard), Arc::clone(&self.shutdown));
+        let handle = threads::spawn(name, move || job(&shard, &shutdown))?;
+        let thread = handle.thread().clone();
+        lock(&self.threads).push(handle);
+        Ok(thread)
+    }
+
+    /// Starts a job that runs after every `pause`.
+    fn repeat(
+        &self,
+        name: &str,
+        pause: Duration,
+        mut job: impl FnMut(&Shard) + Send + 'static,
+    ) -> io::Result<Thread> {
+        self.spawn(name, move |shard, shutdown| {
+            while !shutdown.wait(pause) {
+                job(shard);
+            }
+        })
+    }
+
+    /// Stops all jobs and waits until they have ended. Blocks the calling thread.
+    pub(crate) fn stop(&self) {
+        self.request_stop();
+        let reader = lock(&self.reader).take();
+        if let Some(reader) = reader {
+            let _ = reader.join();
+        }
+    }
+
+    fn request_stop(&self) {
+        self.shutdown.request();
+        for handle in lock(&self.threads).iter() {
+            handle.thread().unpark();
+        }
+        self.shard.reader.close();
+    }
+}
+
+impl Drop for Jobs {
+    fn drop(&mut self) {
+        self.request_stop();
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -4,76 +4,59 @@
 //! puts it into the new ones. After a crash it is still there, and what made it a dead letter does
 //! so again. What finds no room where it goes waits in its old queue.
 
+use crate::jobs::shutdown::Shutdown;
 use crate::log::codec::Form;
 use crate::log::snapshot::fetch;
+use crate::message::admission::conditions_of;
 use crate::message::dead_letter::{Death, Letter};
+use crate::message::destination::{Target, name_of};
 use crate::message::envelope::{self, Envelope};
-use crate::session::publish::conditions_of;
-use crate::session::route_cache::Destination;
 use crate::shard::{Shard, State, Touched, flush};
 use crate::stats::Stats;
-use crate::threads;
 use courant_engine::{
     DeadLetters, Leaving, NoRoom, Origin, Properties, Publish, Refusal, dead_letter_queue,
 };
 use courant_storage::{OpenBatch, Purpose, ReadError, Urgency};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// When it is tried again to move what found no room.
 const PAUSE: Duration = Duration::from_millis(100);
-/// When it is looked whether the shard is still there.
+/// The longest sleep while there is nothing to move.
 const IDLE: Duration = Duration::from_millis(500);
 /// More than these do not wait here, but in their queues.
 const WAITING_MAX: usize = 65_536;
 
-/// Starts the thread that moves dead letters; it ends with the shard.
-pub(crate) fn start(shard: &Arc<Shard>) -> std::io::Result<()> {
-    let weak: Weak<Shard> = Arc::downgrade(shard);
-    let mover = threads::thread("courant-mover", move || {
-        let (mut waiting, mut tried) = (Vec::new(), Instant::now());
-        let mut is_behind = true;
-        loop {
-            let has_more = is_behind || !waiting.is_empty();
-            std::thread::park_timeout(if has_more { PAUSE } else { IDLE });
-            let Some(shard) = weak.upgrade() else { return };
-            is_behind = is_behind && shard.find_dead();
-            let mut lost = BTreeMap::new();
-            if !waiting.is_empty() && tried.elapsed() >= PAUSE {
-                tried = Instant::now();
-                let again = std::mem::take(&mut waiting);
-                shard.move_dead_letters(again, &mut waiting, &mut lost);
-            }
-            while waiting.len() < WAITING_MAX {
-                let dead = shard.take_dead();
-                if dead.is_empty() {
-                    break;
-                }
-                shard.move_dead_letters(dead, &mut waiting, &mut lost);
-            }
-            for (queue, count) in lost {
-                tracing::warn!(
-                    queue,
-                    count,
-                    "dead letters have nowhere to go and are gone: look at the policy dead_letter"
-                );
-            }
+/// Moves dead letters until the shutdown.
+pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
+    let (mut waiting, mut tried) = (Vec::new(), Instant::now());
+    let mut is_behind = true;
+    while !shutdown.park(if is_behind || !waiting.is_empty() { PAUSE } else { IDLE }) {
+        is_behind = is_behind && shard.find_dead();
+        let mut lost = BTreeMap::new();
+        if !waiting.is_empty() && tried.elapsed() >= PAUSE {
+            tried = Instant::now();
+            let again = std::mem::take(&mut waiting);
+            shard.move_dead_letters(again, &mut waiting, &mut lost);
         }
-    })?;
-    // Nobody else sets it.
-    let _ = shard.mover.set(mover.thread().clone());
-    Ok(())
+        while waiting.len() < WAITING_MAX && !shutdown.is_requested() {
+            let dead = shard.take_dead();
+            if dead.is_empty() {
+                break;
+            }
+            shard.move_dead_letters(dead, &mut waiting, &mut lost);
+        }
+        for (queue, count) in lost {
+            tracing::warn!(
+                queue,
+                count,
+                "dead letters have nowhere to go and are gone: look at the policy dead_letter"
+            );
+        }
+    }
 }
 
 impl Shard {
-    /// Says that there are dead letters.
-    pub(crate) fn wake_mover(&self) {
-        if let Some(mover) = self.mover.get() {
-            mover.unpark();
-        }
-    }
-
     /// Finds dead letters that were not moved before the last stop. Returns true if there are more:
     /// a part of a queue has to be read first.
     fn find_dead(&self) -> bool {
@@ -229,7 +212,7 @@ impl Shard {
         }
         let mut envelope = Vec::new();
         envelope::encode(&mut envelope, *name, publisher, properties);
-        let size = crate::session::publish::size_of_message(envelope.len(), payload.len())?;
+        let size = crate::message::admission::size_of_message(envelope.len(), payload.len())?;
         let bytes = (size, u32::try_from(payload.len()).unwrap_or(size));
         state.engine.find_room(&route, bytes, false).map_err(|error| match error {
             NoRoom::Refused(refusal) => refusal,
@@ -300,56 +283,6 @@ impl Shard {
     }
 }
 
-/// Where messages go.
-pub(crate) enum Target {
-    Queue(String),
-    Topic(String),
-    /// With another key than their own, if there is one.
-    Exchange(String, Option<Vec<u8>>),
-}
-
-impl From<Destination<'_>> for Target {
-    fn from(to: Destination<'_>) -> Self {
-        match to {
-            Destination::Queue(name) => Self::Queue(name.to_owned()),
-            Destination::Topic(name) => Self::Topic(name.to_owned()),
-            Destination::Exchange(name, key) => {
-                Self::Exchange(name.to_owned(), (!key.is_empty()).then(|| key.to_vec()))
-            }
-        }
-    }
-}
-
-impl Target {
-    /// The place that the policy `dead_letter` names, which was looked at when it was set.
-    fn parse(place: &str, key: Option<&str>) -> Self {
-        match place.split_once(':') {
-            Some(("topic", name)) => Self::Topic(name.to_owned()),
-            Some(("exchange", name)) => {
-                Self::Exchange(name.to_owned(), key.map(|key| key.as_bytes().to_vec()))
-            }
-            Some((_, name)) => Self::Queue(name.to_owned()),
-            None => Self::Queue(place.to_owned()),
-        }
-    }
-
-    /// The same for the engine, of a message with that key.
-    pub(crate) fn publish<'a>(&'a self, own_key: &'a [u8]) -> Publish<'a> {
-        match self {
-            Self::Queue(name) => Publish::Queue(name),
-            Self::Topic(name) => Publish::Topic(name),
-            Self::Exchange(name, key) => {
-                let key = key.as_deref().unwrap_or(own_key);
-                match std::str::from_utf8(key) {
-                    // The default exchange leads to the queue of that name.
-                    Ok(queue) if name.is_empty() => Publish::Queue(queue),
-                    _ => Publish::Exchange(name, key),
-                }
-            }
-        }
-    }
-}
-
 /// A message as it comes into its new queues.
 pub(crate) struct Moved<'a> {
     pub(crate) to: Publish<'a>,
@@ -360,15 +293,6 @@ pub(crate) struct Moved<'a> {
     pub(crate) is_transient: bool,
     pub(crate) properties: &'a Properties<'a>,
     pub(crate) payload: &'a [u8],
-}
-
-/// Exchange and key of what is published there.
-pub(crate) fn name_of(to: Publish<'_>) -> (&[u8], &[u8]) {
-    match to {
-        Publish::Queue(name) => (b"", name.as_bytes()),
-        Publish::Topic(name) => (name.as_bytes(), b""),
-        Publish::Exchange(name, key) => (name.as_bytes(), key),
-    }
 }
 
 /// Returns true if something may be tried again.

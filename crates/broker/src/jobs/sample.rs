@@ -188,6 +188,7 @@ impl Samples {
 /// Who goes through the queues.
 pub(crate) struct Sampler {
     shard: Arc<Shard>,
+    samples: Arc<Samples>,
     rounds: u32,
     /// How many messages there had been at which time.
     marks: Vec<(u64, u64)>,
@@ -196,15 +197,15 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    pub(crate) fn new(shard: Arc<Shard>) -> Self {
+    pub(crate) fn new(shard: Arc<Shard>, samples: Arc<Samples>) -> Self {
         let first_seq = shard.lock().engine.next_seq();
-        Self { shard, rounds: 0, marks: Vec::new(), first_seq }
+        Self { shard, samples, rounds: 0, marks: Vec::new(), first_seq }
     }
 
     /// Goes through all queues once.
     pub(crate) fn round(&mut self) {
         let shard = Arc::clone(&self.shard);
-        let (before, time_ms) = (shard.samples.last(), shard.clock.now_ms());
+        let (before, time_ms) = (self.samples.last(), shard.clock.now_ms());
         if before.time_ms == time_ms {
             return;
         }
@@ -300,7 +301,7 @@ impl Sampler {
 
     /// Keeps what was found.
     fn note(&mut self, before: &Sample, sample: Sample) {
-        let mut kept = self.shard.samples.lock();
+        let mut kept = self.samples.lock();
         let sum = |of: fn(&Row) -> u64| sample.rows.iter().map(of).sum();
         let is_first = before.time_ms == 0;
         if is_first {

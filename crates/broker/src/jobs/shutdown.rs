@@ -1,29 +1,38 @@
-//! What ends a broker when nobody uses it any more.
+//! The signal that stops all background jobs.
 
-use crate::jobs::compaction::Shutdown;
-use crate::shard::reader::Reader;
-use std::sync::Arc;
+use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::Duration;
 
-/// Held by whoever uses a broker. When the last one goes, its threads end and the log is closed.
-pub(crate) struct Keeper {
-    reader: Arc<Reader>,
-    shutdown: Arc<Shutdown>,
+/// A flag that is set once, and that jobs can wait for.
+#[derive(Debug, Default)]
+pub(crate) struct Shutdown {
+    is_requested: Mutex<bool>,
+    changed: Condvar,
 }
 
-impl Keeper {
-    pub(crate) fn new(reader: Arc<Reader>, shutdown: Arc<Shutdown>) -> Self {
-        Self { reader, shutdown }
+impl Shutdown {
+    pub(crate) fn request(&self) {
+        *self.is_requested.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.changed.notify_all();
     }
 
-    /// Ends the threads.
-    pub(crate) fn close(&self) {
-        self.shutdown.close();
-        self.reader.close();
+    pub(crate) fn is_requested(&self) -> bool {
+        *self.is_requested.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
 
-impl Drop for Keeper {
-    fn drop(&mut self) {
-        self.close();
+    /// Waits until the timeout or the shutdown. Returns true if the job must stop.
+    pub(crate) fn wait(&self, timeout: Duration) -> bool {
+        let flag = self.is_requested.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = self.changed.wait_timeout_while(flag, timeout, |is_requested| !*is_requested);
+        *waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    /// Like [`Self::wait`], but a [`Wakeup`](crate::threads::Wakeup) also ends the wait.
+    pub(crate) fn park(&self, timeout: Duration) -> bool {
+        // The job may have used up the unpark token of the shutdown in another wait.
+        if !self.is_requested() {
+            std::thread::park_timeout(timeout);
+        }
+        self.is_requested()
     }
 }

@@ -10,16 +10,14 @@
 //! while an opening replays, or when the queue needs the page. A new snapshot follows.
 
 use crate::log::codec::{self, Scratch};
-use crate::shard::{Shard, Touched, flush};
 use courant_engine::{Cold, Conditions, Effects, Engine, Record};
 use courant_storage::{LaneId, ReadError, Seq, Store};
-use std::sync::atomic::Ordering;
 
 /// Number, size and conditions of a message.
 pub(crate) type Found = (u64, u32, Conditions);
 
 /// What the log has of a chunk.
-fn found(store: &dyn Store, shard: u16, cold: &Cold) -> Result<Vec<Found>, ReadError> {
+pub(crate) fn found(store: &dyn Store, shard: u16, cold: &Cold) -> Result<Vec<Found>, ReadError> {
     let mut found = Vec::new();
     let mut scratch = Scratch::default();
     let seqs = (Seq(cold.first()), Seq(cold.last()));
@@ -35,7 +33,12 @@ fn found(store: &dyn Store, shard: u16, cold: &Cold) -> Result<Vec<Found>, ReadE
     Ok(found)
 }
 
-fn take_in(engine: &mut Engine, page: u64, (found, why): (&[Found], &str), effects: &mut Effects) {
+pub(crate) fn take_in(
+    engine: &mut Engine,
+    page: u64,
+    (found, why): (&[Found], &str),
+    effects: &mut Effects,
+) {
     let Some(rebuilt) = engine.rebuild_page(page, found, effects) else { return };
     let (queue, before, now) = (rebuilt.queue.as_str(), rebuilt.alive_before, rebuilt.alive);
     if rebuilt.is_known {
@@ -63,22 +66,4 @@ pub(crate) fn rebuild(
     let found = found(store, shard, &cold)?;
     take_in(engine, page, (&found, why), effects);
     Ok(())
-}
-
-impl Shard {
-    /// Builds the page of a chunk again, with the lock held only for the last step. Gives all that
-    /// may be alive.
-    pub(crate) fn rebuild(&self, cold: &Cold, why: &str) -> Result<Vec<Found>, ReadError> {
-        let found = found(&*self.store, self.number, cold)?;
-        let mut touched = Touched::new();
-        {
-            let mut guard = self.lock();
-            let state = &mut *guard;
-            take_in(&mut state.engine, cold.page, (&found, why), &mut state.effects);
-            self.hand_out(state, &mut touched);
-        }
-        flush(&touched);
-        self.is_mended.store(true, Ordering::Release);
-        Ok(found)
-    }
 }

@@ -5,8 +5,8 @@
 //! long as what changed since the snapshot.
 
 use crate::clock::Stopwatch;
-use crate::error::OpenError;
-use crate::log::codec::{self, CodecError, Scratch};
+use crate::error::{CodecError, OpenError};
+use crate::log::codec::{self, Scratch};
 use crate::log::rebuild::rebuild;
 use crate::log::snapshot::{self, fetch, state_lane};
 use courant_engine::{Effects, Engine, Record};

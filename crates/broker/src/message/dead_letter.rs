@@ -1,6 +1,6 @@
 //! What a dead letter says of its past, in headers that every protocol has.
 
-use crate::jobs::mover::Target;
+use crate::message::destination::Target;
 use crate::message::envelope::{self, Envelope};
 use courant_engine::{Cause, Header, Leaving, Name, Properties, Value};
 use serde::{Deserialize, Serialize};

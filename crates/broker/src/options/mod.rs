@@ -1,6 +1,8 @@
 //! What an embedding program or the server may choose.
 
 pub(crate) mod quota;
+#[cfg(feature = "testing")]
+pub(crate) mod testing;
 
 use crate::limits::{CHUNK_BYTES_MAX, OUTBOXES_BYTES_MAX, TRANSIENT_BYTES_MAX};
 use crate::memory::default_or_part;
@@ -26,7 +28,7 @@ pub struct Options {
     pub limits: Limits,
     /// Switches for tests.
     #[cfg(feature = "testing")]
-    pub testing: crate::testing::Testing,
+    pub testing: crate::options::testing::Testing,
 }
 
 impl Default for Options {
@@ -44,7 +46,7 @@ impl Default for Options {
             segment_bytes: SEGMENT_BYTES,
             limits: Limits::default(),
             #[cfg(feature = "testing")]
-            testing: crate::testing::Testing::default(),
+            testing: crate::options::testing::Testing::default(),
         }
     }
 }

@@ -7,22 +7,21 @@
 pub(crate) mod calendar;
 mod thread;
 
-use crate::admin::Refused;
-use crate::jobs::mover::{Target, name_of};
+use crate::error::Refused;
 use crate::message::confirm::Level;
+use crate::message::destination::{Destination, Target, name_of};
 use crate::message::envelope::{self, Envelope};
 use crate::session::Session;
 use crate::session::publish::Outgoing;
-use crate::session::route_cache::Destination;
-use crate::session::transaction::With;
+use crate::session::transaction::{Run, With};
 use crate::threads;
 use calendar::Calendar;
-use courant_engine::{Name, NamespaceId, Properties, Record, Refusal, Schedule};
+use courant_engine::{Name, NamespaceId, Properties, Refusal, Schedule};
 use courant_storage::{Purpose, Ticket, Urgency};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-pub(crate) use thread::start;
+pub(crate) use thread::run;
 
 /// Who publishes, as consumers see it.
 const PUBLISHER: &str = "schedule";
@@ -156,23 +155,6 @@ impl Definition {
     }
 }
 
-/// That a schedule ran, and what is over with it.
-#[derive(Debug, Clone)]
-pub(crate) struct Run {
-    namespace: NamespaceId,
-    name: Name,
-    done_ms: u64,
-    ran_ms: u64,
-}
-
-impl Run {
-    pub(crate) fn record(&self) -> Record<'_> {
-        let Self { namespace, name, done_ms, ran_ms } = self;
-        let (namespace, done_ms, ran_ms) = (*namespace, *done_ms, *ran_ms);
-        Record::ScheduleRan { namespace, name: name.as_str(), done_ms, ran_ms }
-    }
-}
-
 impl Session {
     /// Makes a schedule, or changes one that is there. Needs the permissions to configure it, and
     /// to publish where it does.
@@ -211,7 +193,7 @@ impl Session {
             }
         };
         self.outbox.committed(ticket).await.map_err(about)?;
-        self.shard.wake_scheduler();
+        self.shard.scheduler.wake();
         Ok(())
     }
 

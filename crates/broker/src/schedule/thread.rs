@@ -1,12 +1,13 @@
 //! The thread that publishes what is due.
 
-use super::{Definition, Missed, PUBLISHER, Run, message_of, outgoing};
-use crate::broker::{Broker, WeakBroker};
+use super::{Definition, Missed, PUBLISHER, message_of, outgoing};
 use crate::clock::Stopwatch;
+use crate::embedded::EmbeddedSession;
+use crate::jobs::shutdown::Shutdown;
 use crate::schedule::calendar::Calendar;
-use crate::session::transaction::With;
+use crate::session::Session;
+use crate::session::transaction::{Run, With};
 use crate::shard::Shard;
-use crate::threads;
 use courant_engine::{Name, NamespaceId, Principal, Refusal, Schedule};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -89,23 +90,17 @@ impl Known {
     }
 }
 
-/// Starts the thread that publishes what is due; it ends with the broker.
-pub(crate) fn start(broker: &Broker) -> std::io::Result<()> {
-    let weak = broker.downgrade();
-    let scheduler = threads::thread("courant-schedules", move || run(&weak))?;
-    broker.note_scheduler(scheduler.thread().clone());
-    Ok(())
-}
+/// Opens a session in a namespace. Returns `None` once the broker has been dropped.
+type OpenSession = dyn Fn(&str, &Arc<Principal>) -> Option<Result<EmbeddedSession, Refusal>>;
 
 type Key = (NamespaceId, Name);
 
-fn run(weak: &WeakBroker) {
+/// Publishes the messages that are due, until the shutdown or the end of the broker.
+pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession) {
     let mut known: HashMap<Key, Known> = HashMap::new();
+    let principal = Arc::new(Principal::unrestricted(PUBLISHER));
     let mut pause = Duration::ZERO;
-    loop {
-        std::thread::park_timeout(pause);
-        let Some(broker) = weak.upgrade() else { return };
-        let shard = broker.shard();
+    while !shutdown.park(pause) {
         follow(shard, &mut known);
         let now_ms = shard.clock.wall_ms();
         let mut due: Vec<(Key, u64)> = Vec::new();
@@ -121,9 +116,15 @@ fn run(weak: &WeakBroker) {
         due.sort_by(|a, b| (a.1, &a.0).cmp(&(b.1, &b.0)));
         let has_due = !due.is_empty();
         for (key, done_ms) in due {
-            if let Some(one) = known.get_mut(&key) {
-                publish(&broker, &key, one, (done_ms, now_ms));
+            let Some(one) = known.get_mut(&key) else { continue };
+            let Some(namespace) = shard.lock().engine.namespace_name(key.0) else { continue };
+            let Some(session) = open_session(namespace.as_str(), &principal) else { return };
+            let run = Run { namespace: key.0, name: key.1.clone(), done_ms, ran_ms: now_ms };
+            let result = session.and_then(|mut it| publish(shard, it.session(), one, run));
+            if shutdown.is_requested() {
+                return;
             }
+            note_result(shard, &key, one, result.map(|()| done_ms));
         }
         let until = Duration::from_millis(next_ms.saturating_sub(now_ms));
         // What was made up for may have another run behind it.
@@ -159,13 +160,11 @@ fn follow(shard: &Shard, known: &mut HashMap<Key, Known>) {
     }
 }
 
-/// Publishes the message of a schedule that is due. What is refused is tried again.
-fn publish(broker: &Broker, key: &Key, one: &mut Known, (done_ms, now_ms): (u64, u64)) {
-    let shard = broker.shard();
-    let done = publish_once(broker, key, one, (done_ms, now_ms));
+/// Records the due time that a run covered, or else why the run has to be retried.
+fn note_result(shard: &Shard, key: &Key, one: &mut Known, result: Result<u64, Refusal>) {
     let mut state = shard.lock();
-    match done {
-        Ok(()) => {
+    match result {
+        Ok(done_ms) => {
             state.late_schedules.remove(key);
             one.refused = None;
             one.note_done(done_ms);
@@ -181,21 +180,11 @@ fn publish(broker: &Broker, key: &Key, one: &mut Known, (done_ms, now_ms): (u64,
     }
 }
 
-fn publish_once(
-    broker: &Broker,
-    (namespace, name): &Key,
-    one: &Known,
-    (done_ms, ran_ms): (u64, u64),
-) -> Result<(), Refusal> {
-    let shard = broker.shard();
+/// Publishes the message of a schedule, together with the record of its run.
+fn publish(shard: &Shard, session: &mut Session, one: &Known, run: Run) -> Result<(), Refusal> {
     let body = shard.body_of(one.template, true)?;
-    let space = shard.lock().engine.namespace_name(*namespace).ok_or(Refusal::NoSuchNamespace)?;
-    let principal = Arc::new(Principal::unrestricted(PUBLISHER));
-    let mut session = broker.session_as(space.as_str(), &principal)?;
-    let session = session.session();
-    let run = Run { namespace: *namespace, name: name.clone(), done_ms, ran_ms };
     let to = session.destination(one.definition.to());
-    let (mut headers, times) = (Vec::new(), (done_ms, shard.clock.now_ms()));
+    let (mut headers, times) = (Vec::new(), (run.done_ms, shard.clock.now_ms()));
     let (properties, payload) = message_of(&body, &one.definition, times, &mut headers);
     let outgoing = outgoing(to, &properties, payload);
     match session.publish_at_once(&[outgoing], With::Run(run)) {
@@ -207,8 +196,8 @@ fn publish_once(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::mover::Target;
-    use crate::session::route_cache::Destination;
+    use crate::message::destination::Destination;
+    use crate::message::destination::Target;
     use courant_engine::Publish;
 
     const HOUR: u64 = 3_600_000;

@@ -31,7 +31,7 @@ impl Session {
             }
             // All are looked at: the time for each that lags begins now.
             for target in known.live.iter() {
-                if target.outbox.is_awaited(&self.shard) {
+                if target.outbox.is_awaited(self.shard.live_wait()) {
                     buffers.lagging = Some(Arc::clone(&target.outbox));
                 }
             }
@@ -130,7 +130,7 @@ fn fan_out<'a>(
                 target.format.encode(frames, &message);
             }
         }
-        match target.outbox.live(frames, shard) {
+        match target.outbox.live(frames, shard.live_wait()) {
             Ok(()) => {
                 delivered += count;
                 touch(touched, &target.outbox);

@@ -11,17 +11,18 @@ pub(crate) mod live;
 pub(crate) mod publish;
 pub(crate) mod route_cache;
 pub(crate) mod settle_by_id;
+pub(crate) mod span;
 pub(crate) mod subscribe;
 pub(crate) mod subscriber;
 pub(crate) mod transaction;
 
-use crate::broker::SHARD;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
-use crate::jobs::mover::Target;
-use crate::jobs::shutdown::Keeper;
+use crate::jobs::Jobs;
+use crate::limits::SHARD;
 use crate::memory::account::Account;
 use crate::message::confirm::Level;
+use crate::message::destination::{Destination, Target};
 use crate::message::envelope;
 use crate::shard::{Shard, Touched, flush};
 use crate::stats::Stats;
@@ -34,7 +35,7 @@ use courant_engine::{
 use courant_storage::{Purpose, Ticket, Urgency};
 use in_flight::Flight;
 use publish::{DestinationId, PublishBuffers};
-use route_cache::{Destination, Destinations, Known};
+use route_cache::{Destinations, Known};
 use std::collections::HashMap;
 use std::sync::Arc;
 use subscribe::Held;
@@ -42,7 +43,8 @@ use subscribe::Held;
 /// One connection's hold on the broker.
 pub struct Session {
     pub(crate) shard: Arc<Shard>,
-    _keeper: Arc<Keeper>,
+    /// Keeps the background jobs running while this session exists.
+    pub(crate) jobs: Arc<Jobs>,
     pub(crate) id: SessionId,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) known: Destinations,
@@ -74,16 +76,19 @@ impl std::fmt::Debug for Session {
 
 impl Session {
     pub(crate) fn new(
-        (shard, keeper): (Arc<Shard>, Arc<Keeper>),
-        (id, user): (SessionId, &str),
-        (outbox, account): (Arc<Outbox>, Arc<Account>),
+        shard: Arc<Shard>,
+        jobs: Arc<Jobs>,
+        id: SessionId,
+        user: &str,
+        outbox: Arc<Outbox>,
+        account: Arc<Account>,
         in_flight_bytes_max: usize,
     ) -> Self {
         let publisher = envelope::publisher(user, &outbox.client().id);
         let known = Destinations::new(Arc::clone(&shard.routes_shared), publisher);
         Self {
             shard,
-            _keeper: keeper,
+            jobs,
             id,
             outbox,
             known,

@@ -1,9 +1,9 @@
 //! Publishing: a batch of messages, one lock, one append.
 
-use crate::alarm::held_bytes;
 use crate::clock;
 use crate::delivery::outbox::Outbox;
 use crate::log::codec::{self, Form};
+use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::confirm::Level;
 use crate::message::envelope;
 use crate::session::Session;
@@ -13,10 +13,8 @@ use crate::session::route_cache::Known;
 use crate::session::transaction::{Undone, With};
 use crate::shard::{Shard, State};
 use crate::stats::Stats;
-use courant_engine::limits::TTL_MS_MAX;
 use courant_engine::{
-    Conditions, Engine, MessageId, NEVER, NoRoom, Origin, PRIORITY_MAX, Properties, Refusal, Route,
-    UsedKey,
+    Conditions, Engine, MessageId, NoRoom, Origin, Properties, Refusal, Route, UsedKey,
 };
 use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};
 use std::sync::Arc;
@@ -162,7 +160,7 @@ impl Session {
     /// waits for, or in the log.
     pub async fn room(&self) {
         if let Some(lagging) = &self.buffers.lagging {
-            return lagging.caught_up(&self.shard).await;
+            return lagging.caught_up(self.shard.live_wait()).await;
         }
         match (&self.hold, self.waits_for) {
             (Some(hold), _) => hold.wait(&self.shard).await,
@@ -352,37 +350,13 @@ impl Session {
     fn keep(&self, state: &mut State, open: OpenBatch, copies: u64) {
         state.transient.keep(self.shard.number, open.seal(), (copies, &self.account));
         let (transient, outboxes) = (state.transient.bytes(), self.outbox.held_by_all());
-        self.shard.alarms.note_held(held_bytes(&self.shard, transient, outboxes));
+        self.shard.alarms.note_held(self.shard.held_bytes(transient, outboxes));
     }
 
     pub(crate) fn flush_touched(&mut self) {
         crate::shard::flush(&self.touched);
         self.touched.clear();
     }
-}
-
-/// What a message says of when it is handed over, and in which order. Refused if it never would be.
-pub(crate) fn conditions_of(
-    now_ms: u64,
-    properties: &Properties<'_>,
-) -> Result<Conditions, Refusal> {
-    let deadline_ms = properties.deadline_ms.unwrap_or(NEVER);
-    let not_before_ms = properties.deliver_at_ms.filter(|at_ms| *at_ms > now_ms).unwrap_or(0);
-    if not_before_ms >= deadline_ms || not_before_ms > now_ms.saturating_add(TTL_MS_MAX) {
-        return Err(Refusal::BadDeliveryTime);
-    }
-    let key = properties.ordering_key.filter(|key| !key.is_empty());
-    let key = key.map_or(0, Conditions::key_of);
-    // What keeps its order has no priority.
-    let priority = properties.priority.filter(|_| key == 0).unwrap_or(0).min(PRIORITY_MAX);
-    Ok(Conditions { admitted_ms: now_ms, deadline_ms, not_before_ms, key, priority })
-}
-
-pub(crate) fn size_of_message(envelope: usize, payload: usize) -> Result<u32, Refusal> {
-    u32::try_from(envelope + payload)
-        .ok()
-        .filter(|size| *size <= courant_engine::limits::MESSAGE_BYTES_MAX)
-        .ok_or(Refusal::MessageTooLarge)
 }
 
 /// Where admitted messages are written: their stamp, the log's open batch if one is needed, and

@@ -7,6 +7,7 @@
 
 use crate::delivery::live_router::LiveTargets;
 use crate::limits::{ROUTES_MIN, ROUTES_SHARED_MAX};
+use crate::message::destination::Destination;
 use crate::message::envelope;
 use crate::session::publish::DestinationId;
 use courant_engine::exchange::generations::Slots;
@@ -17,17 +18,6 @@ use std::hash::BuildHasher;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-
-/// Where a publisher wants its messages to go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Destination<'a> {
-    /// To one queue.
-    Queue(&'a str),
-    /// To a topic.
-    Topic(&'a str),
-    /// To an exchange with a routing key.
-    Exchange(&'a str, &'a [u8]),
-}
 
 /// A destination that a session looked up, and where its messages go.
 pub(crate) struct Known {

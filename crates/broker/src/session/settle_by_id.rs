@@ -1,6 +1,6 @@
 //! Settling messages of a queue by their ids, whoever holds them, or nobody.
 
-use crate::broker::SHARD;
+use crate::limits::SHARD;
 use crate::session::Session;
 use crate::shard::flush;
 use crate::stats::Stats;

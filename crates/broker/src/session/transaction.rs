@@ -1,13 +1,16 @@
 //! What goes into the log together: messages, and what is settled or noted with them. An append is
 //! there as a whole after a crash, or not at all; so is all that is in one.
 
+use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
-use crate::schedule;
 use crate::session::Session;
-use crate::session::publish::{Outgoing, PublishBuffers, Room, conditions_of, size_of_message};
+use crate::session::publish::{Outgoing, PublishBuffers, Room};
 use crate::shard::{Shard, State};
 use crate::stats::Stats;
-use courant_engine::{Handle, NoRoom, Operation, QueueId, Refusal, Selector, SessionId, Verdict};
+use courant_engine::{
+    Handle, Name, NamespaceId, NoRoom, Operation, QueueId, Record, Refusal, Selector, SessionId,
+    Verdict,
+};
 use courant_storage::OpenBatch;
 use std::time::Duration;
 
@@ -22,7 +25,7 @@ pub(crate) enum With {
     /// Verdicts on open deliveries of a queue, whoever has them.
     SettlesIn(QueueId, Vec<(Handle, Verdict)>),
     /// That a schedule ran.
-    Run(schedule::Run),
+    Run(Run),
 }
 
 /// Why nothing was done of what was to be done together.
@@ -234,5 +237,22 @@ impl Shard {
             Stats::add(&self.stats.settled, settled);
         }
         self.put_settles(state, open);
+    }
+}
+
+/// That a schedule ran, and what is over with it.
+#[derive(Debug, Clone)]
+pub(crate) struct Run {
+    pub(crate) namespace: NamespaceId,
+    pub(crate) name: Name,
+    pub(crate) done_ms: u64,
+    pub(crate) ran_ms: u64,
+}
+
+impl Run {
+    pub(crate) fn record(&self) -> Record<'_> {
+        let Self { namespace, name, done_ms, ran_ms } = self;
+        let (namespace, done_ms, ran_ms) = (*namespace, *done_ms, *ran_ms);
+        Record::ScheduleRan { namespace, name: name.as_str(), done_ms, ran_ms }
     }
 }

@@ -93,7 +93,7 @@ impl Shard {
     /// Writes them into an open batch.
     pub(crate) fn put_settles(&self, state: &mut State, open: &mut OpenBatch) {
         #[cfg(feature = "testing")]
-        let forgets = state.defect == Some(crate::testing::Defect::AttemptLost);
+        let forgets = state.defect == Some(crate::options::testing::Defect::AttemptLost);
         let State { engine, acked, .. } = state;
         let mut write = |number, record: &Record<'_>| {
             self.put(open, number, record);

@@ -1,6 +1,7 @@
 //! What the log committed: its records are applied, in steps, and what follows is handed over.
 
-use crate::log::codec::{self, CodecError};
+use crate::error::CodecError;
+use crate::log::codec;
 use crate::shard::{Shard, State, Touched, touch};
 use crate::stats::Stats;
 use courant_engine::{AHEAD, QueueId, Record};

@@ -13,18 +13,17 @@ pub(crate) mod apply;
 pub(crate) mod damage;
 pub(crate) mod local_log;
 pub(crate) mod reader;
+pub(crate) mod rebuild;
 pub(crate) mod tracer;
 pub(crate) mod transient;
 
-use crate::admin::redrive::{Deaths, Redrives};
 use crate::alarm::Alarms;
 use crate::clock::Clock;
 use crate::delivery::body::{Placed, Source, find};
 use crate::delivery::live_router::Router;
-use crate::delivery::outbox::Outbox;
+use crate::delivery::outbox::{LiveWait, Outbox, Owner};
 use crate::delivery::outlet::Tag;
 use crate::delivery::route_versions::Counters;
-use crate::jobs::sample::Samples;
 use crate::limits::LIVE_WAIT_MS;
 use crate::log::codec::{self, Form, Scratch};
 use crate::memory::account::{Accounts, MemoryBounds};
@@ -32,6 +31,7 @@ use crate::message::confirm::Level;
 use crate::options::quota::Limits;
 use crate::span::Tracer;
 use crate::stats::Stats;
+use crate::threads::Wakeup;
 use ack_batch::{AckedBatch, Pace};
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::{
@@ -43,8 +43,7 @@ use courant_storage::{
 use reader::Reader;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::thread::Thread;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use transient::Transient;
 
@@ -86,7 +85,7 @@ pub(crate) struct State {
     pub(crate) acked: AckedBatch,
     pub(crate) tracer: Option<Tracer>,
     #[cfg(feature = "testing")]
-    pub(crate) defect: Option<crate::testing::Defect>,
+    pub(crate) defect: Option<crate::options::testing::Defect>,
 }
 
 /// One shard.
@@ -118,19 +117,15 @@ pub(crate) struct Shard {
     /// Held while a group of subscribers is made.
     pub(crate) joining: tokio::sync::Mutex<()>,
     pub(crate) rooms: AtomicU64,
-    /// Looks at deadlines and does long work.
-    pub(crate) ticks: OnceLock<Thread>,
-    /// Moves dead letters.
-    pub(crate) mover: OnceLock<Thread>,
-    /// Publishes what schedules say.
-    pub(crate) scheduler: OnceLock<Thread>,
+    /// Wakes the job that checks deadlines and purges queues.
+    pub(crate) ticks: Wakeup,
+    /// Wakes the job that moves dead letters.
+    pub(crate) mover: Wakeup,
+    /// Wakes the job that publishes scheduled messages.
+    pub(crate) scheduler: Wakeup,
     /// A page of a long queue was read.
     pub(crate) loaded: Notify,
     pub(crate) reader: Arc<Reader>,
-    /// How all queues are doing.
-    pub(crate) samples: Samples,
-    pub(crate) deaths: Deaths,
-    pub(crate) redrives: Redrives,
 }
 
 impl Shard {
@@ -188,14 +183,11 @@ impl Shard {
             queue_room: Notify::new(),
             joining: tokio::sync::Mutex::new(()),
             rooms: AtomicU64::new(0),
-            ticks: OnceLock::new(),
-            mover: OnceLock::new(),
-            scheduler: OnceLock::new(),
+            ticks: Wakeup::default(),
+            mover: Wakeup::default(),
+            scheduler: Wakeup::default(),
             loaded: Notify::new(),
             reader: Arc::default(),
-            samples: Samples::default(),
-            deaths: Deaths::default(),
-            redrives: Redrives::default(),
         }
     }
 
@@ -203,6 +195,11 @@ impl Shard {
         // A panic under this lock is a bug in the engine; the process reports it and goes on
         // refusing rather than hanging every connection.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[inline]
+    pub(crate) fn live_wait(&self) -> LiveWait<'_> {
+        LiveWait { clock: &self.clock, max_ms: &self.live_wait_ms }
     }
 
     pub(crate) fn lane(&self) -> LaneId {
@@ -237,13 +234,6 @@ impl Shard {
         open.needs_folder_version(form.folder);
         let head = |out: &mut Vec<u8>| codec::encode(record, out);
         open.push_with(self.meta(form, seq), head, |out| out.extend_from_slice(body));
-    }
-
-    /// The schedules are others than before.
-    pub(crate) fn wake_scheduler(&self) {
-        if let Some(scheduler) = self.scheduler.get() {
-            scheduler.unpark();
-        }
     }
 
     /// Appends to the log, with refusals as clients read them.
@@ -347,7 +337,7 @@ impl Shard {
             self.tell_room();
         }
         if state.engine.has_dead() {
-            self.wake_mover();
+            self.mover.wake();
         }
         if state.engine.has_settles() && state.settle_pace.is_due(now_ms) {
             self.flush_settles(state);
@@ -355,22 +345,17 @@ impl Shard {
         self.routes.follow(state.engine.generations());
     }
 
-    /// A client that was too slow caught up.
-    pub(crate) fn resume(&self, session: SessionId) {
-        let mut touched = Touched::new();
-        {
-            let mut guard = self.lock();
-            guard.engine.set_stalled(session, false);
-            self.hand_out(&mut guard, &mut touched);
-        }
-        flush(&touched);
-    }
-
     /// Puts other bounds for memory and disk in the place of those there are.
     pub(crate) fn set_limits(&self, limits: &Limits) {
         self.memory_bounds
             .set(limits.memory_per_connection_max_bytes, limits.memory_per_namespace_max_bytes);
         self.alarms.set_marks(limits.memory_max_bytes, limits.disk_free_min_bytes);
+    }
+
+    /// Returns the memory in use: transient messages, outboxes, pending log writes and long queues.
+    pub(crate) fn held_bytes(&self, transient_bytes: usize, outboxes_bytes: usize) -> u64 {
+        let held = transient_bytes + outboxes_bytes + self.store.in_flight_bytes();
+        (held as u64).saturating_add(Stats::get(&self.stats.chunk_bytes))
     }
 
     /// Closes a connection for which more is held than may be; `more` is what its outbox does not
@@ -414,6 +399,24 @@ impl Shard {
         flush(&touched);
     }
 
+    /// Does a step of what workers have to do. Says whether there is more to do at once.
+    pub(crate) fn work_step(&self) -> bool {
+        let mut touched = Touched::new();
+        let more = {
+            let mut guard = self.lock();
+            let state = &mut *guard;
+            if !state.engine.has_work() {
+                return false;
+            }
+            let more = state.engine.work(self.clock.now_ms(), &mut state.effects);
+            self.hand_out(state, &mut touched);
+            self.flush_settles(state);
+            more
+        };
+        flush(&touched);
+        more
+    }
+
     /// The log failed: whoever waits for a commit will not get it.
     pub(crate) fn poison(&self) {
         self.is_poisoned.store(true, Ordering::Release);
@@ -445,6 +448,26 @@ impl Shard {
             outbox.close(refusal);
         }
         flush(&all);
+    }
+}
+
+impl Owner for Shard {
+    fn resume(&self, session: SessionId) {
+        let mut touched = Touched::new();
+        {
+            let mut guard = self.lock();
+            guard.engine.set_stalled(session, false);
+            self.hand_out(&mut guard, &mut touched);
+        }
+        flush(&touched);
+    }
+
+    fn read_bodies(&self, outbox: &Arc<Outbox>) -> bool {
+        self.reader.want(outbox)
+    }
+
+    fn count_slow_client(&self) {
+        Stats::add(&self.stats.slow_closed, 1);
     }
 }
 

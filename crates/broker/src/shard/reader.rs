@@ -9,12 +9,10 @@ use crate::log::codec;
 use crate::log::snapshot::{fetch, state_lane};
 use crate::shard::{Shard, Touched, flush};
 use crate::stats::Stats;
-use crate::threads;
 use courant_engine::Delivery;
 use courant_storage::{Batch, FrameMeta, LaneId, OpenBatch, ReadError, Seq, Store};
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 const RUN_MAX: usize = 256;
@@ -48,21 +46,6 @@ pub(crate) struct Reader {
 impl Reader {
     fn list(&self) -> MutexGuard<'_, List> {
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Starts the thread. `last` runs at its end.
-    pub(crate) fn start(
-        self: &Arc<Self>,
-        shard: Arc<Shard>,
-        last: impl FnOnce() + Send + 'static,
-    ) -> std::io::Result<JoinHandle<()>> {
-        let this = Arc::clone(self);
-        threads::thread("courant-reader", move || {
-            this.run(&shard);
-            last();
-            // Here and not on the log's own thread, which could not wait for itself.
-            let _ = shard.store.close();
-        })
     }
 
     /// Puts a session on the list; `false` if nothing is read any more. The caller sees to it
@@ -114,7 +97,8 @@ impl Reader {
         }
     }
 
-    fn run(&self, shard: &Shard) {
+    /// Reads until [`Self::close`] is called.
+    pub(crate) fn run(&self, shard: &Shard) {
         let mut wanted = Vec::new();
         while let Some(work) = self.next() {
             match work {
@@ -148,7 +132,7 @@ impl Reader {
             }
         }
         shard.loaded.notify_waiters();
-        shard.wake_worker();
+        shard.ticks.wake();
     }
 
     fn bring(shard: &Shard, page: u64) -> Result<(), ReadError> {

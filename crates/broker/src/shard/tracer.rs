@@ -7,12 +7,10 @@ use crate::delivery::body::find;
 use crate::delivery::client_info::Client;
 use crate::delivery::outlet::Message;
 use crate::limits::{NAME_BYTES_MAX, SPANS_MAX};
-use crate::session::Session;
-use crate::session::publish::{Outgoing, Published};
 use crate::shard::Shard;
 use crate::span::{Span, Step, TraceContext};
 use crate::stats::Stats;
-use courant_engine::{Delivery, Engine, Handle, Lease, QueueId, Refusal};
+use courant_engine::{Delivery, Engine, Handle, Lease, QueueId};
 use courant_storage::{Batch, Ticket};
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -22,7 +20,7 @@ use tokio::sync::mpsc::Sender;
 pub(crate) struct Tracer {
     ended: Sender<Span>,
     /// Publishes that wait for their commit, by ticket and id.
-    publishes: BTreeMap<(Ticket, u64), Span>,
+    pub(crate) publishes: BTreeMap<(Ticket, u64), Span>,
     deliveries: HashMap<Lease, Span>,
     /// Ids are hashes of a count, with a random key.
     ids: (RandomState, u64),
@@ -35,7 +33,7 @@ impl Tracer {
     }
 
     /// A span that begins now, if there is room for one.
-    fn begin(
+    pub(crate) fn begin(
         &mut self,
         (step, parent): (Step, TraceContext),
         client: &Client,
@@ -66,7 +64,7 @@ impl Tracer {
         })
     }
 
-    fn end(&self, span: Span, stats: &Stats) {
+    pub(crate) fn end(&self, span: Span, stats: &Stats) {
         let end_ns = wall_ns().max(span.start_ns);
         if self.ended.try_send(Span { end_ns, ..span }).is_err() {
             Stats::add(&stats.spans_dropped, 1);
@@ -134,46 +132,6 @@ impl Shard {
             let state = &mut *self.lock();
             if let Some(tracer) = &mut state.tracer {
                 tracer.delivered((self, &mut state.engine), to, bodies, deliveries.iter());
-            }
-        }
-    }
-}
-
-impl Session {
-    /// Makes the spans of a batch whose admission began at `start_ns`.
-    #[cold]
-    pub(crate) fn trace_publishes(
-        &self,
-        start_ns: u64,
-        batch: &[Outgoing<'_>],
-        outcomes: &[Result<Published, Refusal>],
-    ) {
-        let (counters, mut guard) = (&self.shard.stats, None);
-        for (message, outcome) in batch.iter().zip(outcomes) {
-            let Some(parent) = TraceContext::sampled(message.properties) else { continue };
-            let state = &mut **guard.get_or_insert_with(|| self.shard.lock());
-            let Some(tracer) = &mut state.tracer else { return };
-            let span = tracer.begin((Step::Publish, parent), &self.outbox.client, counters);
-            let Some(span) = span else { continue };
-            let span = Span {
-                start_ns,
-                destination: self.name_of(message.to).to_owned(),
-                message: outcome.ok().and_then(|published| published.id),
-                payload_bytes: message.payload.len(),
-                outcome: match outcome {
-                    Ok(published) if published.is_duplicate => "duplicate",
-                    Ok(published) if published.is_unroutable => "unroutable",
-                    Ok(_) => "published",
-                    Err(refusal) => refusal.name(),
-                },
-                is_failure: outcome.is_err(),
-                ..span
-            };
-            match outcome.ok().and_then(|published| published.after) {
-                Some(ticket) if ticket > state.applied => {
-                    tracer.publishes.insert((ticket, span.id), span);
-                }
-                _ => tracer.end(span, counters),
             }
         }
     }

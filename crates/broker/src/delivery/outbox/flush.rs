@@ -5,7 +5,6 @@ use crate::delivery::encoder::Pipe;
 use crate::delivery::outbox::{Outbox, lock};
 use crate::delivery::outlet::Flush;
 use crate::delivery::pending::Queue;
-use crate::stats::Stats;
 use courant_engine::{Delivery, Refusal};
 use courant_storage::Batch;
 use std::sync::Arc;
@@ -59,7 +58,7 @@ impl Outbox {
         self.push_out(pipe);
         let wants_reader = !pipe.waiting.items.is_empty() && !pipe.has_reader;
         if wants_reader && pipe.outlet.held_bytes() <= self.share.allowance() && !pipe.is_gone {
-            pipe.has_reader = self.reader.want(self);
+            pipe.has_reader = self.owner().is_some_and(|owner| owner.read_bodies(self));
             if !pipe.has_reader {
                 pipe.abandon();
                 self.push_out(pipe);
@@ -137,9 +136,9 @@ impl Outbox {
 
     /// Counts a client that was closed because it did not read, and says who it was.
     fn tell_slow(&self) {
-        let Some((shard, session)) = self.owner.get() else { return };
-        if let Some(shard) = shard.upgrade() {
-            Stats::add(&shard.stats.slow_closed, 1);
+        let Some(session) = self.session() else { return };
+        if let Some(owner) = self.owner() {
+            owner.count_slow_client();
         }
         let Client { id, door, source, .. } = &self.client;
         let source = source.map(tracing::field::display);
@@ -164,10 +163,8 @@ impl Outbox {
             return false;
         }
         self.is_stalled.store(false, Ordering::SeqCst);
-        if let Some((shard, session)) = self.owner.get()
-            && let Some(shard) = shard.upgrade()
-        {
-            shard.resume(*session);
+        if let (Some(owner), Some(session)) = (self.owner(), self.session()) {
+            owner.resume(session);
         }
         self.is_resuming.store(false, Ordering::SeqCst);
         true

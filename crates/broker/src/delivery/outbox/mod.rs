@@ -23,23 +23,40 @@
 mod flush;
 
 use crate::alarm::Alarms;
+use crate::clock::Clock;
 use crate::delivery::body::{Placed, Source};
 use crate::delivery::client_info::Client;
 use crate::delivery::encoder::Pipe;
 use crate::delivery::outlet::{Outlet, Tag};
 use crate::delivery::pending::{Inbox, Item, Span};
 use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX};
-use crate::memory::account::Account;
-use crate::memory::budget::{Budget, Share};
+use crate::memory::budget::Share;
 use crate::message::confirm::Level;
-use crate::shard::Shard;
-use crate::shard::reader::Reader;
 use courant_engine::{Cause, Refusal, SessionId};
 use courant_storage::Ticket;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
+
+/// The callbacks of an outbox. The shard implements them.
+pub(crate) trait Owner: Send + Sync {
+    /// Resumes deliveries to a session whose client has caught up.
+    fn resume(&self, session: SessionId);
+
+    /// Schedules a disk read for the outbox's pending deliveries. Returns false after shutdown.
+    fn read_bodies(&self, outbox: &Arc<Outbox>) -> bool;
+
+    /// Counts a client that was disconnected because it stopped reading.
+    fn count_slow_client(&self);
+}
+
+/// The longest time that publishers wait for a lagging live subscriber, and the clock to measure it.
+#[derive(Clone, Copy)]
+pub(crate) struct LiveWait<'a> {
+    pub(crate) clock: &'a Clock,
+    pub(crate) max_ms: &'a AtomicU64,
+}
 
 /// What is on its way to one client.
 pub struct Outbox {
@@ -71,8 +88,7 @@ pub struct Outbox {
     /// Somebody waits for the client to take what there is.
     has_waiters: AtomicBool,
     runtime: tokio::runtime::Handle,
-    reader: Arc<Reader>,
-    owner: OnceLock<(Weak<Shard>, SessionId)>,
+    owner: OnceLock<(Weak<dyn Owner>, SessionId)>,
     pub(crate) client: Client,
     /// When it came, in milliseconds since 1970.
     pub(crate) since_ms: u64,
@@ -111,8 +127,8 @@ impl Outbox {
     pub(crate) fn new(
         shard_number: u16,
         outlet: Box<dyn Outlet>,
-        (reader, alarms): (Arc<Reader>, Arc<Alarms>),
-        (budget, account): (&Arc<Budget>, Arc<Account>),
+        alarms: Arc<Alarms>,
+        share: Share,
         since_ms: u64,
     ) -> Arc<Self> {
         let client = outlet.client();
@@ -122,7 +138,7 @@ impl Outbox {
             pipe: Mutex::new(Pipe::new(outlet)),
             queued: AtomicUsize::new(0),
             held: AtomicUsize::new(0),
-            share: Share::new(budget, account),
+            share,
             is_dirty: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
             lags_since_ms: AtomicU64::new(0),
@@ -136,7 +152,6 @@ impl Outbox {
             ended: Notify::new(),
             has_waiters: AtomicBool::new(false),
             runtime: tokio::runtime::Handle::current(),
-            reader,
             owner: OnceLock::new(),
             client,
             since_ms,
@@ -147,8 +162,13 @@ impl Outbox {
         })
     }
 
-    pub(crate) fn belongs_to(&self, shard: Weak<Shard>, session: SessionId) {
-        let _ = self.owner.set((shard, session));
+    pub(crate) fn belongs_to(&self, owner: Weak<dyn Owner>, session: SessionId) {
+        let _ = self.owner.set((owner, session));
+    }
+
+    /// Returns the owner, unless it has been dropped.
+    fn owner(&self) -> Option<Arc<dyn Owner>> {
+        self.owner.get()?.0.upgrade()
     }
 
     /// Whose it is, once that is known.
@@ -279,12 +299,12 @@ impl Outbox {
     }
 
     /// Adds live frames, unless the client is gone, or lags and nobody waits for it any more.
-    pub(crate) fn live(&self, frames: &[u8], shard: &Shard) -> Result<(), Dropped> {
+    pub(crate) fn live(&self, frames: &[u8], wait: LiveWait<'_>) -> Result<(), Dropped> {
         if self.is_closed() {
             return Err(Dropped::Closed);
         }
         // A publisher that did not wait saw room, as others did at the same time.
-        if self.is_lagging() && (!self.is_awaited(shard) || self.pressure() > LAGGING_BYTES_MAX) {
+        if self.is_lagging() && (!self.is_awaited(wait) || self.pressure() > LAGGING_BYTES_MAX) {
             return Err(self.why_dropped());
         }
         self.notice(frames);
@@ -310,30 +330,30 @@ impl Outbox {
     }
 
     /// Returns true if a publisher of live messages has to wait for the client.
-    pub(crate) fn is_awaited(&self, shard: &Shard) -> bool {
-        self.is_lagging() && self.wait_left_ms(shard) > 0
+    pub(crate) fn is_awaited(&self, wait: LiveWait<'_>) -> bool {
+        self.is_lagging() && self.wait_left_ms(wait) > 0
     }
 
     /// How long publishers go on waiting for a client that lags.
     #[cold]
-    fn wait_left_ms(&self, shard: &Shard) -> u64 {
-        let now_ms = shard.clock.now_ms();
+    fn wait_left_ms(&self, wait: LiveWait<'_>) -> u64 {
+        let now_ms = wait.clock.now_ms();
         let relaxed = Ordering::Relaxed;
         let began = self.lags_since_ms.compare_exchange(0, now_ms, relaxed, relaxed);
         let since_ms = began.map_or_else(|since_ms| since_ms, |_| now_ms);
-        let until_ms = since_ms.saturating_add(shard.live_wait_ms.load(relaxed));
+        let until_ms = since_ms.saturating_add(wait.max_ms.load(relaxed));
         if self.is_closed() { 0 } else { until_ms.saturating_sub(now_ms) }
     }
 
     /// Is ready when a publisher of live messages need not wait for the client any more.
-    pub(crate) async fn caught_up(&self, shard: &Shard) {
+    pub(crate) async fn caught_up(&self, wait: LiveWait<'_>) {
         loop {
             let news = self.news.notified();
             self.has_waiters.store(true, Ordering::SeqCst);
-            if !self.is_awaited(shard) {
+            if !self.is_awaited(wait) {
                 return;
             }
-            let left = Duration::from_millis(self.wait_left_ms(shard));
+            let left = Duration::from_millis(self.wait_left_ms(wait));
             let _ = tokio::time::timeout(left, news).await;
         }
     }

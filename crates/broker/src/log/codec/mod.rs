@@ -10,7 +10,6 @@ use courant_engine::{
     Back, Cause, Conditions, ExchangeId, NEVER, Origin, Record, ReturnCause, UsedKey,
 };
 use courant_storage::limits;
-use thiserror::Error;
 
 pub(crate) use crate::log::codec::decode::{Scratch, decode, first_target};
 
@@ -69,26 +68,6 @@ pub(crate) const PUBLISHED_BYTES_MAX: usize = PUBLISHED_FIXED
 /// The same for a record about a deduplication key.
 pub(crate) const KEY_USED_BYTES_MAX: usize =
     16 + 3 * 8 + limits::FRAME_HEADER_BYTES + limits::FRAME_ALIGN_BYTES;
-
-/// Why bytes are not a record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum CodecError {
-    /// The kind is unknown.
-    #[error("unknown kind; use the version that wrote it")]
-    Kind,
-    /// The version is newer than this program.
-    #[error("unknown version; use the version that wrote it")]
-    Version,
-    /// The version is one that commit 2a4f856 still read.
-    #[error("{}", courant_engine::OUTDATED)]
-    Outdated,
-    /// The length does not fit the kind.
-    #[error("wrong length")]
-    Length,
-    /// A field has a value that its kind does not have.
-    #[error("wrong value")]
-    Value,
-}
 
 /// The kind of a record.
 pub(crate) fn kind(record: &Record<'_>) -> u8 {

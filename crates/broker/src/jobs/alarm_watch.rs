@@ -1,0 +1,136 @@
+//! Turns the memory and disk alarms on and off. `alarm.rs` describes the thresholds.
+
+use crate::alarm::{Alarm, AlarmSet};
+use crate::memory;
+use crate::memory::budget::Budget;
+use crate::shard::{Shard, flush};
+use crate::stats::Stats;
+use courant_storage::Space;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often it is looked.
+pub(crate) const LOOK: Duration = Duration::from_secs(1);
+
+/// What one look found.
+#[derive(Debug, Clone, Copy, Default)]
+struct Found {
+    used_bytes: u64,
+    /// `None` where nobody knows.
+    free_bytes: Option<u64>,
+    is_full: bool,
+}
+
+/// Returns true if so much is too much, now that it was or was not.
+pub(crate) fn is_above(was: bool, used: u64, most: u64) -> bool {
+    if was { used >= most - most / 10 } else { used > most }
+}
+
+/// Returns true if so little is too little, now that it was or was not.
+pub(crate) fn is_below(was: bool, free: Option<u64>, least: u64) -> bool {
+    let least = if was { least.saturating_add(least / 10) } else { least };
+    free.is_some_and(|free| free < least)
+}
+
+/// Who looks.
+pub(crate) struct Watch {
+    shard: Arc<Shard>,
+    budget: Arc<Budget>,
+    /// The alarms that were on after the last look.
+    known: AlarmSet,
+}
+
+impl Watch {
+    pub(crate) fn new(shard: Arc<Shard>, budget: Arc<Budget>) -> Self {
+        Self { shard, budget, known: AlarmSet::default() }
+    }
+
+    /// Looks, and tells whoever has to know.
+    pub(crate) fn look(&mut self) {
+        let found = self.find();
+        let Shard { alarms, stats, clock, .. } = &*self.shard;
+        Stats::set(&stats.memory_bytes, found.used_bytes);
+        Stats::set(&stats.disk_free_bytes, found.free_bytes.unwrap_or(0));
+        let before = alarms.on();
+        let now = self.judge(before, found);
+        // One that a publisher raised may be off again: that publisher was told.
+        if now == before && now == self.known {
+            return;
+        }
+        let before = std::mem::replace(&mut self.known, now);
+        for alarm in Alarm::ALL {
+            if now.has(alarm) == before.has(alarm) {
+                continue;
+            }
+            let since = match alarm {
+                Alarm::Memory => &stats.memory_alarm_since,
+                Alarm::Disk => &stats.disk_alarm_since,
+            };
+            Stats::set(since, if now.has(alarm) { clock.now_ms() } else { 0 });
+            log(alarm, now.has(alarm), found);
+        }
+        self.tell();
+    }
+
+    fn find(&self) -> Found {
+        let shard = &self.shard;
+        let transient_bytes = shard.lock().transient.bytes();
+        let held = shard.held_bytes(transient_bytes, self.budget.held());
+        let used_bytes = held.max(memory::resident_bytes().unwrap_or(0));
+        let free_bytes = shard.store.space().map(|Space { available, .. }| available);
+        Found { used_bytes, free_bytes, is_full: shard.store.usage().is_full }
+    }
+
+    /// Turns the alarms on and off, and returns those that are on.
+    fn judge(&self, before: AlarmSet, found: Found) -> AlarmSet {
+        let alarms = &self.shard.alarms;
+        let most = alarms.memory_max_bytes();
+        let least = alarms.disk_free_min_bytes();
+        let is_short = is_below(alarms.is_disk_short(), found.free_bytes, least);
+        let mut now = AlarmSet::default();
+        let was_above = before.has(Alarm::Memory);
+        now.set(Alarm::Memory, is_above(was_above, found.used_bytes, most));
+        now.set(Alarm::Disk, is_short || found.is_full);
+        alarms.store(now, is_short);
+        now
+    }
+
+    fn tell(&self) {
+        let all = self.shard.lock().outboxes();
+        let told: Vec<_> = all.into_iter().filter(|outbox| outbox.tell_alarms()).collect();
+        flush(&told);
+    }
+}
+
+fn log(alarm: Alarm, is_on: bool, found: Found) {
+    let Found { used_bytes, free_bytes, is_full } = found;
+    match (alarm, is_on) {
+        (Alarm::Memory, true) => tracing::warn!(
+            used_bytes,
+            "memory is short: nothing can be published; consume messages, or raise \
+             limits.memory_max_bytes"
+        ),
+        (Alarm::Memory, false) => tracing::info!(used_bytes, "there is enough memory again"),
+        (Alarm::Disk, true) => tracing::warn!(
+            free_bytes,
+            is_full,
+            "the disk is short: no durable message can be published; consume messages, free some \
+             space, or lower limits.disk_free_min_bytes"
+        ),
+        (Alarm::Disk, false) => tracing::info!(free_bytes, "there is room on the disk again"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alarm_that_is_on_goes_off_later_than_it_came_on() {
+        assert!(!is_above(false, 100, 100) && is_above(false, 101, 100));
+        assert!(is_above(true, 90, 100) && !is_above(true, 89, 100));
+        assert!(!is_below(false, Some(100), 100) && is_below(false, Some(99), 100));
+        assert!(is_below(true, Some(109), 100) && !is_below(true, Some(110), 100));
+        assert!(!is_below(true, None, 100) && !is_below(true, Some(0), 0));
+    }
+}

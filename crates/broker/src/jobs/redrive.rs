@@ -1,0 +1,79 @@
+//! The redrives that are running, and a cache of why messages were dead-lettered.
+
+use crate::jobs::report::WorkerReport;
+use crate::message::dead_letter::LastDeath;
+use courant_engine::Refusal;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Deaths that are remembered.
+const KNOWN_MAX: usize = 20_000;
+
+/// Tasks that send back at a time.
+const TASKS_MAX: usize = 16;
+
+/// Their numbers are above those of the engine's workers.
+const FIRST_ID: u32 = 3 << 30;
+
+/// What messages died of, by their numbers.
+#[derive(Debug, Default)]
+pub(crate) struct Deaths(Mutex<HashMap<u64, Arc<LastDeath>>>);
+
+impl Deaths {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<u64, Arc<LastDeath>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn remember(&self, found: &[(u64, Arc<LastDeath>)]) {
+        let mut known = self.lock();
+        if known.len() + found.len() > KNOWN_MAX {
+            known.clear();
+        }
+        known.extend(found.iter().take(KNOWN_MAX).cloned());
+    }
+}
+
+/// Tasks that send dead letters back.
+#[derive(Debug, Default)]
+pub(crate) struct Redrives(Mutex<Tasks>);
+
+#[derive(Debug, Default)]
+struct Tasks {
+    begun: u32,
+    running: BTreeMap<u32, WorkerReport>,
+}
+
+impl Redrives {
+    fn lock(&self) -> MutexGuard<'_, Tasks> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Those behind a number, in order.
+    pub(crate) fn behind(&self, after: Option<u32>) -> Vec<WorkerReport> {
+        let first = after.map_or(0, |after| after.saturating_add(1));
+        self.lock().running.range(first..).map(|(_, report)| report.clone()).collect()
+    }
+
+    pub(crate) fn begin(&self, namespace: String, queue: &str, ready: u64) -> Result<u32, Refusal> {
+        let mut tasks = self.lock();
+        if tasks.running.len() >= TASKS_MAX {
+            return Err(Refusal::TooManyRequests);
+        }
+        let id = FIRST_ID + tasks.begun % FIRST_ID;
+        tasks.begun = tasks.begun.wrapping_add(1);
+        let (kind, queue, done) = ("redrive", queue.to_owned(), 0);
+        tasks.running.insert(id, WorkerReport { id, kind, namespace, queue, done, ready });
+        Ok(id)
+    }
+
+    pub(crate) fn end(&self, id: u32) {
+        self.lock().running.remove(&id);
+    }
+
+    pub(crate) fn note(&self, id: u32, moved: u64, left: u64) {
+        if let Some(report) = self.lock().running.get_mut(&id) {
+            report.done += moved;
+            report.ready = left;
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! The job that checks deadlines and purges queues, one step at a time.
+//!
+//! It is a thread and not a task on the runtime that serves connections. Waking an idle thread of
+//! that runtime makes it take over the sockets of the others, which delays the next messages.
+
+use super::shutdown::Shutdown;
+use crate::clock::Stopwatch;
+use crate::shard::Shard;
+use std::time::Duration;
+
+/// The interval between deadline checks.
+const TICK_MS: u64 = 50;
+
+pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
+    let (mut since_tick, mut has_more) = (Stopwatch::start(), false);
+    loop {
+        let left_ms = if has_more { 0 } else { TICK_MS.saturating_sub(since_tick.passed_ms()) };
+        if shutdown.park(Duration::from_millis(left_ms)) {
+            return;
+        }
+        if since_tick.passed_ms() >= TICK_MS {
+            since_tick = Stopwatch::start();
+            shard.tick();
+        }
+        has_more = shard.work_step();
+    }
+}

@@ -1,0 +1,73 @@
+//! The destination of a message, borrowed and owned.
+
+use courant_engine::Publish;
+
+/// Where a publisher wants its messages to go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Destination<'a> {
+    /// To one queue.
+    Queue(&'a str),
+    /// To a topic.
+    Topic(&'a str),
+    /// To an exchange with a routing key.
+    Exchange(&'a str, &'a [u8]),
+}
+
+/// Where messages go.
+pub(crate) enum Target {
+    Queue(String),
+    Topic(String),
+    /// With another key than their own, if there is one.
+    Exchange(String, Option<Vec<u8>>),
+}
+
+impl From<Destination<'_>> for Target {
+    fn from(to: Destination<'_>) -> Self {
+        match to {
+            Destination::Queue(name) => Self::Queue(name.to_owned()),
+            Destination::Topic(name) => Self::Topic(name.to_owned()),
+            Destination::Exchange(name, key) => {
+                Self::Exchange(name.to_owned(), (!key.is_empty()).then(|| key.to_vec()))
+            }
+        }
+    }
+}
+
+impl Target {
+    /// The place that the policy `dead_letter` names, which was looked at when it was set.
+    pub(crate) fn parse(place: &str, key: Option<&str>) -> Self {
+        match place.split_once(':') {
+            Some(("topic", name)) => Self::Topic(name.to_owned()),
+            Some(("exchange", name)) => {
+                Self::Exchange(name.to_owned(), key.map(|key| key.as_bytes().to_vec()))
+            }
+            Some((_, name)) => Self::Queue(name.to_owned()),
+            None => Self::Queue(place.to_owned()),
+        }
+    }
+
+    /// The same for the engine, of a message with that key.
+    pub(crate) fn publish<'a>(&'a self, own_key: &'a [u8]) -> Publish<'a> {
+        match self {
+            Self::Queue(name) => Publish::Queue(name),
+            Self::Topic(name) => Publish::Topic(name),
+            Self::Exchange(name, key) => {
+                let key = key.as_deref().unwrap_or(own_key);
+                match std::str::from_utf8(key) {
+                    // The default exchange leads to the queue of that name.
+                    Ok(queue) if name.is_empty() => Publish::Queue(queue),
+                    _ => Publish::Exchange(name, key),
+                }
+            }
+        }
+    }
+}
+
+/// Exchange and key of what is published there.
+pub(crate) fn name_of(to: Publish<'_>) -> (&[u8], &[u8]) {
+    match to {
+        Publish::Queue(name) => (b"", name.as_bytes()),
+        Publish::Topic(name) => (name.as_bytes(), b""),
+        Publish::Exchange(name, key) => (name.as_bytes(), key),
+    }
+}
