@@ -19,7 +19,8 @@ use crate::schedule;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::shard::local_log::LocalLog;
-use crate::span::{Span, Tracer};
+use crate::shard::tracer::Tracer;
+use crate::span::Span;
 use crate::stats::StatsSnapshot;
 use crate::threads;
 use courant_engine::{Engine, Name, Principal, QueueCounts, Record, Refusal, SessionId};
@@ -157,8 +158,8 @@ impl Broker {
         #[cfg(feature = "testing")]
         let clocks = options.testing.clocks.unwrap_or(clocks);
         let clock = Clock::start(clocks, disk, replayed.last_stamp_ms);
-        let known = (engine, replayed.last_seq);
-        let shard = Arc::new(Shard::new(SHARD, known, Arc::clone(store), clock));
+        let shard =
+            Arc::new(Shard::new(SHARD, engine, replayed.last_seq, Arc::clone(store), clock));
         {
             let mut state = shard.lock();
             state.transient.bytes_max = options.transient_bytes_max;
@@ -231,7 +232,7 @@ impl Broker {
     pub(crate) fn keep_up(&self) -> bool {
         if self.inner.options.testing.defect == Some(crate::options::testing::Defect::ChunkBitLost)
         {
-            crate::testing::lose_bits(&mut self.inner.shard.lock().engine);
+            crate::options::testing::lose_bits(&mut self.inner.shard.lock().engine);
         }
         crate::jobs::lock(&self.inner.jobs.compaction).force()
     }
@@ -348,7 +349,7 @@ impl Broker {
         let shard = &self.inner.shard;
         let now_ms = shard.clock.now_ms();
         let (id, user, outbox, account) = {
-            let mut state = shard.lock();
+            let mut state = shard.lock_intact()?;
             let id = attach(&mut state.engine)?;
             let (user, namespace) = state.engine.owner_of(id).ok_or(Refusal::Closing)?;
             let account = state.accounts.of(namespace.as_str());
@@ -492,8 +493,9 @@ impl Broker {
         self.inner.shard.is_poisoned.load(std::sync::atomic::Ordering::Acquire)
     }
 
-    /// Waits until the log has failed, as when its disk does or its folder is removed. What is left
-    /// to do is to close the broker, which gives the reason.
+    /// Waits until the broker has stopped by itself: its disk failed, its data directory was
+    /// removed, or a thread panicked while changing its state. Then call [`Self::close`], which
+    /// returns the reason.
     pub async fn failed(&self) {
         loop {
             let mut told = pin!(self.inner.shard.room.notified());
@@ -514,7 +516,9 @@ impl Broker {
         let inner = Arc::clone(&self.inner);
         let close = move || {
             inner.shard.close_sessions(Refusal::Closing);
-            inner.shard.flush_settles(&mut inner.shard.lock());
+            if let Ok(mut state) = inner.shard.lock_intact() {
+                inner.shard.flush_settles(&mut state);
+            }
             inner.jobs.stop();
             inner.shard.store.close()
         };

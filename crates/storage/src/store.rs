@@ -200,6 +200,10 @@ pub trait Store: Send + Sync {
     /// refused. Calling it again does nothing.
     fn close(&self) -> Result<(), CloseError>;
 
+    /// Stops the log without sealing it, because the caller has panicked. Later appends fail, and
+    /// the next recovery reports an unclean shutdown.
+    fn abandon(&self) {}
+
     /// The origin of every lane that has one, by lane. A lane without one has origin 0.
     fn origins(&self) -> Vec<(LaneId, Seq)>;
 

@@ -55,7 +55,7 @@ fn change(shard: &Shard, session: SessionId, now: &Arc<Principal>) -> Option<Arc
     let mut more = true;
     let mut told = None;
     while more {
-        let mut guard = shard.lock();
+        let mut guard = shard.lock_intact().ok()?;
         let state = &mut *guard;
         let outbox = state.outbox_of(session)?;
         more = state.engine.set_principal(session, Arc::clone(now), &mut state.effects);

@@ -133,7 +133,7 @@ impl Session {
                 let seen = engine.browse((session, id), behind, with_retained, effects);
                 let (messages, has_more) = seen?;
                 Ok(Part { messages, has_more, is_durable: id.is_durable() })
-            })?;
+            })??;
             if !part.messages.is_empty() || !part.has_more {
                 return Ok(part);
             }
@@ -183,7 +183,7 @@ impl Session {
                 Ok(leaving) => {
                     Stats::add(&self.shard.stats.purged, 1);
                     let leaving = Leaving { cause: Cause::Purged, ..leaving };
-                    self.step(|engine, effects| engine.end_leaving(&leaving, effects));
+                    self.step(|engine, effects| engine.end_leaving(&leaving, effects))?;
                     Ok(())
                 }
                 Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
@@ -204,7 +204,7 @@ impl Session {
             let taken = self.step(|engine, effects| {
                 let queue = engine.queue_of(session, Operation::Consume, queue)?;
                 engine.take_to_move((session, queue), id.seq, effects)
-            });
+            })?;
             if let Some(leaving) = taken? {
                 return Ok(leaving);
             }

@@ -55,9 +55,7 @@ impl Session {
         let shard = Arc::clone(&self.shard);
         loop {
             let loaded = shard.loaded.notified();
-            let decided = {
-                let mut guard = shard.lock();
-                let state = &mut *guard;
+            let decided = shard.update_with(&mut self.touched, |state| {
                 shard.flush_settles(state);
                 let mut decided = Ok(None);
                 let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
@@ -65,20 +63,13 @@ impl Session {
                     for record in decided.iter().flatten().flatten() {
                         shard.put(open, state.engine.number(), record);
                     }
-                });
-                shard.hand_out(state, &mut self.touched);
-                match ticket {
-                    Ok(ticket) => {
-                        let is_decided = decided?.is_some();
-                        if is_decided {
-                            state.wait(ticket, &self.outbox);
-                        }
-                        Ok(is_decided.then_some(ticket))
-                    }
-                    Err(refusal) => Err(refusal),
+                })?;
+                let is_decided = decided?.is_some();
+                if is_decided {
+                    state.wait(ticket, &self.outbox);
                 }
-            };
-            self.flush_touched();
+                Ok(is_decided.then_some(ticket))
+            })?;
             match decided {
                 Ok(Some(ticket)) => return Ok(ticket),
                 Ok(None) => {

@@ -17,7 +17,7 @@ use crate::clock::Stopwatch;
 use crate::jobs::shutdown::Shutdown;
 use crate::log::recovery::Replayed;
 use crate::log::snapshot::{Writing, fetch, state_lane};
-use crate::shard::{Shard, Touched, flush};
+use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::{Cold, LiveCursor, Living};
 use courant_storage::{AppendError, LaneId, Purpose, ReadError, Reclaimed, Seq, Ticket, Urgency};
@@ -187,7 +187,7 @@ impl Upkeep {
         let usage = shard.store.usage();
         let is_mended = shard.is_mended.swap(false, Ordering::AcqRel);
         let (made, freeing) = {
-            let mut state = shard.lock();
+            let mut state = shard.lock_intact().map_err(|_| GivenUp)?;
             let made = state.engine.snapshot(&mut self.next_page);
             ((made, state.applied_seq), state.freeing)
         };
@@ -317,7 +317,9 @@ impl Upkeep {
                 return false;
             }
             let mut see = |seq, size| see(data, Seq(seq), size);
-            let living = shard.lock().engine.living(&mut cursor, &mut see);
+            let Ok(state) = shard.lock_intact() else { return false };
+            let living = state.engine.living(&mut cursor, &mut see);
+            drop(state);
             match living {
                 Living::Done => break,
                 Living::More => {}
@@ -335,7 +337,7 @@ impl Upkeep {
             }
         }
         let outboxes = {
-            let guard = shard.lock();
+            let Ok(guard) = shard.lock_intact() else { return false };
             guard.engine.pages(&mut |page| see(state_lane, Seq(page), PAGE_BYTES));
             guard.claimed.keys().for_each(|seq| see(data, Seq(*seq), 0));
             guard.outboxes()
@@ -413,16 +415,11 @@ impl Upkeep {
         if missed.is_empty() {
             return;
         }
-        let mut touched = Touched::new();
-        {
-            let mut guard = self.shard.lock();
-            let state = &mut *guard;
+        let _ = self.shard.update(|state| {
             for page in missed {
                 state.engine.page_missed(page);
             }
-            self.shard.hand_out(state, &mut touched);
-        }
-        flush(&touched);
+        });
     }
 }
 

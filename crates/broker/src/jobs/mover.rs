@@ -11,7 +11,8 @@ use crate::message::admission::conditions_of;
 use crate::message::dead_letter::{Death, Letter};
 use crate::message::destination::{Target, name_of};
 use crate::message::envelope::{self, Envelope};
-use crate::shard::{Shard, State, Touched, flush};
+use crate::shard::Shard;
+use crate::shard::state::State;
 use crate::stats::Stats;
 use courant_engine::{
     DeadLetters, Leaving, NoRoom, Origin, Properties, Publish, Refusal, dead_letter_queue,
@@ -60,20 +61,11 @@ impl Shard {
     /// Finds dead letters that were not moved before the last stop. Returns true if there are more:
     /// a part of a queue has to be read first.
     fn find_dead(&self) -> bool {
-        let mut touched = Touched::new();
-        let has_more = {
-            let mut guard = self.lock();
-            let state = &mut *guard;
-            let has_more = state.engine.find_dead(&mut state.effects);
-            self.hand_out(state, &mut touched);
-            has_more
-        };
-        flush(&touched);
-        has_more
+        self.update(|state| state.engine.find_dead(&mut state.effects)).unwrap_or(false)
     }
 
     fn take_dead(&self) -> Vec<Leaving> {
-        let mut state = self.lock();
+        let Ok(mut state) = self.lock_intact() else { return Vec::new() };
         if state.is_closing { Vec::new() } else { state.engine.take_dead() }
     }
 
@@ -184,16 +176,7 @@ impl Shard {
         moved: &Moved<'_>,
         barred: &[&str],
     ) -> Result<(), Refusal> {
-        let mut touched = Touched::new();
-        let done = {
-            let mut guard = self.lock();
-            let state = &mut *guard;
-            let done = self.forward_in(state, leaving, moved, barred);
-            self.hand_out(state, &mut touched);
-            done
-        };
-        flush(&touched);
-        done
+        self.update(|state| self.forward_in(state, leaving, moved, barred))?
     }
 
     fn forward_in(
@@ -272,14 +255,7 @@ impl Shard {
 
     /// A message that was on its way goes for good.
     fn end_leaving(&self, leaving: &Leaving) {
-        let mut touched = Touched::new();
-        {
-            let mut guard = self.lock();
-            let state = &mut *guard;
-            state.engine.end_leaving(leaving, &mut state.effects);
-            self.hand_out(state, &mut touched);
-        }
-        flush(&touched);
+        let _ = self.update(|state| state.engine.end_leaving(leaving, &mut state.effects));
     }
 }
 

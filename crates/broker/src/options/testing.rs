@@ -2,7 +2,7 @@
 
 use crate::clock::Clocks;
 use courant_engine::limits::SEQ_BLOCK;
-use courant_engine::{Engine, Record};
+use courant_engine::{Cause, Effects, Engine, LiveCursor, Record};
 use courant_storage::WalOptions;
 
 /// Known wrong behaviour, to show that the tests catch it.
@@ -52,5 +52,16 @@ impl Testing {
         let block = block - 1;
         let seq = engine.number().max(block * SEQ_BLOCK);
         Some((Record::Opened { term, block }, seq))
+    }
+}
+
+/// Settles the first living message of every queue without a word.
+pub(crate) fn lose_bits(engine: &mut Engine) {
+    let mut seqs = Vec::new();
+    let _ = engine.living(&mut LiveCursor::default(), &mut |seq, _| seqs.push(seq));
+    let Some(&seq) = seqs.first() else { return };
+    for (_, queue, _) in engine.queues() {
+        let (cause, ranges) = (Cause::Acked, &[(seq, seq)]);
+        engine.apply(&Record::Settled { queue, cause, ranges }, &mut Effects::default());
     }
 }

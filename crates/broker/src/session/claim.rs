@@ -3,7 +3,7 @@
 use crate::delivery::body::find;
 use crate::delivery::outlet::Message;
 use crate::session::Session;
-use crate::shard::{Shard, flush, reader};
+use crate::shard::{Shard, reader};
 use crate::stats::Stats;
 use courant_engine::{Delivery, MessageId, Operation, QueueId, Refusal, Settling};
 use courant_storage::{Batch, Offset, ReadError, Seq};
@@ -98,14 +98,12 @@ impl Session {
         options: (Settling, Option<u64>),
     ) -> Result<Option<Found>, Refusal> {
         let shard = Arc::clone(&self.shard);
-        let claimed = {
-            let mut guard = shard.lock();
-            let state = &mut *guard;
+        shard.update_with(&mut self.touched, |state| {
             let now_ms = shard.clock.now_ms();
             let id = state.engine.queue_of(self.id, Operation::Consume, queue)?;
             let effects = &mut state.effects;
             let claimed = state.engine.claim(self.id, id, options, now_ms, effects)?;
-            let claimed = claimed.map(|delivery| {
+            Ok(claimed.map(|delivery| {
                 let found = if delivery.durable {
                     shard.store.cached(shard.lane(), Seq(delivery.seq))
                 } else {
@@ -117,12 +115,7 @@ impl Session {
                     *state.claimed.entry(delivery.seq).or_default() += 1;
                 }
                 (delivery, id, found)
-            });
-            shard.hand_out(state, &mut self.touched);
-            claimed
-        };
-        flush(&self.touched);
-        self.touched.clear();
-        Ok(claimed)
+            }))
+        })?
     }
 }

@@ -1,6 +1,7 @@
 //! Messages that are sent again: which one was the first with a deduplication key.
 
-use crate::shard::{Shard, State};
+use crate::shard::Shard;
+use crate::shard::state::State;
 use courant_engine::{Engine, Properties, Record, Route, UsedKey};
 use courant_storage::OpenBatch;
 use sha2::{Digest, Sha256};

@@ -24,6 +24,7 @@ use crate::memory::account::Account;
 use crate::message::confirm::Level;
 use crate::message::destination::{Destination, Target};
 use crate::message::envelope;
+use crate::shard::state::State;
 use crate::shard::{Shard, Touched, flush};
 use crate::stats::Stats;
 use backpressure::Hold;
@@ -176,8 +177,6 @@ impl Session {
                 begun => break begun?,
             }
         };
-        flush(&self.touched);
-        self.touched.clear();
         match ticket {
             Some(ticket) => self.outbox.committed(ticket).await,
             None => Ok(()),
@@ -186,26 +185,25 @@ impl Session {
 
     /// Admits a change and writes its record, or neither. Gives the ticket to wait for.
     fn begin_change(&mut self, request: Topology<'_>) -> Result<Option<Ticket>, Refusal> {
-        let shard = Arc::clone(&self.shard);
-        let mut guard = shard.lock();
-        let state = &mut *guard;
-        shard.flush_settles(state);
-        let mut has_to_wait = Ok(false);
-        let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
-            let (engine, effects) = (&mut state.engine, &mut state.effects);
-            has_to_wait = engine.admit_topology(self.id, request, effects).map(|admission| {
-                if let Admission::Log(record) = &admission {
-                    shard.put(open, engine.number(), record);
-                }
-                !matches!(admission, Admission::Done)
-            });
-        })?;
-        let has_to_wait = has_to_wait?;
-        shard.hand_out(state, &mut self.touched);
-        if has_to_wait {
-            state.wait(ticket, &self.outbox);
-        }
-        Ok(has_to_wait.then_some(ticket))
+        let Self { shard, id, outbox, touched, .. } = self;
+        shard.update_with(touched, |state| {
+            shard.flush_settles(state);
+            let mut has_to_wait = Ok(false);
+            let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
+                let (engine, effects) = (&mut state.engine, &mut state.effects);
+                has_to_wait = engine.admit_topology(*id, request, effects).map(|admission| {
+                    if let Admission::Log(record) = &admission {
+                        shard.put(open, engine.number(), record);
+                    }
+                    !matches!(admission, Admission::Done)
+                });
+            })?;
+            let has_to_wait = has_to_wait?;
+            if has_to_wait {
+                state.wait(ticket, outbox);
+            }
+            Ok(has_to_wait.then_some(ticket))
+        })?
     }
 
     /// What the namespace may not have more of, in words.
@@ -307,22 +305,13 @@ impl Session {
         self.shard.clock.now_ms()
     }
 
-    /// Runs a step of the engine, hands over what follows, and flushes.
+    /// Calls the engine through [`Shard::update`].
     pub(crate) fn step<T>(
         &mut self,
         run: impl FnOnce(&mut Engine, &mut courant_engine::Effects) -> T,
-    ) -> T {
-        let shard = Arc::clone(&self.shard);
-        let result = {
-            let mut guard = shard.lock();
-            let state = &mut *guard;
-            let result = run(&mut state.engine, &mut state.effects);
-            shard.hand_out(state, &mut self.touched);
-            result
-        };
-        flush(&self.touched);
-        self.touched.clear();
-        result
+    ) -> Result<T, Refusal> {
+        let step = |state: &mut State| run(&mut state.engine, &mut state.effects);
+        self.shard.update_with(&mut self.touched, step)
     }
 
     /// Settles open deliveries, in order; one result each, appended to `results`.
@@ -356,7 +345,9 @@ impl Session {
         let shard = Arc::clone(&self.shard);
         let (mut settled, mut rejected) = (0, 0);
         {
-            let mut guard = shard.lock();
+            let Ok(mut guard) = shard.lock_intact() else {
+                return results.extend(verdicts.map(|_| Err(Refusal::LogPoisoned)));
+            };
             let now_ms = shard.clock.now_ms();
             for (selector, said) in verdicts {
                 let verdict = said.0;
@@ -467,7 +458,7 @@ impl Session {
     pub fn close_lost(&mut self) {
         if self.is_open && self.outbox.refusal().is_none() {
             let session = self.id;
-            self.step(|engine, effects| engine.lose(session, effects));
+            let _ = self.step(|engine, effects| engine.lose(session, effects));
         }
         self.close();
     }
@@ -476,7 +467,7 @@ impl Session {
     /// [`Session::settle_in`], over whichever session, or their time is over.
     pub fn leave(mut self) {
         let session = self.id;
-        self.step(|engine, _| engine.leave_open(session));
+        let _ = self.step(|engine, _| engine.leave_open(session));
         self.close();
     }
 
@@ -496,7 +487,7 @@ impl Session {
         let mut touched = Touched::new();
         let mut more = true;
         while more {
-            let mut guard = self.shard.lock();
+            let Ok(mut guard) = self.shard.lock_intact() else { return };
             let state = &mut *guard;
             more = state.engine.detach(self.id, &mut state.effects);
             if !more {

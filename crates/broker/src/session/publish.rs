@@ -11,7 +11,8 @@ use crate::session::backpressure::Hold;
 use crate::session::dedup::{self, Sent};
 use crate::session::route_cache::Known;
 use crate::session::transaction::{Undone, With};
-use crate::shard::{Shard, State};
+use crate::shard::Shard;
+use crate::shard::state::State;
 use crate::stats::Stats;
 use courant_engine::{
     Conditions, Engine, MessageId, NoRoom, Origin, Properties, Refusal, Route, UsedKey,
@@ -222,7 +223,10 @@ impl Session {
         buffers: &mut PublishBuffers,
     ) -> Result<(), Room> {
         let shard = Arc::clone(&self.shard);
-        let mut guard = shard.lock();
+        let Ok(mut guard) = shard.lock_intact() else {
+            buffers.outcomes.extend(batch.iter().map(|_| Err(Refusal::LogPoisoned)));
+            return Ok(());
+        };
         let state = &mut *guard;
         if state.is_closing {
             buffers.outcomes.extend(batch.iter().map(|_| Err(Refusal::Closing)));

@@ -2,7 +2,6 @@
 
 use crate::limits::SHARD;
 use crate::session::Session;
-use crate::shard::flush;
 use crate::stats::Stats;
 use courant_engine::queue::chunks::Position;
 use courant_engine::{Lease, MessageId, Operation, Refusal, Verdict};
@@ -42,18 +41,12 @@ impl Session {
         loop {
             let loaded = shard.loaded.notified();
             let wanted: Vec<_> = left.iter().map(|(_, message)| *message).collect();
-            let settled = {
-                let mut guard = shard.lock();
-                let state = &mut *guard;
+            let settled = shard.update_with(&mut self.touched, |state| {
                 let now_ms = shard.clock.now_ms();
                 let id = state.engine.queue_of(self.id, Operation::Consume, queue)?;
                 let (said, effects) = (((verdict, text), now_ms), &mut state.effects);
-                let settled = state.engine.settle_in((self.id, id), &wanted, said, effects);
-                shard.hand_out(state, &mut self.touched);
-                settled
-            };
-            flush(&self.touched);
-            self.touched.clear();
+                state.engine.settle_in((self.id, id), &wanted, said, effects)
+            })?;
             let mut settled = settled?.into_iter();
             left.retain(|(place, _)| match settled.next().flatten() {
                 Some(result) => {
@@ -85,17 +78,11 @@ impl Session {
         let mut from = Position::default();
         loop {
             let loaded = shard.loaded.notified();
-            let next = {
-                let mut guard = shard.lock();
-                let state = &mut *guard;
+            let next = shard.update_with(&mut self.touched, |state| {
                 let id = state.engine.queue_of(self.id, Operation::Consume, queue)?;
                 let (up_to, effects) = ((last.seq, from), &mut state.effects);
-                let next = state.engine.acknowledge_up_to((self.id, id), up_to, effects);
-                shard.hand_out(state, &mut self.touched);
-                next
-            };
-            flush(&self.touched);
-            self.touched.clear();
+                state.engine.acknowledge_up_to((self.id, id), up_to, effects)
+            })?;
             let Some(next) = next? else { return Ok(()) };
             if next == from {
                 let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;

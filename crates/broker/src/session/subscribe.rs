@@ -150,7 +150,7 @@ impl Session {
     /// Starts handing over to new subscriptions. Called once their reply was added.
     pub fn begin_deliveries(&mut self) {
         let begun = std::mem::take(&mut self.begun);
-        self.step(|engine, _| begun.into_iter().for_each(|id| engine.offer_turn(id)));
+        let _ = self.step(|engine, _| begun.into_iter().for_each(|id| engine.offer_turn(id)));
     }
 
     /// Ends a subscription.
@@ -173,7 +173,7 @@ impl Session {
                         engine.close_session_queue(session, queue, effects);
                     }
                     done
-                })
+                })?
             }
         }
     }
@@ -189,7 +189,7 @@ impl Session {
         match self.held.get(&tag) {
             Some(Held::Queue(id, _)) => {
                 let id = *id;
-                self.step(|engine, _| engine.add_credit(session, id, more))
+                self.step(|engine, _| engine.add_credit(session, id, more))?
             }
             Some(Held::Live(_) | Held::Copies(..)) => Err(Refusal::NotSupported),
             None => Err(Refusal::NoSuchSubscription),
@@ -223,6 +223,6 @@ impl Session {
     /// means no bound. One that is larger than all these bytes comes alone.
     pub fn set_credit(&mut self, messages: Option<u32>, bytes: Option<u64>) {
         let session = self.id;
-        self.step(|engine, _| engine.set_credit(session, messages, bytes));
+        let _ = self.step(|engine, _| engine.set_credit(session, messages, bytes));
     }
 }

@@ -5,7 +5,8 @@ use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
 use crate::session::publish::{Outgoing, PublishBuffers, Room};
-use crate::shard::{Shard, State};
+use crate::shard::Shard;
+use crate::shard::state::State;
 use crate::stats::Stats;
 use courant_engine::{
     Handle, Name, NamespaceId, NoRoom, Operation, QueueId, Record, Refusal, Selector, SessionId,

@@ -1,7 +1,8 @@
 //! Settles into the log. Who acks messages of thousands of queues settles one of each: these go
 //! into one record, since a frame costs more than what it says.
 
-use crate::shard::{Shard, State};
+use crate::shard::Shard;
+use crate::shard::state::State;
 use courant_engine::record::Acked;
 use courant_engine::{Cause, QueueId, Record, Refusal};
 use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};

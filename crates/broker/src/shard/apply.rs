@@ -2,7 +2,8 @@
 
 use crate::error::CodecError;
 use crate::log::codec;
-use crate::shard::{Shard, State, Touched, touch};
+use crate::shard::state::State;
+use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
 use courant_engine::{AHEAD, QueueId, Record};
 use courant_storage::kind::CALLERS_FIRST;
@@ -34,7 +35,7 @@ impl Shard {
             .fuse();
         let mut is_done = false;
         while !is_done {
-            let mut guard = self.lock();
+            let Ok(mut guard) = self.lock_intact() else { return Ok(()) };
             let state = &mut *guard;
             state.recent = Some(Arc::clone(batch));
             let mut left = APPLY_STEP;

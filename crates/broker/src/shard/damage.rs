@@ -5,8 +5,8 @@
 //! delivery returns to its queue after a while.
 
 use crate::log::snapshot::state_lane;
+use crate::shard::Shard;
 use crate::shard::reader::Failed;
-use crate::shard::{Shard, Touched, flush};
 use crate::stats::Stats;
 use courant_engine::{Delivery, Handle, Lease, Selector, SessionId, Verdict};
 use courant_storage::store::{Damage, Damaged};
@@ -41,18 +41,15 @@ impl Shard {
 
     /// Takes a message out of its queues, and says so.
     fn park(&self, seq: u64, place: &str) {
-        let mut touched = Touched::new();
-        let (queues, before, after) = {
-            let mut guard = self.lock();
-            let state = &mut *guard;
+        let before = Stats::get(&self.stats.corrupt);
+        let parked = self.update(|state| {
             let queues: Vec<_> =
                 state.engine.queues_of(seq).iter().map(ToString::to_string).collect();
-            let before = Stats::get(&self.stats.corrupt);
             state.engine.park_corrupt(seq, &mut state.effects);
-            self.hand_out(state, &mut touched);
-            (queues, before, Stats::get(&self.stats.corrupt))
-        };
-        flush(&touched);
+            queues
+        });
+        let Ok(queues) = parked else { return };
+        let after = Stats::get(&self.stats.corrupt);
         if after > before || !queues.is_empty() {
             let queues = queues.join(", ");
             tracing::error!(

@@ -12,81 +12,41 @@ pub(crate) mod ack_batch;
 pub(crate) mod apply;
 pub(crate) mod damage;
 pub(crate) mod local_log;
+mod lock;
 pub(crate) mod reader;
 pub(crate) mod rebuild;
+pub(crate) mod state;
 pub(crate) mod tracer;
 pub(crate) mod transient;
 
 use crate::alarm::Alarms;
 use crate::clock::Clock;
-use crate::delivery::body::{Placed, Source, find};
 use crate::delivery::live_router::Router;
 use crate::delivery::outbox::{LiveWait, Outbox, Owner};
-use crate::delivery::outlet::Tag;
 use crate::delivery::route_versions::Counters;
 use crate::limits::LIVE_WAIT_MS;
-use crate::log::codec::{self, Form, Scratch};
-use crate::memory::account::{Accounts, MemoryBounds};
+use crate::log::codec::{self, Form};
+use crate::memory::account::MemoryBounds;
 use crate::message::confirm::Level;
 use crate::options::quota::Limits;
-use crate::span::Tracer;
+use crate::shard::state::State;
 use crate::stats::Stats;
 use crate::threads::Wakeup;
-use ack_batch::{AckedBatch, Pace};
 use courant_engine::limits::SEQ_BLOCK;
-use courant_engine::{
-    Delivery, Effects, Engine, Name, NamespaceId, Record, Refusal, SessionId, SubscriptionId,
-};
+use courant_engine::{Engine, Record, Refusal, SessionId};
 use courant_storage::{
-    AppendError, Batch, FrameMeta, LaneId, OpenBatch, Purpose, Seq, Store, Ticket, Urgency,
+    AppendError, FrameMeta, LaneId, OpenBatch, Purpose, Seq, Store, Ticket, Urgency,
 };
 use reader::Reader;
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
-use transient::Transient;
 
 /// Steps of what is due in one tick: the rest comes with the next one.
 const STEPS_MAX: usize = 64;
 
 /// Outboxes that got something and are to be flushed once no lock is held.
 pub(crate) type Touched = Vec<Arc<Outbox>>;
-
-/// What is behind the lock.
-pub(crate) struct State {
-    pub(crate) engine: Engine,
-    pub(crate) effects: Effects,
-    pub(crate) transient: Transient,
-    pub(crate) accounts: Accounts,
-    /// No message is admitted any more.
-    pub(crate) is_closing: bool,
-    /// Up to here records are applied.
-    pub(crate) applied: Ticket,
-    /// The number of the last one of them.
-    pub(crate) applied_seq: u64,
-    /// Records by which space may have become free.
-    pub(crate) freeing: u64,
-    pub(crate) settle_pace: Pace,
-    /// Messages that were claimed and whose bodies are being read, and how often.
-    pub(crate) claimed: BTreeMap<u64, u32>,
-    /// Who waits for which ticket, in order.
-    waiting: VecDeque<(Ticket, Arc<Outbox>)>,
-    waiting_written: VecDeque<(Ticket, Arc<Outbox>)>,
-    outboxes: Vec<Option<Arc<Outbox>>>,
-    tags: Vec<Tag>,
-    /// The batch that the last body came from.
-    pub(crate) recent: Option<Arc<Batch>>,
-    placed: Vec<Placed>,
-    pub(crate) scratch: Scratch,
-    /// Schedules whose message has to wait, and why.
-    pub(crate) late_schedules: BTreeMap<(NamespaceId, Name), Refusal>,
-    /// Acked messages that are about to share a record.
-    pub(crate) acked: AckedBatch,
-    pub(crate) tracer: Option<Tracer>,
-    #[cfg(feature = "testing")]
-    pub(crate) defect: Option<crate::options::testing::Defect>,
-}
 
 /// One shard.
 pub(crate) struct Shard {
@@ -106,6 +66,8 @@ pub(crate) struct Shard {
     pub(crate) routes_shared: Arc<AtomicUsize>,
     pub(crate) term: AtomicU64,
     pub(crate) is_poisoned: AtomicBool,
+    /// The shard has been stopped because of a panic under its lock.
+    is_stopped: AtomicBool,
     /// There is a tracer: for who does not hold the lock.
     pub(crate) is_tracing: AtomicBool,
     /// A part of the snapshot was damaged: the next one is due.
@@ -132,37 +94,15 @@ impl Shard {
     /// `applied_seq` is the last record that the engine knows.
     pub(crate) fn new(
         number: u16,
-        (engine, applied_seq): (Engine, u64),
+        engine: Engine,
+        applied_seq: u64,
         store: Arc<dyn Store>,
         clock: Clock,
     ) -> Self {
         let term = engine.term();
         let routes = Counters::default();
         routes.follow(engine.generations());
-        let state = State {
-            engine,
-            effects: Effects::default(),
-            transient: Transient::default(),
-            accounts: Accounts::default(),
-            is_closing: false,
-            applied: Ticket::default(),
-            applied_seq,
-            freeing: 0,
-            settle_pace: Pace::default(),
-            claimed: BTreeMap::new(),
-            waiting: VecDeque::new(),
-            waiting_written: VecDeque::new(),
-            outboxes: Vec::new(),
-            tags: Vec::new(),
-            recent: None,
-            placed: Vec::new(),
-            scratch: Scratch::default(),
-            late_schedules: BTreeMap::new(),
-            acked: AckedBatch::default(),
-            tracer: None,
-            #[cfg(feature = "testing")]
-            defect: None,
-        };
+        let state = State::new(engine, applied_seq);
         Self {
             number,
             state: Mutex::new(state),
@@ -177,6 +117,7 @@ impl Shard {
             routes_shared: Arc::default(),
             term: AtomicU64::new(term),
             is_poisoned: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
             is_tracing: AtomicBool::new(false),
             is_mended: AtomicBool::new(false),
             room: Notify::new(),
@@ -189,12 +130,6 @@ impl Shard {
             loaded: Notify::new(),
             reader: Arc::default(),
         }
-    }
-
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic under this lock is a bug in the engine; the process reports it and goes on
-        // refusing rather than hanging every connection.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[inline]
@@ -290,7 +225,7 @@ impl Shard {
 
     /// Notes that everything up to the ticket is applied: confirms go out.
     pub(crate) fn commit(&self, up_to: Ticket, touched: &mut Touched) {
-        let mut guard = self.lock();
+        let Ok(mut guard) = self.lock_intact() else { return };
         let state = &mut *guard;
         state.applied = up_to;
         while let Some((ticket, _)) = state.waiting.front()
@@ -317,9 +252,12 @@ impl Shard {
         }
     }
 
-    /// Lets the engine hand over, moves what follows into outboxes, and shows which routes hold.
-    /// Called with the lock held, last.
+    /// Moves ready messages into outboxes and publishes route changes. Call it last before
+    /// releasing the lock, or use [`Self::update`], which does that.
     pub(crate) fn hand_out(&self, state: &mut State, touched: &mut Touched) {
+        if self.has_panicked() {
+            return;
+        }
         let now_ms = self.clock.now_ms();
         state.engine.delete_marked(&mut state.effects);
         if let Some(tracer) = &mut state.tracer {
@@ -373,7 +311,7 @@ impl Shard {
     pub(crate) fn tick(&self) {
         let mut touched = Touched::new();
         for _ in 0..STEPS_MAX {
-            let mut guard = self.lock();
+            let Ok(mut guard) = self.lock_intact() else { return };
             let state = &mut *guard;
             let more = state.engine.expire(self.clock.now_ms(), &mut state.effects);
             self.hand_out(state, &mut touched);
@@ -386,24 +324,20 @@ impl Shard {
                 break;
             }
         }
-        {
-            let mut guard = self.lock();
-            let state = &mut *guard;
+        let _ = self.update_with(&mut touched, |state| {
             if let Some(record) = state.engine.reservation()
                 && self.log(state, &record).is_err()
             {
                 state.engine.forget_reservation();
             }
-            self.hand_out(state, &mut touched);
-        }
-        flush(&touched);
+        });
     }
 
     /// Does a step of what workers have to do. Says whether there is more to do at once.
     pub(crate) fn work_step(&self) -> bool {
         let mut touched = Touched::new();
         let more = {
-            let mut guard = self.lock();
+            let Ok(mut guard) = self.lock_intact() else { return false };
             let state = &mut *guard;
             if !state.engine.has_work() {
                 return false;
@@ -421,7 +355,7 @@ impl Shard {
     pub(crate) fn poison(&self) {
         self.is_poisoned.store(true, Ordering::Release);
         let waiting: Vec<_> = {
-            let mut state = self.lock();
+            let Ok(mut state) = self.lock_intact() else { return };
             state.waiting_written.clear();
             let waiting: Vec<_> = state.waiting.drain(..).map(|(_, outbox)| outbox).collect();
             state.stall(&waiting);
@@ -438,7 +372,7 @@ impl Shard {
     /// Ends every session, because the broker ends.
     pub(crate) fn close_sessions(&self, refusal: Refusal) {
         let all: Vec<_> = {
-            let mut state = self.lock();
+            let Ok(mut state) = self.lock_intact() else { return };
             state.engine.begin_close();
             let all = state.outboxes();
             state.stall(&all);
@@ -453,13 +387,7 @@ impl Shard {
 
 impl Owner for Shard {
     fn resume(&self, session: SessionId) {
-        let mut touched = Touched::new();
-        {
-            let mut guard = self.lock();
-            guard.engine.set_stalled(session, false);
-            self.hand_out(&mut guard, &mut touched);
-        }
-        flush(&touched);
+        let _ = self.update(|state| state.engine.set_stalled(session, false));
     }
 
     fn read_bodies(&self, outbox: &Arc<Outbox>) -> bool {
@@ -469,178 +397,6 @@ impl Owner for Shard {
     fn count_slow_client(&self) {
         Stats::add(&self.stats.slow_closed, 1);
     }
-}
-
-impl State {
-    /// Registers who gets what a session is sent.
-    pub(crate) fn join(&mut self, session: SessionId, outbox: Arc<Outbox>) {
-        let index = session.0.index as usize;
-        if self.outboxes.len() <= index {
-            self.outboxes.resize(index + 1, None);
-        }
-        self.outboxes[index] = Some(outbox);
-    }
-
-    /// Sees to it that nothing more is handed over to sessions that end.
-    fn stall(&mut self, outboxes: &[Arc<Outbox>]) {
-        for session in outboxes.iter().filter_map(|outbox| outbox.session()) {
-            self.engine.set_stalled(session, true);
-        }
-    }
-
-    /// The body of a message that was claimed is not needed any more.
-    pub(crate) fn end_claim(&mut self, seq: u64) {
-        if let Some(count) = self.claimed.get_mut(&seq) {
-            *count -= 1;
-            if *count == 0 {
-                self.claimed.remove(&seq);
-            }
-        }
-    }
-
-    /// Everybody who is sent something.
-    pub(crate) fn outboxes(&self) -> Vec<Arc<Outbox>> {
-        self.outboxes.iter().flatten().cloned().collect()
-    }
-
-    /// What a session is sent.
-    pub(crate) fn outbox_of(&self, session: SessionId) -> Option<Arc<Outbox>> {
-        let outbox = self.outboxes.get(session.0.index as usize)?.as_ref()?;
-        (outbox.session() == Some(session)).then(|| Arc::clone(outbox))
-    }
-
-    pub(crate) fn leave(&mut self, session: SessionId) {
-        if let Some(outbox) = self.outboxes.get_mut(session.0.index as usize) {
-            *outbox = None;
-        }
-    }
-
-    /// Registers a door's number for a subscription.
-    pub(crate) fn tag(&mut self, subscription: SubscriptionId, tag: Tag) {
-        let index = subscription.0.index as usize;
-        if self.tags.len() <= index {
-            self.tags.resize(index + 1, 0);
-        }
-        self.tags[index] = tag;
-    }
-
-    /// A door's number for a subscription.
-    pub(crate) fn tag_of(&self, subscription: SubscriptionId) -> Tag {
-        self.tags.get(subscription.0.index as usize).copied().unwrap_or_default()
-    }
-
-    /// Notes that an outbox waits for a ticket, which may be committed already.
-    pub(crate) fn wait(&mut self, ticket: Ticket, outbox: &Arc<Outbox>) {
-        if ticket <= self.applied {
-            outbox.note(ticket, Level::Committed);
-            return;
-        }
-        if !self
-            .waiting
-            .back()
-            .is_some_and(|(last, who)| *last == ticket && Arc::ptr_eq(who, outbox))
-        {
-            self.waiting.push_back((ticket, Arc::clone(outbox)));
-        }
-    }
-
-    /// Notes that an outbox wants to know when a ticket is written.
-    pub(crate) fn wait_written(&mut self, ticket: Ticket, outbox: &Arc<Outbox>) {
-        self.waiting_written.push_back((ticket, Arc::clone(outbox)));
-    }
-
-    /// Moves what the engine asked for into outboxes, with the bodies that are in memory.
-    fn move_effects(&mut self, shard: &Shard, touched: &mut Touched) {
-        let Self { effects, outboxes, tags, transient, recent, placed, .. } = self;
-        for run in &effects.runs {
-            let Some(Some(outbox)) = outboxes.get(run.session.index as usize) else { continue };
-            let tag = tags.get(run.subscription.0.index as usize).copied().unwrap_or_default();
-            let mut left = &effects.deliveries[run.start as usize..run.end as usize];
-            Stats::add(&shard.stats.delivered, left.len() as u64);
-            while let Some(first) = left.first() {
-                let batch = if first.durable {
-                    cached(shard, recent, first.seq)
-                } else {
-                    transient.find(first.seq).cloned()
-                };
-                placed.clear();
-                let source = if let Some(batch) = batch {
-                    while let Some((delivery, rest)) = left.split_first()
-                        && delivery.durable == first.durable
-                        && let Some(at) = find(&batch, shard.number, delivery.seq)
-                    {
-                        placed.push(Placed { delivery: *delivery, at: Some(at) });
-                        left = rest;
-                    }
-                    if let Some(tracer) = &mut self.tracer {
-                        let to = (&outbox.client, Some(run.queue));
-                        let each = placed.iter().map(|placed| &placed.delivery);
-                        tracer.delivered((shard, &mut self.engine), to, &batch, each);
-                    }
-                    Source::Memory(batch)
-                } else {
-                    while let Some((delivery, rest)) = left.split_first()
-                        && (placed.is_empty() || is_cold(shard, delivery))
-                    {
-                        placed.push(Placed { delivery: *delivery, at: None });
-                        left = rest;
-                    }
-                    Source::Disk
-                };
-                outbox.deliver(tag, source, placed);
-            }
-            if outbox.is_congested() || outbox.is_closed() {
-                shard.look_at_memory(outbox, 0);
-                self.engine.set_stalled(SessionId(run.session), true);
-                outbox.stall();
-            }
-            touch(touched, outbox);
-        }
-        for cancelled in &effects.cancelled {
-            let tag = tags.get(cancelled.subscription.0.index as usize).copied();
-            if let Some(Some(outbox)) = outboxes.get(cancelled.session.index as usize) {
-                outbox.cancel(tag.unwrap_or_default(), cancelled.cause);
-                touch(touched, outbox);
-            }
-        }
-        self.finish_effects(shard);
-    }
-
-    /// Does what the engine asked for beside deliveries, and forgets all of it.
-    #[inline]
-    fn finish_effects(&mut self, shard: &Shard) {
-        let Self { effects, transient, .. } = self;
-        for seq in effects.freed.drain(..) {
-            transient.free(seq);
-        }
-        for page in effects.wanted.drain(..) {
-            shard.reader.want_page(page);
-        }
-        for (cause, count) in effects.left.drain(..) {
-            shard.stats.note_left(cause, count);
-        }
-        if effects.noops > 0 {
-            Stats::add(&shard.stats.noops, effects.noops);
-        }
-        effects.clear();
-    }
-}
-
-/// Returns true if a body is in the log's files only.
-fn is_cold(shard: &Shard, delivery: &Delivery) -> bool {
-    delivery.durable && shard.store.cached(shard.lane(), Seq(delivery.seq)).is_none()
-}
-
-/// The batch in memory that holds a durable message.
-fn cached(shard: &Shard, recent: &mut Option<Arc<Batch>>, seq: u64) -> Option<Arc<Batch>> {
-    if let Some(batch) = recent
-        && find(batch, shard.number, seq).is_some()
-    {
-        return Some(Arc::clone(batch));
-    }
-    let (batch, _) = shard.store.cached(shard.lane(), Seq(seq))?;
-    *recent = Some(Arc::clone(&batch));
-    Some(batch)
 }
 
 /// Notes an outbox to be flushed. Twice in a row is noted once; more often does no harm.

@@ -7,7 +7,7 @@
 use crate::delivery::outbox::Outbox;
 use crate::log::codec;
 use crate::log::snapshot::{fetch, state_lane};
-use crate::shard::{Shard, Touched, flush};
+use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::Delivery;
 use courant_storage::{Batch, FrameMeta, LaneId, OpenBatch, ReadError, Seq, Store};
@@ -140,15 +140,9 @@ impl Reader {
         let lane = state_lane(shard.number);
         let why = match patiently(|| fetch(&*shard.store, lane, page, &mut bytes)) {
             Ok(()) => {
-                let mut touched = Touched::new();
-                let installed = {
-                    let mut guard = shard.lock();
-                    let state = &mut *guard;
-                    let installed = state.engine.install_page(page, &bytes, &mut state.effects);
-                    shard.hand_out(state, &mut touched);
-                    installed
-                };
-                flush(&touched);
+                let installed = shard
+                    .update(|state| state.engine.install_page(page, &bytes, &mut state.effects));
+                let Ok(installed) = installed else { return Ok(()) };
                 match installed {
                     Ok(()) => return Ok(()),
                     Err(error) => error.to_string(),

@@ -1,7 +1,7 @@
 //! Rebuilds a corrupt page of a queue while the broker runs. `log/rebuild.rs` explains how.
 
 use crate::log::rebuild::{Found, found, take_in};
-use crate::shard::{Shard, Touched, flush};
+use crate::shard::Shard;
 use courant_engine::Cold;
 use courant_storage::ReadError;
 use std::sync::atomic::Ordering;
@@ -11,14 +11,9 @@ impl Shard {
     /// may be alive.
     pub(crate) fn rebuild(&self, cold: &Cold, why: &str) -> Result<Vec<Found>, ReadError> {
         let found = found(&*self.store, self.number, cold)?;
-        let mut touched = Touched::new();
-        {
-            let mut guard = self.lock();
-            let state = &mut *guard;
+        let _ = self.update(|state| {
             take_in(&mut state.engine, cold.page, (&found, why), &mut state.effects);
-            self.hand_out(state, &mut touched);
-        }
-        flush(&touched);
+        });
         self.is_mended.store(true, Ordering::Release);
         Ok(found)
     }

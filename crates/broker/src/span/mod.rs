@@ -6,7 +6,6 @@
 
 mod context;
 
-pub(crate) use crate::shard::tracer::Tracer;
 pub use context::{TRACEPARENT, TRACESTATE, TraceContext};
 
 use courant_engine::MessageId;

@@ -24,17 +24,6 @@ pub use crate::clock::Clocks;
 pub use fuzzing::{apply_records, restore_root};
 pub use gate::Gate;
 
-/// Settles the first living message of every queue without a word.
-pub(crate) fn lose_bits(engine: &mut Engine) {
-    let mut seqs = Vec::new();
-    let _ = engine.living(&mut LiveCursor::default(), &mut |seq, _| seqs.push(seq));
-    let Some(&seq) = seqs.first() else { return };
-    for (_, queue, _) in engine.queues() {
-        let (cause, ranges) = (Cause::Acked, &[(seq, seq)]);
-        engine.apply(&Record::Settled { queue, cause, ranges }, &mut Effects::default());
-    }
-}
-
 /// The ledger's hash after a replay of what is on a disk, which is changed as by an opening.
 pub fn replayed_hash(disk: Arc<dyn Disk>) -> Result<u64, OpenError> {
     let options = WalOptions { fill_ahead_bytes: 0, ..WalOptions::default() };
@@ -61,4 +50,9 @@ pub fn gated(options: Options) -> Result<(Broker, Arc<Gate>), OpenError> {
     let disk = courant_storage::sim::SimDisk::new().mount();
     let disk = gate::GatedDisk { disk, gate: Arc::clone(&gate) };
     Ok((Broker::open_disk(Arc::new(disk), options)?, gate))
+}
+
+/// Panics while holding the shard's lock, as a bug in the engine would.
+pub fn panic_under_lock(broker: &Broker) {
+    let _ = broker.shard().update(|_| panic!("a test caused this panic"));
 }

@@ -334,6 +334,10 @@ impl Store for Wal {
         }
     }
 
+    fn abandon(&self) {
+        self.pipeline.fail(&Poison::Panicked);
+    }
+
     fn look_for_loss(&self) {
         if let Some(file) = self.directory.lost() {
             self.pipeline.fail(&Poison::Lost { file: file.into() });

@@ -1,0 +1,253 @@
+//! The data behind the shard's lock: the engine, the outboxes, and the bodies held in memory.
+
+use crate::delivery::body::{Placed, Source, find};
+use crate::delivery::outbox::Outbox;
+use crate::delivery::outlet::Tag;
+use crate::log::codec::Scratch;
+use crate::memory::account::Accounts;
+use crate::message::confirm::Level;
+use crate::shard::ack_batch::{AckedBatch, Pace};
+use crate::shard::tracer::Tracer;
+use crate::shard::transient::Transient;
+use crate::shard::{Shard, Touched, touch};
+use crate::stats::Stats;
+use courant_engine::{
+    Delivery, Effects, Engine, Name, NamespaceId, Refusal, SessionId, SubscriptionId,
+};
+use courant_storage::{Batch, Seq, Ticket};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// What is behind the lock.
+pub(crate) struct State {
+    pub(crate) engine: Engine,
+    pub(crate) effects: Effects,
+    pub(crate) transient: Transient,
+    pub(crate) accounts: Accounts,
+    /// No message is admitted any more.
+    pub(crate) is_closing: bool,
+    /// Up to here records are applied.
+    pub(crate) applied: Ticket,
+    /// The number of the last one of them.
+    pub(crate) applied_seq: u64,
+    /// Records by which space may have become free.
+    pub(crate) freeing: u64,
+    pub(crate) settle_pace: Pace,
+    /// Messages that were claimed and whose bodies are being read, and how often.
+    pub(crate) claimed: BTreeMap<u64, u32>,
+    /// Who waits for which ticket, in order.
+    pub(crate) waiting: VecDeque<(Ticket, Arc<Outbox>)>,
+    pub(crate) waiting_written: VecDeque<(Ticket, Arc<Outbox>)>,
+    outboxes: Vec<Option<Arc<Outbox>>>,
+    tags: Vec<Tag>,
+    /// The batch that the last body came from.
+    pub(crate) recent: Option<Arc<Batch>>,
+    placed: Vec<Placed>,
+    pub(crate) scratch: Scratch,
+    /// Schedules whose message has to wait, and why.
+    pub(crate) late_schedules: BTreeMap<(NamespaceId, Name), Refusal>,
+    /// Acked messages that are about to share a record.
+    pub(crate) acked: AckedBatch,
+    pub(crate) tracer: Option<Tracer>,
+    #[cfg(feature = "testing")]
+    pub(crate) defect: Option<crate::options::testing::Defect>,
+}
+
+impl State {
+    pub(crate) fn new(engine: Engine, applied_seq: u64) -> Self {
+        Self {
+            engine,
+            effects: Effects::default(),
+            transient: Transient::default(),
+            accounts: Accounts::default(),
+            is_closing: false,
+            applied: Ticket::default(),
+            applied_seq,
+            freeing: 0,
+            settle_pace: Pace::default(),
+            claimed: BTreeMap::new(),
+            waiting: VecDeque::new(),
+            waiting_written: VecDeque::new(),
+            outboxes: Vec::new(),
+            tags: Vec::new(),
+            recent: None,
+            placed: Vec::new(),
+            scratch: Scratch::default(),
+            late_schedules: BTreeMap::new(),
+            acked: AckedBatch::default(),
+            tracer: None,
+            #[cfg(feature = "testing")]
+            defect: None,
+        }
+    }
+
+    /// Registers who gets what a session is sent.
+    pub(crate) fn join(&mut self, session: SessionId, outbox: Arc<Outbox>) {
+        let index = session.0.index as usize;
+        if self.outboxes.len() <= index {
+            self.outboxes.resize(index + 1, None);
+        }
+        self.outboxes[index] = Some(outbox);
+    }
+
+    /// Sees to it that nothing more is handed over to sessions that end.
+    pub(crate) fn stall(&mut self, outboxes: &[Arc<Outbox>]) {
+        for session in outboxes.iter().filter_map(|outbox| outbox.session()) {
+            self.engine.set_stalled(session, true);
+        }
+    }
+
+    /// The body of a message that was claimed is not needed any more.
+    pub(crate) fn end_claim(&mut self, seq: u64) {
+        if let Some(count) = self.claimed.get_mut(&seq) {
+            *count -= 1;
+            if *count == 0 {
+                self.claimed.remove(&seq);
+            }
+        }
+    }
+
+    /// Everybody who is sent something.
+    pub(crate) fn outboxes(&self) -> Vec<Arc<Outbox>> {
+        self.outboxes.iter().flatten().cloned().collect()
+    }
+
+    /// What a session is sent.
+    pub(crate) fn outbox_of(&self, session: SessionId) -> Option<Arc<Outbox>> {
+        let outbox = self.outboxes.get(session.0.index as usize)?.as_ref()?;
+        (outbox.session() == Some(session)).then(|| Arc::clone(outbox))
+    }
+
+    pub(crate) fn leave(&mut self, session: SessionId) {
+        if let Some(outbox) = self.outboxes.get_mut(session.0.index as usize) {
+            *outbox = None;
+        }
+    }
+
+    /// Registers a door's number for a subscription.
+    pub(crate) fn tag(&mut self, subscription: SubscriptionId, tag: Tag) {
+        let index = subscription.0.index as usize;
+        if self.tags.len() <= index {
+            self.tags.resize(index + 1, 0);
+        }
+        self.tags[index] = tag;
+    }
+
+    /// A door's number for a subscription.
+    pub(crate) fn tag_of(&self, subscription: SubscriptionId) -> Tag {
+        self.tags.get(subscription.0.index as usize).copied().unwrap_or_default()
+    }
+
+    /// Notes that an outbox waits for a ticket, which may be committed already.
+    pub(crate) fn wait(&mut self, ticket: Ticket, outbox: &Arc<Outbox>) {
+        if ticket <= self.applied {
+            outbox.note(ticket, Level::Committed);
+            return;
+        }
+        if !self
+            .waiting
+            .back()
+            .is_some_and(|(last, who)| *last == ticket && Arc::ptr_eq(who, outbox))
+        {
+            self.waiting.push_back((ticket, Arc::clone(outbox)));
+        }
+    }
+
+    /// Notes that an outbox wants to know when a ticket is written.
+    pub(crate) fn wait_written(&mut self, ticket: Ticket, outbox: &Arc<Outbox>) {
+        self.waiting_written.push_back((ticket, Arc::clone(outbox)));
+    }
+
+    /// Moves what the engine asked for into outboxes, with the bodies that are in memory.
+    pub(crate) fn move_effects(&mut self, shard: &Shard, touched: &mut Touched) {
+        let Self { effects, outboxes, tags, transient, recent, placed, .. } = self;
+        for run in &effects.runs {
+            let Some(Some(outbox)) = outboxes.get(run.session.index as usize) else { continue };
+            let tag = tags.get(run.subscription.0.index as usize).copied().unwrap_or_default();
+            let mut left = &effects.deliveries[run.start as usize..run.end as usize];
+            Stats::add(&shard.stats.delivered, left.len() as u64);
+            while let Some(first) = left.first() {
+                let batch = if first.durable {
+                    cached(shard, recent, first.seq)
+                } else {
+                    transient.find(first.seq).cloned()
+                };
+                placed.clear();
+                let source = if let Some(batch) = batch {
+                    while let Some((delivery, rest)) = left.split_first()
+                        && delivery.durable == first.durable
+                        && let Some(at) = find(&batch, shard.number, delivery.seq)
+                    {
+                        placed.push(Placed { delivery: *delivery, at: Some(at) });
+                        left = rest;
+                    }
+                    if let Some(tracer) = &mut self.tracer {
+                        let to = (&outbox.client, Some(run.queue));
+                        let each = placed.iter().map(|placed| &placed.delivery);
+                        tracer.delivered((shard, &mut self.engine), to, &batch, each);
+                    }
+                    Source::Memory(batch)
+                } else {
+                    while let Some((delivery, rest)) = left.split_first()
+                        && (placed.is_empty() || is_cold(shard, delivery))
+                    {
+                        placed.push(Placed { delivery: *delivery, at: None });
+                        left = rest;
+                    }
+                    Source::Disk
+                };
+                outbox.deliver(tag, source, placed);
+            }
+            if outbox.is_congested() || outbox.is_closed() {
+                shard.look_at_memory(outbox, 0);
+                self.engine.set_stalled(SessionId(run.session), true);
+                outbox.stall();
+            }
+            touch(touched, outbox);
+        }
+        for cancelled in &effects.cancelled {
+            let tag = tags.get(cancelled.subscription.0.index as usize).copied();
+            if let Some(Some(outbox)) = outboxes.get(cancelled.session.index as usize) {
+                outbox.cancel(tag.unwrap_or_default(), cancelled.cause);
+                touch(touched, outbox);
+            }
+        }
+        self.finish_effects(shard);
+    }
+
+    /// Does what the engine asked for beside deliveries, and forgets all of it.
+    #[inline]
+    fn finish_effects(&mut self, shard: &Shard) {
+        let Self { effects, transient, .. } = self;
+        for seq in effects.freed.drain(..) {
+            transient.free(seq);
+        }
+        for page in effects.wanted.drain(..) {
+            shard.reader.want_page(page);
+        }
+        for (cause, count) in effects.left.drain(..) {
+            shard.stats.note_left(cause, count);
+        }
+        if effects.noops > 0 {
+            Stats::add(&shard.stats.noops, effects.noops);
+        }
+        effects.clear();
+    }
+}
+
+/// Returns true if a body is in the log's files only.
+fn is_cold(shard: &Shard, delivery: &Delivery) -> bool {
+    delivery.durable && shard.store.cached(shard.lane(), Seq(delivery.seq)).is_none()
+}
+
+/// The batch in memory that holds a durable message.
+fn cached(shard: &Shard, recent: &mut Option<Arc<Batch>>, seq: u64) -> Option<Arc<Batch>> {
+    if let Some(batch) = recent
+        && find(batch, shard.number, seq).is_some()
+    {
+        return Some(Arc::clone(batch));
+    }
+    let (batch, _) = shard.store.cached(shard.lane(), Seq(seq))?;
+    *recent = Some(Arc::clone(&batch));
+    Some(batch)
+}
