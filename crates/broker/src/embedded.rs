@@ -148,11 +148,7 @@ impl EmbeddedSession {
         let properties = &Properties::NONE;
         let (level, is_durable) = (Level::Committed, true);
         let message = Outgoing { to, properties, payload, level, is_durable };
-        while self.session.publish(&[message], true).is_err() {
-            self.session.room().await;
-        }
-        let outcome = self.session.outcomes().first().copied();
-        let published = outcome.unwrap_or(Err(Refusal::Closing))?;
+        let published = self.session.send(message).await?;
         if let Some(ticket) = published.after {
             self.session.committed(ticket).await?;
         }

@@ -9,6 +9,8 @@ pub use courant_engine::limits::{
 pub const OUTBOX_BYTES_MAX: usize = 1 << 20;
 /// The same when all connections together hold what they may.
 pub const OUTBOX_BYTES_MIN: usize = 64 << 10;
+/// The most bytes that one [`Session::receive`](crate::Session::receive) returns.
+pub const RECEIVE_BYTES_MAX: u64 = 2 << 20;
 /// Bytes that may wait for a live subscriber that lags: publishers that saw room at the same
 /// moment all use it.
 pub const LAGGING_BYTES_MAX: usize = 16 << 20;

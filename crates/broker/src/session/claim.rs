@@ -18,9 +18,9 @@ const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 pub struct Claimed {
     /// Names the message.
     pub id: MessageId,
-    delivery: Delivery,
-    batch: Arc<Batch>,
-    at: Offset,
+    pub(crate) delivery: Delivery,
+    pub(crate) batch: Arc<Batch>,
+    pub(crate) at: Offset,
 }
 
 impl Claimed {

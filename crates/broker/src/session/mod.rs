@@ -9,6 +9,7 @@ pub(crate) mod dedup;
 pub(crate) mod in_flight;
 pub(crate) mod live;
 pub(crate) mod publish;
+mod receive;
 pub(crate) mod route_cache;
 pub(crate) mod settle_by_id;
 pub(crate) mod span;

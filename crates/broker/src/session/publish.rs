@@ -99,6 +99,17 @@ pub(crate) struct PublishBuffers {
 }
 
 impl Session {
+    /// Publishes one message, waiting while the broker applies backpressure.
+    ///
+    /// This returns once the message is accepted, which is before it is on disk. To wait for that,
+    /// pass [`Published::after`] to [`Session::committed`].
+    pub async fn send(&mut self, message: Outgoing<'_>) -> Result<Published, Refusal> {
+        while self.publish(&[message], true).is_err() {
+            self.room().await;
+        }
+        self.outcomes().first().copied().unwrap_or(Err(Refusal::Closing))
+    }
+
     /// Publishes a batch, in order. The outcomes are in [`Session::outcomes`], one a message.
     /// With `wants_ids` each message that was admitted has an id.
     pub fn publish(&mut self, batch: &[Outgoing<'_>], wants_ids: bool) -> Result<(), Room> {

@@ -15,6 +15,7 @@ pub(crate) mod local_log;
 mod lock;
 pub(crate) mod reader;
 pub(crate) mod rebuild;
+pub(crate) mod receiver;
 pub(crate) mod state;
 pub(crate) mod tracer;
 pub(crate) mod transient;

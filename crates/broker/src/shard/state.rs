@@ -7,6 +7,7 @@ use crate::log::codec::Scratch;
 use crate::memory::account::Accounts;
 use crate::message::confirm::Level;
 use crate::shard::ack_batch::{AckedBatch, Pace};
+use crate::shard::receiver::Receiver;
 use crate::shard::tracer::Tracer;
 use crate::shard::transient::Transient;
 use crate::shard::{Shard, Touched, touch};
@@ -15,7 +16,7 @@ use courant_engine::{
     Delivery, Effects, Engine, Name, NamespaceId, Refusal, SessionId, SubscriptionId,
 };
 use courant_storage::{Batch, Seq, Ticket};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 /// What is behind the lock.
@@ -35,6 +36,8 @@ pub(crate) struct State {
     pub(crate) settle_pace: Pace,
     /// Messages that were claimed and whose bodies are being read, and how often.
     pub(crate) claimed: BTreeMap<u64, u32>,
+    /// Subscriptions whose deliveries go to a waiting call instead of the outbox.
+    pub(crate) receivers: HashMap<SubscriptionId, Receiver>,
     /// Who waits for which ticket, in order.
     pub(crate) waiting: VecDeque<(Ticket, Arc<Outbox>)>,
     pub(crate) waiting_written: VecDeque<(Ticket, Arc<Outbox>)>,
@@ -66,6 +69,7 @@ impl State {
             freeing: 0,
             settle_pace: Pace::default(),
             claimed: BTreeMap::new(),
+            receivers: HashMap::new(),
             waiting: VecDeque::new(),
             waiting_written: VecDeque::new(),
             outboxes: Vec::new(),
@@ -196,7 +200,14 @@ impl State {
                     }
                     Source::Disk
                 };
-                outbox.deliver(tag, source, placed);
+                if let Some(receiver) = self.receivers.get_mut(&run.subscription) {
+                    receiver.push(&source, placed);
+                    for on_disk in placed.iter().filter(|placed| placed.at.is_none()) {
+                        *self.claimed.entry(on_disk.delivery.seq).or_default() += 1;
+                    }
+                } else {
+                    outbox.deliver(tag, source, placed);
+                }
             }
             if outbox.is_congested() || outbox.is_closed() {
                 shard.look_at_memory(outbox, 0);
@@ -205,14 +216,21 @@ impl State {
             }
             touch(touched, outbox);
         }
-        for cancelled in &effects.cancelled {
-            let tag = tags.get(cancelled.subscription.0.index as usize).copied();
-            if let Some(Some(outbox)) = outboxes.get(cancelled.session.index as usize) {
-                outbox.cancel(tag.unwrap_or_default(), cancelled.cause);
+        self.move_cancellations(touched);
+        self.finish_effects(shard);
+    }
+
+    /// Tells clients which of their subscriptions the engine has ended.
+    #[inline]
+    fn move_cancellations(&mut self, touched: &mut Touched) {
+        for cancelled in &self.effects.cancelled {
+            if let Some(receiver) = self.receivers.get(&cancelled.subscription) {
+                receiver.ready.notify_one();
+            } else if let Some(Some(outbox)) = self.outboxes.get(cancelled.session.index as usize) {
+                outbox.cancel(self.tag_of(cancelled.subscription), cancelled.cause);
                 touch(touched, outbox);
             }
         }
-        self.finish_effects(shard);
     }
 
     /// Does what the engine asked for beside deliveries, and forgets all of it.

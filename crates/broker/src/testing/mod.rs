@@ -9,7 +9,6 @@ use crate::error::OpenError;
 use crate::log::{codec, recovery, snapshot};
 use crate::options::Options;
 pub use crate::options::testing::{Defect, Testing};
-use courant_engine::{Cause, Effects, Engine, LiveCursor, Record};
 use courant_storage::{Disk, Wal, WalOptions};
 use std::sync::Arc;
 

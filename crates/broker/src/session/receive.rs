@@ -1,0 +1,126 @@
+//! Receives a batch of messages in one call, for consumers that poll.
+//!
+//! The call holds a short-lived subscription, so it takes its turn with the queue's other consumers.
+
+use super::Session;
+use super::claim::Claimed;
+use crate::delivery::body::find;
+use crate::limits::RECEIVE_BYTES_MAX;
+use crate::shard::receiver::{Received, Receiver};
+use crate::shard::{Shard, reader};
+use crate::threads;
+use courant_engine::{
+    MessageId, Operation, QueueId, Refusal, SessionId, Settling, SubscribeOptions, SubscriptionId,
+};
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Session {
+    /// Receives up to `max` messages from a queue, waiting at most `wait` for the first one.
+    ///
+    /// The result is empty if no message arrived in time or if the queue was deleted. A batch holds
+    /// at most [`RECEIVE_BYTES_MAX`], unless a single message is larger.
+    ///
+    /// Each message is hidden from other consumers until it is acknowledged or its `lease` expires.
+    /// The default lease is the queue's `visibility` setting. Closing the session returns unacked
+    /// messages to the queue at once, whereas [`Session::leave`] lets their leases run. The same
+    /// applies to messages that were collected by a call whose future was dropped.
+    pub async fn receive(
+        &mut self,
+        queue: &str,
+        max: u32,
+        wait: Duration,
+        lease: Option<Duration>,
+    ) -> Result<Vec<Claimed>, Refusal> {
+        let options = SubscribeOptions {
+            settling: Settling::Manual,
+            credit: max,
+            credit_bytes: Some(RECEIVE_BYTES_MAX),
+            visibility_ms: lease.map(|lease| u64::try_from(lease.as_millis()).unwrap_or(u64::MAX)),
+        };
+        let receiver = Receiver::default();
+        let ready = Arc::clone(&receiver.ready);
+        let (queue, subscription) = self.shard.update_with(&mut self.touched, |state| {
+            let queue = state.engine.queue_of(self.id, Operation::Consume, queue)?;
+            let subscription = state.engine.subscribe_in_passing(self.id, queue, options)?;
+            state.tag(subscription, 0);
+            state.receivers.insert(subscription, receiver);
+            Ok::<_, Refusal>((queue, subscription))
+        })??;
+        let mut call = Call {
+            shard: &self.shard,
+            session: self.id,
+            subscription: Some(subscription),
+            received: Vec::new(),
+        };
+        tokio::select! {
+            biased;
+            () = ready.notified() => {}
+            () = self.outbox.closed() => {}
+            () = tokio::time::sleep(wait) => {}
+        }
+        call.unsubscribe();
+        match self.outbox.refusal() {
+            Some(refusal) if call.received.is_empty() => Err(refusal),
+            _ => Ok(self.with_bodies(queue, &call.received).await),
+        }
+    }
+
+    /// Reads the bodies that are not in memory. Messages that cannot be read are left out.
+    async fn with_bodies(&self, queue: QueueId, received: &[Received]) -> Vec<Claimed> {
+        let on_disk = received.iter().filter(|(_, body)| body.is_none());
+        let on_disk: Vec<_> = on_disk.map(|(delivery, _)| *delivery).collect();
+        let mut loaded = None;
+        if !on_disk.is_empty() {
+            let (shard, wanted) = (Arc::clone(&self.shard), on_disk.clone());
+            let read = move || reader::read(&*shard.store, shard.number, &wanted);
+            let (batch, failed) = threads::blocking(read).await;
+            self.shard.trace_deliveries((&self.outbox.client, Some(queue)), &batch, &on_disk);
+            self.shard.unreadable(Some(self.id), &failed);
+            loaded = Some(batch);
+        }
+        let shard = self.shard.number;
+        let claimed = |(delivery, body): &Received| {
+            let (batch, at) = body.clone().or_else(|| {
+                let batch = loaded.clone()?;
+                find(&batch, shard, delivery.seq).map(|at| (batch, at))
+            })?;
+            let id = MessageId { shard, seq: delivery.seq };
+            Some(Claimed { id, delivery: *delivery, batch, at })
+        };
+        received.iter().filter_map(claimed).collect()
+    }
+}
+
+/// Cleans up after a call, also if its future is dropped.
+struct Call<'a> {
+    shard: &'a Shard,
+    session: SessionId,
+    subscription: Option<SubscriptionId>,
+    /// The bodies of these deliveries are kept on disk until the call ends.
+    received: Vec<Received>,
+}
+
+impl Call<'_> {
+    /// Ends the subscription and takes what it has collected.
+    fn unsubscribe(&mut self) {
+        let Some(subscription) = self.subscription.take() else { return };
+        let receiver = self.shard.update(|state| {
+            // The subscription has already ended if its queue was deleted.
+            let _ = state.engine.unsubscribe(self.session, subscription);
+            state.receivers.remove(&subscription)
+        });
+        self.received = receiver.ok().flatten().map(|it| it.received).unwrap_or_default();
+    }
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        self.unsubscribe();
+        let mut on_disk = self.received.iter().filter(|(_, body)| body.is_none()).peekable();
+        if on_disk.peek().is_some() {
+            let mut state = self.shard.lock();
+            on_disk.for_each(|(delivery, _)| state.end_claim(delivery.seq));
+        }
+    }
+}
