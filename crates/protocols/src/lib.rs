@@ -13,41 +13,25 @@
 //!
 //! [`otlp`] leads out: it sends spans and `metrics.rs` to an OpenTelemetry collector.
 
-mod admin;
 pub mod amqp;
-mod binary;
 mod clock;
-mod connection;
 mod consumer;
-mod gate;
-mod handshake;
-mod hold;
 pub mod http;
-mod item;
-mod large;
-mod listener;
-mod log;
-mod metrics;
 pub mod mqtt;
 pub mod native;
-mod option;
-pub mod otlp;
-mod ping;
+mod net;
+mod publish;
 mod refusal;
-mod said;
-mod schedule;
-mod sending;
-mod socket;
-mod source;
 mod subscriptions;
-mod text;
-pub mod tls;
-mod together;
+mod telemetry;
+
+pub use net::tls;
+pub use telemetry::otlp;
 
 pub use amqp::AmqpOptions;
-pub use gate::Listening;
 pub use http::HttpOptions;
 pub use mqtt::MqttOptions;
 pub use native::NativeOptions;
-pub use source::SourceCaps;
-pub use tls::{Authorities, Certificate, CertificateError};
+pub use net::acceptor::Listening;
+pub use net::source::SourceCaps;
+pub use net::tls::{Authorities, Certificate, CertificateError};

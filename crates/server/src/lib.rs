@@ -7,43 +7,22 @@
 
 use std::process::ExitCode;
 
-mod assemble;
 mod base64;
+mod cli;
 mod clock;
-mod cmd;
 mod config;
-mod descriptors;
-mod destination;
 mod encoding;
-mod endpoint;
-#[cfg(feature = "testing")]
-mod fail_point;
-mod failure;
-mod folder_report;
-mod form;
-mod input;
-mod item;
-mod log;
-mod moment;
-mod prepared;
-mod progress;
+mod import;
 mod quantity;
-mod refused;
-mod reload;
-mod session;
-mod signals;
-mod table;
-#[cfg(feature = "testing")]
-mod test_clock;
-mod verdict;
+mod serve;
 
 /// Runs the command that the arguments of this process name, and returns its exit code.
 pub fn run() -> ExitCode {
     courant_protocols::tls::install_provider();
-    match cmd::run(cmd::Cli::read()) {
+    match cli::cmd::run(cli::cmd::Cli::read()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            log::print_error(&failure::sentence(&error));
+            serve::log::print_error(&cli::failure::sentence(&error));
             ExitCode::FAILURE
         }
     }

@@ -7,7 +7,7 @@
 
 use super::death::Past;
 use super::problem::{Problem, code};
-use crate::said::Describe;
+use crate::publish::Describe;
 use courant::{Header, Message, Properties, Value};
 use courant_wire::amqp::{Basic, ContentHeader, Field, Table, TableWriter, frame};
 

@@ -3,8 +3,8 @@
 use super::message::write_content;
 use super::problem::{Problem, code};
 use super::unsettled::Unsettled;
-use crate::sending::Sending;
-use crate::socket::Writer;
+use crate::net::socket::Writer;
+use crate::net::write_buffer::Sending;
 use crate::subscriptions::{Subscription, Subscriptions};
 use courant::{
     Alarm, Cause, Client, Flush, Handle, Message, Outbox, Outlet, Refusal, SubscriptionNames, Tag,

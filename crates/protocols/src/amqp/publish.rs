@@ -7,8 +7,8 @@
 use super::channel::Channel;
 use super::message::{PERSISTENT, Said, copies};
 use super::problem::{Problem, code, code_of};
-use crate::connection::Batch;
-use crate::said;
+use crate::net::connection::Batch;
+use crate::publish;
 use courant::{
     Destination, DestinationId, Level, Outbox, Outgoing, Properties, Published, Refusal, Selector,
     Ticket, Undone, Verdict,
@@ -147,7 +147,7 @@ impl Channel {
             return Ok(Ok(()));
         }
         let messages = batch.messages.iter().map(|(_, outgoing)| *outgoing);
-        said::publish(&mut self.session, messages, &batch.said, false);
+        publish::publish(&mut self.session, messages, &batch.said, false);
         let done = self.answer(batch);
         self.session.outbox().flush_news();
         if let Ok(Ok(())) = done {
@@ -168,7 +168,8 @@ impl Channel {
     ) -> Result<(), Problem> {
         loop {
             let messages = batch.messages.iter().map(|(_, outgoing)| *outgoing);
-            let committed = said::commit(&mut self.session, messages, &batch.said, verdicts).await;
+            let committed =
+                publish::commit(&mut self.session, messages, &batch.said, verdicts).await;
             let Err(Undone { place, refusal }) = committed else { break };
             let Some((message, _)) = batch.messages.get(place) else {
                 let problem = Problem::about(refusal, "a delivery of the transaction");

@@ -5,10 +5,10 @@
 
 use super::mailbox::Unheard;
 use super::problem::Problem;
-use super::rabbitmq;
 use super::serve::Door;
-use crate::log::Stranger;
-use crate::source::CountedConnection;
+use crate::http::compat::rabbitmq;
+use crate::net::log::Stranger;
+use crate::net::source::CountedConnection;
 use axum::extract::FromRequestParts;
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;

@@ -2,7 +2,7 @@
 
 use super::caller::Caller;
 use super::problem::Problem;
-use crate::metrics::{Metric, gather};
+use crate::telemetry::metrics::{Metric, gather};
 use axum::Router;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::response::IntoResponse;

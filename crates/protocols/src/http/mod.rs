@@ -11,13 +11,9 @@
 //! `blockqueue.rs`, `pubsub.rs` and `rabbitmq.rs` are routes of other brokers, for their clients.
 //! `trace.rs` gives messages the trace context of their request.
 
-mod blockqueue;
-mod browse;
 mod caller;
-mod claim;
-mod commit;
+pub(crate) mod compat;
 mod dashboard;
-mod dead_letters;
 mod guard;
 mod health;
 mod input;
@@ -25,29 +21,19 @@ mod mailbox;
 mod message;
 mod metrics;
 mod openapi;
-mod overview;
 mod problem;
-mod publish;
-mod pubsub;
-mod rabbitmq;
 mod rate;
-mod resources;
-mod rewind;
-mod schedules;
 mod schema;
-mod search;
 mod serve;
-mod socket;
-mod stream;
 mod trace;
 mod tunnel;
-mod view;
+pub(crate) mod v1;
 
-use crate::gate::{Gate, GateOptions, Listening};
-use crate::source::SourceCaps;
-use crate::tls::Certificate;
+use crate::net::acceptor::{Gate, GateOptions, Listening};
+use crate::net::source::SourceCaps;
+use crate::net::tls::Certificate;
+use compat::rabbitmq::Listener;
 use courant::Broker;
-use rabbitmq::Listener;
 use serve::Door;
 use std::io;
 use std::net::SocketAddr;
@@ -114,7 +100,7 @@ pub async fn listen_beside(
     let listeners = others.iter().map(|(protocol, door)| Listener::new(protocol, door));
     let own = Listener { protocol: "http", port: options.address.port() };
     let listeners: Vec<_> = listeners.chain([own]).collect();
-    let mut router = rabbitmq::routes(listeners.into());
+    let mut router = compat::rabbitmq::routes(listeners.into());
     for (protocol, door) in others.iter().filter(|(protocol, _)| *protocol != "courant") {
         router = router.merge(tunnel::route(protocol, door.door()));
     }

@@ -1,17 +1,16 @@
 //! The routes under `/v1`, their description for tools (`OpenAPI`), and a page to read it.
 
 use super::problem::Problem;
-use super::{
-    browse, claim, commit, dead_letters, overview, publish, resources, rewind, schedules, schema,
-    search, socket, stream,
+use super::schema;
+use crate::http::v1::{
+    browse, claim, commit, dead_letters, overview, publish, resources, rewind, schedules, search,
+    sse, websocket,
 };
 use axum::Router;
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue};
 use axum::routing::get;
 use serde_json::json;
-use utoipa::openapi::path::Operation;
-use utoipa::openapi::path::ParameterBuilder;
-use utoipa::openapi::path::ParameterIn;
+use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{OpenApi as Document, RefOr, Required};
 use utoipa::{Modify, OpenApi, ToResponse};
@@ -159,8 +158,8 @@ pub(crate) fn routes() -> Router {
         .routes(routes!(resources::list_workers))
         .routes(routes!(resources::list_namespaces))
         .routes(routes!(resources::make_namespace))
-        .routes(routes!(stream::of_topic))
-        .routes(routes!(stream::of_subscriber))
+        .routes(routes!(sse::of_topic))
+        .routes(routes!(sse::of_subscriber))
         .merge(for_people())
         .merge(of_memory())
         .split_for_parts();
@@ -193,7 +192,7 @@ pub(crate) fn routes() -> Router {
     ];
     let kind = [(CONTENT_TYPE, HeaderValue::from_static("application/json"))];
     router
-        .route("/v1/ws", get(socket::open))
+        .route("/v1/ws", get(websocket::open))
         .route("/openapi.json", get(async move || (kind, json)))
         .route("/docs", get(async move || (page, PAGE)))
 }

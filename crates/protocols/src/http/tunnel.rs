@@ -6,8 +6,8 @@
 
 use super::caller::Connection;
 use super::problem::Problem;
-use super::socket::bounded;
-use crate::gate::Serve;
+use crate::http::v1::websocket::bounded;
+use crate::net::acceptor::Serve;
 use axum::extract::WebSocketUpgrade;
 use axum::extract::ws::{Message, WebSocket};
 use axum::response::Response;

@@ -1,7 +1,7 @@
 //! What a message says, from MQTT's words into the broker's and back.
 
 use super::topic::{QUEUE, swap};
-use crate::said::Describe;
+use crate::publish::Describe;
 use courant::{Header, Properties, Value};
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::{self, Publish};

@@ -8,8 +8,8 @@
 
 mod clients;
 mod deliveries;
-mod greeting;
 mod handler;
+pub(crate) mod handshake;
 mod message;
 mod outlet;
 mod problem;
@@ -21,12 +21,12 @@ mod sys;
 mod topic;
 mod will;
 
-use crate::connection::converse;
-use crate::gate::{Gate, GateOptions, Listening, Serve, Work};
-use crate::large::LargeCommands;
 use crate::native::{Door, NativeOptions};
+use crate::net::acceptor::{Gate, GateOptions, Listening, Serve, Work};
+use crate::net::connection::converse;
+use crate::net::large::LargeCommands;
+use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
-use crate::source::CountedConnection;
 use clients::Clients;
 use courant::Broker;
 use retained::Retained;
@@ -88,11 +88,11 @@ impl Serve for MqttDoor {
         Box::pin(async move {
             let mut carry = Vec::new();
             let from = (source, &mut counted);
-            let greeted = greeting::accept(stream.into_split(), &mut carry, (&self, from));
+            let greeted = handshake::accept(stream.into_split(), &mut carry, (&self, from));
             // What it needs is much, and not needed any more when it is done.
             let greeted = Box::pin(greeted).await;
             let Some(greeted) = greeted else { return };
-            let greeting::Greeted { mut handler, mut reader, writer } = greeted;
+            let handshake::Greeted { mut handler, mut reader, writer } = greeted;
             let user = handler.principal.name.clone();
             converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)).await;
             drop(handler);

@@ -6,8 +6,8 @@ use super::problem::reason_of;
 use super::sys;
 use super::topic::{QUEUE, Wanted, swap};
 use crate::clock;
-use crate::sending::Sending;
-use crate::socket::Writer;
+use crate::net::socket::Writer;
+use crate::net::write_buffer::Sending;
 use courant::{
     Alarm, Cause, Client, Flush, Handle, LiveFormat, LiveMessage, Message, Outlet, Refusal, Tag,
     Verdict,

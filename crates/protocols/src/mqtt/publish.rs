@@ -5,8 +5,8 @@ use super::message::Said;
 use super::problem::{Problem, reason_of};
 use super::saved::state_queue;
 use super::topic::{QUEUE, swap};
-use crate::connection::Batch;
-use crate::said;
+use crate::net::connection::Batch;
+use crate::publish;
 use courant::{
     ALL_TOPICS, Destination, DestinationId, Level, Outgoing, Properties, Published, Refusal, Retry,
     Ticket,
@@ -139,7 +139,7 @@ impl Handler {
         }
         let batch = std::mem::take(batch);
         let messages = batch.messages.iter().map(|(_, outgoing)| *outgoing);
-        said::publish(&mut self.session, messages, &batch.said, self.is_kept);
+        publish::publish(&mut self.session, messages, &batch.said, self.is_kept);
         let done = self.answer(&batch);
         self.session.outbox().flush_news();
         if self.session.forget_destinations() {

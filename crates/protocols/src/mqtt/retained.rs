@@ -5,7 +5,7 @@
 
 use super::message::{Kept, Own, Said, flag, write_properties};
 use super::topic::matches;
-use crate::said::publish_one;
+use crate::publish::publish_one;
 use courant::{
     Broker, BrowsedMessage, Destination, EmbeddedSession, Level, MessageId, Outgoing, Principal,
     Properties, QueueOptions, QueuePolicies, Refusal,

@@ -6,7 +6,7 @@
 
 use super::message::{Own, Said};
 use super::topic::Wanted;
-use crate::said::publish_one;
+use crate::publish::publish_one;
 use courant::limits::VISIBILITY_MS_MAX;
 use courant::{
     Destination, Level, MessageId, Operation, Outgoing, Overflow, Properties, Published,

@@ -10,7 +10,7 @@ use super::retained::Last;
 use super::saved::{self, Note, SavedFilter, state_queue};
 use super::sys;
 use super::topic::{QUEUE, Wanted, matches, pattern};
-use crate::said::publish_one;
+use crate::publish::publish_one;
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
 use courant::{
     ALL_TOPICS, BindTo, Destination, Level, Outgoing, Properties, QueueOptions, QueuePolicies,

@@ -4,9 +4,9 @@
 //! `mqtt/sys`. As long as nobody does, nothing is counted.
 
 use super::MqttDoor;
-use super::greeting::NAMESPACE;
 use super::retained::Space;
 use crate::clock::wall_ms;
+use crate::mqtt::handshake::NAMESPACE;
 use courant::{
     Destination, ExchangeKind, ExchangeOptions, Level, Outgoing, Principal, Properties, Refusal,
     Session, Topology,

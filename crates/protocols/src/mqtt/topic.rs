@@ -1,8 +1,7 @@
 //! Topics and filters. MQTT separates levels by `/`, the broker by `.`: the two are swapped, so
 //! that every name comes back as it went in.
 
-use std::collections::BTreeMap;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// Topics that are queues: `$queue/NAME`.
 pub(super) const QUEUE: &str = "$queue/";

@@ -5,11 +5,11 @@
 
 use super::MqttDoor;
 use super::clients::{Came, Owner};
-use super::greeting::NAMESPACE;
 use super::handler::Handler;
 use super::message::{Kept, Said};
 use super::topic::swap;
-use crate::said::{Describe, publish_one};
+use crate::mqtt::handshake::NAMESPACE;
+use crate::publish::{Describe, publish_one};
 use courant::{
     ALL_TOPICS, Broker, BrowsedMessage, Destination, EmbeddedSession, Header, Level, MessageId,
     Outgoing, Principal, Properties, QueueOptions, QueuePolicies, Refusal, Value,

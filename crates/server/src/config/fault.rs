@@ -143,7 +143,7 @@ fn meant(nearest: Option<&str>) -> String {
 }
 
 /// The known word that looks most like `word`, if one does.
-pub(super) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     /// From here on two words look alike.
     const ALIKE: f64 = 0.75;
     let last = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();

@@ -12,15 +12,15 @@ use crate::encoding;
 const DEPTH_MAX: usize = 64;
 
 /// A parsed file.
-pub(super) struct Parsed {
+pub(crate) struct Parsed {
     /// Its keys; what they mean is not asked.
-    pub(super) table: Vec<(String, Node)>,
+    pub(crate) table: Vec<(String, Node)>,
     /// There is nothing in it, not even a comment.
-    pub(super) is_blank: bool,
+    pub(crate) is_blank: bool,
 }
 
 /// Reads and parses a file.
-pub(super) fn read(path: &Path) -> Result<Parsed, Fault> {
+pub(crate) fn read(path: &Path) -> Result<Parsed, Fault> {
     let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
     let parse = match ending.to_ascii_lowercase().as_str() {
         "toml" => toml,
@@ -78,7 +78,7 @@ fn yaml(text: &str) -> Result<Node, String> {
 }
 
 /// A file as text, at most so long as one may be.
-pub(super) fn text(path: &Path) -> Result<String, Fault> {
+pub(crate) fn text(path: &Path) -> Result<String, Fault> {
     let failed = |reason| Fault::File { path: path.to_owned(), reason };
     let file = std::fs::File::open(path).map_err(failed)?;
     let mut bytes = Vec::new();

@@ -14,16 +14,13 @@
 
 mod environment;
 mod expand;
-mod fault;
+pub(crate) mod fault;
 mod field;
-mod file;
+pub(crate) mod file;
 mod flags;
-pub(crate) mod http_brokers;
-pub(crate) mod mosquitto;
-mod node;
+pub(crate) mod node;
 mod options;
 mod people;
-pub(crate) mod polestar;
 mod settings;
 
 use std::fmt;

@@ -8,7 +8,7 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 
 /// One value of a file.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Node {
+pub(crate) enum Node {
     /// Nothing.
     Null,
     /// Yes or no.
@@ -27,7 +27,7 @@ pub(super) enum Node {
 
 impl Node {
     /// What it is, for a sentence.
-    pub(super) fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Null => "nothing",
             Self::Switch(_) => "yes or no",
@@ -39,7 +39,7 @@ impl Node {
     }
 
     /// A plain value as it would be typed; empty for the others.
-    pub(super) fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         match self {
             Self::Switch(is_on) => is_on.to_string(),
             Self::Whole(number) => number.to_string(),

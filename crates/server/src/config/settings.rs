@@ -5,8 +5,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use courant::memory;
-use courant::{AccessOptions, Limits, Options};
+use courant::{AccessOptions, Limits, Options, memory};
 use courant_protocols::otlp::OtlpOptions;
 use courant_protocols::{
     AmqpOptions, Authorities, Certificate, CertificateError, HttpOptions, MqttOptions,

@@ -4,8 +4,8 @@ use super::{Handler, Slot};
 use crate::amqp::channel::Channel;
 use crate::amqp::problem::{Problem, code};
 use crate::amqp::transaction::Transaction;
-use crate::connection::{Next, Protocol};
-use crate::log::End;
+use crate::net::connection::{Next, Protocol};
+use crate::net::log::End;
 use courant_wire::amqp::method::{self, id};
 use courant_wire::amqp::{Method, MethodId};
 

@@ -1,0 +1,416 @@
+//! Bytes to methods: what need not wait is done as it is read, everything else in its turn.
+
+mod content;
+mod methods;
+
+use super::channel::Channel;
+use super::outlet::{Line, write_close};
+use super::problem::{Ends, Problem, code};
+use super::publish::PublishBatch;
+use crate::consumer::Verdicts;
+use crate::native::Door;
+use crate::net::connection::{Next, Protocol, Stop};
+use crate::net::keepalive::Ahead;
+use crate::net::large::LargeCommands;
+use crate::net::log::End;
+use courant::{Broker, Outbox, Refusal, Session, Verdict};
+use courant_wire::amqp::method::id;
+use courant_wire::amqp::{Frame, FrameKind, Method, MethodId, Read, frame};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Where a client wants no signs of life: longer than any connection lives.
+const NEVER: Duration = Duration::from_hours(87600);
+
+/// A channel of the connection.
+enum Slot {
+    Open(Box<Channel>),
+    /// The client was told that it closes, and has not answered.
+    Closing,
+}
+
+/// The state of one connection.
+pub(super) struct Handler {
+    broker: Broker,
+    /// The connection's own, which exclusive queues go with.
+    session: Session,
+    line: Arc<Line>,
+    /// By their numbers; 0 is never one.
+    channels: Vec<Option<Slot>>,
+    /// The channel whose message waits for room.
+    waiting: Option<u16>,
+    pub(super) user: String,
+    /// Memory for large messages, all connections together.
+    large: LargeCommands,
+    /// Bytes of messages that come in parts.
+    arriving_bytes: usize,
+    /// Whether the client closed the connection, and was answered.
+    pub(super) has_quit: bool,
+}
+
+/// What was read and is not done yet, in order: at most one of the two holds anything.
+#[derive(Default)]
+struct Batches<'a> {
+    publishes: PublishBatch<'a>,
+    /// The channel whose deliveries are settled.
+    settling: u16,
+    verdicts: Verdicts,
+}
+
+/// What came of a frame.
+enum Step {
+    /// It was done, with what followed it: so many bytes.
+    Done(usize),
+    /// It may have to wait, with what followed it: so many bytes.
+    Wait(usize),
+    /// More of what follows it is needed: so many bytes.
+    More(usize),
+    /// It was wrong.
+    Wrong(Problem),
+    /// What came before it ended the connection.
+    Ended(End),
+}
+
+impl From<Problem> for Step {
+    fn from(problem: Problem) -> Self {
+        Self::Wrong(problem)
+    }
+}
+
+/// Where the frame begins that found no room.
+type NoRoomAt = usize;
+
+impl Protocol for Handler {
+    const PINGS_MAX: u32 = 3;
+    const PINGS_ALWAYS: bool = true;
+
+    fn session(&mut self) -> &mut Session {
+        let waiting = self.waiting.and_then(|number| self.channels.get_mut(usize::from(number)));
+        match waiting {
+            Some(Some(Slot::Open(channel))) => &mut channel.session,
+            _ => &mut self.session,
+        }
+    }
+
+    fn take(&mut self, input: &[u8]) -> (usize, Stop) {
+        self.waiting = None;
+        let mut batches = Batches::default();
+        let taken = self.take_all(input, &mut batches);
+        let taken = taken.and_then(|(at, stop)| match self.finish(&mut batches)? {
+            Some(end) => Ok((at, Stop::Close(end))),
+            None => Ok((at, stop)),
+        });
+        self.session.outbox().flush_news();
+        taken.unwrap_or_else(|start| (start, Stop::Room))
+    }
+
+    async fn run(&mut self, command: &[u8]) -> Next {
+        let Read::Frame(frame) = frame::read(command, self.line.agreed.frame_max) else {
+            return Next::Close(End::Disconnected);
+        };
+        if let Some(done) = self.run_content(command, frame).await {
+            let end = done.err().and_then(|it| self.tell((frame.channel, id::PUBLISH), &it));
+            return end.map_or(Next::Go, Next::Close);
+        }
+        let cause = Method::id(frame.payload);
+        let done = match Method::read(frame.payload) {
+            Ok(method) if frame.channel == 0 => match self.of_connection(&method) {
+                Ok(next) => return next,
+                Err(problem) => Err(problem),
+            },
+            Ok(method) => self.of_channel(frame.channel, method).await,
+            Err(error) => Err(error.into()),
+        };
+        let end = done.err().and_then(|problem| self.tell((frame.channel, cause), &problem));
+        end.map_or(Next::Go, Next::Close)
+    }
+
+    fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize {
+        let (mut at, mut first) = (0, 0);
+        while let Read::Frame(frame) =
+            frame::read(carry.get(at..).unwrap_or_default(), self.line.agreed.frame_max)
+        {
+            let size = frame.size();
+            let is_ahead = match frame.kind {
+                FrameKind::Method if Method::id(frame.payload) == id::PUBLISH => false,
+                FrameKind::Header | FrameKind::Body => false,
+                FrameKind::Heartbeat => true,
+                FrameKind::Method => match self.settle_one(frame) {
+                    Some(()) => true,
+                    None => break,
+                },
+            };
+            if is_ahead {
+                carry.drain(at..at + size);
+            } else {
+                at += size;
+                first = if first == 0 { at } else { first };
+            }
+        }
+        first
+    }
+
+    fn pong_ahead(_: &Outbox, input: &[u8]) -> Ahead {
+        match frame::read(input, usize::MAX) {
+            Read::Frame(frame) if frame.kind == FrameKind::Heartbeat => Ahead::Blank(frame.size()),
+            Read::Incomplete(_) => Ahead::Incomplete,
+            _ => Ahead::Other,
+        }
+    }
+
+    fn note_pongs(&mut self, _: u64) {}
+
+    fn ping(&self, outbox: &Outbox) {
+        let mut heartbeat = Vec::new();
+        frame::heartbeat(&mut heartbeat);
+        outbox.notice(&heartbeat);
+    }
+
+    fn refuse(&mut self, refusal: Refusal) {
+        let problem = Problem::about(refusal, "");
+        let _ = self.tell((0, MethodId::default()), &problem);
+    }
+
+    fn ping_every(&self, _: &Door) -> Duration {
+        match self.line.agreed.heartbeat {
+            0 => NEVER,
+            seconds => Duration::from_millis(u64::from(seconds) * 500),
+        }
+    }
+
+    fn congested(&mut self) -> Option<Arc<Outbox>> {
+        let open = self.open_channels().map(|channel| channel.session.outbox());
+        let mut all = open.chain([self.session.outbox()]);
+        all.find(|outbox| outbox.is_congested()).map(Arc::clone)
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.arriving_bytes
+    }
+
+    fn end(&mut self, is_lost: bool) {
+        for slot in std::mem::take(&mut self.channels) {
+            if let Some(Slot::Open(mut channel)) = slot
+                && is_lost
+            {
+                channel.session.close_lost();
+            }
+        }
+        if is_lost {
+            self.session.close_lost();
+        } else {
+            self.session.close();
+        }
+    }
+}
+
+impl Handler {
+    pub(super) fn new(door: &Door, session: Session, line: Arc<Line>, user: String) -> Self {
+        let (broker, large) = (door.gate.broker.clone(), door.large.clone());
+        let (channels, waiting, arriving_bytes) = (Vec::new(), None, 0);
+        let has_quit = false;
+        Self { broker, session, line, channels, waiting, user, large, arriving_bytes, has_quit }
+    }
+
+    fn open_channels(&self) -> impl Iterator<Item = &Channel> {
+        self.channels.iter().filter_map(|slot| match slot {
+            Some(Slot::Open(channel)) => Some(&**channel),
+            _ => None,
+        })
+    }
+
+    fn slot(&mut self, number: u16) -> Option<&mut Slot> {
+        self.channels.get_mut(usize::from(number))?.as_mut()
+    }
+
+    fn channel(&mut self, number: u16) -> Option<&mut Channel> {
+        match self.slot(number)? {
+            Slot::Open(channel) => Some(channel),
+            Slot::Closing => None,
+        }
+    }
+
+    /// Takes what stands at the beginning into the batches, or does it.
+    fn take_all<'a>(
+        &mut self,
+        input: &'a [u8],
+        batches: &mut Batches<'a>,
+    ) -> Result<(usize, Stop), NoRoomAt> {
+        let mut at = 0;
+        loop {
+            let ahead = input.get(at..).unwrap_or_default();
+            let (problem, of, size) = match frame::read(ahead, self.line.agreed.frame_max) {
+                Read::Incomplete(wanted) => return Ok((at, Stop::Incomplete(wanted))),
+                Read::Refused(error) => (error.into(), (0, MethodId::default()), ahead.len()),
+                Read::Frame(frame) => match self.take_frame((ahead, at), frame, batches)? {
+                    Step::Done(bytes) => {
+                        at += bytes;
+                        continue;
+                    }
+                    Step::Wait(bytes) => return Ok((at, Stop::Command(bytes))),
+                    Step::More(wanted) => return Ok((at, Stop::Incomplete(wanted))),
+                    Step::Ended(end) => return Ok((at, Stop::Close(end))),
+                    Step::Wrong(problem) => {
+                        let cause = match frame.kind {
+                            FrameKind::Method => Method::id(frame.payload),
+                            _ => id::PUBLISH,
+                        };
+                        (problem, (frame.channel, cause), frame.size())
+                    }
+                },
+            };
+            // What came before is done before.
+            if let Some(end) = self.finish(batches)? {
+                return Ok((at, Stop::Close(end)));
+            }
+            at += size;
+            if let Some(end) = self.tell(of, &problem) {
+                return Ok((at, Stop::Close(end)));
+            }
+        }
+    }
+
+    fn take_frame<'a>(
+        &mut self,
+        (ahead, at): (&'a [u8], usize),
+        frame: Frame<'a>,
+        batches: &mut Batches<'a>,
+    ) -> Result<Step, NoRoomAt> {
+        if frame.kind == FrameKind::Heartbeat {
+            return Ok(match frame.channel {
+                0 => Step::Done(frame.size()),
+                _ => unexpected("a heartbeat on a channel").into(),
+            });
+        }
+        let id = Method::id(frame.payload);
+        if frame.channel == 0 {
+            return Ok(match frame.kind {
+                FrameKind::Method => Step::Wait(frame.size()),
+                _ => unexpected("a message on channel 0").into(),
+            });
+        }
+        let is_method = frame.kind == FrameKind::Method;
+        let has_room = frame.channel <= self.line.agreed.channel_max;
+        match self.slot(frame.channel) {
+            None if is_method && id == MethodId(20, 10) && has_room => {
+                return Ok(Step::Wait(frame.size()));
+            }
+            None if is_method && id == id::CHANNEL_CLOSE_OK => return Ok(Step::Done(frame.size())),
+            None => {
+                let text = format!("expected 'channel.open' on channel {}", frame.channel);
+                let code = if has_room { code::CHANNEL_ERROR } else { code::NOT_ALLOWED };
+                return Ok(Problem::connection(code, text).into());
+            }
+            // All that was on its way is passed over.
+            Some(Slot::Closing) if is_method && is_close(id) => {
+                return Ok(Step::Wait(frame.size()));
+            }
+            Some(Slot::Closing) => return Ok(Step::Done(frame.size())),
+            Some(Slot::Open(channel)) if channel.arriving.is_some() => {
+                return self.take_part(at, frame, batches);
+            }
+            Some(Slot::Open(_)) => {}
+        }
+        match (frame.kind, id) {
+            (FrameKind::Method, id::PUBLISH) => self.take_publish((ahead, at), frame, batches),
+            (FrameKind::Method, MethodId(60, 80 | 90 | 120)) => {
+                if !batches.publishes.is_empty() || batches.settling != frame.channel {
+                    if let Some(end) = self.finish(batches)? {
+                        return Ok(Step::Ended(end));
+                    }
+                    batches.settling = frame.channel;
+                }
+                let channel = self.channel(frame.channel);
+                let settled = channel.map(|channel| settle(channel, frame, &mut batches.verdicts));
+                Ok(settled.transpose().map_or_else(Step::from, |_| Step::Done(frame.size())))
+            }
+            (FrameKind::Method, _) => Ok(Step::Wait(frame.size())),
+            _ => Ok(unexpected("a part of a message without basic.publish").into()),
+        }
+    }
+
+    /// Does what was batched. Returns why the connection ends, if it does.
+    fn finish(&mut self, batches: &mut Batches<'_>) -> Result<Option<End>, NoRoomAt> {
+        let settling = batches.settling;
+        if !batches.verdicts.all.is_empty()
+            && let Some(channel) = self.channel(settling)
+        {
+            channel.settle(&mut batches.verdicts);
+        }
+        if batches.publishes.is_empty() {
+            return Ok(None);
+        }
+        let number = batches.publishes.channel;
+        let Some(channel) = self.channel(number) else { return Ok(None) };
+        match channel.publish(&mut batches.publishes) {
+            Ok(Ok(())) => Ok(None),
+            Ok(Err(start)) => {
+                self.waiting = Some(number);
+                Err(start)
+            }
+            Err(problem) => {
+                batches.publishes = PublishBatch::default();
+                Ok(self.tell((number, id::PUBLISH), &problem))
+            }
+        }
+    }
+
+    /// Settles what a frame says while a message waits; `None` if it says something else.
+    fn settle_one(&mut self, frame: Frame<'_>) -> Option<()> {
+        if !matches!(Method::id(frame.payload), MethodId(60, 80 | 90 | 120)) {
+            return None;
+        }
+        let channel = self.channel(frame.channel)?;
+        let mut verdicts = Verdicts::default();
+        // What is wrong is said in its turn.
+        settle(channel, frame, &mut verdicts).ok()?;
+        channel.settle(&mut verdicts);
+        Some(())
+    }
+
+    /// Tells the client what is wrong, and ends what that ends. Returns why the connection ends, if
+    /// it does.
+    fn tell(&mut self, (number, cause): (u16, MethodId), problem: &Problem) -> Option<End> {
+        let mut close = Vec::new();
+        if number == 0 || problem.ends == Ends::Connection {
+            write_close(&mut close, 0, problem, cause);
+            self.session.outbox().notice(&close);
+            self.session.outbox().flush();
+            return Some(End::Refused(problem.refusal));
+        }
+        if let Some(slot) = self.channels.get_mut(usize::from(number))
+            && let Some(Slot::Open(mut channel)) = slot.replace(Slot::Closing)
+        {
+            let arrived = channel.arriving.as_ref().map_or(0, |arriving| arriving.body.len());
+            self.arriving_bytes = self.arriving_bytes.saturating_sub(arrived);
+            // Its deliveries are ready again before the client hears of it.
+            channel.session.close();
+            write_close(&mut close, number, problem, cause);
+            channel.session.outbox().notice(&close);
+            channel.session.outbox().flush();
+        }
+        None
+    }
+}
+
+/// Adds what becomes of deliveries.
+fn settle(channel: &mut Channel, frame: Frame<'_>, verdicts: &mut Verdicts) -> Result<(), Problem> {
+    let back = |requeue| if requeue { Verdict::Nack } else { Verdict::Reject };
+    let (tag, is_multiple, verdict) = match Method::read(frame.payload)? {
+        Method::Ack { tag, is_multiple } => (tag, is_multiple, Verdict::Ack),
+        Method::Nack { tag, is_multiple, requeue } => (tag, is_multiple, back(requeue)),
+        Method::Reject { tag, requeue } => (tag, false, back(requeue)),
+        _ => return Ok(()),
+    };
+    channel.add_verdicts((tag, is_multiple), verdict, verdicts).ok_or_else(|| {
+        Problem::channel(code::PRECONDITION_FAILED, format!("unknown delivery tag {tag}"))
+    })
+}
+
+fn is_close(id: MethodId) -> bool {
+    matches!(id, id::CHANNEL_CLOSE | id::CHANNEL_CLOSE_OK)
+}
+
+fn unexpected(what: &str) -> Problem {
+    Problem::connection(code::UNEXPECTED_FRAME, what)
+}

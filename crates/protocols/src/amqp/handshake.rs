@@ -1,0 +1,440 @@
+//! The beginning of a connection: the name of the protocol, the login, what both sides can take,
+//! and the virtual host, which is a namespace. All of it has one deadline.
+
+use crate::amqp::AmqpDoor;
+use crate::amqp::handler::Handler;
+use crate::amqp::outlet::{Agreed, ChannelOutlet, Line, write_close};
+use crate::amqp::problem::{Problem, code};
+use crate::amqp::unsettled::Unsettled;
+use crate::clock::ahead;
+use crate::native::handshake::{Insecure, secure, within};
+use crate::net::connection::read_more;
+use crate::net::log::Stranger;
+use crate::net::socket::{Reader, Writer};
+use crate::net::source::CountedConnection;
+use crate::subscriptions::Subscriptions;
+use courant::{Client, Credentials, Principal, Refusal, Session};
+use courant_wire::amqp::method::{self, id};
+use courant_wire::amqp::{
+    Field, FrameKind, GREETING, Method, MethodId, Read, Table, TableWriter, frame,
+};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+
+/// Bytes of a frame before anything else is agreed: tokens are long.
+const FIRST_FRAME_MAX: usize = 8192;
+/// Channels of a connection.
+const CHANNEL_MAX: u16 = 2047;
+/// Bytes of a frame.
+const FRAME_MAX: u32 = 131_072;
+/// The least that a client may ask for.
+const FRAME_MIN: u32 = 4096;
+/// Seconds between signs of life, unless the client says otherwise.
+const HEARTBEAT: u16 = 60;
+/// What `RabbitMQ`'s clients expect to talk to.
+const RABBITMQ: (&str, &str) = ("RabbitMQ", "3.13.7");
+/// How long the reason may take to reach a client that is not let in.
+const REASON_WITHIN: Duration = Duration::from_secs(2);
+
+/// What a connection that was let in begins with.
+pub(super) struct Greeted {
+    pub(super) handler: Handler,
+    pub(super) reader: Reader,
+    pub(super) writer: Arc<Writer>,
+}
+
+/// Why a connection does not go on.
+#[derive(Debug)]
+enum Parted {
+    /// The client went away.
+    Gone,
+    /// It does not speak this protocol; it is told which one this is.
+    Greeting,
+    /// It is told why, if it can hear that, with the method that brought it about.
+    Problem(Problem, MethodId),
+}
+
+impl From<Problem> for Parted {
+    fn from(problem: Problem) -> Self {
+        Self::Problem(problem, MethodId::default())
+    }
+}
+
+impl From<courant_wire::amqp::WireError> for Parted {
+    fn from(error: courant_wire::amqp::WireError) -> Self {
+        Problem::from(error).into()
+    }
+}
+
+/// What the client said of itself.
+#[derive(Debug, Default)]
+struct About {
+    name: String,
+    user: Option<String>,
+    hears_cancel: bool,
+    hears_blocked: bool,
+    /// Whether it wants to hear why it is not let in.
+    hears_refusal: bool,
+}
+
+/// Opens a connection. `None` if it does not go on.
+pub(super) async fn accept(
+    halves: (OwnedReadHalf, OwnedWriteHalf),
+    carry: &mut Vec<u8>,
+    (door, (source, counted)): (&AmqpDoor, (IpAddr, &mut CountedConnection)),
+) -> Option<Greeted> {
+    let deadline = ahead(door.door.handshake_within);
+    let log = &door.door.gate.log;
+    let (reader, writer) = match secure(halves, deadline, &door.door).await {
+        Ok(halves) => halves,
+        Err(insecure) => {
+            if let Some(Insecure { refused, .. }) = insecure {
+                log.refused(Stranger { source, user: None, client_id: None }, refused.refusal);
+            }
+            return None;
+        }
+    };
+    let writer = Arc::new(writer);
+    let mut greeting = Greeting {
+        door,
+        source,
+        reader,
+        writer,
+        carry,
+        about: About::default(),
+        frame_max: FIRST_FRAME_MAX,
+    };
+    let greeted = within(deadline, &door.door, greeting.run()).await;
+    let parted = match greeted {
+        Ok(Ok((session, line))) => {
+            counted.set_logged_in();
+            let Greeting { reader, writer, about, .. } = greeting;
+            let user = about.user.unwrap_or_default();
+            let handler = Handler::new(&door.door, session, line, user);
+            return Some(Greeted { handler, reader, writer });
+        }
+        Ok(Err(parted)) => parted,
+        Err(refusal) => Problem::about(refusal, "").into(),
+    };
+    greeting.part(parted).await;
+    None
+}
+
+/// A connection that is being opened.
+struct Greeting<'a> {
+    door: &'a AmqpDoor,
+    source: IpAddr,
+    reader: Reader,
+    writer: Arc<Writer>,
+    carry: &'a mut Vec<u8>,
+    about: About,
+    frame_max: usize,
+}
+
+impl Greeting<'_> {
+    async fn run(&mut self) -> Result<(Session, Arc<Line>), Parted> {
+        while self.carry.len() < GREETING.len() {
+            self.read_more().await?;
+        }
+        if !self.carry.starts_with(&GREETING) {
+            return Err(Parted::Greeting);
+        }
+        self.carry.drain(..GREETING.len());
+        self.start().await;
+        let principal = self.log_in().await?;
+        let agreed = self.tune().await?;
+        self.open(&principal, agreed).await
+    }
+
+    async fn read_more(&mut self) -> Result<(), Parted> {
+        match read_more(&mut self.reader, self.carry).await {
+            Ok(1..) => Ok(()),
+            _ => Err(Parted::Gone),
+        }
+    }
+
+    /// Waits for the next method of the connection, and does something with it.
+    async fn method<T>(
+        &mut self,
+        take: impl for<'m> FnOnce(&mut About, Method<'m>) -> Result<T, Problem>,
+    ) -> Result<T, Parted> {
+        loop {
+            match frame::read(self.carry, self.frame_max) {
+                Read::Incomplete(_) => self.read_more().await?,
+                Read::Refused(error) => return Err(error.into()),
+                Read::Frame(frame) if frame.kind == FrameKind::Heartbeat => {
+                    let size = frame.size();
+                    self.carry.drain(..size);
+                }
+                Read::Frame(frame) => {
+                    if frame.kind != FrameKind::Method || frame.channel != 0 {
+                        let text = "the connection is not open yet";
+                        return Err(Problem::connection(code::UNEXPECTED_FRAME, text).into());
+                    }
+                    let cause = Method::id(frame.payload);
+                    let method = Method::read(frame.payload)?;
+                    if let Method::Close { .. } = method {
+                        let mut ok = Vec::new();
+                        method::plain(&mut ok, 0, id::CLOSE_OK);
+                        self.writer.send(&ok).await;
+                        return Err(Parted::Gone);
+                    }
+                    let taken = take(&mut self.about, method);
+                    let size = frame.size();
+                    self.carry.drain(..size);
+                    return taken.map_err(|problem| Parted::Problem(problem, cause));
+                }
+            }
+        }
+    }
+
+    async fn start(&self) {
+        let mut start = Vec::new();
+        let version = env!("CARGO_PKG_VERSION");
+        let (product, says) = if self.door.says_courant { ("Courant", version) } else { RABBITMQ };
+        // Whom a connection shows somebody to be: by a certificate, or by coming from here.
+        let is_external =
+            !self.door.door.gate.broker.has_credentials() || self.writer.certified().is_some();
+        let mechanisms: &[u8] =
+            if is_external { b"PLAIN AMQPLAIN EXTERNAL" } else { b"PLAIN AMQPLAIN" };
+        method::write(&mut start, 0, id::START, |arguments| {
+            let arguments = arguments.u8(0).u8(9).table(|table| {
+                table.table("capabilities", capabilities);
+                let texts = [
+                    ("product", product),
+                    ("version", says),
+                    ("platform", &format!("Courant {version}")),
+                    ("cluster_name", "courant"),
+                    ("copyright", "The authors of Courant"),
+                    ("information", "Courant speaks AMQP 0-9-1 as RabbitMQ does"),
+                ];
+                for (name, text) in texts {
+                    table.add(name, Field::Text(text.as_bytes()));
+                }
+            });
+            arguments.long(mechanisms).long(b"en_US")
+        });
+        self.writer.send(&start).await;
+    }
+
+    async fn log_in(&mut self) -> Result<Arc<Principal>, Parted> {
+        let login = self.method(|about, method| {
+            let Method::StartOk { client, mechanism, response } = method else {
+                return Err(unexpected("start-ok"));
+            };
+            about.read(client);
+            let login = Login::read(mechanism, response)?;
+            about.user.clone_from(&login.user);
+            Ok(login)
+        });
+        let login = login.await?;
+        let broker = &self.door.door.gate.broker;
+        let certified = self.writer.certified();
+        let credentials = match &login {
+            // Everybody on this machine is let in as long as there are no users.
+            _ if !broker.has_credentials() => Credentials::None,
+            Login { user: Some(user), password } => Credentials::Password { user, password },
+            Login { user: None, .. } => {
+                certified.as_deref().map_or(Credentials::None, Credentials::Certificate)
+            }
+        };
+        let principal = broker.login(&credentials, self.source).await;
+        let principal = principal.map_err(|refusal| {
+            let text = format!(
+                "Login was refused using authentication mechanism {}: {}",
+                login.mechanism(),
+                refusal.sentence()
+            );
+            let problem = Problem { refusal, ..Problem::connection(code::ACCESS_REFUSED, text) };
+            Parted::Problem(problem, MethodId(10, 11))
+        })?;
+        self.about.hears_refusal = true;
+        Ok(principal)
+    }
+
+    async fn tune(&mut self) -> Result<Agreed, Parted> {
+        let mut tune = Vec::new();
+        method::write(&mut tune, 0, id::TUNE, |arguments| {
+            arguments.u16(CHANNEL_MAX).u32(FRAME_MAX).u16(HEARTBEAT)
+        });
+        self.writer.send(&tune).await;
+        let agreed = self.method(|about, method| {
+            let Method::TuneOk { channel_max, frame_max, heartbeat } = method else {
+                return Err(unexpected("tune-ok"));
+            };
+            let refuse = |what, wanted: u32, least: u32, most: u32| {
+                let text = format!("{what} {wanted} is not from {least} to {most}");
+                Err(Problem::connection(code::NOT_ALLOWED, text))
+            };
+            if channel_max == 0 || channel_max > CHANNEL_MAX {
+                return refuse("channel_max", channel_max.into(), 1, CHANNEL_MAX.into());
+            }
+            if !(FRAME_MIN..=FRAME_MAX).contains(&frame_max) {
+                return refuse("frame_max", frame_max, FRAME_MIN, FRAME_MAX);
+            }
+            let frame_max = usize::try_from(frame_max).unwrap_or(FIRST_FRAME_MAX);
+            let &mut About { hears_cancel, hears_blocked, .. } = about;
+            Ok(Agreed { channel_max, frame_max, heartbeat, hears_cancel, hears_blocked })
+        });
+        let agreed = agreed.await?;
+        self.frame_max = agreed.frame_max;
+        Ok(agreed)
+    }
+
+    async fn open(
+        &mut self,
+        principal: &Arc<Principal>,
+        agreed: Agreed,
+    ) -> Result<(Session, Arc<Line>), Parted> {
+        let vhost = self.method(|_, method| match method {
+            Method::Open { vhost } => Ok(vhost.to_owned()),
+            _ => Err(unexpected("open")),
+        });
+        let vhost = vhost.await?;
+        let line = Arc::new(Line::new(Arc::clone(&self.writer), agreed));
+        let client = Client {
+            id: self.about.name.as_str().into(),
+            door: "amqp",
+            source: Some(self.source),
+            ..Client::default()
+        };
+        let lists = (Arc::new(Subscriptions::default()), Arc::new(Unsettled::default()));
+        let outlet = ChannelOutlet::new(Arc::clone(&line), 0, lists, client);
+        let user = self.about.user.as_deref().unwrap_or_default();
+        let session = self.door.door.gate.broker.attach(&vhost, principal, Box::new(outlet));
+        let mut session = session.map_err(|refusal| {
+            let text = match refusal {
+                Refusal::NoSuchNamespace => format!("vhost {vhost} not found"),
+                Refusal::NotAllowed => {
+                    format!("access to vhost '{vhost}' refused for user '{user}'")
+                }
+                other => other.explain(&vhost),
+            };
+            let problem = Problem { refusal, ..Problem::connection(code::NOT_ALLOWED, text) };
+            Parted::Problem(problem, MethodId(10, 40))
+        })?;
+        for exchange in ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"] {
+            if session.inspect_exchange(exchange) == Err(Refusal::NoSuchExchange) {
+                session.provide(exchange).await.map_err(|it| Problem::about(it, exchange))?;
+            }
+        }
+        let _ = line.first.set(Arc::downgrade(session.outbox()));
+        let mut ok = Vec::new();
+        method::write(&mut ok, 0, id::OPEN_OK, |arguments| arguments.short(b""));
+        session.outbox().reply(&ok, None);
+        session.outbox().flush();
+        Ok((session, line))
+    }
+
+    /// Says why the connection does not go on.
+    async fn part(&mut self, parted: Parted) {
+        let mut last = Vec::new();
+        match parted {
+            Parted::Gone => return,
+            Parted::Greeting => last.extend_from_slice(&GREETING),
+            Parted::Problem(problem, cause) => {
+                let (user, source) = (self.about.user.as_deref(), self.source);
+                let client_id = (!self.about.name.is_empty()).then_some(&self.about.name[..]);
+                let stranger = Stranger { source, user, client_id };
+                self.door.door.gate.log.refused(stranger, problem.refusal);
+                if self.about.hears_refusal {
+                    write_close(&mut last, 0, &problem, cause);
+                }
+            }
+        }
+        let say = async {
+            self.writer.send(&last).await;
+            // What it goes on to say is read: it would lose our last word otherwise.
+            while !last.is_empty() && self.read_more().await.is_ok() {
+                self.carry.clear();
+            }
+        };
+        let _ = tokio::time::timeout(REASON_WITHIN, say).await;
+        self.writer.close();
+    }
+}
+
+fn capabilities(table: &mut TableWriter<'_>) {
+    for name in [
+        "publisher_confirms",
+        "exchange_exchange_bindings",
+        "basic.nack",
+        "consumer_cancel_notify",
+        "connection.blocked",
+        "consumer_priorities",
+        "authentication_failure_close",
+        "per_consumer_qos",
+        "direct_reply_to",
+    ] {
+        table.add(name, Field::Bool(true));
+    }
+}
+
+fn unexpected(wanted: &str) -> Problem {
+    let text = format!("connection.{wanted} has to come first");
+    Problem::connection(code::COMMAND_INVALID, text)
+}
+
+impl About {
+    fn read(&mut self, client: Table<'_>) {
+        let text = |name| match client.get(name) {
+            Some(Field::Text(text)) => String::from_utf8_lossy(text).into_owned(),
+            _ => String::new(),
+        };
+        self.name = text("connection_name");
+        if self.name.is_empty() {
+            self.name = text("product");
+        }
+        if let Some(Field::Table(capabilities)) = client.get("capabilities") {
+            let can = |name| capabilities.get(name) == Some(Field::Bool(true));
+            self.hears_cancel = can("consumer_cancel_notify");
+            self.hears_blocked = can("connection.blocked");
+            self.hears_refusal = can("authentication_failure_close");
+        }
+    }
+}
+
+/// Who somebody says to be.
+#[derive(Debug)]
+struct Login {
+    /// `None` with the mechanism EXTERNAL: whoever the connection shows it to be.
+    user: Option<String>,
+    password: String,
+}
+
+impl Login {
+    fn read(mechanism: &[u8], response: &[u8]) -> Result<Self, Problem> {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        match mechanism {
+            b"PLAIN" => {
+                // Whom it acts for, the user, the password.
+                let mut parts = response.splitn(3, |byte| *byte == 0);
+                if let (Some(_), Some(user), Some(password)) =
+                    (parts.next(), parts.next(), parts.next())
+                {
+                    return Ok(Self { user: Some(text(user)), password: text(password) });
+                }
+            }
+            b"AMQPLAIN" => {
+                let table = Table::new(response)?;
+                if let (Some(Field::Text(user)), Some(Field::Text(password))) =
+                    (table.get("LOGIN"), table.get("PASSWORD"))
+                {
+                    return Ok(Self { user: Some(text(user)), password: text(password) });
+                }
+            }
+            b"EXTERNAL" => return Ok(Self { user: None, password: String::new() }),
+            other => {
+                let text = format!("there is no mechanism {}", String::from_utf8_lossy(other));
+                return Err(Problem::connection(code::ACCESS_REFUSED, text));
+            }
+        }
+        Err(Problem::connection(code::SYNTAX_ERROR, "the response has no user and password"))
+    }
+
+    fn mechanism(&self) -> &'static str {
+        if self.user.is_some() { "PLAIN" } else { "EXTERNAL" }
+    }
+}

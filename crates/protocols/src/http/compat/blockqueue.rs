@@ -1,0 +1,369 @@
+//! The routes of the broker `BlockQueue`, for its clients: topics with subscribers, each with
+//! messages of its own. Answers are `{"message":"success"}`, perhaps with `data`; errors have
+//! a `message` and an `error`.
+
+use crate::http::caller::Caller;
+use crate::http::input::{Json, Path, Query, duration};
+use crate::http::mailbox::Format;
+use crate::http::message::{Id, Said};
+use crate::http::problem::Problem;
+use crate::http::trace::RequestTrace;
+use crate::http::v1::claim::{Wanted, claim, list, settle, write};
+use crate::http::v1::publish::publish;
+use axum::Router;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{delete, get, post};
+use courant::{
+    AdminAnswer, AdminRequest, BindTo, Collection, Destination, ExchangeKind, ExchangeOptions,
+    Item, Level, ListRequest, LiveMessage, Message, Outgoing, QueueOptions, Refusal, Resource,
+    Session, Tag, Verdict, subscriber_queue,
+};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Messages that a read gives at most.
+const READ_MAX: u32 = 10;
+
+pub(crate) fn routes() -> Router {
+    let subscriber = "/topics/{topic}/subscribers/{subscriber}";
+    Router::new()
+        .route("/topics", get(topics).post(make_topic))
+        .route("/topics/{topic}", delete(delete_topic))
+        .route("/topics/{topic}/messages", post(publish_one))
+        .route("/topics/{topic}/messages/batch", post(publish_many))
+        .route("/topics/{topic}/subscribers", get(status).post(make_subscribers))
+        .route(subscriber, get(read).delete(delete_subscriber))
+        .route(&format!("{subscriber}/messages/batch"), delete(delete_messages))
+        .route(&format!("{subscriber}/messages/{{id}}"), delete(delete_message))
+        .layer(axum::middleware::map_response(in_its_words))
+}
+
+/// What is wrong, in that broker's words.
+async fn in_its_words(response: Response) -> Response {
+    let Some(Problem { title, detail, .. }) = response.extensions().get() else { return response };
+    let words = serde_json::json!({ "error": detail, "message": title });
+    (response.status(), axum::Json(words)).into_response()
+}
+
+#[derive(Serialize)]
+struct Success<T> {
+    message: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<T>,
+}
+
+type Answer<T = ()> = Result<axum::Json<Success<T>>, Problem>;
+
+fn success<T>(data: Option<T>) -> axum::Json<Success<T>> {
+    axum::Json(Success { message: "success", data })
+}
+
+#[derive(Deserialize)]
+struct NewTopic {
+    name: String,
+    #[serde(default)]
+    subscribers: Vec<NewSubscriber>,
+}
+
+#[derive(Deserialize)]
+struct NewSubscriber {
+    name: String,
+    #[serde(default)]
+    option: Options,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Options {
+    max_attempts: Option<u16>,
+    visibility_duration: Option<String>,
+}
+
+impl Options {
+    fn policies(&self) -> Result<QueueOptions, Problem> {
+        let mut policies =
+            QueueOptions { max_attempts: self.max_attempts, ..QueueOptions::default() };
+        if let Some(text) = &self.visibility_duration {
+            let time = duration(text).ok_or_else(|| {
+                Problem::bad(format!("visibility_duration {text:?} is no time such as 5m"))
+            })?;
+            policies.visibility_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        }
+        Ok(policies)
+    }
+}
+
+async fn make_topic(caller: Caller, Json(new): Json<NewTopic>) -> Answer {
+    let mut session = caller.session()?;
+    if session.inspect_exchange(&new.name).is_ok() {
+        let problem = Problem::bad(format!("the topic {} exists", new.name));
+        return Err(problem.with(StatusCode::CONFLICT));
+    }
+    // Nothing is made if one of them cannot be.
+    let policies: Result<Vec<_>, _> =
+        new.subscribers.iter().map(|it| it.option.policies()).collect();
+    let policies = policies?;
+    let options = ExchangeOptions::of(ExchangeKind::Fanout);
+    session.admin(AdminRequest::DeclareExchange(&new.name, options)).await?;
+    subscribe(&mut session, &new.name, &new.subscribers, policies).await?;
+    Ok(success(None))
+}
+
+async fn subscribe(
+    session: &mut Session,
+    topic: &str,
+    subscribers: &[NewSubscriber],
+    policies: Vec<QueueOptions>,
+) -> Result<(), Problem> {
+    for (subscriber, policies) in subscribers.iter().zip(policies) {
+        session
+            .admin(AdminRequest::DeclareSubscriber(topic, &subscriber.name, policies.into()))
+            .await?;
+    }
+    Ok(())
+}
+
+/// A session, if the topic exists.
+fn with_topic(caller: &Caller, topic: &str) -> Result<Session, Problem> {
+    let session = caller.session()?;
+    match session.inspect_exchange(topic) {
+        Ok(()) => Ok(session),
+        Err(Refusal::NoSuchExchange) => Err(Problem::about(Refusal::NoSuchTopic, topic)),
+        Err(refusal) => Err(Problem::about(refusal, topic)),
+    }
+}
+
+async fn make_subscribers(
+    caller: Caller,
+    Path(topic): Path<String>,
+    Json(new): Json<Vec<NewSubscriber>>,
+) -> Answer {
+    let mut session = with_topic(&caller, &topic)?;
+    let policies: Result<Vec<_>, _> = new.iter().map(|it| it.option.policies()).collect();
+    subscribe(&mut session, &topic, &new, policies?).await?;
+    Ok(success(None))
+}
+
+#[derive(Serialize)]
+struct Topic {
+    name: String,
+}
+
+async fn topics(caller: Caller) -> Answer<Vec<Topic>> {
+    let mut session = caller.session()?;
+    let (mut topics, mut after) = (Vec::new(), None::<String>);
+    loop {
+        let mut wanted = ListRequest::new(Collection::Exchanges);
+        (wanted.after, wanted.count) = (after.as_deref(), 1_000);
+        let listed = session.admin(AdminRequest::List(wanted)).await?;
+        let AdminAnswer::Listed(page) = listed else { break };
+        topics.extend(page.items.into_iter().filter_map(|item| match item {
+            Item::Exchange(name, exchange)
+                if exchange.spec.kind == ExchangeKind::Fanout && !name.starts_with("amq.") =>
+            {
+                Some(Topic { name })
+            }
+            _ => None,
+        }));
+        let Some(next) = page.next else { break };
+        after = Some(next);
+    }
+    Ok(success(Some(topics)))
+}
+
+/// Deletes a topic with its subscribers.
+async fn delete_topic(caller: Caller, Path(topic): Path<String>) -> Answer {
+    let mut session = with_topic(&caller, &topic)?;
+    for (name, _) in subscribers(&session, &topic)? {
+        let what = Resource::Subscriber(&topic, &name);
+        let request = AdminRequest::Delete { what, if_empty: false, if_unused: false };
+        session.admin(request).await?;
+    }
+    let what = Resource::Topic(&topic);
+    let request = AdminRequest::Delete { what, if_empty: false, if_unused: false };
+    session.admin(request).await?;
+    Ok(success(None))
+}
+
+/// The names of a topic's subscribers, and of their queues.
+fn subscribers(session: &Session, topic: &str) -> Result<Vec<(String, String)>, Problem> {
+    let of = Some(BindTo::Exchange(topic));
+    let (mut found, mut after) = (Vec::new(), None);
+    loop {
+        let part = session.bindings(of, after.as_ref(), 1_000);
+        let (bindings, next) = part.map_err(|refusal| Problem::about(refusal, topic))?;
+        found.extend(bindings.iter().filter_map(|binding| {
+            let queue = binding.to.as_str();
+            let name = queue.strip_prefix(topic)?.strip_prefix('/')?;
+            Some((name.to_owned(), queue.to_owned()))
+        }));
+        let Some(next) = next else { return Ok(found) };
+        after = Some(next);
+    }
+}
+
+/// How a subscriber is doing.
+#[derive(Serialize)]
+struct Status {
+    name: String,
+    unpublished_message: u64,
+    unacked_message: u64,
+}
+
+async fn status(caller: Caller, Path(topic): Path<String>) -> Answer<Vec<Status>> {
+    let session = with_topic(&caller, &topic)?;
+    let mut all = Vec::new();
+    for (name, queue) in subscribers(&session, &topic)? {
+        // One that was deleted meanwhile is not there any more.
+        let Ok(counts) = session.inspect(&queue) else { continue };
+        let (unpublished_message, unacked_message) = (counts.ready, counts.leased);
+        all.push(Status { name, unpublished_message, unacked_message });
+    }
+    Ok(success(Some(all)))
+}
+
+async fn delete_subscriber(
+    caller: Caller,
+    Path((topic, subscriber)): Path<(String, String)>,
+) -> Answer {
+    let what = Resource::Subscriber(&topic, &subscriber);
+    let request = AdminRequest::Delete { what, if_empty: false, if_unused: false };
+    with_topic(&caller, &topic)?.admin(request).await?;
+    Ok(success(None))
+}
+
+#[derive(Deserialize)]
+struct NewMessage {
+    message: String,
+}
+
+async fn publish_one(
+    caller: Caller,
+    Path(topic): Path<String>,
+    trace: RequestTrace,
+    Json(new): Json<NewMessage>,
+) -> Answer {
+    publish_all(caller, &topic, &trace, &[new]).await
+}
+
+async fn publish_many(
+    caller: Caller,
+    Path(topic): Path<String>,
+    trace: RequestTrace,
+    Json(new): Json<Vec<NewMessage>>,
+) -> Answer {
+    publish_all(caller, &topic, &trace, &new).await
+}
+
+async fn publish_all(
+    caller: Caller,
+    topic: &str,
+    trace: &RequestTrace,
+    new: &[NewMessage],
+) -> Answer {
+    let mut said = Said::default();
+    trace.give_to(&mut said);
+    let headers = said.headers()?;
+    let properties = said.properties(&headers, 0);
+    let mut session = caller.kept_session()?;
+    let to = session.destination(Destination::Topic(topic));
+    let messages = new.iter().map(|new| Outgoing {
+        to,
+        properties: &properties,
+        payload: new.message.as_bytes(),
+        level: Level::Committed,
+        is_durable: true,
+    });
+    let batch: Vec<_> = messages.collect();
+    for outcome in publish(&mut session, &batch).await {
+        outcome.map_err(|refusal| Problem::about(refusal, topic))?;
+    }
+    session.forget_destinations();
+    caller.keep(session);
+    Ok(success(None))
+}
+
+/// Messages as that broker shows them.
+struct Texts;
+
+#[derive(Serialize)]
+struct Text<'a> {
+    id: String,
+    message: &'a str,
+}
+
+impl Format for Texts {
+    fn message(&self, out: &mut Vec<u8>, _: Tag, message: &Message<'_>) {
+        let id = Id::new(message.id, message.lease).to_string();
+        write(out, &Text { id, message: &String::from_utf8_lossy(message.payload) });
+    }
+
+    /// It has no live subscriptions.
+    fn live(&self, _: &mut Vec<u8>, _: Tag, _: &LiveMessage<'_>) {}
+
+    fn live_prefix(&self, _: Tag) -> Vec<u8> {
+        Vec::new()
+    }
+}
+
+#[derive(Deserialize)]
+struct Wait {
+    timeout: Option<String>,
+}
+
+async fn read(
+    caller: Caller,
+    Path((topic, subscriber)): Path<(String, String)>,
+    Query(Wait { timeout }): Query<Wait>,
+) -> Result<Response, Problem> {
+    with_topic(&caller, &topic)?;
+    let wait = match &timeout {
+        Some(text) => duration(text)
+            .ok_or_else(|| Problem::bad(format!("timeout {text:?} is no time such as 5s")))?,
+        None => Duration::ZERO,
+    };
+    let queue = subscriber_queue(&topic, &subscriber);
+    let wanted = Wanted { wait, count: READ_MAX, lease_ms: None };
+    let claimed = claim(&caller, &queue, wanted, Arc::new(Texts)).await;
+    let claimed = claimed.map_err(|problem| unknown(problem, &subscriber))?;
+    Ok(list("{\"message\":\"success\",\"data\":[", &claimed, "]}"))
+}
+
+/// A queue that does not exist is a subscriber that does not.
+fn unknown(problem: Problem, subscriber: &str) -> Problem {
+    if problem.number == Refusal::NoSuchQueue.number() {
+        return Problem::about(Refusal::NoSuchSubscriber, subscriber);
+    }
+    problem
+}
+
+async fn delete_message(
+    caller: Caller,
+    Path((topic, subscriber, id)): Path<(String, String, String)>,
+) -> Answer {
+    acknowledge(caller, (&topic, &subscriber), &[Id::parse(&id)?]).await
+}
+
+async fn delete_messages(
+    caller: Caller,
+    Path((topic, subscriber)): Path<(String, String)>,
+    Json(ids): Json<Vec<Id>>,
+) -> Answer {
+    acknowledge(caller, (&topic, &subscriber), &ids).await
+}
+
+async fn acknowledge(caller: Caller, (topic, name): (&str, &str), ids: &[Id]) -> Answer {
+    let mut session = with_topic(&caller, topic)?;
+    let queue = subscriber_queue(topic, name);
+    let results = settle(&mut session, &queue, ids, (Verdict::Ack, "")).await;
+    let results = results.map_err(|problem| unknown(problem, name))?;
+    session.sync_settles().await?;
+    // One that is gone already is what was asked for.
+    let failed = results.into_iter().filter_map(Result::err);
+    match failed.into_iter().find(|refusal| *refusal != Refusal::NoSuchMessage) {
+        Some(refusal) => Err(Problem::about(refusal, &queue)),
+        None => Ok(success(None)),
+    }
+}

@@ -1,0 +1,223 @@
+//! The routes of the broker `pub-sub`, for its clients: exchanges, queues, bindings, publishing,
+//! and a WebSocket that shows what comes into a queue. Answers are empty.
+
+use crate::http::caller::Caller;
+use crate::http::input::{self, Json};
+use crate::http::mailbox::{Format, LiveFrames, Mailbox};
+use crate::http::message::{Said, payload};
+use crate::http::problem::Problem;
+use crate::http::trace::RequestTrace;
+use crate::http::v1::claim::write;
+use crate::http::v1::publish::publish;
+use crate::http::v1::websocket::{Listener, bounded, run};
+use axum::Router;
+use axum::extract::WebSocketUpgrade;
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::{get, post};
+use courant::{
+    AdminRequest, BindingRule, Destination, ExchangeKind, ExchangeOptions, Level, LiveMessage,
+    Message, Outgoing, QueueOptions, Refusal, Resource, Session, SubscribeOptions, Subscribed, Tag,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+const JSON: &str = "application/json";
+
+pub(crate) fn routes() -> Router {
+    Router::new()
+        .route("/exchanges", post(make_exchange))
+        .route("/queues", post(make_queue))
+        .route("/bindings", post(make_binding))
+        .route("/publish", post(publish_one))
+        .route("/ws", get(open))
+}
+
+#[derive(Deserialize)]
+struct NewExchange {
+    name: String,
+    #[serde(rename = "type")]
+    kind: String,
+}
+
+async fn make_exchange(
+    caller: Caller,
+    Json(new): Json<NewExchange>,
+) -> Result<StatusCode, Problem> {
+    let word = new.kind.to_ascii_lowercase();
+    let kind = ExchangeKind::from_word(&word);
+    let kind = kind.ok_or_else(|| Problem::bad("type is fanout or direct"))?;
+    let request = AdminRequest::DeclareExchange(&new.name, ExchangeOptions::of(kind));
+    caller.session()?.admin(request).await?;
+    Ok(StatusCode::OK)
+}
+
+#[derive(Deserialize)]
+struct NewQueue {
+    name: String,
+    #[serde(default)]
+    durable: bool,
+}
+
+async fn make_queue(caller: Caller, Json(new): Json<NewQueue>) -> Result<StatusCode, Problem> {
+    let policies = QueueOptions { durable: new.durable, ..QueueOptions::default() };
+    caller.session()?.admin(AdminRequest::DeclareQueue(&new.name, policies.into())).await?;
+    Ok(StatusCode::OK)
+}
+
+#[derive(Deserialize)]
+struct NewBinding {
+    exchange_name: String,
+    queue_name: String,
+    #[serde(default)]
+    key: String,
+}
+
+async fn make_binding(caller: Caller, Json(new): Json<NewBinding>) -> Result<StatusCode, Problem> {
+    let from = Resource::Exchange(&new.exchange_name);
+    let rule = BindingRule::Key(new.key.as_bytes());
+    let request = AdminRequest::Bind(from, Resource::Queue(&new.queue_name), rule);
+    caller.session()?.admin(request).await?;
+    Ok(StatusCode::OK)
+}
+
+#[derive(Deserialize)]
+struct NewMessage {
+    exchange_name: String,
+    #[serde(default)]
+    key: String,
+    payload: Option<Box<RawValue>>,
+}
+
+/// Text is kept as it is, so that other doors see it like that; anything else as its JSON.
+async fn publish_one(
+    caller: Caller,
+    trace: RequestTrace,
+    Json(new): Json<NewMessage>,
+) -> Result<StatusCode, Problem> {
+    let is_text = new.payload.as_ref().is_some_and(|payload| payload.get().starts_with('"'));
+    let mut said = Said { content_type: (!is_text).then(|| JSON.to_owned()), ..Said::default() };
+    let payload = match new.payload.as_deref() {
+        Some(given) => payload(Some(given), None)?,
+        None => b"null".to_vec(),
+    };
+    let mut session = caller.kept_session()?;
+    let to = session.destination(Destination::Exchange(&new.exchange_name, new.key.as_bytes()));
+    trace.give_to(&mut said);
+    let headers = said.headers()?;
+    let properties = said.properties(&headers, 0);
+    let (level, is_durable) = (Level::Committed, true);
+    let message = Outgoing { to, properties: &properties, payload: &payload, level, is_durable };
+    let outcome = publish(&mut session, &[message]).await.pop().unwrap_or(Err(Refusal::Closing));
+    outcome.map_err(|refusal| Problem::about(refusal, &new.exchange_name))?;
+    session.forget_destinations();
+    caller.keep(session);
+    Ok(StatusCode::OK)
+}
+
+/// Messages as that broker shows them.
+#[derive(Default)]
+struct Updates {
+    /// Numbers them, beside the time at which the socket was opened.
+    next: AtomicU64,
+    since_ms: u64,
+}
+
+#[derive(Serialize)]
+struct Update<'a> {
+    unique_id: String,
+    body: Body<'a>,
+    /// Not in use.
+    #[serde(rename = "TTL")]
+    ttl: u64,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Body<'a> {
+    Json(&'a RawValue),
+    Text(&'a str),
+}
+
+impl Format for Updates {
+    /// It has live subscriptions only.
+    fn message(&self, _: &mut Vec<u8>, _: Tag, _: &Message<'_>) {}
+
+    fn live(&self, out: &mut Vec<u8>, _: Tag, message: &LiveMessage<'_>) {
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let text = String::from_utf8_lossy(message.payload);
+        let is_json = message.properties.content_type == Some(JSON);
+        let json = is_json.then(|| serde_json::from_str(&text).ok()).flatten();
+        let body = json.map_or(Body::Text(&text), Body::Json);
+        write(out, &Update { unique_id: format!("{}-{number}", self.since_ms), body, ttl: 0 });
+    }
+
+    fn live_prefix(&self, _: Tag) -> Vec<u8> {
+        b"p".to_vec()
+    }
+}
+
+#[derive(Deserialize)]
+struct Asked {
+    #[serde(rename = "type")]
+    kind: String,
+    payload: AskedOf,
+}
+
+#[derive(Deserialize)]
+struct AskedOf {
+    queue_name: String,
+}
+
+struct Client {
+    caller: Caller,
+    session: Session,
+    updates: Arc<Updates>,
+    next_tag: Tag,
+}
+
+async fn open(caller: Caller, upgrade: WebSocketUpgrade) -> Result<Response, Problem> {
+    let clock = caller.session()?;
+    let updates = Arc::new(Updates { next: AtomicU64::new(1), since_ms: clock.now_ms() });
+    let (mailbox, outlet) = Mailbox::new(Arc::clone(&updates), caller.client());
+    let session = caller.attach(outlet)?;
+    let mut client = Client { caller, session, updates, next_tag: 0 };
+    Ok(bounded(upgrade).on_upgrade(|socket| async move {
+        run(socket, &mailbox, &mut client).await;
+    }))
+}
+
+impl Listener for Client {
+    async fn hear(&mut self, text: &[u8]) {
+        if let Err(problem) = self.subscribe(text).await {
+            let mut out = Vec::new();
+            crate::http::mailbox::frame(&mut out, |out| write(out, &problem));
+            self.session.outbox().reply(&out, None);
+            self.session.outbox().flush();
+        }
+    }
+
+    async fn stopped(&self) {
+        self.caller.connection.door.gate.stopped().await;
+    }
+}
+
+impl Client {
+    /// Shows what comes into a queue from now on; the queue keeps it.
+    async fn subscribe(&mut self, text: &[u8]) -> Result<(), Problem> {
+        let asked: Asked = input::parse(text)?;
+        if !asked.kind.eq_ignore_ascii_case("SUBSCRIBE") {
+            return Err(Problem::bad("type is SUBSCRIBE"));
+        }
+        let queue = &asked.payload.queue_name;
+        let frames = Arc::new(LiveFrames::new(Arc::clone(&self.updates), 0));
+        let tag = self.next_tag;
+        let to = Subscribed::Copies(queue, frames);
+        let begun = self.session.subscribe(to, tag, SubscribeOptions::default()).await;
+        begun.map_err(|refusal| Problem::about(refusal, queue))?;
+        self.next_tag += 1;
+        Ok(())
+    }
+}

@@ -1,0 +1,308 @@
+//! Claiming messages and settling them. A claim outlives its connection, and a message can be
+//! settled after a restart: by its queue and its id.
+
+use crate::http::caller::Caller;
+use crate::http::input::{Json, Path, Query, Time};
+use crate::http::mailbox::{Format, Mailbox, frames};
+use crate::http::message::{Id, Received, received, received_live};
+use crate::http::problem::Problem;
+use crate::http::schema;
+use axum::http::HeaderValue;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use courant::limits::{VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
+use courant::{
+    Lease, LiveMessage, Message, MessageId, Refusal, Session, Settling, SubscribeOptions,
+    Subscribed, Tag, Verdict,
+};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use utoipa::{IntoParams, ToSchema};
+
+/// Longest wait for a message.
+const WAIT_MAX: Duration = Duration::from_mins(5);
+/// Most messages in one answer.
+const CLAIM_MAX: u32 = 1_000;
+/// Bytes of messages in one answer, unless a single one has more.
+const CLAIM_BYTES_MAX: u64 = 8 << 20;
+/// Longest time that a message waits: a hundred years. Whoever says more gets that.
+const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3600 * 1000;
+/// Most messages that one request settles.
+pub(crate) const SETTLE_MAX: usize = 10_000;
+
+/// What is asked of a queue.
+pub(crate) struct Wanted {
+    pub(crate) wait: Duration,
+    pub(crate) count: u32,
+    pub(crate) lease_ms: Option<u64>,
+}
+
+/// Claims messages of a queue, as frames of a format. Waits until there is one, or for so long.
+/// What is claimed stays open when the connection ends; what was not sent goes back at once.
+pub(crate) async fn claim(
+    caller: &Caller,
+    queue: &str,
+    wanted: Wanted,
+    format: Arc<impl Format>,
+) -> Result<Vec<u8>, Problem> {
+    let (mailbox, outlet) = Mailbox::new(format, caller.client());
+    let mut session = caller.attach(outlet)?;
+    let options = SubscribeOptions {
+        settling: Settling::Manual,
+        credit: wanted.count,
+        credit_bytes: Some(CLAIM_BYTES_MAX),
+        visibility_ms: wanted.lease_ms,
+    };
+    let begun = session.subscribe(Subscribed::Claim(queue), 0, options).await;
+    begun.map_err(|refusal| Problem::about(refusal, queue))?;
+    session.begin_deliveries();
+    tokio::select! {
+        () = mailbox.filled() => {}
+        () = tokio::time::sleep(wanted.wait.min(WAIT_MAX)) => {}
+        () = caller.connection.door.gate.stopped() => {}
+    }
+    // One that was deleted meanwhile has ended already.
+    let _ = session.unsubscribe(0);
+    let claimed = mailbox.take_rest(&session).await;
+    if claimed.is_empty()
+        && let Some(refusal) = session.outbox().refusal().filter(|it| *it != Refusal::Closing)
+    {
+        return Err(Problem::about(refusal, queue));
+    }
+    session.leave();
+    Ok(claimed)
+}
+
+/// Settles messages of a queue, and waits until that is on disk.
+pub(crate) async fn settle(
+    session: &mut Session,
+    queue: &str,
+    ids: &[Id],
+    verdict: (Verdict, &str),
+) -> Result<Vec<Result<(), Refusal>>, Problem> {
+    let messages: Vec<_> = ids.iter().map(|id| id.parts()).collect();
+    let settled = session.settle_in_saying(queue, &messages, verdict).await;
+    settled.map_err(|refusal| Problem::about(refusal, queue))
+}
+
+/// Messages as objects.
+pub(crate) struct Objects;
+
+impl Format for Objects {
+    fn message(&self, out: &mut Vec<u8>, _: Tag, message: &Message<'_>) {
+        received(message, |shown| write(out, &shown));
+    }
+
+    fn live(&self, out: &mut Vec<u8>, _: Tag, message: &LiveMessage<'_>) {
+        received_live(message, |shown| write(out, &shown));
+    }
+
+    fn live_prefix(&self, _: Tag) -> Vec<u8> {
+        b"o".to_vec()
+    }
+}
+
+/// Appends something as JSON.
+pub(crate) fn write(out: &mut Vec<u8>, what: &impl Serialize) {
+    let start = out.len();
+    if serde_json::to_writer(&mut *out, what).is_err() {
+        out.truncate(start);
+    }
+}
+
+/// An answer in JSON: `before`, the frames with commas between them, `behind`.
+pub(crate) fn list(before: &str, claimed: &[u8], behind: &str) -> Response {
+    let mut json = Vec::with_capacity(before.len() + claimed.len() + behind.len());
+    json.extend_from_slice(before.as_bytes());
+    for (place, frame) in frames(claimed).enumerate() {
+        if place > 0 {
+            json.push(b',');
+        }
+        json.extend_from_slice(frame);
+    }
+    json.extend_from_slice(behind.as_bytes());
+    let kind = HeaderValue::from_static("application/json");
+    ([(CONTENT_TYPE, kind)], json).into_response()
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct HowToClaim {
+    /// How long to wait for a message, as in `20s`; at most five minutes.
+    #[param(schema_with = schema::wait, required = false)]
+    timeout: Option<Time>,
+    /// Most messages to claim.
+    #[param(nullable = false, minimum = 1, maximum = 1000, default = 1)]
+    max: Option<u32>,
+    /// How long they are claimed for, as in `30s`; the queue's `visibility` if it is not said.
+    #[param(schema_with = schema::lease, required = false)]
+    lease: Option<Time>,
+}
+
+/// Messages that were claimed.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Claimed<'a> {
+    /// None, if none came in time.
+    messages: Vec<Received<'a>>,
+}
+
+/// Claim messages
+///
+/// Waits until there is one. Who claims messages has to settle them within their lease, over
+/// whatever connection; else others get them.
+#[utoipa::path(
+    post, path = "/v1/queues/{queue}/claim", tag = "messages",
+    params(("queue" = String, Path, description = "Name of the queue"), HowToClaim),
+    responses(
+        (status = 200, body = Claimed),
+        (status = "default", response = crate::http::openapi::Refusals)
+    )
+)]
+pub(crate) async fn claim_some(
+    caller: Caller,
+    Path(queue): Path<String>,
+    Query(how): Query<HowToClaim>,
+) -> Result<Response, Problem> {
+    let count = how.max.unwrap_or(1);
+    if !(1..=CLAIM_MAX).contains(&count) {
+        return Err(Problem::bad(format!("max is a number from 1 to {CLAIM_MAX}")));
+    }
+    let wait = how.timeout.map_or(Duration::ZERO, |time| time.0);
+    let wanted = Wanted { wait, count, lease_ms: how.lease.map(Time::ms) };
+    let claimed = claim(&caller, &queue, wanted, Arc::new(Objects)).await?;
+    Ok(list("{\"messages\":[", &claimed, "]}"))
+}
+
+/// Messages to be settled, by the ids that came with them.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Verdicts {
+    /// Handled: they leave the queue.
+    #[schema(schema_with = schema::ids, required = false)]
+    ack: Vec<Id>,
+    /// Not handled: they are delivered again, and it counts as a failed attempt.
+    #[schema(schema_with = schema::ids, required = false)]
+    nack: Vec<Id>,
+    /// To be handled later: they are delivered again after `delay`, and that is no failed attempt.
+    #[schema(schema_with = schema::ids, required = false)]
+    snooze: Vec<Id>,
+    /// When those in `nack` and `snooze` are delivered again; the queue's policies say when those
+    /// in `nack` are, if it is not said.
+    #[schema(schema_with = schema::delay, required = false)]
+    delay: Option<Time>,
+    /// Why those in `nack` and `reject` were not handled; kept with them, up to 512 bytes.
+    #[schema(schema_with = schema::some_text, required = false)]
+    reason: Option<String>,
+    /// Not to be handled: they become dead letters, or leave the queue and are counted.
+    #[schema(schema_with = schema::ids, required = false)]
+    reject: Vec<Id>,
+    /// Still in work: their lease begins again.
+    #[schema(schema_with = schema::ids, required = false)]
+    extend: Vec<Id>,
+    /// How long the lease of those is from now on.
+    #[schema(schema_with = schema::new_lease, required = false)]
+    lease: Option<Time>,
+}
+
+/// What became of them.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Settled {
+    /// How many were settled, or extended.
+    settled: usize,
+    /// Those that were not.
+    refused: Vec<NotSettled>,
+}
+
+/// A message that was not settled, and why.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct NotSettled {
+    /// As it was sent.
+    #[schema(value_type = String)]
+    id: Id,
+    /// Why.
+    problem: Problem,
+}
+
+impl NotSettled {
+    pub(crate) fn new(id: MessageId, refusal: Refusal) -> Self {
+        let id = Id::new(id, Lease::NONE);
+        let problem = Problem::about(refusal, &id.to_string());
+        Self { id, problem }
+    }
+}
+
+/// Settle messages
+///
+/// Whoever may consume from the queue may settle its messages, claimed or not, over any connection.
+/// The answer comes when it is on disk.
+#[utoipa::path(
+    post, path = "/v1/queues/{queue}/settle", tag = "messages",
+    params(("queue" = String, Path, description = "Name of the queue")),
+    request_body = Verdicts,
+    responses(
+        (status = 200, body = Settled),
+        (status = "default", response = crate::http::openapi::Refusals)
+    )
+)]
+pub(crate) async fn settle_some(
+    caller: Caller,
+    Path(queue): Path<String>,
+    Json(verdicts): Json<Verdicts>,
+) -> Result<axum::Json<Settled>, Problem> {
+    let Verdicts { ack, nack, reject, extend, lease, snooze, delay, reason } = verdicts;
+    let delay = delay.map(|delay| delay.ms().min(DELAY_MS_MAX));
+    let reason = reason.unwrap_or_default();
+    if ack.len() + nack.len() + reject.len() + extend.len() + snooze.len() > SETTLE_MAX {
+        return Err(Problem::bad(format!("settle at most {SETTLE_MAX} messages at a time")));
+    }
+    let lease = lease.map(Time::ms);
+    if lease.is_some_and(|ms| !(VISIBILITY_MS_MIN..=VISIBILITY_MS_MAX).contains(&ms)) {
+        return Err(Problem::bad("lease is a time from 100ms to 12h"));
+    }
+    let mut session = caller.kept_session()?;
+    let mut answer = Settled { settled: 0, refused: Vec::new() };
+    for (ids, verdict) in [
+        (ack, Verdict::Ack),
+        (nack, delay.map_or(Verdict::Nack, Verdict::NackFor)),
+        (snooze, Verdict::Snooze(delay.unwrap_or_default())),
+        (reject, Verdict::Reject),
+        (extend, Verdict::Extend(lease)),
+    ] {
+        let results = settle(&mut session, &queue, &ids, (verdict, &reason)).await?;
+        for (id, result) in ids.into_iter().zip(results) {
+            match result {
+                Ok(()) => answer.settled += 1,
+                Err(refusal) => {
+                    let problem = Problem::about(refusal, &id.to_string());
+                    answer.refused.push(NotSettled { id, problem });
+                }
+            }
+        }
+    }
+    session.sync_settles().await?;
+    caller.keep(session);
+    Ok(axum::Json(answer))
+}
+
+/// Acknowledge a message
+#[utoipa::path(
+    delete, path = "/v1/queues/{queue}/messages/{id}", tag = "messages",
+    params(
+        ("queue" = String, Path, description = "Name of the queue"),
+        ("id" = String, Path, description = "The id that came with the message")
+    ),
+    responses((status = 204), (status = "default", response = crate::http::openapi::Refusals))
+)]
+pub(crate) async fn acknowledge(
+    caller: Caller,
+    Path((queue, id)): Path<(String, String)>,
+) -> Result<axum::http::StatusCode, Problem> {
+    let mut session = caller.session()?;
+    let results = settle(&mut session, &queue, &[Id::parse(&id)?], (Verdict::Ack, "")).await?;
+    if let Some(Err(refusal)) = results.first() {
+        return Err(Problem::about(*refusal, &id));
+    }
+    session.sync_settles().await?;
+    Ok(axum::http::StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,15 @@
+//! The routes under `/v1` and their JSON.
+
+pub(crate) mod browse;
+pub(crate) mod claim;
+pub(crate) mod commit;
+pub(crate) mod dead_letters;
+pub(crate) mod overview;
+pub(crate) mod publish;
+pub(crate) mod resources;
+pub(crate) mod rewind;
+pub(crate) mod schedules;
+pub(crate) mod search;
+pub(crate) mod sse;
+pub(crate) mod view;
+pub(crate) mod websocket;

@@ -1,0 +1,115 @@
+//! Lists of queues, also searched and sorted.
+
+use crate::http::caller::Caller;
+use crate::http::input::Query;
+use crate::http::openapi::Refusals;
+use crate::http::problem::Problem;
+use crate::http::v1::resources::{Page, Place, count, list, no_page};
+use crate::http::v1::view::Queue;
+use axum::Json as Answer;
+use courant::{Collection, Find, SortBy};
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+
+/// Which queues are listed, and in which order.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct Listing {
+    /// `next` of the page before.
+    #[param(nullable = false)]
+    after: Option<String>,
+    /// At most how many.
+    #[param(nullable = false, minimum = 1, maximum = 1000, default = 100)]
+    count: Option<usize>,
+    /// Only those with this text in their names, in large or small letters.
+    #[param(nullable = false)]
+    search: Option<String>,
+    /// By what they are sorted.
+    #[param(nullable = false, inline)]
+    sort: Option<Sort>,
+    /// The highest first.
+    #[serde(default)]
+    #[param(required = false)]
+    descending: bool,
+}
+
+/// By what queues are sorted.
+#[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Sort {
+    /// Their names.
+    Name,
+    /// Messages that wait for a consumer.
+    Ready,
+    /// Messages that are delivered and not settled.
+    Open,
+    /// Bytes of all of them.
+    Bytes,
+    /// How long a message has waited.
+    Oldest,
+    /// Messages published a second.
+    Published,
+    /// Messages delivered a second.
+    Delivered,
+}
+
+impl From<Sort> for SortBy {
+    fn from(sort: Sort) -> Self {
+        match sort {
+            Sort::Name => Self::Name,
+            Sort::Ready => Self::Ready,
+            Sort::Open => Self::Open,
+            Sort::Bytes => Self::Bytes,
+            Sort::Oldest => Self::Oldest,
+            Sort::Published => Self::Published,
+            Sort::Delivered => Self::Delivered,
+        }
+    }
+}
+
+/// List queues
+///
+/// With `search`, `sort` or `descending` the counts are up to ten seconds old, and a page may show
+/// again what has moved meanwhile.
+#[utoipa::path(
+    get, path = "/v1/queues", tag = "lists",
+    params(Listing),
+    responses((status = 200, body = Page<Queue>), (status = "default", response = Refusals))
+)]
+pub(crate) async fn list_queues(
+    caller: Caller,
+    Query(search): Query<Listing>,
+) -> Result<Answer<Page<Queue>>, Problem> {
+    if search.search.is_some() || search.sort.is_some() || search.descending {
+        return find_queues(&caller, &search);
+    }
+    let place = Place { after: search.after, count: search.count, of: None };
+    let Answer(mut page) = list::<Queue>(&caller, Collection::Queues, &place).await?;
+    let view = caller.session()?.view()?;
+    page.items = page.items.into_iter().map(|queue| queue.seen_in(&view)).collect();
+    Ok(Answer(page))
+}
+
+fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Answer<Page<Queue>>, Problem> {
+    let count = count(wanted.count)?.unwrap_or(100);
+    let skip = wanted.after.as_deref().map(str::parse).transpose();
+    let skip: usize = skip.map_err(|_| no_page())?.unwrap_or(0);
+    let session = caller.session()?;
+    let view = session.view()?;
+    let (found, total) = view.find(&Find {
+        search: wanted.search.as_deref().unwrap_or_default(),
+        sort: wanted.sort.map(SortBy::from).unwrap_or_default(),
+        descending: wanted.descending,
+        skip,
+        count,
+    });
+    let behind = skip.saturating_add(found.len());
+    let items = found.into_iter().filter_map(|found| {
+        // One that is gone meanwhile is left out. The counts are those that it is sorted by.
+        let mut queue = session.queue(found.name.as_str()).ok()?;
+        queue.counts = found.counts;
+        Some(Queue::new(found.name.to_string(), &queue).seen_in(&view))
+    });
+    let next = (behind < total).then(|| behind.to_string());
+    Ok(Answer(Page { items: items.collect(), next, total: Some(total) }))
+}

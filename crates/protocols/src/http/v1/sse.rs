@@ -1,0 +1,188 @@
+//! Server-Sent Events: messages as they come, for browsers' `EventSource` and for `curl -N`.
+//!
+//! A live stream has no ids: what is missed is missed. That of a named subscriber has: a client
+//! that comes back says which event it had last, which acknowledges everything up to there, and
+//! goes on behind it. A browser does so by itself, so a stream that has sent as many messages as
+//! may be unacknowledged ends, and the next one begins.
+
+use crate::http::caller::{Caller, Connection};
+use crate::http::input::{Path, Query};
+use crate::http::mailbox::{Format, LiveFrames, Mailbox, frames};
+use crate::http::message::{Id, received, received_live};
+use crate::http::openapi::Refusals;
+use crate::http::problem::Problem;
+use crate::http::v1::claim::write;
+use axum::body::{Body, Bytes};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use axum::response::{IntoResponse, Response};
+use courant::limits::VISIBILITY_MS_MAX;
+use courant::{
+    Lease, LiveMessage, Message, Session, SubscribeOptions, Subscribed, Tag, subscriber_queue,
+};
+use serde::Deserialize;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use utoipa::IntoParams;
+
+/// A stream on which nothing happens says so as often: proxies close those that are silent.
+const COMMENT_EVERY: Duration = Duration::from_secs(15);
+/// Messages that a stream of a named subscriber sends before it ends.
+const UNACKNOWLEDGED_MAX: u32 = 1_000;
+/// What a browser says when it comes back.
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// Messages as events.
+struct Events;
+
+impl Format for Events {
+    fn message(&self, out: &mut Vec<u8>, _: Tag, message: &Message<'_>) {
+        out.extend_from_slice(b"id: ");
+        out.extend_from_slice(Id::new(message.id, Lease::NONE).to_string().as_bytes());
+        out.extend_from_slice(b"\ndata: ");
+        received(message, |shown| write(out, &shown));
+        out.extend_from_slice(b"\n\n");
+    }
+
+    fn live(&self, out: &mut Vec<u8>, _: Tag, message: &LiveMessage<'_>) {
+        out.extend_from_slice(b"data: ");
+        received_live(message, |shown| write(out, &shown));
+        out.extend_from_slice(b"\n\n");
+    }
+
+    fn live_prefix(&self, _: Tag) -> Vec<u8> {
+        b"e".to_vec()
+    }
+}
+
+/// A stream as its body is read.
+struct Stream {
+    mailbox: Mailbox,
+    /// Held as long as the client listens.
+    _session: Session,
+    connection: Arc<Connection>,
+    taken: Vec<u8>,
+    /// How many more messages it sends.
+    left: Option<u32>,
+}
+
+impl Stream {
+    /// The next bytes; `None` at the end.
+    async fn next(&mut self) -> Option<Bytes> {
+        if self.left == Some(0) {
+            return None;
+        }
+        self.taken.clear();
+        let taken = tokio::select! {
+            taken = self.mailbox.take(&mut self.taken) => taken,
+            () = tokio::time::sleep(COMMENT_EVERY) => return Some(Bytes::from_static(b":\n\n")),
+            () = self.connection.door.gate.stopped() => return None,
+        };
+        taken.ok()?;
+        let mut events = Vec::with_capacity(self.taken.len());
+        for frame in frames(&self.taken) {
+            events.extend_from_slice(frame);
+            self.left = self.left.map(|left| left.saturating_sub(1));
+        }
+        Some(events.into())
+    }
+
+    fn answer(self) -> Response {
+        let stream = futures_util::stream::unfold(self, |mut stream| async move {
+            stream.next().await.map(|bytes| (Ok::<_, Infallible>(bytes), stream))
+        });
+        let headers = [
+            (CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
+            (CACHE_CONTROL, HeaderValue::from_static("no-cache")),
+            // Some proxies keep what they pass on until they have more.
+            (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")),
+        ];
+        (headers, Body::from_stream(stream)).into_response()
+    }
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct Listen {
+    /// The routing key, or a pattern.
+    #[serde(default)]
+    #[param(schema_with = crate::http::schema::key, required = false)]
+    key: String,
+}
+
+async fn live(caller: Caller, name: &str, key: &str) -> Result<Response, Problem> {
+    let format = Arc::new(Events);
+    let (mailbox, outlet) = Mailbox::new(Arc::clone(&format), caller.client());
+    let mut session = caller.attach(outlet)?;
+    let frames = Arc::new(LiveFrames::new(format, 0));
+    let to = Subscribed::Live(name, key.as_bytes(), frames);
+    let begun = session.subscribe(to, 0, SubscribeOptions::default()).await;
+    begun.map_err(|refusal| Problem::about(refusal, name))?;
+    let connection = Arc::clone(&caller.connection);
+    let (taken, left) = (Vec::new(), None);
+    Ok(Stream { mailbox, _session: session, connection, taken, left }.answer())
+}
+
+/// Listen to a topic
+///
+/// Messages from now on as Server-Sent Events, each at most once.
+#[utoipa::path(
+    get, path = "/v1/topics/{topic}/events", tag = "streams",
+    params(("topic" = String, Path, description = "Name of the topic, or a pattern"), Listen),
+    responses(
+        (status = 200, body = String, content_type = "text/event-stream"),
+        (status = "default", response = Refusals)
+    )
+)]
+pub(crate) async fn of_topic(
+    caller: Caller,
+    Path(topic): Path<String>,
+    Query(listen): Query<Listen>,
+) -> Result<Response, Problem> {
+    live(caller, &topic, &listen.key).await
+}
+
+/// Listen as a subscriber
+///
+/// Messages of a named subscriber, which is made if it does not exist. The header `Last-Event-ID`,
+/// which browsers send when they come back, acknowledges that message and all before it. Let one
+/// client at a time listen as a subscriber.
+#[utoipa::path(
+    get, path = "/v1/topics/{topic}/subscribers/{subscriber}/events", tag = "streams",
+    params(
+        ("topic" = String, Path, description = "Name of the topic"),
+        ("subscriber" = String, Path, description = "Name of the subscriber"),
+        ("Last-Event-ID" = String, Header, description = "The event that was received last")
+    ),
+    responses(
+        (status = 200, body = String, content_type = "text/event-stream"),
+        (status = "default", response = Refusals)
+    )
+)]
+pub(crate) async fn of_subscriber(
+    caller: Caller,
+    Path((topic, subscriber)): Path<(String, String)>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let (mailbox, outlet) = Mailbox::new(Arc::new(Events), caller.client());
+    let mut session = caller.attach(outlet)?;
+    let last = headers.get(LAST_EVENT_ID).and_then(|last| last.to_str().ok());
+    if let Some(last) = last.filter(|last| !last.is_empty()) {
+        let (id, _) = Id::parse(last)?.parts();
+        let queue = subscriber_queue(&topic, &subscriber);
+        let done = session.acknowledge_up_to(&queue, id).await;
+        done.map_err(|refusal| Problem::about(refusal, &queue))?;
+    }
+    let options = SubscribeOptions {
+        credit: UNACKNOWLEDGED_MAX,
+        visibility_ms: Some(VISIBILITY_MS_MAX),
+        ..SubscribeOptions::default()
+    };
+    let begun = session.subscribe(Subscribed::Durable(&topic, b"", &subscriber), 0, options).await;
+    begun.map_err(|refusal| Problem::about(refusal, &topic))?;
+    session.begin_deliveries();
+    let connection = Arc::clone(&caller.connection);
+    let (taken, left) = (Vec::new(), Some(UNACKNOWLEDGED_MAX));
+    Ok(Stream { mailbox, _session: session, connection, taken, left }.answer())
+}

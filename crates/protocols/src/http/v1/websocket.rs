@@ -1,0 +1,412 @@
+//! WebSocket: publish, subscribe and settle over one socket, in JSON.
+//!
+//! Each message of the client is an object with a `type`; `req`, if it has one, comes back with the
+//! answer. Answers and messages go through the session's outbox, in the order in which they
+//! happened.
+
+use crate::http::caller::Caller;
+use crate::http::input;
+use crate::http::mailbox::{Format, LiveFrames, Mailbox, frame, frames};
+use crate::http::message::{Id, Received, received, received_live};
+use crate::http::problem::Problem;
+use crate::http::v1::claim::write;
+use crate::http::v1::publish::{Confirm, NewMessage, Prepared, destination};
+use axum::extract::WebSocketUpgrade;
+use axum::extract::ws::{Message as Sent, WebSocket};
+use axum::response::Response;
+use courant::{
+    Alarm, Cause, Destination, Lease, Level, LiveMessage, Message, Published, Refusal, Session,
+    Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+/// Longest message of a client.
+const MESSAGE_BYTES_MAX: usize = 32 << 20;
+/// What a socket reads at a time; each has a buffer of that size.
+const READ_BYTES: usize = 4 << 10;
+/// Most that waits in a socket beside one message.
+const WRITE_BYTES: usize = 64 << 10;
+/// A client that is silent for so long is asked whether it is there.
+const PING_EVERY: Duration = Duration::from_secs(15);
+/// A client that takes nothing for so long, or says nothing, is gone.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// What a client asks for, and which answer belongs to it.
+#[derive(Debug, Default, Deserialize)]
+struct Asked<'a> {
+    #[serde(rename = "type", borrow, default)]
+    kind: Cow<'a, str>,
+    #[serde(borrow)]
+    req: Option<&'a RawValue>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Publish {
+    message: NewMessage,
+    #[serde(default)]
+    confirm: Confirm,
+}
+
+/// Deliveries of this socket.
+#[derive(Debug, Deserialize)]
+struct Settle {
+    ids: Vec<Id>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Credit {
+    subscription: String,
+    more: u32,
+}
+
+#[derive(Debug, Deserialize)]
+struct Unsubscribe {
+    subscription: String,
+}
+
+#[derive(Debug, Deserialize)]
+struct Subscribe {
+    /// What the client calls it.
+    subscription: String,
+    /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+    to: String,
+    #[serde(default)]
+    key: String,
+    /// Of a topic: whose messages are kept while it is away.
+    name: Option<String>,
+    credit: Option<u32>,
+    /// Deliveries need not be settled.
+    #[serde(default)]
+    auto: bool,
+}
+
+/// What the broker says.
+#[derive(Debug, Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+#[expect(clippy::large_enum_variant, reason = "written at once; a box would cost each message")]
+enum Told<'a> {
+    Ok {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        req: Option<&'a RawValue>,
+    },
+    Published {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        req: Option<&'a RawValue>,
+        id: Option<Id>,
+        confirm: Confirm,
+        queues: u32,
+    },
+    Error {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        req: Option<&'a RawValue>,
+        problem: Problem,
+    },
+    Message {
+        subscription: &'a str,
+        #[serde(flatten)]
+        message: Received<'a>,
+    },
+    Ended {
+        subscription: &'a str,
+        reason: &'a str,
+    },
+    Blocked {
+        alarm: &'a str,
+    },
+    Unblocked,
+}
+
+/// What the client calls its subscriptions.
+#[derive(Debug, Default)]
+struct Names(RwLock<HashMap<Tag, String>>);
+
+impl Names {
+    fn with<T>(&self, tag: Tag, show: impl FnOnce(&str) -> T) -> T {
+        let names = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        show(names.get(&tag).map_or("", String::as_str))
+    }
+
+    fn set(&self, tag: Tag, name: Option<String>) {
+        let mut names = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        match name {
+            Some(name) => drop(names.insert(tag, name)),
+            None => drop(names.remove(&tag)),
+        }
+    }
+
+    fn tag(&self, name: &str) -> Option<Tag> {
+        let names = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        names.iter().find(|(_, it)| *it == name).map(|(tag, _)| *tag)
+    }
+}
+
+impl Format for Names {
+    fn message(&self, out: &mut Vec<u8>, tag: Tag, message: &Message<'_>) {
+        self.with(tag, |subscription| {
+            received(message, |message| write(out, &Told::Message { subscription, message }));
+        });
+    }
+
+    fn live(&self, out: &mut Vec<u8>, tag: Tag, message: &LiveMessage<'_>) {
+        self.with(tag, |subscription| {
+            received_live(message, |message| write(out, &Told::Message { subscription, message }));
+        });
+    }
+
+    fn live_prefix(&self, tag: Tag) -> Vec<u8> {
+        self.with(tag, |name| [b"w", name.as_bytes()].concat())
+    }
+
+    fn ended(&self, out: &mut Vec<u8>, tag: Tag, cause: Cause) {
+        self.with(tag, |subscription| {
+            write(out, &Told::Ended { subscription, reason: cause.word() });
+        });
+        // The name is free again.
+        self.set(tag, None);
+    }
+
+    fn blocked(&self, out: &mut Vec<u8>, alarm: Option<Alarm>) {
+        match alarm {
+            Some(alarm) => write(out, &Told::Blocked { alarm: alarm.word() }),
+            None => write(out, &Told::Unblocked),
+        }
+    }
+}
+
+/// Begins a socket, with the bounds that every one has.
+pub(crate) fn bounded(upgrade: WebSocketUpgrade) -> WebSocketUpgrade {
+    upgrade
+        .max_message_size(MESSAGE_BYTES_MAX)
+        .max_frame_size(MESSAGE_BYTES_MAX)
+        .read_buffer_size(READ_BYTES)
+        .write_buffer_size(READ_BYTES)
+        .max_write_buffer_size(WRITE_BYTES + MESSAGE_BYTES_MAX)
+}
+
+/// `GET /v1/ws`.
+pub(crate) async fn open(caller: Caller, upgrade: WebSocketUpgrade) -> Result<Response, Problem> {
+    let names = Arc::new(Names::default());
+    let (mailbox, outlet) = Mailbox::new(Arc::clone(&names), caller.client());
+    let session = caller.attach(outlet)?;
+    let client = Client { caller, names, session, next_tag: 0 };
+    Ok(bounded(upgrade).on_upgrade(|socket| async move {
+        let mut client = client;
+        if run(socket, &mailbox, &mut client).await {
+            client.session.close();
+        } else {
+            client.session.close_lost();
+        }
+    }))
+}
+
+/// What one side of a socket does with the texts of the other.
+pub(crate) trait Listener: Send {
+    /// Does what a text asks for.
+    fn hear(&mut self, text: &[u8]) -> impl Future<Output = ()> + Send;
+
+    /// Is ready when the door stops.
+    fn stopped(&self) -> impl Future<Output = ()> + Send;
+}
+
+/// Serves a socket until it ends. Returns true if the client said that it goes.
+pub(crate) async fn run(
+    mut socket: WebSocket,
+    mailbox: &Mailbox,
+    client: &mut impl Listener,
+) -> bool {
+    let mut taken = Vec::new();
+    let mut is_asked = false;
+    loop {
+        taken.clear();
+        tokio::select! {
+            said = socket.recv() => {
+                is_asked = false;
+                match said {
+                    Some(Ok(Sent::Text(text))) => client.hear(text.as_bytes()).await,
+                    Some(Ok(Sent::Binary(bytes))) => client.hear(&bytes).await,
+                    Some(Ok(Sent::Ping(_) | Sent::Pong(_))) => {}
+                    Some(Ok(Sent::Close(_))) => return true,
+                    Some(Err(_)) | None => return false,
+                }
+            }
+            there = mailbox.take(&mut taken) => {
+                if there.is_err() {
+                    let _ = tokio::time::timeout(PATIENCE, socket.send(Sent::Close(None))).await;
+                    return true;
+                }
+                for frame in frames(&taken) {
+                    let text = String::from_utf8_lossy(frame).into_owned();
+                    let sent = tokio::time::timeout(PATIENCE, socket.send(Sent::Text(text.into())));
+                    if !matches!(sent.await, Ok(Ok(()))) {
+                        return false;
+                    }
+                }
+            }
+            () = tokio::time::sleep(PING_EVERY) => {
+                let ping = Sent::Ping(axum::body::Bytes::new());
+                let sent = tokio::time::timeout(PATIENCE, socket.send(ping)).await;
+                if std::mem::replace(&mut is_asked, true) || !matches!(sent, Ok(Ok(()))) {
+                    return false;
+                }
+            }
+            () = client.stopped() => {
+                let _ = tokio::time::timeout(PATIENCE, socket.send(Sent::Close(None))).await;
+                return true;
+            }
+        }
+    }
+}
+
+struct Client {
+    caller: Caller,
+    names: Arc<Names>,
+    session: Session,
+    next_tag: Tag,
+}
+
+impl Listener for Client {
+    async fn hear(&mut self, text: &[u8]) {
+        let (req, done) = match input::parse::<Asked<'_>>(text) {
+            Ok(asked) => (asked.req, self.act(&asked, text).await),
+            Err(problem) => (None, Err(problem)),
+        };
+        if let Err(problem) = done {
+            self.tell(&Told::Error { req, problem }, None);
+        }
+        self.session.outbox().flush();
+    }
+
+    async fn stopped(&self) {
+        self.caller.connection.door.gate.stopped().await;
+    }
+}
+
+impl Client {
+    fn tell(&self, what: &Told<'_>, after: Option<(Ticket, Level)>) {
+        let mut out = Vec::new();
+        frame(&mut out, |out| write(out, what));
+        self.session.outbox().reply(&out, after);
+    }
+
+    async fn act(&mut self, asked: &Asked<'_>, text: &[u8]) -> Result<(), Problem> {
+        let req = asked.req;
+        match &*asked.kind {
+            "publish" => return self.publish(&input::parse(text)?, req).await,
+            "subscribe" => {
+                self.subscribe(input::parse(text)?).await?;
+                self.tell(&Told::Ok { req }, None);
+                self.session.begin_deliveries();
+                return Ok(());
+            }
+            "unsubscribe" => {
+                let Unsubscribe { subscription } = input::parse(text)?;
+                let tag = self.tag(&subscription)?;
+                self.session.unsubscribe(tag).map_err(|it| Problem::about(it, &subscription))?;
+                self.names.set(tag, None);
+            }
+            "credit" => {
+                let Credit { subscription, more } = input::parse(text)?;
+                let tag = self.tag(&subscription)?;
+                self.session.credit(tag, more).map_err(|it| Problem::about(it, &subscription))?;
+            }
+            "ack" => self.settle(text, Verdict::Ack)?,
+            "nack" => self.settle(text, Verdict::Nack)?,
+            "reject" => self.settle(text, Verdict::Reject)?,
+            "extend" => self.settle(text, Verdict::Extend(None))?,
+            other => {
+                return Err(Problem::bad(format!(
+                    "type {other:?} is none of publish, subscribe, unsubscribe, credit, ack, nack, \
+                     reject and extend"
+                )));
+            }
+        }
+        self.tell(&Told::Ok { req }, None);
+        Ok(())
+    }
+
+    fn tag(&self, name: &str) -> Result<Tag, Problem> {
+        let tag = self.names.tag(name);
+        tag.ok_or_else(|| Problem::about(Refusal::NoSuchSubscription, name))
+    }
+
+    async fn subscribe(&mut self, wanted: Subscribe) -> Result<(), Problem> {
+        let Subscribe { subscription, to, key, name, credit, auto } = wanted;
+        if self.names.tag(&subscription).is_some() {
+            return Err(Problem::about(Refusal::SubscriptionExists, &subscription));
+        }
+        let to = destination(&to, &key)?;
+        let tag = self.next_tag;
+        self.next_tag += 1;
+        self.names.set(tag, Some(subscription));
+        let usual = SubscribeOptions::default();
+        let options = SubscribeOptions {
+            credit: credit.unwrap_or(usual.credit),
+            settling: if auto { Settling::Auto } else { Settling::Manual },
+            ..usual
+        };
+        let live = || Arc::new(LiveFrames::new(Arc::clone(&self.names), tag));
+        let (place, subject) = match (to, &name) {
+            (Destination::Queue(queue), None) => (Subscribed::Queue(queue), queue),
+            (Destination::Queue(_), Some(_)) => {
+                self.names.set(tag, None);
+                return Err(Problem::bad("only subscriptions to topics have a name"));
+            }
+            (Destination::Topic(topic) | Destination::Exchange(topic, _), Some(name)) => {
+                (Subscribed::Durable(topic, key.as_bytes(), name), topic)
+            }
+            (Destination::Topic(topic) | Destination::Exchange(topic, _), None) => {
+                (Subscribed::Live(topic, key.as_bytes(), live()), topic)
+            }
+        };
+        let begun = self.session.prepare_subscription(place, tag, options).await;
+        begun.map_err(|refusal| {
+            self.names.set(tag, None);
+            Problem::about(refusal, subject)
+        })
+    }
+
+    fn settle(&mut self, text: &[u8], verdict: Verdict) -> Result<(), Problem> {
+        let Settle { ids } = input::parse(text)?;
+        let selector = |id: &Id| {
+            let (id, lease) = id.parts();
+            (Session::selector(id.shard, id.seq, lease), verdict)
+        };
+        let verdicts: Vec<_> = ids.iter().map(selector).collect();
+        let mut results = Vec::with_capacity(verdicts.len());
+        self.session.settle(&verdicts, &mut results);
+        let mut refused =
+            ids.iter().zip(results).filter_map(|(id, result)| Some((id, result.err()?)));
+        match refused.next() {
+            Some((id, refusal)) => Err(Problem::about(refusal, &id.to_string())),
+            None => Ok(()),
+        }
+    }
+
+    /// The answer comes when the message has come as far as it should; the next one need not wait.
+    async fn publish(
+        &mut self,
+        Publish { message, confirm }: &Publish,
+        req: Option<&RawValue>,
+    ) -> Result<(), Problem> {
+        let prepared = Prepared::new(&mut self.session, message)?;
+        let properties = prepared.properties(self.session.now_ms());
+        let outgoing = prepared.outgoing(&properties, (*confirm).into());
+        while self.session.publish(&[outgoing], true).is_err() {
+            self.session.room().await;
+        }
+        let outcome = self.session.outcomes().first().copied().unwrap_or(Err(Refusal::Closing));
+        self.session.forget_destinations();
+        let name = message.to.split_once(':').map_or("", |(_, name)| name);
+        let published = outcome.map_err(|refusal| Problem::about(refusal, name))?;
+        let Published { id, level, queues, after, .. } = published;
+        let id = id.map(|id| Id::new(id, Lease::NONE));
+        let told = Told::Published { req, id, confirm: level.into(), queues };
+        self.tell(&told, after.map(|ticket| (ticket, level)));
+        Ok(())
+    }
+}

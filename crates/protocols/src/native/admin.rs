@@ -1,0 +1,449 @@
+//! DECLARE, DELETE, BIND, UNBIND, PURGE, LIST, STATS and their like: what a line asks for as a
+//! request of the broker, and the answer in words. The text door says them in lines, the binary
+//! door in frames.
+
+use crate::native::option::{OwnedHeader, not_text, text};
+use crate::native::{item, schedule};
+use crate::refusal::Refused;
+use courant::{
+    AdminAnswer, AdminRequest, BadValue, BindingRule, Collection, Destination, ExchangeKind,
+    ExchangeOptions, HeaderFilter, HeaderMode, ListRequest, MessageId, Policy, PolicyValue,
+    QueuePolicies, Refusal, Resource, Session, Since, SortBy,
+};
+use courant_wire::text::{Command, DestinationKind, Key, Line, Listed, Options, Verb, WireError};
+use courant_wire::{Excerpt, Handle};
+
+/// Queues that an overview shows, unless it is told otherwise.
+const QUEUES_SHOWN: u64 = 20;
+
+/// An answer in words: the fields of each ITEM, and those of the OK, with a space before each.
+#[derive(Debug, Default)]
+pub(crate) struct Words {
+    pub(crate) items: Vec<Vec<u8>>,
+    pub(crate) ok: Vec<u8>,
+}
+
+/// Does one of those commands, waiting where it has to. Any other has no answer.
+pub(crate) async fn ask(
+    session: &mut Session,
+    command: &Command<'_>,
+) -> Result<AdminAnswer, Refused> {
+    let (mut buffer, mut other) = (Vec::new(), Vec::new());
+    let subscriber = text(&command.options(), Key::Name)?;
+    let subscriber = subscriber.as_deref();
+    let is_set = |options: &Options<'_>, key| options.yes_no(key) == Some(true);
+    let done = match command {
+        Command::Declare { destination, options } => {
+            return declare(session, destination, (subscriber, options)).await;
+        }
+        Command::Delete { destination, .. } if destination.kind == DestinationKind::Schedule => {
+            session.admin(AdminRequest::EndSchedule(destination.name(&mut buffer)?)).await
+        }
+        Command::Delete { destination, options } => {
+            let what = resource(destination, subscriber, &mut buffer)?;
+            let [if_empty, if_unused] =
+                [Key::IfEmpty, Key::IfUnused].map(|key| is_set(options, key));
+            session.admin(AdminRequest::Delete { what, if_empty, if_unused }).await
+        }
+        Command::Bind { source, target, options } | Command::Unbind { source, target, options } => {
+            let from = resource(source, None, &mut buffer)?;
+            let to = resource(target, None, &mut other)?;
+            let headers = options.headers().map(|header| OwnedHeader::read(&header));
+            let headers = headers.collect::<Result<Vec<_>, _>>()?;
+            let key = text(options, Key::RoutingKey)?.unwrap_or_default();
+            let rule = binding_rule(options, &headers, &key);
+            session
+                .admin(match command {
+                    Command::Bind { .. } => AdminRequest::Bind(from, to, rule),
+                    _ => AdminRequest::Unbind(from, to, rule),
+                })
+                .await
+        }
+        Command::Purge { .. } | Command::Move { .. } | Command::Explain { .. } => {
+            return ask_of_messages(session, command).await;
+        }
+        Command::List { .. } => return list(session, command).await,
+        Command::Rewind { .. } | Command::Fork { .. } => {
+            return go_back(session, command, subscriber).await;
+        }
+        Command::Run { destination, .. } => {
+            session.admin(AdminRequest::RunSchedule(destination.name(&mut buffer)?)).await
+        }
+        Command::Stats { destination: None, .. } => session.admin(AdminRequest::Stats).await,
+        Command::Stats { destination: Some(destination), .. } => {
+            let what = resource(destination, None, &mut buffer)?;
+            session.admin(AdminRequest::Show(what)).await
+        }
+        _ => Ok(AdminAnswer::Done),
+    };
+    Ok(done?)
+}
+
+/// The same of LIST.
+async fn list(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswer, Refused> {
+    let mut buffer = Vec::new();
+    let done = match command {
+        Command::List { what: Listed::Overview, options, .. } => {
+            let word = options.get(Key::Sort).map(|word| word.raw());
+            let sort = SortBy::ALL.into_iter().find(|(name, _)| Some(name.as_bytes()) == word);
+            let sort = sort.map_or(SortBy::Ready, |(_, sort)| sort);
+            let count = options.number(Key::Count).unwrap_or(QUEUES_SHOWN);
+            let count = usize::try_from(count).unwrap_or(usize::MAX);
+            session.admin(AdminRequest::Overview(sort, count)).await
+        }
+        Command::List { what, of, options } => {
+            if options.get(Key::Sort).is_some() {
+                return Err(Refused::about(Refusal::BadOption, "sort:"));
+            }
+            let of = of.as_ref().map(|of| resource(of, None, &mut buffer)).transpose()?;
+            let after = text(options, Key::After)?;
+            let Some(what) = collection(*what) else { return Ok(AdminAnswer::Done) };
+            let mut wanted = ListRequest::new(what);
+            (wanted.of, wanted.after) = (of, after.as_deref());
+            wanted.is_slow = options.yes_no(Key::Slow) == Some(true);
+            if let Some(count) = options.number(Key::Count) {
+                wanted.count = usize::try_from(count).unwrap_or(usize::MAX);
+            }
+            session.admin(AdminRequest::List(wanted)).await
+        }
+        _ => Ok(AdminAnswer::Done),
+    };
+    Ok(done?)
+}
+
+/// The same of REWIND and FORK.
+async fn go_back(
+    session: &mut Session,
+    command: &Command<'_>,
+    subscriber: Option<&str>,
+) -> Result<AdminAnswer, Refused> {
+    let (mut buffer, mut other) = (Vec::new(), Vec::new());
+    let request = match command {
+        Command::Rewind { destination, options } => {
+            let what = resource(destination, subscriber, &mut buffer)?;
+            AdminRequest::Rewind(what, since(options))
+        }
+        Command::Fork { source, target, options } => {
+            let what = resource(source, subscriber, &mut buffer)?;
+            AdminRequest::Fork(what, since(options), queue(target, &mut other)?)
+        }
+        _ => return Ok(AdminAnswer::Done),
+    };
+    Ok(session.admin(request).await?)
+}
+
+/// The same of those about messages, and what becomes of them.
+async fn ask_of_messages(
+    session: &mut Session,
+    command: &Command<'_>,
+) -> Result<AdminAnswer, Refused> {
+    let (mut buffer, mut other) = (Vec::new(), Vec::new());
+    let key = text(&command.options(), Key::RoutingKey)?.unwrap_or_default();
+    let done = match command {
+        Command::Purge { destination, options } => {
+            let name = queue(destination, &mut buffer)?;
+            let request = match ids(options) {
+                none if none.is_empty() => AdminRequest::Purge(name),
+                some => AdminRequest::Cancel(name, some),
+            };
+            session.admin(request).await
+        }
+        Command::Move { source, target, options } => {
+            let from = queue(source, &mut buffer)?;
+            let to = target.as_ref().map(|to| resource(to, None, &mut other)).transpose()?;
+            let to = to.map(|to| match to {
+                Resource::Queue(name) => Destination::Queue(name),
+                Resource::Topic(name) => Destination::Topic(name),
+                to => Destination::Exchange(to.name(), key.as_bytes()),
+            });
+            session.admin(AdminRequest::Move(from, ids(options), to)).await
+        }
+        Command::Explain { destination, options } => {
+            let request = match resource(destination, None, &mut buffer)? {
+                Resource::Queue(name) => {
+                    let answer = session.admin(AdminRequest::Explain(name, ids(options).pop()));
+                    return answer.await.map_err(|refused| match options.get(Key::MsgId) {
+                        Some(id) if refused.refusal == Refusal::NoSuchMessage => {
+                            Refused::about(refused.refusal, &String::from_utf8_lossy(id.raw()))
+                        }
+                        _ => refused.into(),
+                    });
+                }
+                Resource::Topic(name) if key.is_empty() => {
+                    AdminRequest::ExplainPublishing(Destination::Topic(name))
+                }
+                to => {
+                    let to = Destination::Exchange(to.name(), key.as_bytes());
+                    AdminRequest::ExplainPublishing(to)
+                }
+            };
+            session.admin(request).await
+        }
+        _ => Ok(AdminAnswer::Done),
+    };
+    Ok(done?)
+}
+
+/// Where somebody wants to go back to.
+fn since(options: &Options<'_>) -> Since {
+    match (options.number(Key::Since), ids(options).first()) {
+        (Some(time_ms), _) => Since::Time(time_ms),
+        (None, Some(id)) => Since::Message(id.seq),
+        (None, None) => Since::Beginning,
+    }
+}
+
+/// The messages that a command names.
+fn ids(options: &Options<'_>) -> Vec<MessageId> {
+    let named = options.iter().filter(|(key, _)| *key == Key::MsgId);
+    // The decoder looked that each is one.
+    let handles = named.filter_map(|(_, value)| Handle::parse(value.raw()).ok());
+    handles.map(|Handle { id, .. }| MessageId { shard: id.shard, seq: id.seq }).collect()
+}
+
+fn queue<'a>(
+    destination: &courant_wire::text::Destination<'a>,
+    buffer: &'a mut Vec<u8>,
+) -> Result<&'a str, Refused> {
+    match resource(destination, None, buffer)? {
+        Resource::Queue(name) => Ok(name),
+        _ => Err(Refused::about(Refusal::BadOption, "anything but a queue")),
+    }
+}
+
+/// Says an answer.
+pub(crate) fn words(answer: &AdminAnswer) -> Words {
+    let ok = |ok| Words { items: Vec::new(), ok };
+    match answer {
+        AdminAnswer::Named(name) => ok(fields(|line| line.text("queue", name.as_bytes()))),
+        AdminAnswer::Counts(counts) => ok(fields(|line| item::counts(line, counts))),
+        AdminAnswer::Purged(messages) | AdminAnswer::Messages(messages) => {
+            ok(fields(|line| line.number("messages", *messages)))
+        }
+        AdminAnswer::Moved(messages, refused) => ok(fields(|line| {
+            let line = line.number("messages", *messages);
+            refused.iter().fold(line, |line, (id, refusal)| {
+                let id = courant_wire::MessageId { shard: id.shard, seq: id.seq };
+                let handle = Handle { id, lease: None }.to_string();
+                line.token("refused", format!("{handle},{}", refusal.name()).as_bytes())
+            })
+        })),
+        AdminAnswer::Shown(shown) => ok(fields(|line| item::shown(line, shown))),
+        AdminAnswer::Stats(stats) => ok(fields(|line| {
+            stats.iter().fold(line, |line, (name, value)| line.number(name, value))
+        })),
+        AdminAnswer::Overview(overview, queues) => {
+            let items = item::overview(overview, queues);
+            let ok = fields(|line| line.number("count", items.len() as u64));
+            Words { items, ok }
+        }
+        AdminAnswer::Explained(found) => Words {
+            items: found.iter().map(|one| fields(|line| item::finding(line, one))).collect(),
+            ok: fields(|line| line.number("count", found.len() as u64)),
+        },
+        AdminAnswer::Listed(page) => Words {
+            items: page.items.iter().map(|one| fields(|line| item::listed(line, one))).collect(),
+            ok: fields(|line| {
+                let line = line.number("count", page.items.len() as u64);
+                match &page.next {
+                    Some(after) => line.yes_no("more", true).text("after", after.as_bytes()),
+                    None => line,
+                }
+            }),
+        },
+        _ => Words::default(),
+    }
+}
+
+pub(crate) fn fields(fill: impl for<'o> FnOnce(Line<'o>) -> Line<'o>) -> Vec<u8> {
+    let mut out = Vec::new();
+    fill(Line::new(&mut out, b"")).end();
+    out.pop();
+    out
+}
+
+async fn declare(
+    session: &mut Session,
+    destination: &courant_wire::text::Destination<'_>,
+    (subscriber, options): (Option<&str>, &Options<'_>),
+) -> Result<AdminAnswer, Refused> {
+    let mut buffer = Vec::new();
+    let kind = destination.kind;
+    let is_passive = options.yes_no(Key::Passive) == Some(true);
+    if kind == DestinationKind::Schedule {
+        return schedule::declare(session, destination, options).await;
+    }
+    if kind == DestinationKind::Namespace {
+        let name = destination.name(&mut buffer)?;
+        no_policies(options)?;
+        return Ok(session.admin(AdminRequest::DeclareNamespace(name)).await?);
+    }
+    if kind == DestinationKind::Queue && destination.raw_name.raw().is_empty() {
+        if options.get(Key::Passive).is_some() {
+            return Err(Refused::about(Refusal::BadOption, "passive: without a name"));
+        }
+        return Ok(session.admin(AdminRequest::DeclareQueue("", policies(options)?)).await?);
+    }
+    let what = resource(destination, subscriber, &mut buffer)?;
+    let alternate = text(options, Key::Alternate)?;
+    let is_change = options.yes_no(Key::Change) == Some(true);
+    let request = match what {
+        _ if is_passive => AdminRequest::Check(what),
+        Resource::Queue(name) if is_change => {
+            AdminRequest::ChangeQueue(name, changes(options, true)?)
+        }
+        _ if is_change => {
+            return Err(Refused::about(Refusal::BadOption, "change: of anything but a queue"));
+        }
+        Resource::Queue(name) => AdminRequest::DeclareQueue(name, policies(options)?),
+        Resource::Subscriber(topic, name) => {
+            AdminRequest::DeclareSubscriber(topic, name, policies(options)?)
+        }
+        Resource::Topic(name) | Resource::Exchange(name) => {
+            no_policies(options)?;
+            let exchange = exchange_options(kind, options, alternate.as_deref());
+            AdminRequest::DeclareExchange(name, exchange)
+        }
+    };
+    Ok(session.admin(request).await?)
+}
+
+/// What a destination is, and its name unescaped. A topic with the name of a subscriber is that.
+fn resource<'a>(
+    destination: &courant_wire::text::Destination<'a>,
+    subscriber: Option<&'a str>,
+    buffer: &'a mut Vec<u8>,
+) -> Result<Resource<'a>, Refused> {
+    let name = destination.name(buffer)?;
+    Ok(match (destination.kind, subscriber) {
+        (DestinationKind::Queue, _) => Resource::Queue(name),
+        (DestinationKind::Topic, Some(subscriber)) => Resource::Subscriber(name, subscriber),
+        (DestinationKind::Topic, None) => Resource::Topic(name),
+        // Commands about schedules do not ask this.
+        (DestinationKind::Exchange | DestinationKind::Namespace | DestinationKind::Schedule, _) => {
+            Resource::Exchange(name)
+        }
+    })
+}
+
+/// Stands for the usual value of a policy, where a queue is changed.
+const USUAL: &str = "default";
+
+/// The policies of a queue that is declared.
+fn policies(options: &Options<'_>) -> Result<QueuePolicies, Refused> {
+    let mut policies = QueuePolicies::default();
+    for (policy, value) in changes(options, false)? {
+        if let Some(value) = value {
+            // The value was looked at.
+            let _ = policy.set(&mut policies, value);
+        }
+    }
+    Ok(policies)
+}
+
+/// The policies that a command names, each with its value; `None` for the usual one, if that may be
+/// said.
+fn changes(
+    options: &Options<'_>,
+    is_change: bool,
+) -> Result<Vec<(&'static Policy, Option<PolicyValue>)>, Refused> {
+    let mut seen: Vec<(&Policy, _)> = Vec::new();
+    for (name, value) in options.policies() {
+        let policy = Policy::find(name).ok_or_else(|| unknown(name))?;
+        if seen.iter().any(|(other, _)| other.name == policy.name) {
+            let sentence = format!("the option {name} is given twice");
+            return Err(Refused { refusal: Refusal::BadOption, sentence, closes: false });
+        }
+        let mut buffer = Vec::new();
+        let value = value.bytes(&mut buffer).unwrap_or(value.raw());
+        let value = std::str::from_utf8(value).map_err(|_| not_text("an option"))?;
+        if is_change && value == USUAL {
+            seen.push((policy, None));
+            continue;
+        }
+        let read = policy.parse(value).and_then(|value| {
+            policy.set(&mut QueuePolicies::default(), value.clone())?;
+            Ok(value)
+        });
+        let read = read.map_err(|why| {
+            let refusal = match why {
+                BadValue::Form => Refusal::BadOption,
+                BadValue::Range => Refusal::BadPolicy,
+            };
+            let (value, takes) = (Excerpt::from(value.as_bytes()), policy.takes);
+            let sentence = format!("{name}:{value} is not valid: {name} takes {takes}");
+            Refused { refusal, sentence, closes: false }
+        })?;
+        seen.push((policy, Some(read)));
+    }
+    Ok(seen)
+}
+
+/// Refuses policies of what is no queue. Exchanges have `auto_delete` too.
+fn no_policies(options: &Options<'_>) -> Result<(), Refused> {
+    let mut others = options.policies().filter(|(name, _)| *name != Key::AutoDelete.name());
+    let Some((name, _)) = others.next() else { return Ok(()) };
+    if Policy::find(name).is_none() {
+        return Err(unknown(name));
+    }
+    let sentence = format!("DECLARE: the option {name} does not go with anything but a queue");
+    Err(Refused { refusal: Refusal::BadOption, sentence, closes: false })
+}
+
+fn unknown(name: &str) -> Refused {
+    let key = Excerpt::from(name.as_bytes());
+    Refused::from(&WireError::UnknownOption { verb: Verb::Declare, key })
+}
+
+/// What an exchange is to be like; a topic is a fanout exchange.
+fn exchange_options<'a>(
+    kind: DestinationKind,
+    options: &Options<'_>,
+    alternate: Option<&'a str>,
+) -> ExchangeOptions<'a> {
+    let is_set = |key| options.yes_no(key) == Some(true);
+    let word = options.get(Key::Kind).map(|word| word.raw());
+    let kind = match kind {
+        DestinationKind::Topic => ExchangeKind::Fanout,
+        _ => word
+            .and_then(|word| ExchangeKind::from_word(std::str::from_utf8(word).ok()?))
+            .unwrap_or(ExchangeKind::Direct),
+    };
+    let (is_internal, auto_delete) = (is_set(Key::Internal), is_set(Key::AutoDelete));
+    ExchangeOptions { kind, is_internal, auto_delete, alternate }
+}
+
+/// What a binding says: its weight, its filter of headers, or its key.
+fn binding_rule<'a>(
+    options: &Options<'_>,
+    headers: &'a [OwnedHeader],
+    key: &'a str,
+) -> BindingRule<'a> {
+    if let Some(weight) = options.number(Key::Weight) {
+        return BindingRule::Weight(weight);
+    }
+    let word = options.get(Key::Match);
+    if word.is_none() && headers.is_empty() {
+        return BindingRule::Key(key.as_bytes());
+    }
+    let word = word.and_then(|word| std::str::from_utf8(word.raw()).ok());
+    let mode = word.and_then(HeaderMode::from_word).unwrap_or(HeaderMode::All);
+    let headers = headers.iter().map(OwnedHeader::header).collect();
+    BindingRule::Headers(HeaderFilter { mode, headers })
+}
+
+/// What LIST goes through page by page; an overview is all on one.
+fn collection(listed: Listed) -> Option<Collection> {
+    Some(match listed {
+        Listed::Queues => Collection::Queues,
+        Listed::Exchanges => Collection::Exchanges,
+        Listed::Bindings => Collection::Bindings,
+        Listed::Subscriptions => Collection::Subscriptions,
+        Listed::Sessions => Collection::Sessions,
+        Listed::Workers => Collection::Workers,
+        Listed::Namespaces => Collection::Namespaces,
+        Listed::Messages => Collection::Messages,
+        Listed::Schedules => Collection::Schedules,
+        Listed::Overview => return None,
+    })
+}

@@ -1,0 +1,152 @@
+//! What each command but PUBLISH and SETTLE asks of the broker, waiting where it has to.
+
+use crate::consumer;
+use crate::native::binary::handler::Handler;
+use crate::native::binary::live::LiveFrames;
+use crate::native::binary::message::write_delivery;
+use crate::native::binary::outlet::RUN_BYTES_MAX;
+use crate::native::binary::refusal::write_refused;
+use crate::net::connection::Next;
+use crate::net::log::End;
+use crate::refusal::Refused;
+use crate::subscriptions::Subscription;
+use courant::{Refusal, Settling, SubscribeOptions, Subscribed};
+use courant_wire::binary::{Command, Get, Subscribe, reply};
+use courant_wire::text::DestinationKind;
+use courant_wire::validate_name;
+use std::sync::Arc;
+
+impl Handler {
+    pub(super) async fn run_one(&mut self, req: u32, command: Command<'_>) -> Next {
+        self.replies.clear();
+        self.consumer.forget_ended(&mut self.session);
+        let (is_subscribe, is_quit) =
+            (matches!(command, Command::Subscribe(_)), command == Command::Quit);
+        let done = match command {
+            Command::Subscribe(subscribe) => self.subscribe(&subscribe).await,
+            Command::Unsubscribe { sub } => {
+                self.consumer.unsubscribe(&mut self.session, sub.to_string().as_bytes())
+            }
+            Command::Credit { sub: 0, messages, bytes } => {
+                let messages = (messages != 0).then_some(messages);
+                self.session.set_credit(messages, (bytes != 0).then_some(bytes));
+                Ok(())
+            }
+            Command::Credit { sub, messages, .. } => {
+                let sub_id = sub.to_string();
+                self.consumer.credit(&mut self.session, sub_id.as_bytes(), messages)
+            }
+            Command::Get(get) => match self.get(&get).await {
+                Ok(count) => {
+                    if req != 0 {
+                        reply::ok(&mut self.replies, req, count, b"");
+                    }
+                    self.send();
+                    return Next::Go;
+                }
+                Err(refused) => Err(refused),
+            },
+            Command::Line { command } => match self.line(req, &command).await {
+                Ok(()) => {
+                    self.send();
+                    return Next::Go;
+                }
+                Err(refused) => Err(refused),
+            },
+            Command::Commit { frames } => match self.commit(frames).await {
+                Ok(words) => {
+                    if req != 0 {
+                        reply::ok(&mut self.replies, req, 0, words.trim_ascii_start());
+                    }
+                    self.send();
+                    return Next::Go;
+                }
+                Err(refused) => Err(refused),
+            },
+            Command::Connect { .. } => Err(Refused::about(Refusal::AlreadyConnected, "")),
+            // PUBLISH, SETTLE and PING are the reader's; PONG has no reply.
+            _ => Ok(()),
+        };
+        let mut next = if is_quit { Next::Close(End::Quit) } else { Next::Go };
+        match done {
+            Ok(()) if req != 0 => reply::ok(&mut self.replies, req, 0, b""),
+            Ok(()) => {}
+            Err(refused) => {
+                self.replies.clear();
+                write_refused(&mut self.replies, &refused, req, (0, 0));
+                if refused.closes {
+                    next = Next::Close(End::Refused(refused.refusal));
+                }
+            }
+        }
+        self.session.outbox().reply(&self.replies, None);
+        self.replies.clear();
+        if is_subscribe {
+            self.session.begin_deliveries();
+        }
+        self.session.outbox().flush();
+        next
+    }
+
+    fn send(&mut self) {
+        self.session.outbox().reply(&self.replies, None);
+        self.replies.clear();
+        self.session.outbox().flush();
+    }
+
+    async fn subscribe(&mut self, wanted: &Subscribe<'_>) -> Result<(), Refused> {
+        let name = wanted.destination.name()?;
+        let (kind, key) = (wanted.destination.kind, wanted.destination.key);
+        let sub_id = wanted.sub.to_string();
+        self.consumer.check_unused(sub_id.as_bytes())?;
+        let listened_to = consumer::listened_to(&self.session, (kind, name), key)?;
+        // Live frames are the same for all subscriptions of a number, but for those to patterns.
+        let pattern = if listened_to == name { "" } else { name };
+        let prefix = [&wanted.sub.to_be_bytes(), pattern.as_bytes()].concat();
+        let subscription = Subscription::new((kind, name), sub_id.as_bytes(), &prefix);
+        let subscription = Arc::new(subscription);
+        let to = match kind {
+            DestinationKind::Queue => Subscribed::Queue(name),
+            _ if wanted.is_live => {
+                let format = LiveFrames::new(wanted.sub, Arc::clone(&subscription));
+                Subscribed::Live(name, key, Arc::new(format))
+            }
+            _ if wanted.subscriber.is_empty() => Subscribed::Topic(name, key),
+            _ => Subscribed::Durable(name, key, validate_name(wanted.subscriber)?),
+        };
+        let defaults = SubscribeOptions::default();
+        let options = SubscribeOptions {
+            credit: wanted.credit.unwrap_or(defaults.credit),
+            settling: settling(wanted.is_auto),
+            visibility_ms: wanted.visibility,
+            credit_bytes: wanted.credit_bytes,
+        };
+        let session = &mut self.session;
+        let subscribed =
+            self.consumer.subscribe(session, subscription, to, (options, wanted.priority)).await;
+        subscribed.map_err(|refusal| consumer::refused(&self.session, refusal, (kind, listened_to)))
+    }
+
+    /// Adds ready messages of a queue to the replies. Returns how many they are.
+    async fn get(&mut self, get: &Get<'_>) -> Result<u32, Refused> {
+        let name = get.destination.name()?;
+        let mut open = reply::begin_deliver(&mut self.replies, 0);
+        let to = (&mut self.session, &mut self.replies);
+        let wanted = (u32::from(get.count), settling(get.is_auto));
+        let got = consumer::get(to, (get.destination.kind, name), wanted, |out, message| {
+            if open.body_bytes(out) >= RUN_BYTES_MAX {
+                open.end(out);
+                open = reply::begin_deliver(out, 0);
+            }
+            let is_plain = message.exchange.is_empty() && message.key == name.as_bytes();
+            write_delivery(out, message, is_plain);
+        });
+        let count = got.await?;
+        open.end(&mut self.replies);
+        Ok(count)
+    }
+}
+
+fn settling(is_auto: bool) -> Settling {
+    if is_auto { Settling::Auto } else { Settling::Manual }
+}

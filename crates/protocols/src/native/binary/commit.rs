@@ -1,0 +1,71 @@
+//! COMMIT: frames of PUBLISH and SETTLE that are done together, or not at all.
+
+use crate::native::binary::handler::Handler;
+use crate::native::binary::message::{read_headers, read_properties};
+use crate::native::binary::settle::SettleBatch;
+use crate::native::transaction::{self, OPERATIONS_MAX};
+use crate::refusal::Refused;
+use courant::{Level, Outgoing, Refusal};
+use courant_wire::Limits;
+use courant_wire::binary::{Command, Decoded, Verdict, decode};
+
+impl Handler {
+    /// Does it, and gives the words of the answer.
+    pub(super) async fn commit(&mut self, frames: &[u8]) -> Result<Vec<u8>, Refused> {
+        let bad = |what| Refused::about(Refusal::BadFrame, what);
+        let (mut at, mut messages, mut settles) = (0, Vec::new(), SettleBatch::default());
+        while at < frames.len() {
+            let rest = frames.get(at..).unwrap_or_default();
+            let (command, consumed) = match decode(rest, &Limits::DEFAULT) {
+                Decoded::Command { command, consumed, .. } => (command, consumed),
+                Decoded::Refused { error, .. } => return Err(Refused::from(&error)),
+                Decoded::Incomplete { .. } => return Err(bad("a frame in it is not whole")),
+            };
+            at += consumed;
+            match command {
+                Command::Publish(publish) => {
+                    let to = self.find(&publish.head.destination)?;
+                    let is_durable = !publish.head.is_transient;
+                    messages.extend(publish.messages.map(|message| (to, is_durable, message)));
+                }
+                Command::Settle(settle) if !matches!(settle.verdict, Verdict::Extend { .. }) => {
+                    settles.add(0, &settle);
+                }
+                _ => return Err(bad("it has other frames than PUBLISH and SETTLE")),
+            }
+            if messages.len() + settles.verdicts().len() > OPERATIONS_MAX {
+                return Err(bad("it has more than 10,000 messages and handles"));
+            }
+        }
+        let mut headers = Vec::with_capacity(messages.len());
+        for (_, _, message) in &messages {
+            let mut own = Vec::new();
+            read_headers(&message.properties, &mut own);
+            headers.push(own);
+        }
+        let session = &self.session;
+        let properties: Vec<_> = messages
+            .iter()
+            .zip(&headers)
+            .map(|((_, _, message), own)| {
+                read_properties(&message.properties, own, || session.now_ms())
+            })
+            .collect();
+        let outgoing: Vec<_> = messages
+            .iter()
+            .zip(&properties)
+            .map(|((to, is_durable, message), properties)| Outgoing {
+                to: *to,
+                properties,
+                payload: message.payload,
+                level: Level::Committed,
+                is_durable: *is_durable,
+            })
+            .collect();
+        let words = transaction::commit(&mut self.session, &outgoing, settles.verdicts()).await;
+        if self.session.forget_destinations() {
+            self.last_destination = None;
+        }
+        words
+    }
+}

@@ -1,0 +1,17 @@
+//! The binary door, as specified in `docs/reference/protocols/binary.md`.
+
+mod command;
+mod commit;
+mod handler;
+mod intake;
+mod line;
+mod live;
+mod message;
+mod outlet;
+mod publish;
+mod refusal;
+mod settle;
+
+pub(crate) use crate::native::binary::handler::Handler;
+pub(crate) use crate::native::binary::outlet::BinaryOutlet;
+pub(crate) use crate::native::binary::refusal::write_refused;

@@ -1,0 +1,333 @@
+//! The beginning of a connection: CONNECT, and who it is.
+//!
+//! Nothing is kept for a stranger but what it sent: the session begins once the broker knows who it
+//! is for. All of it, from the first byte to the broker's answer, has one deadline.
+
+use crate::clock::ahead;
+use crate::native::{Door, binary, text};
+use crate::net::connection::read_more;
+use crate::net::log::Stranger;
+use crate::net::socket::{self, Reader, Writer};
+use crate::net::source::CountedConnection;
+use crate::refusal::Refused;
+use crate::subscriptions::Subscriptions;
+use courant::{Credentials, Outlet, Principal, Refusal};
+use courant_wire::Limits;
+use courant_wire::text::{Command, Decoded, Line, Login, WireError, decode};
+use std::net::IpAddr;
+use std::sync::Arc;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::time::{Instant, timeout_at};
+
+/// How long the reason may take to reach a client that is not let in.
+const REASON_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// The first byte of a client that wants TLS: a record of its handshake. No command begins so.
+const TLS_FIRST_BYTE: u8 = 0x16;
+
+/// The namespace of clients that name none.
+const NAMESPACE_DEFAULT: &str = "/";
+
+/// Bytes of a CONNECT in binary.
+const BINARY_CONNECT_BYTES_MAX: usize = 4096;
+
+/// A connection that was let in, by its protocol.
+#[derive(Debug)]
+pub(crate) enum AnyHandler {
+    Text(text::Handler),
+    Binary(binary::Handler),
+}
+
+/// What a connection that was let in begins with.
+#[derive(Debug)]
+pub(crate) struct Accepted {
+    pub(crate) handler: AnyHandler,
+    pub(crate) principal: Arc<Principal>,
+    pub(crate) reader: Reader,
+    pub(crate) writer: Arc<Writer>,
+}
+
+/// How a client is answered before its session begins.
+#[derive(Debug)]
+enum Form {
+    /// In text, with the token of its CONNECT.
+    Text(Option<Vec<u8>>),
+    /// In binary, with the number of its CONNECT.
+    Binary(u32),
+}
+
+impl Form {
+    /// By the first byte that came, if any did.
+    fn of(first: Option<u8>) -> Self {
+        match first {
+            // Who wants TLS and can't have it speaks either; a person reads text.
+            Some(TLS_FIRST_BYTE) => Self::Text(None),
+            Some(byte) if byte < 0x20 && !b"\r\n".contains(&byte) => Self::Binary(0),
+            _ => Self::Text(None),
+        }
+    }
+}
+
+/// A CONNECT.
+#[derive(Debug)]
+struct Connect {
+    login: Login,
+    form: Form,
+}
+
+/// Waits for CONNECT, in the clear or behind TLS, and answers it. `None` if the connection does
+/// not go on.
+pub(crate) async fn accept(
+    halves: (OwnedReadHalf, OwnedWriteHalf),
+    carry: &mut Vec<u8>,
+    (door, source, counted): (&Door, IpAddr, &mut CountedConnection),
+) -> Option<Accepted> {
+    let deadline = ahead(door.handshake_within);
+    let (mut reader, writer) = begin(halves, deadline, (door, source)).await?;
+    let certified = writer.certified();
+    let login = log_in(&mut reader, carry, (door, source, certified.as_deref()));
+    let (connect, login) = within(deadline, door, login)
+        .await
+        .unwrap_or_else(|refusal| (None, Err(Refused::about(refusal, ""))));
+    let (Connect { login, form }, principal) = match (connect, login) {
+        (Some(connect), Ok(principal)) => (connect, principal?),
+        (None, Ok(_)) => return None,
+        (connect, Err(refused)) => {
+            door.gate.log.refused(stranger(source, connect.as_ref()), refused.refusal);
+            let form = connect.map(|connect| connect.form);
+            let form = form.unwrap_or_else(|| Form::of(carry.first().copied()));
+            send_refusal(&writer, &refused, &form).await;
+            return None;
+        }
+    };
+    let subscriptions = Arc::new(Subscriptions::default());
+    let writer = Arc::new(writer);
+    let who = (login.client_id.as_deref().unwrap_or_default(), source);
+    let (socket, names) = (Arc::clone(&writer), Arc::clone(&subscriptions));
+    let outlet: Box<dyn Outlet> = match &form {
+        Form::Text(_) => Box::new(text::TextOutlet::new(socket, names, who)),
+        Form::Binary(_) => Box::new(binary::BinaryOutlet::new(socket, names, who)),
+    };
+    let namespace = login.namespace.as_deref().unwrap_or(NAMESPACE_DEFAULT);
+    let mut session = match door.gate.broker.attach(namespace, &principal, outlet) {
+        Ok(session) => session,
+        Err(refusal) => {
+            let (user, client_id) = (Some(&principal.name[..]), login.client_id.as_deref());
+            door.gate.log.refused(Stranger { source, user, client_id }, refusal);
+            let refused = Refused::about(refusal, namespace);
+            send_refusal(&writer, &refused, &form).await;
+            return None;
+        }
+    };
+    let Login { credit, credit_bytes, verbose, .. } = login;
+    if credit.is_some() || credit_bytes.is_some() {
+        session.set_credit(credit, credit_bytes);
+    }
+    // Before the OK is sent, so that the next connection finds room.
+    counted.set_logged_in();
+    let mut ok = Vec::new();
+    match &form {
+        Form::Text(req) => Line::ok(&mut ok, req.as_deref()).end(),
+        Form::Binary(0) => {}
+        Form::Binary(req) => courant_wire::binary::reply::ok(&mut ok, *req, 0, b""),
+    }
+    session.outbox().reply(&ok, None);
+    session.outbox().flush();
+    let handler = match form {
+        Form::Text(_) => {
+            let mut handler = text::Handler::new(session, subscriptions);
+            (handler.is_verbose, handler.ordinal) = (verbose, 1);
+            AnyHandler::Text(handler)
+        }
+        Form::Binary(_) => AnyHandler::Binary(binary::Handler::new(session, subscriptions)),
+    };
+    Some(Accepted { handler, principal, reader, writer })
+}
+
+/// Waits for CONNECT, and finds out who it is. Without a CONNECT the client went away, or what it
+/// sent is none.
+async fn log_in(
+    reader: &mut Reader,
+    carry: &mut Vec<u8>,
+    (door, source, certified): (&Door, IpAddr, Option<&str>),
+) -> (Option<Connect>, Result<Option<Arc<Principal>>, Refused>) {
+    let connect = match listen(reader, carry).await {
+        Ok(Some(connect)) => connect,
+        Ok(None) => return (None, Ok(None)),
+        Err(refused) => return (None, Err(refused)),
+    };
+    let credentials = credentials(&connect.login, certified);
+    let principal = door.gate.broker.login(&credentials, source).await;
+    let principal = principal.map(Some).map_err(|refusal| Refused::about(refusal, ""));
+    (Some(connect), principal)
+}
+
+/// Who is not let in; without a CONNECT nothing is known but where it comes from.
+fn stranger(source: IpAddr, connect: Option<&Connect>) -> Stranger<'_> {
+    let login = connect.map(|connect| &connect.login);
+    let user = login.and_then(|login| login.user.as_deref());
+    let client_id = login.and_then(|login| login.client_id.as_deref());
+    Stranger { source, user, client_id }
+}
+
+/// Waits no longer than that, nor for a door that lets nobody in any more.
+pub(crate) async fn within<T>(
+    deadline: Instant,
+    door: &Door,
+    what: impl Future<Output = T>,
+) -> Result<T, Refusal> {
+    tokio::select! {
+        done = timeout_at(deadline, what) => done.map_err(|_| Refusal::HandshakeTimeout),
+        () = door.gate.stopped() => Err(Refusal::Closing),
+    }
+}
+
+/// Finds out whether the client wants TLS, and shakes hands if so.
+async fn begin(
+    halves: (OwnedReadHalf, OwnedWriteHalf),
+    deadline: Instant,
+    (door, source): (&Door, IpAddr),
+) -> Option<(Reader, Writer)> {
+    match secure(halves, deadline, door).await {
+        Ok(halves) => Some(halves),
+        Err(None) => None,
+        Err(Some(Insecure { writer, first, refused })) => {
+            door.gate.log.refused(stranger(source, None), refused.refusal);
+            send_refusal(&writer, &refused, &Form::of(first)).await;
+            None
+        }
+    }
+}
+
+/// A client that is refused before anything is read from it.
+#[derive(Debug)]
+pub(crate) struct Insecure {
+    pub(crate) writer: Writer,
+    /// What it would say first.
+    first: Option<u8>,
+    pub(crate) refused: Refused,
+}
+
+/// Finds out whether a client wants TLS, and shakes hands if so. Nothing is said to one that went
+/// away.
+pub(crate) async fn secure(
+    (mut reader, writer): (OwnedReadHalf, OwnedWriteHalf),
+    deadline: Instant,
+    door: &Door,
+) -> Result<(Reader, Writer), Option<Insecure>> {
+    let first = within(deadline, door, socket::first_byte(&mut reader)).await;
+    let (certificate, is_required) = door.gate.tls();
+    let byte = first.as_ref().ok().and_then(|first| *first.as_ref().ok()?);
+    let refused = match (first, certificate) {
+        (Ok(Err(_) | Ok(None)), _) => return Err(None),
+        (Ok(Ok(Some(TLS_FIRST_BYTE))), Some(certificate)) => {
+            let shaken = socket::accept(reader, writer, &certificate);
+            return match within(deadline, door, shaken).await {
+                Ok(Ok(halves)) => Ok(halves),
+                Ok(Err(error)) => {
+                    tracing::debug!(%error, "TLS did not begin");
+                    Err(None)
+                }
+                Err(_) => Err(None),
+            };
+        }
+        (Ok(Ok(Some(TLS_FIRST_BYTE))), None) => {
+            Refused::about(Refusal::NotSupported, "TLS without a certificate")
+        }
+        (Ok(Ok(Some(_))), _) if is_required => Refused::about(Refusal::TlsRequired, ""),
+        (Ok(Ok(Some(_))), _) => return Ok((Reader::Plain(reader), Writer::Plain(writer))),
+        (Err(refusal), _) => Refused::about(refusal, ""),
+    };
+    Err(Some(Insecure { writer: Writer::Plain(writer), first: byte, refused }))
+}
+
+/// What a client shows: what it says, or else its certificate, if that is for the user it names.
+fn credentials<'a>(login: &'a Login, certified: Option<&'a str>) -> Credentials<'a> {
+    match (&login.user, &login.password, &login.token) {
+        (Some(user), Some(password), _) => Credentials::Password { user, password },
+        (_, _, Some(token)) => Credentials::Token(token),
+        (Some(user), ..) if certified != Some(user) => Credentials::None,
+        _ => certified.map_or(Credentials::None, Credentials::Certificate),
+    }
+}
+
+/// Reads until CONNECT is there. `None` if the client went away.
+async fn listen(reader: &mut Reader, carry: &mut Vec<u8>) -> Result<Option<Connect>, Refused> {
+    loop {
+        if let Some(connect) = take_connect(carry)? {
+            return Ok(Some(connect));
+        }
+        if !matches!(read_more(reader, carry).await, Ok(1..)) {
+            return Ok(None);
+        }
+    }
+}
+
+/// Takes CONNECT from the carried bytes, if it is there.
+fn take_connect(carry: &mut Vec<u8>) -> Result<Option<Connect>, Refused> {
+    if matches!(Form::of(carry.first().copied()), Form::Binary(_)) {
+        return take_binary_connect(carry);
+    }
+    loop {
+        // Before CONNECT nothing is allowed to be large.
+        let limits = Limits { body_bytes_max: 0, ..Limits::DEFAULT };
+        let (consumed, connect) = match decode(carry, &limits) {
+            Decoded::Incomplete { .. } => return Ok(None),
+            Decoded::Blank { consumed } => {
+                carry.drain(..consumed);
+                continue;
+            }
+            Decoded::Refused { error, verb, .. } if verb.eq_ignore_ascii_case(b"CONNECT") => {
+                return Err(Refused::from(&error));
+            }
+            Decoded::Command { command: Command::Connect { json, options }, consumed } => {
+                let login = Login::parse(json).map_err(|error| Refused::from(&error))?;
+                let form = Form::Text(options.req().map(<[u8]>::to_vec));
+                (consumed, Connect { login, form })
+            }
+            Decoded::Refused { error: error @ WireError::LineTooLong { .. }, .. } => {
+                return Err(Refused::from(&error));
+            }
+            Decoded::Command { .. } | Decoded::Refused { .. } => {
+                return Err(Refused::about(Refusal::NotConnected, ""));
+            }
+        };
+        carry.drain(..consumed);
+        return Ok(Some(connect));
+    }
+}
+
+/// The same in binary.
+fn take_binary_connect(carry: &mut Vec<u8>) -> Result<Option<Connect>, Refused> {
+    use courant_wire::binary::{Command, CommandKind, Decoded, WireError, decode};
+    let limits = Limits { frame_bytes_max: BINARY_CONNECT_BYTES_MAX, ..Limits::DEFAULT };
+    let is_connect = carry.first() == Some(&CommandKind::Connect.number());
+    let (consumed, connect) = match decode(carry, &limits) {
+        Decoded::Incomplete { .. } => return Ok(None),
+        Decoded::Command { command: Command::Connect { json }, req, consumed } => {
+            let login = Login::parse(json).map_err(|error| Refused::from(&error))?;
+            (consumed, Connect { login, form: Form::Binary(req) })
+        }
+        Decoded::Refused { error, .. }
+            if is_connect || matches!(error, WireError::FrameTooLarge { .. }) =>
+        {
+            return Err(Refused { closes: true, ..Refused::from(&error) });
+        }
+        Decoded::Command { .. } | Decoded::Refused { .. } => {
+            return Err(Refused::about(Refusal::NotConnected, ""));
+        }
+    };
+    carry.drain(..consumed);
+    Ok(Some(connect))
+}
+
+/// Sends the reason to a client that is refused.
+async fn send_refusal(writer: &Writer, refused: &Refused, form: &Form) {
+    let mut line = Vec::new();
+    match form {
+        Form::Text(req) => text::write_refused(&mut line, refused, req.as_deref(), None),
+        Form::Binary(req) => binary::write_refused(&mut line, refused, *req, (0, 0)),
+    }
+    let _ = timeout_at(ahead(REASON_WITHIN), writer.send(&line)).await;
+    writer.close();
+}

@@ -1,0 +1,306 @@
+//! What is said of a thing in words: the fields of its ITEM in a LIST, and of the OK of its STATS.
+
+use crate::native::admin::fields;
+use crate::native::option;
+use courant::{
+    BrowsedMessage, ExchangeKind, Finding, FoundQueue, HeaderFilter, Item, ListedBinding,
+    ListedExchange, ListedQueue, Listening, MessageState, Overview, QueueCounts, QueuePolicies,
+    Rates, SessionId, SessionReport, Settling, SubscriptionReport, Target, WorkerReport,
+};
+use courant_wire::text::{Key, Line};
+use courant_wire::{Handle, MessageId};
+
+/// So many bytes of a payload are shown in a list.
+const PAYLOAD_MAX: usize = 1024;
+
+/// A thing in a list.
+pub(crate) fn listed<'o>(line: Line<'o>, item: &Item) -> Line<'o> {
+    let line = match item {
+        Item::Namespace(name) => line.text("namespace", name.as_bytes()),
+        Item::Exchange(name, _) => line.text("exchange", name.as_bytes()),
+        Item::Queue(name, _) => line.text("queue", name.as_bytes()),
+        _ => line,
+    };
+    shown(line, item)
+}
+
+/// The same where its name is known.
+pub(crate) fn shown<'o>(line: Line<'o>, item: &Item) -> Line<'o> {
+    match item {
+        Item::Exchange(_, exchange) => self::exchange(line, exchange),
+        Item::Queue(_, queue) => self::queue(line, queue),
+        Item::Binding(binding) => self::binding(line, binding),
+        Item::Subscription(report) => subscription(line, report),
+        Item::Session(report) => session(line, report),
+        Item::Worker(report) => worker(line, report),
+        Item::Message(message) => self::message(line, message),
+        Item::Schedule(report) => crate::native::schedule::report(line, report),
+        _ => line,
+    }
+}
+
+/// A queue: its counts, then its policies that are not the usual ones, then what left it.
+fn queue<'o>(line: Line<'o>, queue: &ListedQueue) -> Line<'o> {
+    let mut line = policies(counts(line, &queue.counts), &queue.policies);
+    let kept =
+        [("retained", queue.counts.retained), ("retained_bytes", queue.counts.retained_bytes)];
+    for (name, count) in kept.into_iter().filter(|(_, count)| *count > 0) {
+        line = line.number(name, count);
+    }
+    if let Some(owner) = queue.owner {
+        line = line.token("owner", session_word(owner).as_bytes());
+    }
+    for (cause, count) in queue.counts.left.iter() {
+        let key = format!("left_{}", cause.word().replace('-', "_"));
+        line = line.number(&key, count);
+    }
+    line
+}
+
+/// A message in its queue: how it is doing, what it says, and how it begins.
+fn message<'o>(line: Line<'o>, message: &BrowsedMessage) -> Line<'o> {
+    let id = MessageId { shard: message.id.shard, seq: message.id.seq };
+    let id = Handle { id, lease: None }.to_string();
+    let mut line = line.token("msg_id", id.as_bytes());
+    line = line.token("state", message.state.word().as_bytes());
+    match message.state {
+        MessageState::Delayed(until_ms) => line = line.number("until", until_ms),
+        MessageState::Delivered(session) => {
+            line = line.token("session", session_word(session).as_bytes());
+        }
+        _ => {}
+    }
+    let counts = [("deliveries", message.deliveries), ("failed", message.failed)];
+    for (name, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+        line = line.number(name, u64::from(count));
+    }
+    let (user, client_id) = message.publisher();
+    let texts = [
+        ("reason", message.reason.as_bytes()),
+        ("user", user.as_bytes()),
+        ("client_id", client_id.as_bytes()),
+        ("exchange", message.exchange()),
+        ("key", message.key()),
+    ];
+    for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
+        line = line.text(name, text);
+    }
+    let (mut room, payload) = (Vec::new(), message.payload());
+    line = crate::native::text::message::properties(line, &message.properties(&mut room));
+    line.number("bytes", payload.len() as u64)
+        .text("payload", &payload[..payload.len().min(PAYLOAD_MAX)])
+}
+
+/// Something that is so, and the command that helps.
+pub(crate) fn finding<'o>(line: Line<'o>, finding: &Finding) -> Line<'o> {
+    let line = line.text("sentence", finding.sentence.as_bytes());
+    match finding.command.as_str() {
+        "" => line,
+        command => line.text("command", command.as_bytes()),
+    }
+}
+
+/// How everything is doing: the sums, what is wrong, what is stuck, and some queues.
+pub(crate) fn overview(overview: &Overview, queues: &[FoundQueue]) -> Vec<Vec<u8>> {
+    let mut items = vec![fields(|line| sums(line, overview))];
+    let problems = overview.problems.iter();
+    items.extend(problems.map(|one| fields(|line| line.text("problem", one.as_bytes()))));
+    items.extend(overview.stuck.iter().map(|stuck| {
+        fields(|line| finding(line.text("stuck", stuck.queue.as_bytes()), &stuck.finding))
+    }));
+    items.extend(queues.iter().map(|queue| {
+        fields(|line| {
+            let line = line.text("queue", queue.name.as_str().as_bytes());
+            let line = rates(counts(line, &queue.counts), &queue.rates);
+            queue.oldest_ms.into_iter().fold(line, |line, ms| line.number("oldest", ms))
+        })
+    }));
+    items
+}
+
+fn sums<'o>(line: Line<'o>, overview: &Overview) -> Line<'o> {
+    let line = line
+        .number("since", overview.started_ms)
+        .number("queues", overview.queues)
+        .number("ready", overview.ready)
+        .number("delayed", overview.delayed)
+        .number("open", overview.open)
+        .number("bytes", overview.bytes)
+        .number("subscriptions", overview.consumers)
+        .number("dead_letters", overview.dead_letters);
+    let mut line = rates(line, &overview.rates);
+    if let Some((queue, since_ms)) = &overview.oldest {
+        line = line.number("oldest", *since_ms).text("oldest_queue", queue.as_bytes());
+    }
+    if let Some(connections) = overview.connections {
+        line = line.number("connections", connections);
+    }
+    if let Some(disk) = &overview.disk {
+        line = line.number("log_bytes", disk.log_bytes).number("free_bytes", disk.free_bytes);
+    }
+    match &overview.memory {
+        Some(memory) => line
+            .number("memory_bytes", memory.used_bytes)
+            .number("memory_max_bytes", memory.max_bytes),
+        None => line,
+    }
+}
+
+/// Messages a second, to a tenth.
+fn rates<'o>(line: Line<'o>, rates: &Rates) -> Line<'o> {
+    let all = [
+        ("published", rates.published),
+        ("delivered", rates.delivered),
+        ("settled", rates.settled),
+    ];
+    all.into_iter()
+        .fold(line, |line, (name, rate)| line.token(name, format!("{rate:.1}").as_bytes()))
+}
+
+/// How a queue is doing.
+pub(crate) fn counts<'o>(line: Line<'o>, counts: &QueueCounts) -> Line<'o> {
+    let line = line.number("ready", counts.ready);
+    let line = if counts.delayed > 0 { line.number("delayed", counts.delayed) } else { line };
+    line.number("open", counts.leased)
+        .number("bytes", counts.bytes)
+        .number("subscriptions", u64::from(counts.subscriptions))
+}
+
+/// An exchange or topic: its kind, how many bindings lead from it, and its options.
+fn exchange<'o>(line: Line<'o>, exchange: &ListedExchange) -> Line<'o> {
+    let mut line = line
+        .token("kind", exchange.spec.kind.word().as_bytes())
+        .number("bindings", exchange.bindings);
+    for (key, is_set) in
+        [(Key::Internal, exchange.spec.is_internal), (Key::AutoDelete, exchange.spec.auto_delete)]
+    {
+        if is_set {
+            line = line.yes_no(key.name(), true);
+        }
+    }
+    match &exchange.alternate {
+        Some(alternate) => line.text("alternate", alternate.as_str().as_bytes()),
+        None => line,
+    }
+}
+
+/// A binding: its two ends, then what it says.
+fn binding<'o>(line: Line<'o>, binding: &ListedBinding) -> Line<'o> {
+    let word = match binding.target {
+        Target::Queue(_) => "queue",
+        Target::Exchange(_) => "exchange",
+    };
+    let line = line
+        .text("from", binding.exchange.as_str().as_bytes())
+        .text(word, binding.to.as_str().as_bytes());
+    said_of(line, binding)
+}
+
+/// A session: who it is, and what it has.
+fn session<'o>(line: Line<'o>, report: &SessionReport) -> Line<'o> {
+    let SessionReport { listed, client, .. } = report;
+    let mut line = line
+        .token("session", session_word(listed.id).as_bytes())
+        .token("door", client.door.as_bytes());
+    // Without users nobody has a name.
+    if !listed.user.is_empty() {
+        line = line.text("user", listed.user.as_bytes());
+    }
+    if let Some(source) = client.source {
+        line = line.text("source", source.to_string().as_bytes());
+    }
+    line = line
+        .number("since", report.since_ms)
+        .number("subscriptions", u64::from(listed.subscriptions) + u64::from(report.lives))
+        .number("open", listed.open)
+        .number("open_bytes", listed.open_bytes)
+        .number("held_bytes", report.bytes);
+    line = slowness(line, report.is_stalled, report.dropped);
+    if client.id.is_empty() { line } else { line.text("client_id", client.id.as_bytes()) }
+}
+
+/// A subscription: whose, to what, and how much it has open.
+fn subscription<'o>(line: Line<'o>, report: &SubscriptionReport) -> Line<'o> {
+    let mut line = line.token("session", session_word(report.session).as_bytes());
+    if let Some(name) = &report.name {
+        line = line.token("sub_id", name);
+    }
+    let key = match &report.listening {
+        Listening::Live(exchange, key, dropped) => {
+            line = line.token("mode", b"live").text("exchange", exchange.as_str().as_bytes());
+            line = slowness(line, report.is_stalled, *dropped);
+            &key[..]
+        }
+        Listening::Queue(listed) => {
+            let (mode, kind, name, key) = match &listed.source {
+                Some((exchange, key)) => ("session", "exchange", exchange, &key[..]),
+                None => ("queue", "queue", &listed.queue, &b""[..]),
+            };
+            line = line
+                .token("mode", mode.as_bytes())
+                .text(kind, name.as_str().as_bytes())
+                .number("credit", u64::from(listed.credit))
+                .number("open", u64::from(listed.open))
+                .number("open_bytes", listed.open_bytes);
+            if let Some(bytes) = listed.credit_bytes {
+                line = line.number("credit_bytes", bytes);
+            }
+            if listed.settling == Settling::Auto {
+                line = line.token("ack", b"auto");
+            }
+            line = slowness(line, report.is_stalled, 0);
+            key
+        }
+    };
+    if !key.is_empty() {
+        line = line.text("key", key);
+    }
+    let id = report.client_id.as_bytes();
+    if id.is_empty() { line } else { line.text("client_id", id) }
+}
+
+/// Returns true if a client reads too slowly to be sent more, and what was dropped on its way
+/// there.
+fn slowness(mut line: Line<'_>, is_stalled: bool, dropped: u64) -> Line<'_> {
+    if is_stalled {
+        line = line.yes_no("stalled", true);
+    }
+    if dropped > 0 { line.number("dropped", dropped) } else { line }
+}
+
+/// Long work: with what, and how far it is.
+fn worker<'o>(line: Line<'o>, worker: &WorkerReport) -> Line<'o> {
+    line.number("worker", u64::from(worker.id))
+        .token("kind", worker.kind.as_bytes())
+        .text("queue", worker.queue.as_bytes())
+        .number("done", worker.done)
+        .number("ready", worker.ready)
+}
+
+/// What a session is called in lists: its slot, and how many had it before.
+fn session_word(id: SessionId) -> String {
+    format!("{}.{}", id.0.index, id.0.generation)
+}
+
+/// What a binding says, in the words of BIND.
+fn said_of<'o>(mut line: Line<'o>, binding: &ListedBinding) -> Line<'o> {
+    match binding.kind {
+        ExchangeKind::Headers => match HeaderFilter::decode(&binding.key) {
+            Some(filter) => {
+                line = line.token("match", filter.mode.word().as_bytes());
+                option::headers(line, &filter.headers)
+            }
+            None => line,
+        },
+        ExchangeKind::Hash if !binding.key.is_empty() => line.token("weight", &binding.key),
+        _ if binding.key.is_empty() => line,
+        _ => line.text("key", &binding.key),
+    }
+}
+
+/// The policies of a queue that are not the usual ones, with the keys of DECLARE.
+fn policies<'o>(line: Line<'o>, policies: &QueuePolicies) -> Line<'o> {
+    policies
+        .chosen()
+        .fold(line, |line, (policy, value)| line.text(policy.name, policy.text(&value).as_bytes()))
+}

@@ -1,0 +1,52 @@
+//! A connection after CONNECT: what its commands share.
+
+use crate::consumer::Consumer;
+use crate::native::text::transaction::Transaction;
+use crate::subscriptions::Subscriptions;
+use courant::{DestinationId, Session};
+use courant_wire::text::{DestinationKind, reply};
+use std::sync::Arc;
+
+/// The state of one connection's handler with the broker.
+#[derive(Debug)]
+pub(crate) struct Handler {
+    pub(crate) session: Session,
+    /// Replies that are not on their way yet.
+    pub(crate) replies: Vec<u8>,
+    /// Whether a command without a token gets an OK.
+    pub(crate) is_verbose: bool,
+    pub(crate) consumer: Consumer,
+    pub(crate) last_destination: LastDestination,
+    /// Commands so far.
+    pub(crate) ordinal: u64,
+    /// What waits for COMMIT, between BEGIN and that.
+    pub(crate) transaction: Option<Transaction>,
+}
+
+/// The last destination of a connection, as it stood on its line.
+#[derive(Debug, Default)]
+pub(crate) struct LastDestination {
+    pub(crate) word: Option<(DestinationKind, Vec<u8>, DestinationId)>,
+}
+
+impl Handler {
+    pub(crate) fn new(session: Session, subscriptions: Arc<Subscriptions>) -> Self {
+        Self {
+            session,
+            replies: Vec::new(),
+            is_verbose: true,
+            consumer: Consumer::new(subscriptions),
+            last_destination: LastDestination::default(),
+            ordinal: 0,
+            transaction: None,
+        }
+    }
+
+    pub(crate) fn write_ok(&mut self, req: Option<&[u8]>) {
+        match req {
+            Some(req) => reply::ok_req(&mut self.replies, req),
+            None if self.is_verbose => reply::ok(&mut self.replies),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! What is done together, or not at all: PUB, ACK, NACK and REJECT between BEGIN and COMMIT.
+//!
+//! They are kept as they came, each with its OK, and read again when they are done.
+
+use crate::native::text::command::SettleBatch;
+use crate::native::text::handler::Handler;
+use crate::native::transaction::{self, BYTES_MAX, OPERATIONS_MAX};
+use crate::refusal::Refused;
+use courant::{Level, Outgoing, Refusal};
+use courant_wire::Limits;
+use courant_wire::text::{Command, Decoded, Key, decode};
+
+/// Commands that wait for COMMIT.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    bytes: Vec<u8>,
+    commands: usize,
+}
+
+impl Transaction {
+    /// Returns true if a command waits for COMMIT.
+    pub(super) fn takes(command: &Command<'_>) -> bool {
+        let is_settle = matches!(command, Command::Ack(_) | Command::Nack(_) | Command::Reject(_));
+        is_settle || matches!(command, Command::Publish(_))
+    }
+
+    /// Keeps a command as it came.
+    pub(super) fn add(&mut self, command: &[u8]) -> Result<(), Refused> {
+        if self.commands >= OPERATIONS_MAX || self.bytes.len() + command.len() > BYTES_MAX {
+            let sentence = "the transaction is too large: commit more often".to_owned();
+            return Err(Refused { refusal: Refusal::TooManyInFlight, sentence, closes: false });
+        }
+        self.bytes.extend_from_slice(command);
+        self.commands += 1;
+        Ok(())
+    }
+}
+
+impl Handler {
+    /// Does what was kept, and gives the words of the answer.
+    pub(super) async fn commit(&mut self) -> Result<Vec<u8>, Refused> {
+        let Some(transaction) = self.transaction.take() else {
+            let sentence = "there is nothing to commit: say BEGIN first".to_owned();
+            return Err(Refused { refusal: Refusal::BadOption, sentence, closes: false });
+        };
+        let (mut at, mut publishes, mut settles) = (0, Vec::new(), SettleBatch::default());
+        while let Some(Decoded::Command { command, consumed }) =
+            transaction.bytes.get(at..).map(|rest| decode(rest, &Limits::DEFAULT))
+        {
+            at += consumed;
+            match &command {
+                Command::Publish(publish) => {
+                    let (to, said) = self.prepare(publish)?;
+                    publishes.push((to, said, *publish));
+                }
+                Command::Ack(settle) | Command::Nack(settle) | Command::Reject(settle) => {
+                    Self::add_settle(command.verb(), settle, 0, &mut settles)?;
+                }
+                _ => {}
+            }
+        }
+        let headers: Vec<_> = publishes.iter().map(|(_, said, _)| said.headers()).collect();
+        let all = publishes.iter().zip(&headers);
+        let properties: Vec<_> = all.map(|((_, said, _), own)| said.properties(own)).collect();
+        let messages: Vec<_> = publishes
+            .iter()
+            .zip(&properties)
+            .map(|((to, _, publish), properties)| Outgoing {
+                to: *to,
+                properties,
+                payload: publish.body,
+                level: Level::Committed,
+                is_durable: publish.options.yes_no(Key::Durable).unwrap_or(true),
+            })
+            .collect();
+        let words = transaction::commit(&mut self.session, &messages, settles.verdicts()).await;
+        self.session.forget_destinations();
+        self.last_destination.word = None;
+        words
+    }
+}

@@ -1,0 +1,342 @@
+//! Bytes in: one task per connection, whatever protocol it speaks.
+//!
+//! A read goes into a scratch buffer of the worker thread and is decoded there, all commands of it
+//! in one go. Nothing borrows past the read. What is left (half a command, or commands behind one
+//! that has to wait) is carried over in a buffer of the connection's own. For a large command there
+//! has to be room (`large.rs`).
+//!
+//! Deadlines: CONNECT within [`NativeOptions::handshake_within`], absolutely; a connection that is
+//! quiet is asked by PING, and closed if it stays quiet. No clock is read per read: a timer looks
+//! whether anything came since it fired last.
+//!
+//! [`NativeOptions::handshake_within`]: crate::NativeOptions::handshake_within
+
+use crate::clock;
+use crate::native::Door;
+use crate::net::backpressure;
+use crate::net::keepalive::{self, Activity, Ahead};
+use crate::net::log::End;
+use crate::net::socket::Reader;
+use courant::{Outbox, Refusal, Session};
+use smallvec::SmallVec;
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::io::ReadBuf;
+use tokio::sync::{Notify, SemaphorePermit};
+
+/// Bytes of one read.
+pub(crate) const READ_BYTES: usize = 128 * 1024;
+/// A carried buffer that grew beyond this is given back once it is empty.
+const KEEP_BYTES: usize = 16 * 1024;
+/// How long the last replies may take to reach a client that is being closed.
+const LINGER: Duration = Duration::from_secs(2);
+
+thread_local! {
+    static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// What one read brings. Who sends a command at a time costs no allocation for each.
+pub(crate) type Batch<T> = SmallVec<[T; 4]>;
+
+/// Where decoding stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// More bytes are needed: so many for the next command, if that is known.
+    Incomplete(usize),
+    /// The next command, of so many bytes, may have to wait.
+    Command(usize),
+    /// The log, or a queue, has no room.
+    Room,
+    /// The connection closes.
+    Close(End),
+}
+
+/// Whether the connection goes on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Next {
+    Go,
+    Close(End),
+}
+
+/// What one protocol makes of a connection's bytes.
+pub(crate) trait Protocol {
+    /// The session that it talks for.
+    fn session(&mut self) -> &mut Session;
+
+    /// Does the commands at the beginning of `input` that need not wait. Returns how many bytes
+    /// they took, and why it stopped.
+    fn take(&mut self, input: &[u8]) -> (usize, Stop);
+
+    /// Does one command, waiting where it has to.
+    fn run(&mut self, command: &[u8]) -> impl Future<Output = Next> + Send;
+
+    /// Does settles that want no reply and answers PINGs, wherever they stand behind messages to
+    /// publish. Says how many bytes the first command has.
+    fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize;
+
+    /// Answers a PING at the beginning of `input`, out of turn.
+    fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead;
+
+    /// So many PINGs were answered out of turn.
+    fn note_pongs(&mut self, count: u64);
+
+    /// Asks whether the client is there.
+    fn ping(&self, outbox: &Outbox);
+
+    /// Sends the reason why the connection closes.
+    fn refuse(&mut self, refusal: Refusal);
+
+    /// After so long without a word from it the client is asked.
+    fn ping_every(&self, door: &Door) -> Duration {
+        door.ping_every
+    }
+
+    /// How often it is asked in vain before the connection closes.
+    const PINGS_MAX: u32 = 1;
+
+    /// Whether a client that talks is sent PINGs, too.
+    const PINGS_ALWAYS: bool = false;
+
+    /// What takes so much that nothing more should be read before it is gone.
+    fn congested(&mut self) -> Option<Arc<Outbox>> {
+        let outbox = self.session().outbox();
+        outbox.is_congested().then(|| Arc::clone(outbox))
+    }
+
+    /// Ends its sessions; `is_lost` if the client crashed.
+    fn end(&mut self, is_lost: bool) {
+        if is_lost {
+            self.session().close_lost();
+        } else {
+            self.session().close();
+        }
+    }
+
+    /// Rings when the outlet left something to do.
+    fn bell(&self) -> Option<Arc<Notify>> {
+        None
+    }
+
+    /// Does that. Returns why the connection ends, if it does.
+    fn answer_bell(&mut self) -> Option<End> {
+        None
+    }
+
+    /// Bytes of what came in part, beside those that were carried over.
+    fn held_bytes(&self) -> usize {
+        0
+    }
+}
+
+/// Talks until the connection ends, then ends the session.
+pub(crate) async fn converse(
+    protocol: &mut impl Protocol,
+    ends: (&mut Reader, &mut Vec<u8>),
+    (door, user): (&Door, &str),
+) {
+    let outbox = Arc::clone(protocol.session().outbox());
+    let start = clock::now();
+    door.gate.log.logged_in(user, outbox.client());
+    let end = do_all(protocol, ends, door).await;
+    door.gate.log.ended(user, outbox.client(), end, clock::since(start));
+    outbox.flush();
+    let _ = tokio::time::timeout(LINGER, outbox.emptied()).await;
+    match end {
+        // Who is silent has crashed, too.
+        End::Disconnected | End::Refused(Refusal::IdleTimeout | Refusal::CommandTimeout) => {
+            protocol.end(true);
+        }
+        End::Quit | End::Refused(_) => protocol.end(false),
+    }
+}
+
+/// Reads and does commands until the connection ends. Returns why it did.
+async fn do_all(
+    protocol: &mut impl Protocol,
+    (reader, carry): (&mut Reader, &mut Vec<u8>),
+    door: &Door,
+) -> End {
+    let ping_every = protocol.ping_every(door);
+    let mut quiet = std::pin::pin!(tokio::time::sleep(ping_every));
+    let outbox = Arc::clone(protocol.session().outbox());
+    // One for all reads: to begin and end listening costs two locks.
+    let mut closed = std::pin::pin!(outbox.closed());
+    let mut activity = Activity::default();
+    let bell = protocol.bell();
+    // For the command that arrives.
+    let mut room = None;
+    let mut stop = take(protocol, carry, &mut room);
+    loop {
+        look_at_memory(protocol, (stop, carry.len())).await;
+        if outbox.is_closed() {
+            return closed_by(&outbox);
+        }
+        match stop {
+            Stop::Close(end) => return end,
+            Stop::Command(bytes) => {
+                if let Next::Close(end) = run_first(protocol, (reader, carry), bytes).await {
+                    return end;
+                }
+                stop = take(protocol, carry, &mut room);
+                continue;
+            }
+            Stop::Room => {
+                if !backpressure::wait_for_room(protocol, reader, carry).await {
+                    return closed_by(&outbox);
+                }
+                stop = take(protocol, carry, &mut room);
+                continue;
+            }
+            Stop::Incomplete(wanted) if room.is_none() && wanted > READ_BYTES => {
+                room = tokio::select! {
+                    room = door.large.room_for(wanted) => room,
+                    () = closed.as_mut() => return closed_by(&outbox),
+                };
+                carry.reserve_exact(wanted.saturating_sub(carry.len()));
+            }
+            Stop::Incomplete(_) => {}
+        }
+        tokio::select! {
+            biased;
+            read = read_and_take(protocol, reader, carry, &mut room) => match read {
+                Some(read) => {
+                    activity.has_read = true;
+                    stop = read;
+                }
+                None => return End::Disconnected,
+            },
+            () = quiet.as_mut() => {
+                let asked = keepalive::ask(protocol, &mut activity, carry, quiet.as_mut(), ping_every);
+                if let Err(refusal) = asked {
+                    return End::Refused(refusal);
+                }
+                stop = Stop::Incomplete(0);
+            }
+            () = ring(bell.as_deref()) => match protocol.answer_bell() {
+                Some(end) => return end,
+                None => stop = Stop::Incomplete(0),
+            },
+            () = closed.as_mut() => return closed_by(&outbox),
+        }
+    }
+}
+
+/// Sees that no more is held for a client than may be, and lets it catch up.
+async fn look_at_memory(protocol: &mut impl Protocol, (stop, carried): (Stop, usize)) {
+    let held = carried + protocol.held_bytes();
+    protocol.session().look_at_memory(held);
+    if matches!(stop, Stop::Incomplete(_) | Stop::Command(_))
+        && let Some(congested) = protocol.congested()
+    {
+        congested.drained().await;
+    }
+}
+
+async fn ring(bell: Option<&Notify>) {
+    match bell {
+        Some(bell) => bell.notified().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Why a connection ended that its reader did not end.
+fn closed_by(outbox: &Outbox) -> End {
+    outbox.refusal().map_or(End::Disconnected, End::Refused)
+}
+
+/// Reads once and does what was read. `None` at the end of the stream.
+async fn read_and_take(
+    protocol: &mut impl Protocol,
+    reader: &mut Reader,
+    carry: &mut Vec<u8>,
+    room: &mut Option<SemaphorePermit<'_>>,
+) -> Option<Stop> {
+    poll_fn(|context| {
+        SCRATCH.with_borrow_mut(|scratch| {
+            scratch.resize(READ_BYTES, 0);
+            let mut buffer = ReadBuf::new(scratch);
+            match reader.poll_read(context, &mut buffer) {
+                Poll::Pending => Poll::Pending,
+                Poll::Ready(Err(_)) => Poll::Ready(None),
+                Poll::Ready(Ok(())) if buffer.filled().is_empty() => Poll::Ready(None),
+                Poll::Ready(Ok(())) => {
+                    let input = buffer.filled();
+                    if carry.is_empty() {
+                        let (consumed, stop) = protocol.take(input);
+                        carry.extend_from_slice(&input[consumed..]);
+                        Poll::Ready(Some(stop))
+                    } else {
+                        carry.extend_from_slice(input);
+                        Poll::Ready(Some(take(protocol, carry, room)))
+                    }
+                }
+            }
+        })
+    })
+    .await
+}
+
+/// Does what was carried over. Gives back the room of a command that is done.
+fn take(
+    protocol: &mut impl Protocol,
+    carry: &mut Vec<u8>,
+    room: &mut Option<SemaphorePermit<'_>>,
+) -> Stop {
+    if carry.is_empty() {
+        return Stop::Incomplete(0);
+    }
+    let (consumed, stop) = protocol.take(carry);
+    carry.drain(..consumed);
+    if consumed > 0 && room.take().is_some() {
+        carry.shrink_to(READ_BYTES);
+    }
+    if carry.is_empty() && carry.capacity() > KEEP_BYTES {
+        *carry = Vec::new();
+    }
+    stop
+}
+
+/// Does the first command of the carried bytes, waiting where it has to. Meanwhile PINGs that come
+/// behind it are answered.
+async fn run_first<P: Protocol>(
+    protocol: &mut P,
+    (reader, carry): (&mut Reader, &mut Vec<u8>),
+    bytes: usize,
+) -> Next {
+    let whole = std::mem::take(carry);
+    let (command, behind) = whole.split_at(bytes);
+    carry.extend_from_slice(behind);
+    let outbox = Arc::clone(protocol.session().outbox());
+    let mut answered = 0;
+    let next = tokio::select! {
+        biased;
+        next = protocol.run(command) => next,
+        never = keepalive::answer::<P>(reader, carry, &outbox, &mut answered) => match never {},
+    };
+    protocol.note_pongs(answered);
+    next
+}
+
+/// Reads once and adds what came to the carried bytes.
+pub(crate) async fn read_more(reader: &mut Reader, carry: &mut Vec<u8>) -> io::Result<usize> {
+    poll_fn(|context| {
+        SCRATCH.with_borrow_mut(|scratch| {
+            scratch.resize(READ_BYTES, 0);
+            // A CONNECT is small: what comes behind it is left in the socket.
+            let mut buffer = ReadBuf::new(&mut scratch[..8192]);
+            match reader.poll_read(context, &mut buffer) {
+                Poll::Pending => Poll::Pending,
+                Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+                Poll::Ready(Ok(())) => {
+                    carry.extend_from_slice(buffer.filled());
+                    Poll::Ready(Ok(buffer.filled().len()))
+                }
+            }
+        })
+    })
+    .await
+}

@@ -1,0 +1,13 @@
+//! Networking that all protocols share: listeners, connection limits, sockets and TLS.
+
+pub(crate) mod acceptor;
+pub(crate) mod backpressure;
+pub(crate) mod connection;
+pub(crate) mod keepalive;
+pub(crate) mod large;
+pub(crate) mod listener;
+pub(crate) mod log;
+pub(crate) mod socket;
+pub(crate) mod source;
+pub mod tls;
+pub(crate) mod write_buffer;

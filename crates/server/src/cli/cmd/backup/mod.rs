@@ -1,0 +1,167 @@
+//! `courant backup`: a data folder as one file, while its broker runs.
+
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use courant::backup::{self, Written};
+use serde_json::json;
+
+use crate::cli::cmd::restore;
+use crate::cli::folder_report::{plural, print, size};
+use crate::cli::progress::Progress;
+use crate::clock;
+use crate::config::Sources;
+use crate::quantity::parse_bytes;
+use crate::serve::descriptors;
+
+mod output;
+
+use crate::cli::cmd::backup::output::Output;
+
+const HELP: &str = "\
+The broker may run. Whatever it confirmed before is in the backup, and its file
+of configuration too. In a folder, each backup after the first holds only what
+is new; `courant restore` finds the rest in the others.
+
+  courant backup /backups/ --config /etc/courant/courant.toml
+  courant backup - | zstd > courant.tar.zst
+
+docs/operations/backup.md has more.
+
+Exit codes:
+  0  the backup is whole
+  1  there is none, or it holds damaged places; the reason is on stderr
+  2  wrong usage";
+
+/// Back up a data folder, also of a running broker
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub(crate) struct Backup {
+    /// The file to write, a folder for a series of backups, or - for stdout
+    #[arg(value_name = "FILE")]
+    to: PathBuf,
+
+    /// The data folder; else the one of the configuration
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+
+    /// The configuration of the broker, which is taken along
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+
+    /// Bytes a second at most, as in 50MB
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    rate: Option<u64>,
+
+    /// Begin a new series: the backup needs none of the others in the folder
+    #[arg(long)]
+    full: bool,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+impl Backup {
+    /// Writes it, and says what is in it.
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        let sources = Sources::of_file(self.config.clone());
+        let (data, config) = (self.data(&sources)?, sources.file());
+        descriptors::raise_limit();
+        let now_ms = u64::try_from(clock::now().as_millis()).unwrap_or(u64::MAX);
+        let mut output = Output::open(&self.to, now_ms, self.rate)?;
+        let is_incremental = self.to.is_dir() && !self.full;
+        let earlier = if is_incremental { restore::series(&self.to)? } else { Vec::new() };
+        let mut backup = backup::Backup::of(&data, now_ms).after(&earlier);
+        if let Some(file) = &config {
+            let contents = std::fs::read(file);
+            let contents = contents.with_context(|| format!("cannot read {}", file.display()))?;
+            backup = backup.with_config(&config_name(file), contents);
+        }
+        let (started, progress) = (Instant::now(), Progress::new());
+        let written = backup.write(
+            &mut BufWriter::with_capacity(output::WRITE_BYTES, &mut output),
+            &mut |at| {
+                progress.show(at.done, at.of);
+            },
+        );
+        drop(progress);
+        let written = written.with_context(|| format!("cannot back up {}", data.display()))?;
+        let path = output.finish()?;
+        let text = self.report(&written, (&data, path.as_deref()), config.as_deref(), started);
+        match &path {
+            Some(_) => print(&text)?,
+            None => io::stderr().write_all(text.as_bytes())?,
+        }
+        if let Some(first) = written.damaged.first() {
+            let places = plural(written.damaged.len() as u64, "damaged place", "damaged places");
+            bail!(
+                "the log has {places}, the first in {} at offset {}, and so has the backup: run \
+                 `courant check` on it",
+                first.file,
+                first.offset
+            );
+        }
+        Ok(())
+    }
+
+    /// The data folder. With `--data` the configuration need not load: it may use variables that
+    /// only the broker has.
+    fn data(&self, sources: &Sources) -> anyhow::Result<PathBuf> {
+        let data = if let Some(data) = &self.data {
+            data.clone()
+        } else {
+            let why = "the configuration does not load here, so name the data folder with --data";
+            sources.load().context(why)?.settings.data
+        };
+        if !data.is_dir() {
+            bail!(
+                "there is no data folder {}: name it with --data, or the broker's configuration \
+                 with --config",
+                data.display()
+            );
+        }
+        Ok(data)
+    }
+
+    fn report(
+        &self,
+        written: &Written,
+        (data, to): (&Path, Option<&Path>),
+        config: Option<&Path>,
+        started: Instant,
+    ) -> String {
+        let Written { segments, bytes, earlier, damaged, .. } = written;
+        if self.json {
+            let json = json!({"data": data, "file": to, "segments": segments, "bytes": bytes,
+                "earlier_segments": earlier, "config": config, "damaged": damaged.len(),
+                "ms": u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX)});
+            return format!("{json}\n");
+        }
+        let to = to.map_or_else(|| "stdout".to_owned(), |to| to.display().to_string());
+        let copied = plural(*segments as u64, "segment", "segments");
+        let left = match earlier {
+            0 => String::new(),
+            _ => format!("; {earlier} more in earlier backups"),
+        };
+        let config = match config {
+            Some(config) => format!(
+                "with the configuration {}: users and limits, but no file that it names",
+                config.display()
+            ),
+            None => "without users and limits: name the configuration with --config".to_owned(),
+        };
+        let (data, bytes, seconds) =
+            (data.display(), size(*bytes), started.elapsed().as_secs_f64());
+        format!("backed up {data} to {to}: {copied}, {bytes}{left}, in {seconds:.1} s\n{config}\n")
+    }
+}
+
+/// The name that a configuration gets among the files of a data folder.
+fn config_name(file: &Path) -> String {
+    let extension = file.extension().map(|extension| extension.to_string_lossy());
+    format!("courant.{}", extension.as_deref().unwrap_or("toml"))
+}

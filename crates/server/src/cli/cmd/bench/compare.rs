@@ -1,0 +1,81 @@
+//! `courant bench compare`: saved reports side by side.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use courant_load::comparison::{Named, compare};
+use courant_load::report::{FORMAT, Report};
+
+use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::folder_report::print;
+
+/// More columns do not fit a terminal.
+const FILES_MAX: usize = 8;
+/// A larger file is no report.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+const HELP: &str = "\
+Each file is compared with the first. Where the ranges of two overlap, no
+difference is shown, and a ≈ says so.
+
+Examples:
+  courant bench --save before.json
+  courant bench --save after.json
+  courant bench compare before.json after.json --html difference.html
+";
+
+/// Compare reports that were saved
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(super) struct Compare {
+    /// Files of --save, the first to compare the others with
+    #[arg(required = true, num_args = 2..=FILES_MAX, value_name = "FILE.json")]
+    files: Vec<PathBuf>,
+
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+
+    /// Write the table as a web page
+    #[arg(long, value_name = "FILE.html")]
+    html: Option<PathBuf>,
+}
+
+impl Compare {
+    /// Prints the comparison.
+    pub(super) fn run(&self) -> anyhow::Result<()> {
+        let reports: Vec<Named> = self
+            .files
+            .iter()
+            .map(|path| Ok(Named { name: name(path), report: read(path)? }))
+            .collect::<anyhow::Result<_>>()?;
+        let comparison = compare(&reports);
+        let table = comparison.table();
+        if let Some(path) = &self.html {
+            crate::cli::cmd::bench::write(path, &crate::cli::cmd::bench::page(&table))?;
+        }
+        if self.json {
+            print(&format!("{}\n", serde_json::to_string_pretty(&comparison)?))
+        } else {
+            print(&table)
+        }
+    }
+}
+
+/// What the file is called, without its ending.
+fn name(path: &Path) -> String {
+    path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+fn read(path: &Path) -> anyhow::Result<Report> {
+    let shown = path.display();
+    let length = std::fs::metadata(path).with_context(|| format!("cannot read {shown}"))?.len();
+    ensure!(length <= FILE_BYTES_MAX, "{shown} is too large for a report");
+    let text = std::fs::read(path).with_context(|| format!("cannot read {shown}"))?;
+    let report: Report = serde_json::from_slice(&text)
+        .with_context(|| format!("{shown} is no report of courant bench"))?;
+    let format = report.format;
+    ensure!(format <= FORMAT, "{shown} is of a newer courant: format {format}, not {FORMAT}");
+    Ok(report)
+}

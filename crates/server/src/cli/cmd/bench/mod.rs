@@ -1,0 +1,515 @@
+//! `courant bench`: how fast a broker is, here and now. The loads are in `crates/load`.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use clap::builder::ValueParser;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, FromArgMatches, Subcommand, ValueEnum};
+use courant_load::courant::Door;
+use courant_load::figure::whole;
+use courant_load::machine;
+use courant_load::plan::{Bench as Session, settings};
+use courant_load::report::{Broker, FORMAT, Kind, Measured, Report, Settings};
+use courant_load::table::table;
+use courant_load::watch::Watch;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::print;
+use crate::cli::session::with_port;
+use crate::clock;
+use crate::quantity::parse_bytes;
+
+mod compare;
+mod own_broker;
+mod way;
+mod worker;
+
+use crate::cli::cmd::bench::own_broker::OwnBroker;
+use crate::cli::cmd::bench::way::Way;
+
+/// Connections on each side; those that have a thread each.
+const CONNECTIONS_MAX: u64 = 1000;
+const THREADS_MAX: u64 = 100;
+const SIZE_MAX: u64 = 16 << 20;
+const RATE_MAX: u64 = 10_000_000;
+const WINDOW_MAX: u64 = 1_000_000;
+/// Rates of `latency`, where none is given.
+const RATES: [u64; 2] = [5_000, 50_000];
+/// Open files that the most connections need.
+const FILES_MAX: u64 = 8192;
+
+const HELP: &str = "\
+If no broker is running and you give no --addr, it starts one and removes it
+afterwards. At a running broker it only uses queues and topics whose names begin
+with bench., and deletes them at the end.
+
+Without a LOAD it runs all of them in half a minute: live with 1→1, 1→100, 100→1
+and 100→100 publishers and subscribers, then queue, durable, request and latency.
+Every message that arrives is checked.
+
+Examples:
+  courant bench
+  courant bench live --publishers 1 --subscribers 100
+  courant bench durable --size 1KiB --window 100
+  courant bench latency --rate 1000,100000 --seconds 10
+  courant bench --save now.json --html now.html
+  courant bench compare before.json now.json
+
+Exit codes:
+  0  done, even if SIGINT or SIGTERM ended it early
+  1  a message was lost, or something failed; the reason is on stderr
+  2  wrong usage";
+
+/// Measure how fast a broker is
+#[derive(Debug, Args)]
+#[command(after_help = HELP, args_conflicts_with_subcommands = true)]
+pub(crate) struct Bench {
+    #[command(subcommand)]
+    what: Option<What>,
+
+    /// What to measure; all of them if you name none
+    #[arg(value_name = "LOAD")]
+    loads: Vec<Load>,
+
+    /// How many connections publish; not for latency
+    #[arg(long, value_name = "N", value_parser = count(CONNECTIONS_MAX))]
+    publishers: Option<u64>,
+
+    /// How many connections subscribe; not for latency and request
+    #[arg(long, value_name = "N", value_parser = count(CONNECTIONS_MAX))]
+    subscribers: Option<u64>,
+
+    /// How large a message is, as in 64KiB [default: 16 bytes, for durable 256]
+    #[arg(long, value_parser = parse_size)]
+    size: Option<u64>,
+
+    #[arg(long, value_name = "N", value_parser = count(WINDOW_MAX))]
+    #[arg(help = "How many messages a publisher sends before it waits for a confirmation \
+                  [default: durable 1000, request 1], or may be on their way to consumers \
+                  [default: queue 16000, live as many as 1 MiB]")]
+    window: Option<u64>,
+
+    /// Messages per second, as in 1000,100000 for two runs; for latency, durable and request
+    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = count(RATE_MAX))]
+    rate: Vec<u64>,
+
+    /// How many seconds a round takes
+    #[arg(long, value_name = "S", default_value = "1", value_parser = parse_seconds)]
+    seconds: f64,
+
+    /// How many rounds each load runs; medians and ranges are shown
+    #[arg(long, value_name = "N", default_value = "3", value_parser = count(100))]
+    rounds: u64,
+
+    /// Use the text protocol instead of the binary one
+    #[arg(long)]
+    text: bool,
+
+    /// Start a broker with its data inside DIR, to measure that disk
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+
+    /// Print the report as JSON
+    #[arg(long)]
+    json: bool,
+
+    /// Write the report to a file as JSON, for compare
+    #[arg(long, value_name = "FILE.json")]
+    save: Option<PathBuf>,
+
+    /// Write the table to a file as a web page
+    #[arg(long, value_name = "FILE.html")]
+    html: Option<PathBuf>,
+
+    #[command(flatten)]
+    address_given: AddressGiven,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    Compare(compare::Compare),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Load {
+    /// A topic with live subscribers, at full speed
+    Live,
+    /// A queue in memory: messages are delivered and acknowledged
+    Queue,
+    /// A queue on disk: messages are confirmed, delivered and acknowledged
+    Durable,
+    /// Requests and their replies
+    Request,
+    /// How long live messages take to arrive at a steady rate
+    Latency,
+}
+
+/// Where somebody said which broker is meant.
+#[derive(Debug)]
+struct AddressGiven(Option<ValueSource>);
+
+impl FromArgMatches for AddressGiven {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let source = matches.value_source("addr");
+        Ok(Self(source.filter(|source| *source != ValueSource::DefaultValue)))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for AddressGiven {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        command
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        command
+    }
+}
+
+fn count(most: u64) -> ValueParser {
+    clap::value_parser!(u64).range(1..=most).into()
+}
+
+fn parse_size(typed: &str) -> Result<u64, String> {
+    let bytes = parse_bytes(typed)?;
+    if bytes > SIZE_MAX { Err("a message has at most 16 MiB".to_owned()) } else { Ok(bytes) }
+}
+
+fn parse_seconds(typed: &str) -> Result<f64, String> {
+    let seconds = typed.parse().ok().filter(|seconds| (0.05..=3600.0).contains(seconds));
+    seconds.ok_or_else(|| "write seconds, from 0.05 to 3600".to_owned())
+}
+
+impl Load {
+    fn kind(self) -> Kind {
+        match self {
+            Self::Live => Kind::Live,
+            Self::Queue => Kind::Queue,
+            Self::Durable => Kind::Durable,
+            Self::Request => Kind::Request,
+            Self::Latency => Kind::Latency,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Live => "live",
+            Self::Queue => "queue",
+            Self::Durable => "durable",
+            Self::Request => "request",
+            Self::Latency => "latency",
+        }
+    }
+
+    fn takes_rate(self) -> bool {
+        matches!(self, Self::Latency | Self::Durable | Self::Request)
+    }
+}
+
+impl Bench {
+    /// Options that mean nothing for a load that was named.
+    pub(crate) fn check(&self) -> Result<(), clap::Error> {
+        for load in &self.loads {
+            let is_wrong = [
+                (!self.rate.is_empty() && !load.takes_rate(), "--rate"),
+                (self.window.is_some() && *load == Load::Latency, "--window"),
+                (self.publishers.is_some() && *load == Load::Latency, "--publishers"),
+                (
+                    self.subscribers.is_some() && matches!(load, Load::Latency | Load::Request),
+                    "--subscribers",
+                ),
+            ];
+            if let Some((_, option)) = is_wrong.iter().find(|(is_wrong, _)| *is_wrong) {
+                let hint = match *option {
+                    "--rate" => "; for a steady rate: courant bench latency --rate N",
+                    _ => "",
+                };
+                let sentence = format!("{option} is not for {}{hint}", load.name());
+                return Err(crate::cli::cmd::usage("bench", &sentence));
+            }
+        }
+        let threads = self.publishers.unwrap_or(1).max(self.subscribers.unwrap_or(1));
+        let is_live = |load: &Load| *load == Load::Live;
+        if threads > THREADS_MAX && (self.loads.is_empty() || !self.loads.iter().all(is_live)) {
+            let sentence = format!("only live has more than {THREADS_MAX} connections a side");
+            return Err(crate::cli::cmd::usage("bench", &sentence));
+        }
+        if self.data.is_some() && self.address_given.0 == Some(ValueSource::CommandLine) {
+            let sentence = "--data is for a broker that is started for this: it has no --addr";
+            return Err(crate::cli::cmd::usage("bench", sentence));
+        }
+        Ok(())
+    }
+
+    /// Measures, or compares what was measured.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        if let Some(What::Compare(compare)) = &self.what {
+            return compare.run();
+        }
+        for path in [&self.save, &self.html].into_iter().flatten() {
+            check_folder(path)?;
+        }
+        let loads = self.loads();
+        let steps = loads.len() * usize::try_from(self.rounds)?;
+        let (is_json, save, html) = (self.json, self.save.clone(), self.html.clone());
+        let report = worker::run(steps, move |watch| self.measure(loads, watch)).await?;
+        let json = format!("{}\n", serde_json::to_string_pretty(&report)?);
+        if let Some(path) = &save {
+            write(path, &json)?;
+        }
+        let table = table(&report);
+        if let Some(path) = &html {
+            write(path, &page(&table))?;
+        }
+        print(if is_json { &json } else { &table })?;
+        if report.faults.is_empty() {
+            return Ok(());
+        }
+        bail!("{}", report.faults.join("\n"))
+    }
+
+    /// The loads that are asked for, without figures yet.
+    fn loads(&self) -> Vec<Measured> {
+        let named =
+            if self.loads.is_empty() { Load::value_variants() } else { self.loads.as_slice() };
+        let has_shape = self.publishers.or(self.subscribers).is_some() || !self.loads.is_empty();
+        let mut loads: Vec<Measured> = Vec::new();
+        for load in named {
+            let mut add = |rate: Option<u64>, shape: (usize, usize)| {
+                let measured = self.load(*load, rate, shape);
+                if loads.iter().all(|known| known.name != measured.name) {
+                    loads.push(measured);
+                }
+            };
+            let rates = if self.rate.is_empty() { &RATES[..] } else { self.rate.as_slice() };
+            let side = |count: Option<u64>| usize::try_from(count.unwrap_or(1)).unwrap_or(1);
+            let shape = (side(self.publishers), side(self.subscribers));
+            match load {
+                Load::Latency => {
+                    for rate in rates {
+                        add(Some(*rate), (1, 1));
+                    }
+                }
+                Load::Live if !has_shape => {
+                    for shape in [(1, 1), (1, 100), (100, 1), (100, 100)] {
+                        add(None, shape);
+                    }
+                }
+                Load::Live => add(None, shape),
+                _ => {
+                    let subscribers = if *load == Load::Request { 1 } else { shape.1 };
+                    let shape = (shape.0, subscribers);
+                    if load.takes_rate() && !self.rate.is_empty() {
+                        for rate in &self.rate {
+                            add(Some(*rate), shape);
+                        }
+                    } else {
+                        add(None, shape);
+                    }
+                }
+            }
+        }
+        loads
+    }
+
+    fn load(&self, load: Load, rate: Option<u64>, shape: (usize, usize)) -> Measured {
+        let usual = if load == Load::Durable { 256 } else { 16 };
+        let size = usize::try_from(self.size.unwrap_or(usual)).unwrap_or(usize::MAX);
+        let (publishers, subscribers) = shape;
+        let usual = settings(load.kind(), size, self.seconds);
+        let window = if load == Load::Latency { None } else { self.window.or(usual.window) };
+        let settings = Settings { publishers, subscribers, window, rate, ..usual };
+        let mut name = load.name().to_owned();
+        if load == Load::Live || shape != (1, 1) {
+            let _ = write!(name, " {publishers}→{subscribers}");
+        }
+        if let Some(rate) = rate {
+            let _ = write!(name, " {}/s", whole(rate));
+        }
+        Measured { name, kind: load.kind(), settings, rounds: Vec::new() }
+    }
+
+    /// Runs the loads, at a broker of its own where there is no other.
+    fn measure(self, mut loads: Vec<Measured>, watch: &Watch) -> anyhow::Result<Report> {
+        raise_files();
+        let mut machine = machine::look();
+        let (way, own) = self.way()?;
+        let door = if self.text { Door::Text } else { Door::Binary };
+        let mut session = Session::open(&way, door, watch)?;
+        session.run(&mut loads, usize::try_from(self.rounds)?);
+        machine.load_average[1] = machine::load_average();
+        let mut remarks = std::mem::take(&mut session.remarks);
+        let data = own.as_ref().and_then(OwnBroker::file_system);
+        if data.as_deref() == Some("tmpfs") && loads.iter().any(|load| load.kind == Kind::Durable) {
+            remarks.push("durable: the data is in memory, not on a disk; see --data".to_owned());
+        }
+        let faults = session.faults.iter().map(|fault| match &own {
+            None => format!("{}: {fault}", way.address),
+            Some(_) => fault.clone(),
+        });
+        Ok(Report {
+            format: FORMAT,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            made_ms: u64::try_from(clock::now().as_millis())?,
+            command: self.command(),
+            machine,
+            broker: Broker {
+                address: way.address.clone(),
+                is_own: own.is_some(),
+                data,
+                protocol: door.name().to_owned(),
+                is_tls: way.is_tls(),
+            },
+            faults: faults.collect(),
+            loads,
+            remarks,
+            is_interrupted: watch.is_ended(),
+        })
+    }
+
+    /// The way to the broker, and the broker if it is one of its own.
+    fn way(&self) -> anyhow::Result<(Way, Option<OwnBroker>)> {
+        let address = with_port(&self.endpoint.addr);
+        let is_there = || std::net::TcpStream::connect(&address).is_ok();
+        if self.data.is_none() && (self.address_given.0.is_some() || is_there()) {
+            return Ok((Way::of(&self.endpoint, address)?, None));
+        }
+        let folder = self.data.clone().unwrap_or_else(std::env::temp_dir);
+        let own = OwnBroker::start(&folder)?;
+        let (folder, kind) = (folder.display(), own.file_system().unwrap_or_default());
+        // Nobody to read it is no reason not to measure.
+        let _ = writeln!(
+            io::stderr(),
+            "measuring a broker of its own, with its data in {folder} ({kind})"
+        );
+        Ok((Way::open_to_all(own.address.clone()), Some(own)))
+    }
+
+    /// What to type to measure the same again, without credentials.
+    fn command(&self) -> String {
+        let mut words = vec!["courant bench".to_owned()];
+        words.extend(self.loads.iter().map(|load| load.name().to_owned()));
+        let mut add = |option: &str, value: Option<String>| {
+            words.extend(value.map(|value| format!("--{option} {value}")));
+        };
+        let number = |number: Option<u64>| number.map(|number| number.to_string());
+        add("publishers", number(self.publishers));
+        add("subscribers", number(self.subscribers));
+        add("size", number(self.size));
+        add("window", number(self.window));
+        let rates: Vec<String> = self.rate.iter().map(u64::to_string).collect();
+        add("rate", (!rates.is_empty()).then(|| rates.join(",")));
+        add("seconds", Some(self.seconds.to_string()));
+        add("rounds", number(Some(self.rounds)));
+        add("data", self.data.as_ref().map(|data| data.display().to_string()));
+        let is_given = self.address_given.0.is_some() && self.data.is_none();
+        add("addr", is_given.then(|| self.endpoint.addr.clone()));
+        if self.text {
+            words.push("--text".to_owned());
+        }
+        words.join(" ")
+    }
+}
+
+/// As many open files as the loads may need, if that is allowed; the broker gets the same.
+fn raise_files() {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = maximum.unwrap_or(FILES_MAX).min(FILES_MAX);
+    if current.is_some_and(|current| current < wanted) {
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
+    }
+}
+
+/// A slip is better seen now than when everything was measured.
+fn check_folder(path: &Path) -> anyhow::Result<()> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    if folder.is_some_and(|folder| !folder.is_dir()) || path.is_dir() {
+        bail!("cannot write {}: no such folder, or it is one", path.display());
+    }
+    Ok(())
+}
+
+/// A table as a web page.
+fn page(table: &str) -> String {
+    let text = table.replace('&', "&amp;").replace('<', "&lt;");
+    let head = "<!doctype html>\n<meta charset=\"utf-8\">\n<title>courant bench</title>";
+    format!("{head}\n<pre>\n{text}</pre>\n")
+}
+
+fn write(path: &Path, text: &str) -> anyhow::Result<()> {
+    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use crate::cli::cmd::{Cli, Command};
+
+    fn names(line: &str) -> Vec<String> {
+        let cli = Cli::try_parse_from(line.split(' ')).unwrap();
+        let Command::Bench(bench) = cli.command else { panic!("{line}") };
+        bench.loads().into_iter().map(|load| load.name).collect()
+    }
+
+    #[test]
+    fn loads_are_what_was_typed() {
+        let all = [
+            "live 1→1",
+            "live 1→100",
+            "live 100→1",
+            "live 100→100",
+            "queue",
+            "durable",
+            "request",
+            "latency 5,000/s",
+            "latency 50,000/s",
+        ];
+        assert_eq!(names("courant bench"), all);
+        assert_eq!(names("courant bench live"), ["live 1→1"]);
+        assert_eq!(names("courant bench live queue --publishers 4"), ["live 4→1", "queue 4→1"]);
+        assert_eq!(
+            names("courant bench latency durable --rate 100,200,100"),
+            ["latency 100/s", "latency 200/s", "durable 100/s", "durable 200/s"]
+        );
+    }
+
+    #[test]
+    fn options_that_mean_nothing_are_wrong_usage() {
+        for line in [
+            "courant bench fast",
+            "courant bench live --rate 100",
+            "courant bench latency --window 1",
+            "courant bench request --subscribers 2",
+            "courant bench queue --publishers 101",
+            "courant bench --seconds 0",
+            "courant bench --size 17MiB",
+            "courant bench --data . --addr here:1",
+            "courant bench compare a.json",
+        ] {
+            let outcome = Cli::try_parse_from(line.split(' ')).and_then(|cli| cli.command.check());
+            assert_eq!(outcome.map_err(|error| error.exit_code()), Err(2), "{line}");
+        }
+    }
+
+    #[test]
+    fn the_command_repeats_it_without_secrets() {
+        let line = "courant bench live --size 1KiB --addr a:1 --user u --password p --text";
+        let cli = Cli::try_parse_from(line.split(' ')).unwrap();
+        let Command::Bench(bench) = cli.command else { panic!("{line}") };
+        let typed = "courant bench live --size 1024 --seconds 1 --rounds 3 --addr a:1 --text";
+        assert_eq!(bench.command(), typed);
+    }
+}

@@ -1,0 +1,218 @@
+//! `courant bind` and `courant unbind`: where an exchange or topic leads.
+
+use clap::{Args, ValueEnum};
+use courant_wire::text::{HeaderForm, Line};
+
+use crate::cli::cmd::header::parse_header;
+use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::destination::Destination;
+use crate::cli::endpoint::Endpoint;
+use crate::cli::session::Session;
+
+const HELP: &str = "\
+Which options a binding takes depends on the kind of the exchange:
+  direct   --key: the message's key must be the same
+  topic    --key: a pattern for the message's key. Dots separate words; * stands
+           for one word, # for any number, > at the end for one or more
+  headers  --match and the headers that a message must have
+  hash     --weight
+  fanout   none; nor do bindings of a topic
+To remove a binding, give unbind the arguments that you gave bind.
+
+Examples:
+  courant bind exchange:logs queue:errors -k 'app.*.error'
+  courant bind topic:events queue:archive
+  courant bind exchange:jobs queue:large --match all --header type=video --header-int parts=2
+";
+
+/// Bind a queue or exchange to an exchange or topic
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Bind {
+    /// Where messages come from: exchange:NAME or topic:NAME
+    #[arg(value_parser = Destination::parse_source)]
+    source: Destination,
+
+    /// Where they go: queue:NAME or exchange:NAME
+    #[arg(value_parser = Destination::parse_target)]
+    target: Destination,
+
+    /// The routing key; for an exchange of kind topic, a pattern
+    #[arg(short, long, conflicts_with_all = ["weight", "filter"], allow_hyphen_values = true)]
+    key: Option<String>,
+
+    /// How large a share of the messages goes there, 1 to 1000 [default: 1]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(conflicts_with = "filter")]
+    weight: Option<u16>,
+
+    #[command(flatten)]
+    filter: Filter,
+
+    /// Print a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+/// The filter of a binding from an exchange of kind headers.
+#[derive(Debug, Args)]
+#[group(id = "filter", multiple = true)]
+struct Filter {
+    /// How many of the headers must match; without -with-x those that begin with x- don't count
+    #[arg(long = "match", value_name = "MODE", value_enum)]
+    mode: Option<Mode>,
+
+    /// A header and its text, as 'NAME: VALUE' or NAME=VALUE; may be repeated
+    #[arg(short = 'H', long = "header", value_name = "HEADER", value_parser = parse_header)]
+    texts: Vec<Pair>,
+
+    /// A header and its value, a whole number
+    #[arg(long = "header-int", value_name = "K=N", value_parser = parse_int)]
+    ints: Vec<Pair>,
+
+    /// A header and its value, yes or no
+    #[arg(long = "header-bool", value_name = "K=yes|no", value_parser = parse_bool)]
+    bools: Vec<Pair>,
+
+    /// A header that may have any value
+    #[arg(long = "header-present", value_name = "K", value_parser = parse_present)]
+    present: Vec<Pair>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Mode {
+    Any,
+    All,
+    AnyWithX,
+    AllWithX,
+}
+
+/// A header: name and value.
+type Pair = (String, String);
+
+fn parse_int(typed: &str) -> Result<Pair, String> {
+    let wrong = || "write NAME=NUMBER, a whole number".to_owned();
+    let (name, value) = parse_header(typed).map_err(|_| wrong())?;
+    let number: i64 = value.parse().map_err(|_| wrong())?;
+    Ok((name, number.to_string()))
+}
+
+fn parse_bool(typed: &str) -> Result<Pair, String> {
+    let pair = parse_header(typed).ok().filter(|(_, value)| matches!(value.as_str(), "yes" | "no"));
+    pair.ok_or_else(|| "write NAME=yes or NAME=no".to_owned())
+}
+
+fn parse_present(typed: &str) -> Result<Pair, String> {
+    if typed.is_empty() || typed.contains('=') {
+        return Err("write the NAME of a header alone".to_owned());
+    }
+    Ok((typed.to_owned(), String::new()))
+}
+
+impl Bind {
+    /// Makes the binding.
+    pub(crate) async fn bind(self) -> anyhow::Result<()> {
+        Session::once(&self.endpoint, "courant bind", |out| self.write(out, b"BIND")).await?;
+        self.print("bound", "to")
+    }
+
+    /// Takes it back.
+    pub(crate) async fn unbind(self) -> anyhow::Result<()> {
+        let write = |out: &mut Vec<u8>| self.write(out, b"UNBIND");
+        Session::once(&self.endpoint, "courant unbind", write).await?;
+        self.print("unbound", "from")
+    }
+
+    fn print(&self, done: &str, link: &str) -> anyhow::Result<()> {
+        let (source, target) = (self.source.to_string(), self.target.to_string());
+        print_done(self.json, &[(done, source.as_str()), (link, target.as_str())])
+    }
+
+    fn write(&self, out: &mut Vec<u8>, verb: &[u8]) {
+        let mut line = Line::new(out, verb)
+            .destination(self.source.kind, self.source.name.as_bytes())
+            .destination(self.target.kind, self.target.name.as_bytes());
+        if let Some(key) = &self.key {
+            line = line.text("key", key.as_bytes());
+        }
+        if let Some(weight) = self.weight {
+            line = line.number("weight", u64::from(weight));
+        }
+        self.filter.write(line).end();
+    }
+}
+
+impl Filter {
+    fn write<'o>(&self, mut line: Line<'o>) -> Line<'o> {
+        if let Some(mode) = self.mode.and_then(|mode| mode.to_possible_value()) {
+            line = line.token("match", mode.get_name().as_bytes());
+        }
+        let headers = [
+            (HeaderForm::Text, &self.texts),
+            (HeaderForm::Int, &self.ints),
+            (HeaderForm::Bool, &self.bools),
+            (HeaderForm::Null, &self.present),
+        ];
+        for (form, pairs) in headers {
+            for (name, value) in pairs {
+                line = line.typed_header(form, name.as_bytes(), value.as_bytes());
+            }
+        }
+        line
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use crate::cli::cmd::{Cli, Command};
+
+    fn parse(words: &str) -> Result<String, i32> {
+        let words = ["courant", "bind"].into_iter().chain(words.split(' '));
+        let cli = Cli::try_parse_from(words).map_err(|error| error.exit_code())?;
+        let Command::Bind(bind) = cli.command else {
+            panic!("no bind");
+        };
+        let mut out = Vec::new();
+        bind.write(&mut out, b"BIND");
+        Ok(String::from_utf8(out).unwrap())
+    }
+
+    #[test]
+    fn options_become_a_command() {
+        for (words, command) in [
+            ("topic:t queue:q", "BIND topic:t queue:q\n"),
+            ("exchange:x queue:q --key a.*", "BIND exchange:x queue:q key:a.*\n"),
+            ("exchange:x exchange:y --weight 7", "BIND exchange:x exchange:y weight:7\n"),
+            (
+                "exchange:x queue:q --match any --header k=v --header-int n=-05 --header-bool b=no \
+                 --header-present x-p",
+                "BIND exchange:x queue:q match:any h:k=v hi:n=-5 hb:b=no hn:x-p=\n",
+            ),
+        ] {
+            assert_eq!(parse(words).as_deref(), Ok(command));
+        }
+    }
+
+    #[test]
+    fn what_excludes_each_other_is_wrong_usage() {
+        for words in [
+            "exchange:x",
+            "queue:x queue:q",
+            "exchange:x topic:t",
+            "exchange:x queue:q --key a --weight 1",
+            "exchange:x queue:q --key a --header b=c",
+            "exchange:x queue:q --weight 1 --match all",
+            "exchange:x queue:q --weight 0",
+            "exchange:x queue:q --header-int n=x",
+            "exchange:x queue:q --header-bool n=true",
+            "exchange:x queue:q --header-present n=x",
+        ] {
+            assert_eq!(parse(words), Err(2), "{words}");
+        }
+    }
+}

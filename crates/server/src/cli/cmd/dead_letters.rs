@@ -1,0 +1,326 @@
+//! `courant dlq`: dead letters, looked at, sent back, deleted.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use clap::{Args, Subcommand};
+use courant_wire::text::{DestinationKind, Line};
+
+use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::cmd::list::Pages;
+use crate::cli::cmd::move_messages::{Done, parse_id};
+use crate::cli::destination::Destination;
+use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::print;
+use crate::cli::item::{self, Item, shown};
+use crate::cli::session::Session;
+use crate::cli::table::{Align, Table};
+
+/// What the names of queues for dead letters end with.
+const DEAD: &str = "/dead";
+
+const HELP: &str = "\
+A message that failed too often, was rejected, expired or found no room becomes a
+dead letter, if its queue has max-attempts or a dead-letter policy. QUEUE is that
+queue, or the one that holds the dead letters.
+
+Examples:
+  courant dlq ls
+  courant dlq ls queue:orders --cause rejected
+  courant dlq redrive queue:orders --error timeout --dry-run
+  courant dlq redrive queue:orders --rate 100
+";
+
+/// Look at dead letters, send them back, or delete them
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct DeadLetters {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    #[command(name = "ls", visible_alias = "list")]
+    List(List),
+    Show(Show),
+    Redrive(Redrive),
+    Purge(Purge),
+}
+
+/// List the dead letters of a queue, or the queues that hold some
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+struct List {
+    /// queue:NAME
+    #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
+    queue: Option<Destination>,
+
+    #[command(flatten)]
+    filter: Filter,
+
+    /// Print each as a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+/// Show all that one dead letter says
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+struct Show {
+    /// queue:NAME
+    #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
+    queue: Destination,
+
+    /// The id of the message
+    #[arg(value_name = "MSG_ID", value_parser = parse_id)]
+    message: String,
+
+    /// Print a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+/// Send dead letters back into the queue that they died in
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+struct Redrive {
+    #[command(flatten)]
+    chosen: Chosen,
+
+    /// Send them there instead
+    #[arg(long, value_name = "DEST", value_parser = Destination::parse_any)]
+    to: Option<Destination>,
+
+    /// At most so many a second
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+}
+
+/// Delete dead letters
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+struct Purge {
+    #[command(flatten)]
+    chosen: Chosen,
+}
+
+/// Which dead letters, and whether to touch them.
+#[derive(Debug, Args)]
+struct Chosen {
+    /// queue:NAME
+    #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
+    queue: Destination,
+
+    #[command(flatten)]
+    filter: Filter,
+
+    /// Only say how many there are
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Print a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+#[derive(Debug, Args)]
+struct Filter {
+    /// Only those that died of this: rejected, max-attempts, expired or overflow
+    #[arg(long, value_parser = ["rejected", "max-attempts", "expired", "overflow"])]
+    cause: Option<String>,
+
+    /// Only those whose last error has this text in it
+    #[arg(long, value_name = "TEXT")]
+    error: Option<String>,
+}
+
+impl Filter {
+    fn takes(&self, item: &Item) -> bool {
+        let said = |name| header(item, name).unwrap_or_default();
+        let error = self.error.as_ref().is_none_or(|text| said("error").contains(text.as_str()));
+        error && self.cause.as_ref().is_none_or(|cause| said("cause") == cause)
+    }
+}
+
+/// What a dead letter says of its past.
+fn header<'a>(item: &'a Item, name: &str) -> Option<&'a str> {
+    let headers = item.iter().filter(|(key, _)| matches!(*key, "h" | "hi"));
+    headers.map(|(_, header)| header).find_map(|header| {
+        header.strip_prefix("dead-letter-")?.strip_prefix(name)?.strip_prefix('=')
+    })
+}
+
+/// The queue that holds the dead letters of another one, or of itself.
+async fn holder(session: &Session, queue: &Destination) -> anyhow::Result<Destination> {
+    if queue.name.ends_with(DEAD) {
+        return Ok(queue.clone());
+    }
+    let stats = |out: &mut Vec<u8>| {
+        Line::new(out, b"STATS").destination(queue.kind, queue.name.as_bytes()).end();
+    };
+    let item = session.ask(stats).await?.item;
+    match item.get("dead_letter") {
+        None => Ok(Destination { name: courant::dead_letter_queue(&queue.name), ..queue.clone() }),
+        Some("none") => bail!("{queue} has no dead letters: its policy dead_letter is none"),
+        Some(place) => match place.split_once(':') {
+            Some(("queue", name)) => {
+                Ok(Destination { kind: DestinationKind::Queue, name: name.to_owned() })
+            }
+            _ => bail!("dead letters of {queue} go to {place}: name the queue that holds them"),
+        },
+    }
+}
+
+/// Shows the dead letters that a filter takes, a page at a time.
+async fn each(
+    session: &Session,
+    queue: &Destination,
+    filter: &Filter,
+    mut see: impl FnMut(Vec<Item>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut pages = Pages::of("messages", Some(queue));
+    while let Some(mut items) = pages.next(session).await? {
+        items.retain(|item| filter.takes(item));
+        see(items)?;
+    }
+    Ok(())
+}
+
+impl DeadLetters {
+    /// Does it.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        match self.what {
+            What::List(List { queue: None, json, endpoint, .. }) => queues(&endpoint, json).await,
+            What::List(List { queue: Some(queue), filter, json, endpoint }) => {
+                let session = Session::open(&endpoint, "courant dlq").await?;
+                let queue = holder(&session, &queue).await?;
+                list(&session, &queue, &filter, json).await
+            }
+            What::Show(show) => show.run().await,
+            What::Redrive(Redrive { chosen, to, rate }) => {
+                chosen.run((b"MOVE", "redriven"), to.as_ref(), rate).await
+            }
+            What::Purge(Purge { chosen }) => chosen.run((b"PURGE", "purged"), None, None).await,
+        }
+    }
+}
+
+async fn queues(endpoint: &Endpoint, json: bool) -> anyhow::Result<()> {
+    let session = Session::open(endpoint, "courant dlq").await?;
+    let mut pages = Pages::of("queues", None);
+    let columns = [("queue", Align::Left), ("messages", Align::Right)];
+    let (mut table, mut text) = (Table::new(columns), String::new());
+    while let Some(items) = pages.next(&session).await? {
+        for item in items {
+            let (name, ready) = (item.get("queue").unwrap_or_default(), item.get("ready"));
+            if !name.ends_with(DEAD) {
+                continue;
+            }
+            if json {
+                text.push_str(&item.json());
+                text.push('\n');
+            } else {
+                table.write(&mut text, &[[name.to_owned(), ready.unwrap_or("0").to_owned()]]);
+            }
+        }
+    }
+    print(if text.is_empty() && !json { "no dead letters\n" } else { &text })
+}
+
+async fn list(
+    session: &Session,
+    queue: &Destination,
+    filter: &Filter,
+    json: bool,
+) -> anyhow::Result<()> {
+    let titles = ["msg_id", "cause", "attempts", "time", "error", "payload"];
+    let mut table = Table::new(titles.map(|title| (title, Align::Left)));
+    let mut is_empty = true;
+    each(session, queue, filter, |items| {
+        is_empty &= items.is_empty();
+        let mut text = String::new();
+        if json {
+            text.extend(items.iter().map(|item| format!("{}\n", item.json())));
+        } else if !items.is_empty() {
+            let rows = items.iter().map(row);
+            table.write(&mut text, &rows.collect::<Vec<_>>());
+        }
+        print(&text)
+    })
+    .await?;
+    if is_empty && !json { print(&format!("no dead letters in {queue}\n")) } else { Ok(()) }
+}
+
+fn row(item: &Item) -> [String; 6] {
+    let said = |name| header(item, name).unwrap_or_default().to_owned();
+    let payload = item.get("payload").unwrap_or_default();
+    let line = payload.chars().take(60);
+    let time = item::shown("since", &said("time"));
+    let id = item.get("msg_id").unwrap_or_default().to_owned();
+    [id, said("cause"), said("attempts"), time, said("error"), line.collect()]
+}
+
+impl Show {
+    async fn run(self) -> anyhow::Result<()> {
+        let session = Session::open(&self.endpoint, "courant dlq").await?;
+        let queue = holder(&session, &self.queue).await?;
+        let mut pages = Pages::of("messages", Some(&queue));
+        while let Some(items) = pages.next(&session).await? {
+            let is_it = |item: &&Item| item.get("msg_id") == Some(self.message.as_str());
+            let Some(item) = items.iter().find(is_it) else { continue };
+            if self.json {
+                return print(&format!("{}\n", item.json()));
+            }
+            let mut text = String::new();
+            let rows = item.iter().map(|(key, value)| [key.to_owned(), shown(key, value)]);
+            Table::plain(&[Align::Left; 2]).write(&mut text, &rows.collect::<Vec<_>>());
+            return print(&text);
+        }
+        bail!("message {} is not in {queue}", self.message)
+    }
+}
+
+impl Chosen {
+    /// Does something to those that were there at the beginning.
+    async fn run(
+        self,
+        (verb, word): (&[u8], &str),
+        to: Option<&Destination>,
+        rate: Option<u32>,
+    ) -> anyhow::Result<()> {
+        let session = Session::open(&self.endpoint, "courant dlq").await?;
+        let queue = holder(&session, &self.queue).await?;
+        let mut ids = Vec::new();
+        each(&session, &queue, &self.filter, |items| {
+            let found = items.iter().filter_map(|item| item.get("msg_id"));
+            ids.extend(found.map(str::to_owned));
+            Ok(())
+        })
+        .await?;
+        if self.dry_run {
+            let count = ids.len().to_string();
+            return crate::cli::cmd::print_done(self.json, &[("found", &count)]);
+        }
+        // Ten times a second, or one by one.
+        let together = rate.map_or(1000, |rate| (rate / 10).max(1));
+        let pause = rate.map(|rate| Duration::from_secs(1) * together / rate);
+        let mut done = Done::default();
+        for ids in ids.chunks(usize::try_from(together).unwrap_or(usize::MAX)) {
+            done.add(&session, verb, (&queue, to), ids).await?;
+            if let Some(pause) = pause {
+                tokio::time::sleep(pause).await;
+            }
+        }
+        done.print(self.json, word)
+    }
+}

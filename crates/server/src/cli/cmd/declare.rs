@@ -1,0 +1,288 @@
+//! `courant declare`: queues, exchanges, topics, their durable subscribers, namespaces.
+
+use clap::{Args, Subcommand, ValueEnum};
+use courant_wire::text::{DestinationKind, Line, request};
+
+use crate::cli::cmd::policies::Policies;
+use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::destination::{Escaped, parse_name, parse_name_of};
+use crate::cli::endpoint::Endpoint;
+use crate::cli::session::Session;
+
+const HELP: &str = "\
+If it exists with the same options, nothing changes. If it exists with other
+options, the command is refused and says which option differs. In a NAME, write
+%XX for a byte that you can't type, %25 for %. Times need a unit (500ms, 30s, 5m,
+2h), sizes may have one (64KiB, 1GiB).
+
+Examples:
+  courant declare queue orders
+  courant declare queue jobs --max-length 100000 --overflow block --max-attempts 5
+  courant declare exchange logs --kind topic
+  courant declare topic events
+  courant declare subscriber events billing
+";
+
+/// Create a queue, exchange, topic, durable subscriber or namespace
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Declare {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    Queue(Queue),
+    Exchange(Exchange),
+    Topic(Topic),
+    Subscriber(Subscriber),
+    Namespace(Namespace),
+}
+
+/// Create a queue, which gives each message to one consumer
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+struct Queue {
+    /// The queue's name; if you leave it out, the broker chooses one and it is printed
+    #[arg(value_parser = parse_name_of("queue"))]
+    name: Option<String>,
+
+    #[command(flatten)]
+    policies: Policies,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Create an exchange, which passes messages on to the queues and exchanges bound to it
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+struct Exchange {
+    /// The exchange's name
+    #[arg(value_parser = parse_name_of("exchange"))]
+    name: String,
+
+    /// How the exchange chooses the bindings that a message follows
+    #[arg(long, value_enum, default_value_t)]
+    kind: ExchangeKind,
+
+    /// Take messages from other exchanges only, not from clients
+    #[arg(long)]
+    internal: bool,
+
+    /// Delete the exchange when its last binding is removed
+    #[arg(long)]
+    auto_delete: bool,
+
+    /// Pass messages that match no binding on to this exchange; it has to exist
+    #[arg(long, value_name = "EXCHANGE", value_parser = parse_name_of("exchange"))]
+    alternate: Option<String>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Create a topic, which gives each message to all subscribers
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+struct Topic {
+    /// The topic's name
+    #[arg(value_parser = parse_name_of("topic"))]
+    name: String,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Create a durable subscriber of a topic: from now on, messages wait for it
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+struct Subscriber {
+    /// The topic's name
+    #[arg(value_parser = parse_name_of("topic"))]
+    topic: String,
+
+    /// The subscriber's name
+    #[arg(value_parser = parse_name)]
+    name: String,
+
+    #[command(flatten)]
+    policies: Policies,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Create a namespace, which has its own queues, topics and exchanges
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+struct Namespace {
+    /// The namespace's name
+    #[arg(value_parser = parse_name_of("namespace"))]
+    name: String,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+struct Common {
+    /// Print a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+enum ExchangeKind {
+    /// Those with the same key as the message
+    #[default]
+    Direct,
+    /// All of them
+    Fanout,
+    /// Those with a pattern that matches the message's key
+    Topic,
+    /// Those with headers that the message has, too
+    Headers,
+    /// One of them: messages with the same key always follow the same one
+    Hash,
+}
+
+impl Declare {
+    /// Declares it, and says so.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let common = self.what.common();
+        let answer = Session::once(&common.endpoint, "courant declare", |out| self.what.write(out));
+        let answer = answer.await?;
+        // Only a name that the broker chose is in its answer.
+        let name = answer.get("queue").unwrap_or_else(|| self.what.name());
+        let declared = format!("{}:{}", self.what.kind(), Escaped(name));
+        match &self.what {
+            What::Subscriber(Subscriber { name, .. }) => {
+                let name = Escaped(name).to_string();
+                print_done(common.json, &[("declared", &declared), ("subscriber", &name)])
+            }
+            _ => print_done(common.json, &[("declared", &declared)]),
+        }
+    }
+}
+
+impl What {
+    fn common(&self) -> &Common {
+        match self {
+            Self::Queue(queue) => &queue.common,
+            Self::Exchange(exchange) => &exchange.common,
+            Self::Topic(topic) => &topic.common,
+            Self::Subscriber(subscriber) => &subscriber.common,
+            Self::Namespace(namespace) => &namespace.common,
+        }
+    }
+
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Queue(_) => "queue",
+            Self::Exchange(_) => "exchange",
+            Self::Topic(_) | Self::Subscriber(_) => "topic",
+            Self::Namespace(_) => "namespace",
+        }
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            Self::Queue(queue) => queue.name.as_deref().unwrap_or_default(),
+            Self::Exchange(Exchange { name, .. })
+            | Self::Topic(Topic { name, .. })
+            | Self::Subscriber(Subscriber { topic: name, .. })
+            | Self::Namespace(Namespace { name, .. }) => name,
+        }
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        let declare = |out, kind, name: &str| request::declare_line(out, kind, name.as_bytes());
+        match self {
+            Self::Queue(queue) => {
+                queue.policies.write(declare(out, DestinationKind::Queue, self.name())).end();
+            }
+            Self::Exchange(exchange) => exchange.write(out),
+            Self::Topic(topic) => declare(out, DestinationKind::Topic, &topic.name).end(),
+            Self::Subscriber(subscriber) => {
+                let line = declare(out, DestinationKind::Topic, &subscriber.topic);
+                subscriber.policies.write(line.text("name", subscriber.name.as_bytes())).end();
+            }
+            Self::Namespace(namespace) => {
+                Line::new(out, b"DECLARE").text("namespace", namespace.name.as_bytes()).end();
+            }
+        }
+    }
+}
+
+impl Exchange {
+    fn write(&self, out: &mut Vec<u8>) {
+        let name = self.name.as_bytes();
+        let mut line = request::declare_line(out, DestinationKind::Exchange, name);
+        if let Some(word) = self.kind.to_possible_value() {
+            line = line.token("kind", word.get_name().as_bytes());
+        }
+        if self.internal {
+            line = line.yes_no("internal", true);
+        }
+        if self.auto_delete {
+            line = line.yes_no("auto_delete", true);
+        }
+        if let Some(alternate) = &self.alternate {
+            line = line.text("alternate", alternate.as_bytes());
+        }
+        line.end();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use crate::cli::cmd::{Cli, Command};
+
+    fn command(words: &str) -> String {
+        let words = ["courant", "declare"].into_iter().chain(words.split(' '));
+        let Command::Declare(declare) = Cli::try_parse_from(words).unwrap().command else {
+            panic!("no declare");
+        };
+        let mut out = Vec::new();
+        declare.what.write(&mut out);
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn every_policy_is_an_option_on_the_line() {
+        assert_eq!(command("queue orders"), "DECLARE queue:orders\n");
+        assert_eq!(command("queue"), "DECLARE queue:\n");
+        assert_eq!(
+            command(
+                "queue a%20b --transient --auto-delete --expires 2h --visibility 30s \
+                 --max-length 5 --max-bytes 1GiB --max-message-bytes 64KiB --overflow drop-oldest \
+                 --message-ttl 500ms --max-attempts 3"
+            ),
+            "DECLARE queue:a%20b durable:no visibility:30000 auto_delete:yes max_length:5 \
+             max_bytes:1073741824 max_message_bytes:65536 overflow:drop-oldest message_ttl:500 \
+             expires:7200000 max_attempts:3\n"
+        );
+    }
+
+    #[test]
+    fn exchanges_topics_subscribers_and_namespaces() {
+        assert_eq!(command("exchange x"), "DECLARE exchange:x kind:direct\n");
+        assert_eq!(
+            command("exchange x --kind topic --internal --auto-delete --alternate y"),
+            "DECLARE exchange:x kind:topic internal:yes auto_delete:yes alternate:y\n"
+        );
+        assert_eq!(command("topic events"), "DECLARE topic:events\n");
+        assert_eq!(
+            command("subscriber events billing --max-length 7"),
+            "DECLARE topic:events name:billing max_length:7\n"
+        );
+        assert_eq!(command("namespace acme"), "DECLARE namespace:acme\n");
+    }
+}

@@ -1,0 +1,212 @@
+//! `courant import`: what another broker has, made here.
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+
+use anyhow::{Context, bail};
+use clap::{Args, Subcommand};
+use indicatif::{ProgressBar, ProgressStyle};
+
+use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::print;
+use crate::cli::refused::Refused;
+use crate::cli::session::Session;
+use crate::encoding;
+use crate::import::rabbitmq::users;
+
+use crate::import::rabbitmq::definitions::Definitions;
+use crate::import::rabbitmq::plan::Plan;
+
+const HELP: &str = "\
+On RabbitMQ, 'rabbitmqctl export_definitions FILE' writes the file; its management page
+has it under \"Export definitions\". Virtual hosts become namespaces, policies become
+part of the queues that they match. What is there already and is the same stays.
+
+Users belong into the configuration of this broker: --users writes them there. Their
+passwords go on, but for those that are hashed with MD5 or SHA-512.
+
+Examples:
+  courant import rabbitmq definitions.json --dry-run
+  courant import rabbitmq definitions.json --users users.toml
+  courant import mosquitto /etc/mosquitto/mosquitto.conf > courant.toml
+";
+
+/// Definitions larger than this are no definitions.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+/// Take over queues, exchanges, bindings and users from another broker
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Import {
+    #[command(subcommand)]
+    from: From,
+}
+
+#[derive(Debug, Subcommand)]
+enum From {
+    Rabbitmq(Rabbitmq),
+    Mosquitto(Mosquitto),
+}
+
+/// Convert mosquitto.conf, with the password files and access lists that it names
+///
+/// The result is printed: a configuration of this broker, with users who keep their passwords.
+/// `courant config import mosquitto` does the same.
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+struct Mosquitto {
+    /// The file
+    file: PathBuf,
+}
+
+/// Read a definitions.json of `RabbitMQ`
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+struct Rabbitmq {
+    /// The file, as `RabbitMQ` exported it
+    file: PathBuf,
+
+    /// Write users and what they may do there, as a part of the configuration
+    #[arg(long, value_name = "FILE")]
+    users: Option<PathBuf>,
+
+    /// Only say what would be done
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Print a JSON object: how much was taken over, and a list of what was not
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Import {
+    /// Takes everything over, and says what has no equal.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        match self.from {
+            From::Rabbitmq(import) => import.run().await,
+            From::Mosquitto(Mosquitto { file }) => {
+                let text = crate::import::mosquitto::import(&file);
+                print(&text.with_context(|| format!("cannot import {}", file.display()))?)
+            }
+        }
+    }
+}
+
+impl Rabbitmq {
+    async fn run(self) -> anyhow::Result<()> {
+        let definitions = self.read()?;
+        let mut plan = Plan::new(&definitions);
+        let (configuration, without) = users::configuration(&definitions);
+        plan.left_out.extend(without);
+        if let Some(file) = &self.users {
+            if !self.dry_run {
+                write_new(file, &configuration)?;
+            }
+        } else if !definitions.users.is_empty() {
+            let count = definitions.users.len();
+            plan.left_out.push(format!("{count} users: --users FILE writes them as configuration"));
+        }
+        if !self.dry_run {
+            self.carry_out(&mut plan).await?;
+        }
+        self.report(&plan)
+    }
+
+    fn read(&self) -> anyhow::Result<Definitions> {
+        let file = self.file.display();
+        let size = std::fs::metadata(&self.file).with_context(|| format!("cannot read {file}"))?;
+        if size.len() > FILE_BYTES_MAX {
+            bail!("{file} has more than 256 MiB: it is no definitions.json");
+        }
+        let bytes = std::fs::read(&self.file).with_context(|| format!("cannot read {file}"))?;
+        let text = encoding::text(&bytes).with_context(|| format!("cannot read {file}"))?;
+        let definitions: Definitions = serde_json::from_str(text).with_context(|| {
+            format!(
+                "{file} is no definitions.json of RabbitMQ: export it with 'rabbitmqctl \
+                 export_definitions FILE'"
+            )
+        })?;
+        if definitions.is_empty() {
+            bail!("{file} defines nothing: is it a definitions.json of RabbitMQ?");
+        }
+        Ok(definitions)
+    }
+
+    /// Sends every command, those of a namespace over one session. What is refused is named, and
+    /// the others go on.
+    async fn carry_out(&self, plan: &mut Plan) -> anyhow::Result<()> {
+        let style = ProgressStyle::with_template("{bar:40} {pos}/{len} {msg}");
+        let bar = ProgressBar::new(plan.steps.len() as u64);
+        bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+        let mut session: Option<(String, Session)> = None;
+        let mut refused = Vec::new();
+        for step in &plan.steps {
+            bar.inc(1);
+            let open = if let Some((_, open)) =
+                session.take_if(|(namespace, _)| *namespace == step.namespace)
+            {
+                open
+            } else {
+                let namespace = step.namespace.clone();
+                Session::open_with(&self.endpoint, "courant import", |options| {
+                    options.once().namespace(&namespace)
+                })
+                .await?
+            };
+            let asked = open.ask(|out| out.extend_from_slice(&step.line)).await;
+            if let Err(error) = asked {
+                // Without a connection nothing goes on.
+                let Some(refusal) = error.downcast_ref::<Refused>() else { return Err(error) };
+                refused.push(format!("{}: {refusal}", step.what));
+            }
+            session = Some((step.namespace.clone(), open));
+        }
+        bar.finish_and_clear();
+        plan.refused = refused;
+        Ok(())
+    }
+
+    fn report(&self, plan: &Plan) -> anyhow::Result<()> {
+        let counts = plan.counts();
+        if self.json {
+            let mut object = serde_json::Map::new();
+            for (what, count) in counts {
+                object.insert(what.to_owned(), count.into());
+            }
+            object.insert("left_out".to_owned(), plan.left_out.clone().into());
+            object.insert("refused".to_owned(), plan.refused.clone().into());
+            return print(&format!("{}\n", serde_json::Value::Object(object)));
+        }
+        let verb = if self.dry_run { "would import" } else { "imported" };
+        let counts: Vec<_> = counts.iter().map(|(what, count)| format!("{count} {what}")).collect();
+        let mut text = format!("{verb} {}\n", counts.join(", "));
+        for (title, lines) in [("left out", &plan.left_out), ("refused", &plan.refused)] {
+            if !lines.is_empty() {
+                text.push_str(title);
+                text.push_str(":\n");
+                for line in lines {
+                    let _ = writeln!(text, "  {line}");
+                }
+            }
+        }
+        print(&text)?;
+        if !plan.refused.is_empty() {
+            bail!("{} definitions were refused", plan.refused.len());
+        }
+        Ok(())
+    }
+}
+
+/// Writes a file that only its owner can read, and that was not there.
+fn write_new(file: &std::path::Path, text: &str) -> anyhow::Result<()> {
+    use std::io::Write as _;
+    use std::os::unix::fs::OpenOptionsExt;
+    let mut options = std::fs::OpenOptions::new();
+    let opened = options.write(true).create_new(true).mode(0o600).open(file);
+    let cannot = || format!("cannot write {}", file.display());
+    opened.with_context(cannot)?.write_all(text.as_bytes()).with_context(cannot)
+}

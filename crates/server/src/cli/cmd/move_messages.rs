@@ -1,0 +1,111 @@
+//! `courant mv`: messages that wait, into another queue. Whatever is done to single messages goes
+//! over [`Messages`].
+
+use clap::Args;
+use courant_wire::Handle;
+use courant_wire::text::Line;
+
+use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::destination::Destination;
+use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::plural;
+use crate::cli::session::Session;
+
+/// So many ids fit on a line.
+const TOGETHER_MAX: usize = 100;
+
+const HELP: &str = "\
+Messages that a consumer has stay where they are. courant ls messages QUEUE shows
+the ids.
+
+Example:
+  courant mv queue:orders 4000002 4000007 --to queue:later
+";
+
+/// Move messages of a queue to another place
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Move {
+    /// queue:NAME
+    #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
+    queue: Destination,
+
+    /// The ids of the messages
+    #[arg(value_name = "MSG_ID", required = true, value_parser = parse_id)]
+    messages: Vec<String>,
+
+    /// Where they go: queue:NAME, topic:NAME or exchange:NAME
+    #[arg(long, value_name = "DEST", value_parser = Destination::parse_any)]
+    to: Destination,
+
+    /// Print a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+/// The id of a message, without the lease of its delivery.
+pub(crate) fn parse_id(typed: &str) -> Result<String, String> {
+    let handle = Handle::parse(typed.as_bytes()).map_err(|_| "write the id of a message")?;
+    Ok(Handle { lease: None, ..handle }.to_string())
+}
+
+impl Move {
+    /// Moves them, and says how many.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let session = Session::open(&self.endpoint, "courant mv").await?;
+        let mut done = Done::default();
+        for ids in self.messages.chunks(TOGETHER_MAX) {
+            done.add(&session, b"MOVE", (&self.queue, Some(&self.to)), ids).await?;
+        }
+        done.print(self.json, "moved")
+    }
+}
+
+/// How many messages something was done to, and why it was not done to others.
+#[derive(Debug, Default)]
+pub(crate) struct Done {
+    pub(crate) messages: u64,
+    refused: Vec<String>,
+}
+
+impl Done {
+    /// Does it to some messages.
+    pub(crate) async fn add(
+        &mut self,
+        session: &Session,
+        verb: &[u8],
+        (from, to): (&Destination, Option<&Destination>),
+        ids: &[String],
+    ) -> anyhow::Result<()> {
+        for ids in ids.chunks(TOGETHER_MAX) {
+            let answer = session.ask(|out| {
+                let mut line = Line::new(out, verb).destination(from.kind, from.name.as_bytes());
+                if let Some(to) = to {
+                    line = line.destination(to.kind, to.name.as_bytes());
+                }
+                ids.iter().fold(line, |line, id| line.token("msg_id", id.as_bytes())).end();
+            });
+            let item = answer.await?.item;
+            self.messages +=
+                item.get("messages").and_then(|it| it.parse::<u64>().ok()).unwrap_or(0);
+            let refused = item.iter().filter(|(key, _)| *key == "refused");
+            self.refused.extend(refused.map(|(_, why)| why.replace(',', ": ")));
+        }
+        Ok(())
+    }
+
+    /// Says so; an error if it was not done to all.
+    pub(crate) fn print(&self, json: bool, word: &str) -> anyhow::Result<()> {
+        print_done(json, &[(word, &self.messages.to_string())])?;
+        match self.refused.first() {
+            None => Ok(()),
+            Some(first) => {
+                let left = plural(self.refused.len() as u64, "message was", "messages were");
+                anyhow::bail!("{left} not {word}; the first: {first}")
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! What became of published messages, counted and put into words.
+
+use courant_client::Confirm;
+use courant_wire::text::{DestinationKind, Line};
+
+use crate::cli::cmd::list::Pages;
+use crate::cli::destination::Destination;
+use crate::cli::folder_report::plural;
+use crate::cli::session::Session;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Counts {
+    pub(super) sent: u64,
+    pub(super) confirmed: u64,
+    pub(super) answered: u64,
+    /// Confirmed, and kept in no queue: at most live subscribers have seen them.
+    pub(super) unqueued: u64,
+    /// Confirmed, and sent back because nobody got them.
+    pub(super) returned: u64,
+}
+
+impl Counts {
+    pub(super) fn confirm(&mut self, confirm: &Confirm) {
+        self.confirmed += 1;
+        self.unqueued += u64::from(confirm.queues == 0);
+    }
+
+    /// How many came back; `why` says what is missing.
+    pub(super) fn back(&self, why: &str) -> String {
+        format!("{} of {} messages came back: {why}", self.returned, self.confirmed)
+    }
+
+    pub(super) fn summary(&self) -> String {
+        format!("{} of {} sent messages were confirmed", self.confirmed, self.sent)
+    }
+
+    /// How many arrived; `why` says what is missing if some are in no queue.
+    pub(super) fn outcome(&self, why: &str) -> String {
+        let confirmed = plural(self.confirmed, "message", "messages");
+        match self.unqueued {
+            0 => format!("{confirmed} confirmed"),
+            unqueued => format!("{confirmed} confirmed; {unqueued} went into no queue: {why}"),
+        }
+    }
+}
+
+/// Why messages went into no queue, as far as this user may know.
+pub(super) async fn why_unqueued(session: &Session, to: &Destination, key: Option<&str>) -> String {
+    let stats = |out: &mut Vec<u8>| {
+        Line::new(out, b"STATS").destination(to.kind, to.name.as_bytes()).end();
+    };
+    let Ok(stats) = session.ask(stats).await else {
+        return format!("no binding of {to} matched");
+    };
+    let has_bindings = stats.item.get("bindings") != Some("0");
+    if !has_bindings && to.kind == DestinationKind::Topic {
+        let which = if has_subscriptions(session, to).await { "only live" } else { "no" };
+        return format!("{to} has {which} subscribers");
+    }
+    if !has_bindings {
+        return format!("{to} has no bindings; add one with courant bind");
+    }
+    let see = format!("to see its bindings: courant ls bindings {to}");
+    match (stats.item.get("kind"), key) {
+        (Some("direct" | "topic"), Some(key)) => {
+            format!("no binding of {to} matches the key \"{key}\"; {see}")
+        }
+        (Some("direct" | "topic"), None) => {
+            format!("no binding of {to} matches a message without a key; give one with --key")
+        }
+        (Some("headers"), _) => format!("no binding of {to} matches the headers; {see}"),
+        _ => format!("the bindings of {to} lead to no queue; {see}"),
+    }
+}
+
+async fn has_subscriptions(session: &Session, to: &Destination) -> bool {
+    let mut pages = Pages::of("subscriptions", Some(to));
+    while let Ok(Some(page)) = pages.next(session).await {
+        if !page.is_empty() {
+            return true;
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_became_of_the_messages_is_told() {
+        let mut counts = Counts { sent: 2, answered: 1, ..Counts::default() };
+        counts.confirm(&Confirm { id: None, level: courant_client::Level::Memory, queues: 0 });
+        assert_eq!((counts.confirmed, counts.unqueued), (1, 1));
+        assert_eq!(counts.summary(), "1 of 2 sent messages were confirmed");
+        let outcome = "1 message confirmed; 1 went into no queue: topic:t has no subscribers";
+        assert_eq!(counts.outcome("topic:t has no subscribers"), outcome);
+    }
+}

@@ -1,0 +1,510 @@
+//! `courant pub`: messages in, confirms counted.
+//!
+//! At most [`IN_FLIGHT_MAX`] messages are unanswered; answers come in the order of the messages, so
+//! their count says which message one is about. The first refusal stops the sending; what is in
+//! flight is still waited for, so that the count of confirms is exact.
+//!
+//! While the broker is short of memory or disk it takes no messages: the client holds them back,
+//! and this says why it waits.
+
+use std::collections::VecDeque;
+use std::ffi::OsString;
+use std::future::poll_fn;
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::ffi::OsStringExt;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use clap::Args;
+use courant_client::{
+    Bytes, Confirm, Event, Events, NewMessage, Property, PublishError, Sent, WindowSize,
+};
+use courant_wire::Limits;
+use courant_wire::text::DestinationKind;
+use tokio::io::Stdin;
+use tokio::time::sleep;
+
+use crate::cli::cmd::header::parse_header;
+use crate::cli::destination::Destination;
+use crate::cli::endpoint::Endpoint;
+use crate::cli::failure::sentence;
+use crate::cli::form::{json_confirm, json_return};
+use crate::cli::input::{Lines, read_whole};
+use crate::cli::refused::Refused;
+use crate::cli::session::Session;
+use crate::quantity::parse_ms;
+use crate::serve::signals::Signals;
+
+mod counts;
+
+use crate::cli::cmd::publish::counts::{Counts, why_unqueued};
+
+const IN_FLIGHT_MAX: usize = 1000;
+/// The same in bytes.
+const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
+/// How long the refusal of a broker that is short of something may come behind the notice of it.
+const REFUSED_WITHIN: Duration = Duration::from_secs(1);
+/// More than what is above, so that nothing waits where signals are not heard.
+const WINDOW: WindowSize = WindowSize { messages: 4000, bytes: 128 << 20 };
+
+const HELP: &str = "\
+Examples:
+  courant pub queue:hello \"first message\" --declare
+  printf 'one\\ntwo\\nthree\\n' | courant pub queue:orders --declare --lines
+  courant pub exchange:logs \"it broke\" -k app.web.error --mandatory
+  courant pub topic:events '{\"event\":\"order_placed\"}' -H 'source: shop' --ttl 1h
+  courant pub queue:jobs '{\"id\":7}' --content-type application/json --reply-to queue:answers
+
+Exit codes:
+  0  every message was confirmed
+  1  refused by the broker, or failed; the reason is on stderr, and with
+     --lines also how many messages were confirmed. With --mandatory also if a
+     message came back: each is a line of JSON on stderr, with its body
+  2  wrong usage";
+
+/// Publish a message, or each line of stdin, and wait for confirmation
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+pub(crate) struct Publish {
+    #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
+    #[arg(
+        help = "queue:NAME, topic:NAME or exchange:NAME; write %XX in NAME for a byte that you \
+                  can't type, %25 for %"
+    )]
+    destination: Destination,
+
+    /// The message's body; without one, or with -, all of stdin is the body
+    #[arg(allow_negative_numbers = true)]
+    body: Option<OsString>,
+
+    /// Publish each line of stdin as a message of its own
+    #[arg(long)]
+    lines: bool,
+
+    /// Create the queue or topic if it does not exist
+    #[arg(long)]
+    declare: bool,
+
+    /// The routing key, for topics and exchanges
+    #[arg(short, long, allow_hyphen_values = true)]
+    key: Option<String>,
+
+    /// Add a header, as 'NAME: VALUE' or NAME=VALUE; may be repeated
+    #[arg(short = 'H', long = "header", value_name = "HEADER")]
+    #[arg(value_parser = parse_header, allow_hyphen_values = true)]
+    headers: Vec<(String, String)>,
+
+    /// What the body is, as in application/json
+    #[arg(long, value_name = "TYPE")]
+    content_type: Option<String>,
+
+    /// An id that a reply repeats, so that it can be matched with this message
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    correlation_id: Option<String>,
+
+    /// Where a reply should go, as in queue:answers
+    #[arg(long, value_name = "DEST")]
+    reply_to: Option<String>,
+
+    /// Drop the message if it has waited in a queue for this long, as in 500ms, 30s or 1h
+    #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
+    ttl: Option<u64>,
+
+    /// Deliver the message only after this long, as in 30s or 1h
+    #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
+    delay: Option<u64>,
+
+    /// Deliver the message before those with a lower priority, from 0 (the usual) to 31
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=31))]
+    priority: Option<u8>,
+
+    /// Handle messages with the same key one after the other, in their order
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    ordering_key: Option<String>,
+
+    /// Publish nothing if a message with this key was published before, within the time that the
+    /// policy dedup-window of the queue says
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true, conflicts_with = "lines")]
+    dedup_key: Option<String>,
+
+    /// Fail if a message reaches no queue and no live subscriber, and print it on stderr
+    #[arg(long)]
+    mandatory: bool,
+
+    /// Fail at once if the broker is short of memory or disk space, instead of waiting
+    #[arg(long)]
+    no_wait: bool,
+
+    #[arg(
+        long,
+        help = "Print each confirmation as a line of JSON with destination, msg_id, level and \
+                  queues"
+    )]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+/// Where bodies come from.
+#[derive(Debug)]
+enum Source {
+    One(Option<Vec<u8>>),
+    Lines(Lines<Stdin>),
+}
+
+impl Source {
+    fn is_done(&self) -> bool {
+        match self {
+            Self::One(body) => body.is_none(),
+            Self::Lines(lines) => lines.is_done(),
+        }
+    }
+
+    /// Waits for more input; for ever if there is nothing to wait for.
+    async fn fill(&mut self) -> anyhow::Result<()> {
+        match self {
+            Self::Lines(lines) if !lines.is_ended() => lines.fill().await,
+            _ => std::future::pending().await,
+        }
+    }
+}
+
+impl Publish {
+    /// What can only be wrong together.
+    pub(crate) fn check(&self) -> Result<(), clap::Error> {
+        if self.lines && self.body.as_ref().is_some_and(|body| body != "-") {
+            return Err(crate::cli::cmd::usage(
+                "pub",
+                "--lines reads the messages from stdin: leave out BODY",
+            ));
+        }
+        match self.destination.kind {
+            DestinationKind::Queue if self.key.is_some() => Err(crate::cli::cmd::usage(
+                "pub",
+                "--key is for topics and exchanges, not for queues: leave it out",
+            )),
+            DestinationKind::Exchange if self.declare => Err(crate::cli::cmd::usage(
+                "pub",
+                "--declare is for queues and topics: see courant declare exchange --help",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Publishes until the source is empty and everything is answered.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let mut signals = Signals::listen()?;
+        let source = self.source(&mut signals).await?;
+        let change = |options: courant_client::Options| options.once().window(WINDOW);
+        let session = Session::open_with(&self.endpoint, "courant pub", change).await?;
+        if self.declare {
+            session.declare(&self.destination).await?;
+        }
+        let to = self.destination.with_key(self.key.as_deref().unwrap_or_default())?;
+        let mut run = Run::new(&self, session, to, source);
+        let outcome = run.drive(&mut signals).await;
+        let counts = run.counts;
+        if let Err(error) = outcome {
+            return Err(if self.lines {
+                anyhow!("{}\n{}", sentence(&error), counts.summary())
+            } else {
+                error
+            });
+        }
+        let is_shown = io::stderr().is_terminal() && !self.json;
+        let why = if counts.returned > 0 || is_shown && counts.unqueued > 0 {
+            why_unqueued(&run.session, &self.destination, self.key.as_deref()).await
+        } else {
+            String::new()
+        };
+        if counts.returned > 0 {
+            bail!("{}", counts.back(&why));
+        }
+        if is_shown {
+            let _ = writeln!(io::stderr(), "{}", counts.outcome(&why));
+        }
+        Ok(())
+    }
+
+    async fn source(&self, signals: &mut Signals) -> anyhow::Result<Source> {
+        let bytes_max = Limits::DEFAULT.body_bytes_max;
+        if self.lines {
+            return Ok(Source::Lines(Lines::new(tokio::io::stdin(), bytes_max)));
+        }
+        if let Some(body) = self.body.as_ref().filter(|body| *body != "-") {
+            return Ok(Source::One(Some(body.clone().into_vec())));
+        }
+        if io::stdin().is_terminal() {
+            let _ = writeln!(io::stderr(), "type the message, then press Ctrl-D");
+        }
+        tokio::select! {
+            body = read_whole(tokio::io::stdin(), bytes_max) => Ok(Source::One(Some(body?))),
+            () = signals.wait() => bail!("interrupted: nothing was sent"),
+        }
+    }
+
+    /// A message without its body.
+    fn template(&self) -> NewMessage {
+        let mut message = NewMessage::new("");
+        for (name, value) in &self.headers {
+            message = message.header(name, value);
+        }
+        let properties = [
+            self.content_type.as_deref().map(Property::ContentType),
+            self.correlation_id.as_deref().map(|id| Property::CorrelationId(id.as_bytes())),
+            self.reply_to.as_deref().map(Property::ReplyTo),
+            self.priority.map(Property::Priority),
+            self.ordering_key.as_deref().map(|key| Property::OrderingKey(key.as_bytes())),
+            self.dedup_key.as_deref().map(|key| Property::DedupKey(key.as_bytes())),
+        ];
+        for property in properties.into_iter().flatten() {
+            message = message.with(property);
+        }
+        if let Some(ms) = self.ttl {
+            message = message.time_to_live(Duration::from_millis(ms));
+        }
+        if let Some(ms) = self.delay {
+            message = message.delay(Duration::from_millis(ms));
+        }
+        if self.mandatory {
+            message = message.mandatory();
+        }
+        if self.no_wait { message.urgent() } else { message }
+    }
+}
+
+/// Messages being published.
+#[derive(Debug)]
+struct Run<'a> {
+    publish: &'a Publish,
+    session: Session,
+    to: courant_client::Destination,
+    source: Source,
+    template: NewMessage,
+    /// What is not answered, and the bytes of the body.
+    open: VecDeque<(Sent, usize)>,
+    open_bytes: usize,
+    counts: Counts,
+    /// What the broker is short of.
+    short_of: Option<String>,
+    /// The user knows that this waits.
+    has_said_why: bool,
+}
+
+type Outcome = Result<Confirm, PublishError>;
+
+impl<'a> Run<'a> {
+    fn new(
+        publish: &'a Publish,
+        session: Session,
+        to: courant_client::Destination,
+        source: Source,
+    ) -> Self {
+        let (template, counts) = (publish.template(), Counts::default());
+        Self {
+            publish,
+            session,
+            to,
+            source,
+            template,
+            open: VecDeque::new(),
+            open_bytes: 0,
+            counts,
+            short_of: None,
+            has_said_why: false,
+        }
+    }
+
+    async fn drive(&mut self, signals: &mut Signals) -> anyhow::Result<()> {
+        let mut events = self.session.client.events();
+        // Set once no more is to be sent; what was sent is still waited for.
+        let mut reason = None;
+        loop {
+            if reason.is_none() {
+                reason = self.send_more().await.err();
+            }
+            let is_over = reason.is_some() || self.source.is_done();
+            if is_over && self.open.is_empty() {
+                return reason.map_or(Ok(()), Err);
+            }
+            let wants_input = !is_over && self.has_room();
+            tokio::select! {
+                biased;
+                () = signals.wait() => bail!("interrupted"),
+                event = next_event(&mut events) => self.take_event(event),
+                () = sleep(REFUSED_WITHIN), if self.is_held_back() => {
+                    let reason = self.short_of.take().unwrap_or_default();
+                    self.say_waiting(&format!("the broker is short of {reason}"));
+                }
+                outcomes = answers(&mut self.open) => {
+                    if let Some(refused) = self.take(outcomes)? {
+                        reason.get_or_insert(refused);
+                    }
+                }
+                filled = self.source.fill(), if wants_input => filled?,
+            }
+        }
+    }
+
+    /// Returns true if the broker takes nothing, and has refused nothing that would say why.
+    fn is_held_back(&self) -> bool {
+        self.short_of.is_some()
+            && !self.has_said_why
+            && !self.publish.no_wait
+            && !self.open.is_empty()
+    }
+
+    fn has_room(&self) -> bool {
+        self.open.len() < IN_FLIGHT_MAX && self.open_bytes < IN_FLIGHT_BYTES_MAX
+    }
+
+    async fn send_more(&mut self) -> anyhow::Result<()> {
+        while self.has_room() {
+            let body = match &mut self.source {
+                Source::One(body) => body.take().map(Bytes::from),
+                Source::Lines(lines) => lines.next()?.map(Bytes::copy_from_slice),
+            };
+            let Some(body) = body else { return Ok(()) };
+            let bytes = body.len();
+            let sent = self.session.client.send(&self.to, self.template.clone().payload(body));
+            let sent = sent.await.map_err(|error| self.failed(error, self.counts.sent))?;
+            self.counts.sent += 1;
+            self.open_bytes += bytes;
+            self.open.push_back((sent, bytes));
+        }
+        Ok(())
+    }
+
+    fn take_event(&mut self, event: Event) {
+        match event {
+            Event::PutOff(refusal) => self.say_waiting(&Refused::of(refusal).to_string()),
+            Event::Blocked { reason } => self.short_of = Some(reason),
+            Event::Unblocked => self.short_of = None,
+            _ => {}
+        }
+    }
+
+    /// Says that this waits, and for what.
+    fn say_waiting(&mut self, reason: &str) {
+        if !std::mem::replace(&mut self.has_said_why, true) {
+            let _ = writeln!(io::stderr(), "waiting: {reason}");
+        }
+    }
+
+    /// Counts answers and shows what is to be seen of them; gives the first refusal.
+    fn take(&mut self, outcomes: Vec<(Outcome, usize)>) -> anyhow::Result<Option<anyhow::Error>> {
+        let name = self.publish.destination.to_string();
+        let key = self.publish.key.as_deref();
+        let (mut printed, mut returned, mut first) = (Vec::new(), Vec::new(), None);
+        for (outcome, bytes) in outcomes {
+            self.open_bytes -= bytes;
+            let number = self.counts.answered;
+            self.counts.answered += 1;
+            let confirm = match outcome {
+                Ok(confirm) => confirm,
+                Err(PublishError::Returned(back)) => {
+                    self.counts.returned += 1;
+                    json_return(&mut returned, &name, key, &back);
+                    back.confirm
+                }
+                Err(error) => {
+                    let error = self.failed(error, number);
+                    first.get_or_insert(error);
+                    continue;
+                }
+            };
+            if std::mem::take(&mut self.has_said_why) {
+                let _ = writeln!(io::stderr(), "going on");
+            }
+            self.counts.confirm(&confirm);
+            if self.publish.json {
+                json_confirm(&mut printed, &name, &confirm);
+            }
+        }
+        print(&printed)?;
+        io::stderr().lock().write_all(&returned).context("cannot write to stderr")?;
+        Ok(first)
+    }
+
+    /// Why the message with that number, from 0, was not confirmed.
+    fn failed(&self, error: PublishError, number: u64) -> anyhow::Error {
+        let error = match error {
+            PublishError::Refused(refusal) => {
+                anyhow!(Refused::with_declare(refusal))
+            }
+            PublishError::Unknown | PublishError::Closed => return self.session.lost(),
+            error => anyhow!(error),
+        };
+        if self.publish.lines { error.context(format!("line {}", number + 1)) } else { error }
+    }
+}
+
+/// Waits for the next event; for ever when none will come.
+async fn next_event(events: &mut Events) -> Event {
+    match events.next().await {
+        Some(event) => event,
+        None => std::future::pending().await,
+    }
+}
+
+/// Waits for answers, in their order, and takes all that are there. Loses nothing when it is given
+/// up.
+async fn answers(open: &mut VecDeque<(Sent, usize)>) -> Vec<(Outcome, usize)> {
+    poll_fn(|context| {
+        let mut answers = Vec::new();
+        while let Some((sent, bytes)) = open.front_mut()
+            && let Poll::Ready(outcome) = Pin::new(sent).poll(context)
+        {
+            answers.push((outcome, *bytes));
+            open.pop_front();
+        }
+        if answers.is_empty() { Poll::Pending } else { Poll::Ready(answers) }
+    })
+    .await
+}
+
+/// Writes to stdout. Nobody reading it is no reason to stop publishing.
+fn print(bytes: &[u8]) -> anyhow::Result<()> {
+    if bytes.is_empty() {
+        return Ok(());
+    }
+    let mut stdout = io::stdout().lock();
+    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(error).context("cannot write to stdout")
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::cli::cmd::{Cli, Command};
+
+    fn parse(words: &[&str]) -> Publish {
+        match Cli::try_parse_from(["courant", "pub"].iter().chain(words)).unwrap().command {
+            Command::Pub(publish) => publish,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn options_may_stand_before_and_after_the_body() {
+        for words in [
+            ["queue:q", "text", "--declare", "--header", "a=b=c"],
+            ["--declare", "--header", "a=b=c", "queue:q", "text"],
+        ] {
+            let publish = parse(&words);
+            assert_eq!(publish.body.as_deref(), Some("text".as_ref()));
+            assert_eq!(publish.headers, [("a".to_owned(), "b=c".to_owned())]);
+            assert!(publish.declare && !publish.lines && !publish.json);
+        }
+    }
+}

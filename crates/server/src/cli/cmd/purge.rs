@@ -1,0 +1,58 @@
+//! `courant purge`: deletes what waits in a queue.
+
+use clap::Args;
+use courant_wire::text::Line;
+
+use crate::cli::cmd::move_messages::{Done, parse_id};
+use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::destination::Destination;
+use crate::cli::endpoint::Endpoint;
+use crate::cli::session::Session;
+
+const HELP: &str = "\
+Messages that a consumer has and has not acknowledged yet stay. A long purge goes
+on in the background, even after a restart; courant ls workers shows it.
+
+Examples:
+  courant purge queue:orders
+  courant purge queue:orders 4000002
+";
+
+/// Delete messages that wait in a queue
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Purge {
+    /// queue:NAME
+    #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
+    queue: Destination,
+
+    /// Only these messages, if no consumer has them
+    #[arg(value_name = "MSG_ID", value_parser = parse_id)]
+    messages: Vec<String>,
+
+    /// Print a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Purge {
+    /// Begins it, and says how many messages go.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        if !self.messages.is_empty() {
+            let session = Session::open(&self.endpoint, "courant purge").await?;
+            let mut done = Done::default();
+            done.add(&session, b"PURGE", (&self.queue, None), &self.messages).await?;
+            return done.print(self.json, "purged");
+        }
+        let Destination { kind, name } = &self.queue;
+        let answer = Session::once(&self.endpoint, "courant purge", |out| {
+            Line::new(out, b"PURGE").destination(*kind, name.as_bytes()).end();
+        });
+        let answer = answer.await?;
+        let messages = answer.get("messages").unwrap_or("0");
+        print_done(self.json, &[("purged", &self.queue.to_string()), ("messages", messages)])
+    }
+}

@@ -1,0 +1,155 @@
+//! `courant set`, `pause` and `resume`: other policies for a queue that is there.
+
+use clap::Args;
+use courant::{Policy, PolicyForm, QueuePolicies};
+use courant_wire::text::{DestinationKind, request};
+
+use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::destination::Destination;
+use crate::cli::endpoint::Endpoint;
+use crate::cli::session::Session;
+use crate::quantity::{parse_bytes, parse_ms};
+
+/// Stands for the usual value.
+const USUAL: &str = "default";
+
+const HELP: &str = "\
+What is not named stays as it is, and so do the messages. The policies are those of
+courant declare queue --help, with their values as there; default is the usual one.
+Times need a unit (500ms, 30s, 5m, 2h), sizes may have one (64KiB, 1GiB).
+
+Examples:
+  courant set queue:orders max-attempts=5 retry-delay=10s retry-backoff=exponential
+  courant set queue:orders max-length=default
+";
+
+/// Change policies of a queue, in place
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Set {
+    /// queue:NAME
+    #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
+    queue: Destination,
+
+    /// A policy and its new value
+    #[arg(value_name = "POLICY=VALUE", required = true, value_parser = parse_change)]
+    changes: Vec<Change>,
+
+    /// Print a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+/// A policy and its new value, in the words of DECLARE.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Change {
+    policy: &'static str,
+    value: String,
+}
+
+fn parse_change(typed: &str) -> Result<Change, String> {
+    let (name, value) =
+        typed.split_once('=').ok_or("write POLICY=VALUE, for example max-length=1000")?;
+    let name = name.trim().to_lowercase().replace('-', "_");
+    let policy = Policy::find(&name)
+        .ok_or_else(|| format!("a queue has no policy {name}: see courant declare queue --help"))?;
+    let value = value.trim();
+    let value = if value == USUAL { USUAL.to_owned() } else { value_of(policy, value)? };
+    if value != USUAL {
+        let set =
+            policy.parse(&value).and_then(|value| policy.set(&mut QueuePolicies::default(), value));
+        set.map_err(|_| format!("{name} takes {}", policy.takes))?;
+    }
+    Ok(Change { policy: policy.name, value })
+}
+
+/// The value of a policy as the broker reads it, from how people write it.
+pub(crate) fn value_of(policy: &Policy, typed: &str) -> Result<String, String> {
+    Ok(match policy.form {
+        PolicyForm::Milliseconds => parse_ms(typed)?.to_string(),
+        PolicyForm::Bytes => parse_bytes(typed)?.to_string(),
+        PolicyForm::Text => typed.to_owned(),
+        _ => typed.to_lowercase(),
+    })
+}
+
+/// Stop the deliveries of a queue, or let them go on
+#[derive(Debug, Args)]
+#[command(after_help = COMMON_EXIT_CODES)]
+pub(crate) struct Pause {
+    /// queue:NAME
+    #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
+    queue: Destination,
+
+    /// Print a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Set {
+    /// Changes it, and says so.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        change(&self.endpoint, &self.queue, &self.changes).await?;
+        print_done(self.json, &[("changed", &self.queue.to_string())])
+    }
+}
+
+impl Pause {
+    /// Nothing is delivered any more; messages still come in.
+    pub(crate) async fn pause(self) -> anyhow::Result<()> {
+        self.set("yes", "paused").await
+    }
+
+    /// Deliveries go on.
+    pub(crate) async fn resume(self) -> anyhow::Result<()> {
+        self.set("no", "resumed").await
+    }
+
+    async fn set(self, value: &str, done: &str) -> anyhow::Result<()> {
+        let changes = [Change { policy: "paused", value: value.to_owned() }];
+        change(&self.endpoint, &self.queue, &changes).await?;
+        print_done(self.json, &[(done, &self.queue.to_string())])
+    }
+}
+
+async fn change(
+    endpoint: &Endpoint,
+    queue: &Destination,
+    changes: &[Change],
+) -> anyhow::Result<()> {
+    let write = |out: &mut Vec<u8>| {
+        let line = request::declare_line(out, DestinationKind::Queue, queue.name.as_bytes());
+        let line = line.yes_no("change", true);
+        let each = changes.iter();
+        each.fold(line, |line, it| line.text(it.policy, it.value.as_bytes())).end();
+    };
+    Session::once(endpoint, "courant set", write).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_written_as_people_write_them() {
+        for (typed, policy, value) in [
+            ("retry-delay=10s", "retry_delay", "10000"),
+            ("max_bytes=1MiB", "max_bytes", "1048576"),
+            ("Paused=Yes", "paused", "yes"),
+            ("max-length=default", "max_length", "default"),
+            ("dead-letter=queue:Lost", "dead_letter", "queue:Lost"),
+        ] {
+            let expected = Change { policy, value: value.to_owned() };
+            assert_eq!(parse_change(typed), Ok(expected));
+        }
+        for typed in ["max-length", "speed=5", "retry-delay=10", "dead-letter=lost", "paused=x"] {
+            assert!(parse_change(typed).is_err(), "{typed}");
+        }
+    }
+}

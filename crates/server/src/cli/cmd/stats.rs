@@ -1,0 +1,243 @@
+//! `courant stats`: the broker's counters, once or again and again.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use clap::Args;
+use courant_wire::text::Line;
+use serde_json::Value;
+
+use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::cmd::list::Pages;
+use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::{print, size};
+use crate::cli::item::{self, Item, align};
+use crate::cli::session::Session;
+use crate::cli::table::{Align, Table};
+use crate::clock;
+use crate::serve::signals::Signals;
+
+const SECONDS_MAX: u64 = 3600;
+/// Slow clients that are shown; `courant ls sessions --slow` has all of them.
+const SLOW_SHOWN_MAX: usize = 10;
+
+const HELP: &str = "\
+Counters begin at zero when the broker starts. Below them are the clients that
+read too slowly, with the live messages dropped and the bytes held back for them.
+--watch prints everything again and again until Ctrl-C, with the increase per
+second. --json prints only the counters; for the clients there is
+courant ls sessions --slow --json.
+
+Examples:
+  courant stats
+  courant stats --watch 5
+  courant stats --watch 1 --json
+";
+
+/// Print the broker's counters
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Stats {
+    /// Print them again every SECONDS [default: 2]
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
+    watch: Option<u64>,
+
+    /// Print the counters as a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Stats {
+    /// Prints them until it is enough.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let mut signals = Signals::listen()?;
+        let session = Session::open(&self.endpoint, "courant stats").await?;
+        let mut before: Option<Item> = None;
+        loop {
+            let counters = session.ask(|out| Line::new(out, b"STATS").end()).await?.item;
+            let mut text = self.page(before.as_ref(), &counters);
+            if !self.json {
+                slow_clients(&slow_sessions(&session).await?, &mut text);
+            }
+            print(&text)?;
+            let Some(seconds) = self.watch else {
+                return Ok(());
+            };
+            before = Some(counters);
+            tokio::select! {
+                () = tokio::time::sleep(Duration::from_secs(seconds)) => {}
+                () = session.ended() => return Err(session.lost()),
+                () = signals.wait() => return Ok(()),
+            }
+        }
+    }
+
+    /// One printing; on a screen it takes the place of the one before.
+    fn page(&self, before: Option<&Item>, counters: &Item) -> String {
+        if self.json {
+            return json(counters);
+        }
+        let between = match before {
+            Some(_) if io::stdout().is_terminal() => "\x1b[H\x1b[J",
+            Some(_) => "\n",
+            None => "",
+        };
+        let before = before.map(|before| (before, self.watch.unwrap_or(1)));
+        format!("{between}{}", table(counters, before))
+    }
+}
+
+async fn slow_sessions(session: &Session) -> anyhow::Result<Vec<Item>> {
+    let mut pages = Pages::of_slow_sessions();
+    let mut found = Vec::new();
+    while let Some(page) = pages.next(session).await? {
+        found.extend(page);
+    }
+    Ok(found)
+}
+
+/// Appends those for which most was dropped, then those for which most is held.
+fn slow_clients(sessions: &[Item], text: &mut String) {
+    let number = |item: &Item, key| item.get(key).and_then(|value| value.parse::<u64>().ok());
+    let mut worst: Vec<&Item> = sessions.iter().collect();
+    worst.sort_by_key(|item| Reverse((number(item, "dropped"), number(item, "held_bytes"))));
+    let columns = ["session", "client_id", "user", "source", "dropped", "held_bytes", "stalled"];
+    let cells = |item: &Item| columns.map(|key| item.shown(key).unwrap_or_default());
+    let rows: Vec<_> = worst.into_iter().take(SLOW_SHOWN_MAX).map(cells).collect();
+    if rows.is_empty() {
+        return;
+    }
+    let _ = writeln!(text, "\nslow clients");
+    Table::new(columns.map(|key| (key, align(key)))).write(text, &rows);
+    if sessions.len() > rows.len() {
+        let more = sessions.len() - rows.len();
+        let _ = writeln!(text, "and {more} more: see courant ls sessions --slow");
+    }
+}
+
+/// Every counter is a number, whatever its name.
+fn json(counters: &Item) -> String {
+    let fields = counters.iter().map(|(key, value)| {
+        (key, value.parse::<u64>().map_or_else(|_| Value::from(value), Value::from))
+    });
+    item::object(fields) + "\n"
+}
+
+/// The counters, and what was added to those of so many seconds before.
+fn table(counters: &Item, before: Option<(&Item, u64)>) -> String {
+    let earlier: HashMap<&str, &str> = before.iter().flat_map(|(item, _)| item.iter()).collect();
+    let seconds = before.map_or(1, |(_, seconds)| seconds);
+    let rows = counters.iter().map(|(key, value)| {
+        let number = value.parse::<u64>().ok();
+        let then = earlier.get(key).and_then(|then| then.parse::<u64>().ok());
+        let added = match (number, then) {
+            (Some(now), Some(then)) if now > then && key.ends_with("_us") => {
+                format!("+{}", seconds_text((now - then) / seconds.max(1)))
+            }
+            (Some(now), Some(then)) if now > then && !key.ends_with("_since") => {
+                rate(now - then, seconds)
+            }
+            _ => String::new(),
+        };
+        let value = match number {
+            Some(bytes) if key.ends_with("bytes") => size(bytes),
+            Some(us) if key.ends_with("_us") => seconds_text(us),
+            Some(0) if key.ends_with("_since") => "off".to_owned(),
+            Some(since_ms) if key.ends_with("_since") => ago(since_ms),
+            _ => value.to_owned(),
+        };
+        vec![key.to_owned(), value, added]
+    });
+    let rows: Vec<Vec<String>> = rows.collect();
+    let titles = [("counter", Align::Left), ("value", Align::Right), ("a second", Align::Right)];
+    let shown = if before.is_some() { 3 } else { 2 };
+    let mut text = String::new();
+    Table::new(titles.into_iter().take(shown)).write(&mut text, &rows);
+    text
+}
+
+/// Microseconds as seconds, to hundredths.
+fn seconds_text(us: u64) -> String {
+    format!("{}.{:02} s", us / 1_000_000, us / 10_000 % 100)
+}
+
+/// How long ago a moment was, in milliseconds since 1970.
+fn ago(since_ms: u64) -> String {
+    let since = Duration::from_millis(since_ms);
+    format!("{} s ago", clock::now().saturating_sub(since).as_secs())
+}
+
+/// What was added a second.
+fn rate(added: u64, seconds: u64) -> String {
+    let tenths = added.saturating_mul(10) / seconds.max(1);
+    if tenths < 100 {
+        format!("+{}.{}", tenths / 10, tenths % 10)
+    } else {
+        format!("+{}", tenths / 10)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use courant_wire::Limits;
+    use courant_wire::text::{DecodedReply, Reply, decode_reply};
+
+    use super::*;
+
+    fn item(line: &str) -> Item {
+        match decode_reply(line.as_bytes(), &Limits::DEFAULT) {
+            DecodedReply::Reply { reply: Reply::Ok { fields }, .. } => Item::of(fields),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_second_table_says_what_was_added_a_second() {
+        let first = item("OK published:5 chunk_bytes:2048\n");
+        let second = item("OK published:8 chunk_bytes:2048\n");
+        assert_eq!(
+            table(&first, None),
+            "counter        value\npublished          5\nchunk_bytes  2.0 KiB\n"
+        );
+        assert_eq!(
+            table(&second, Some((&first, 2))),
+            "counter        value  a second\npublished          8      +1.5\n\
+             chunk_bytes  2.0 KiB\n"
+        );
+        assert_eq!(json(&second), "{\"published\":8,\"chunk_bytes\":2048}\n");
+        assert_eq!(rate(20_000, 2), "+10000");
+        let (first, second) = (item("OK cpu_us:1500000\n"), item("OK cpu_us:3500000\n"));
+        assert!(table(&second, Some((&first, 2))).ends_with("cpu_us   3.50 s   +1.00 s\n"));
+    }
+
+    #[test]
+    fn the_slowest_clients_come_first_and_not_all_of_them() {
+        let slow = |nth: u64| {
+            let line =
+                format!("OK session:{nth}.0 client_id:c{nth} dropped:{nth} held_bytes:1024\n");
+            item(&line)
+        };
+        let mut text = String::new();
+        slow_clients(&[], &mut text);
+        assert_eq!(text, "");
+        slow_clients(&[slow(7), slow(8)], &mut text);
+        assert_eq!(
+            text,
+            "\nslow clients\n\
+             session  client_id  user  source  dropped  held_bytes  stalled\n\
+             8.0      c8                             8     1.0 KiB\n\
+             7.0      c7                             7     1.0 KiB\n"
+        );
+        text.clear();
+        slow_clients(&(0..12).map(slow).collect::<Vec<_>>(), &mut text);
+        assert!(text.contains("c11 ") && !text.contains("c1 "), "{text}");
+        assert!(text.ends_with("and 2 more: see courant ls sessions --slow\n"), "{text}");
+    }
+}

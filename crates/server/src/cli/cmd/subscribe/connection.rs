@@ -1,0 +1,97 @@
+//! The events of the connection of `courant sub`, and what it prints about them on stderr: the
+//! connection was lost, it is there again, something was refused.
+
+use std::future::Future;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use courant_client::{Event, Events, Retry};
+use tokio::time::timeout;
+
+use crate::cli::refused::Refused;
+
+/// How long the broker may take to answer at the end.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The connection to the broker, which the client makes again by itself.
+#[derive(Debug)]
+pub(super) struct Connection {
+    pub(super) events: Events,
+    pub(super) address: String,
+    /// What to know about messages that are published while there is no connection.
+    pub(super) meanwhile: &'static str,
+    pub(super) is_up: bool,
+    /// How often it was lost.
+    pub(super) losses: u64,
+    /// Settlements that were refused.
+    pub(super) failures: u64,
+}
+
+impl Connection {
+    /// Waits for the next event. An error is the refusal of a broker that does not let this client
+    /// in again.
+    pub(super) async fn next_event(&mut self) -> Result<(), Refused> {
+        match self.events.next().await {
+            Some(event) => self.report(event),
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Waits for an answer of the broker, but not longer than the connection lasts.
+    pub(super) async fn wait_for<T>(&mut self, answer: impl Future<Output = T>) -> Option<T> {
+        let mut answer = std::pin::pin!(timeout(ANSWER_TIME_MAX, answer));
+        while self.is_up {
+            tokio::select! {
+                biased;
+                answer = &mut answer => return answer.ok(),
+                // It has ended anyway.
+                _ = self.next_event() => {}
+            }
+        }
+        None
+    }
+
+    /// Reports the events that have happened already.
+    pub(super) fn report_rest(&mut self) {
+        while let Some(event) = self.events.try_next() {
+            // It has ended anyway.
+            let _ = self.report(event);
+        }
+    }
+
+    fn report(&mut self, event: Event) -> Result<(), Refused> {
+        match event {
+            Event::Disconnected { cause } => {
+                (self.is_up, self.losses) = (false, self.losses + 1);
+                let address = &self.address;
+                print_note(&format!(
+                    "lost the connection to {address} ({cause}); waiting for the broker"
+                ));
+            }
+            Event::Connected => {
+                self.is_up = true;
+                print_note(&format!("connected again{}", self.meanwhile));
+            }
+            Event::Refused(refusal) if !self.is_up && refusal.retry == Retry::Later => {}
+            Event::Refused(refusal) if !self.is_up => return Err(Refused::of(refusal)),
+            // The message comes again.
+            Event::Refused(refusal) => self.fail(&Refused::of(refusal).to_string()),
+            Event::LiveLost { messages, .. } => {
+                print_note(&format!("lost {messages} messages: stdout is read too slowly"));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Prints why something was not settled, and counts it.
+    pub(super) fn fail(&mut self, sentence: &str) {
+        self.failures += 1;
+        print_note(sentence);
+    }
+}
+
+fn print_note(sentence: &str) {
+    // Nobody reading it is no reason to stop.
+    let _ = writeln!(io::stderr(), "courant: {sentence}");
+}

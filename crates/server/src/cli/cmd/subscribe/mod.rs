@@ -1,0 +1,455 @@
+//! `courant sub`: messages out, one a line, acknowledged once they are written.
+//!
+//! 1. What has come is formatted into a page; one page is written and flushed at a time, while the
+//!    next one fills, however slow the reader of stdout is.
+//! 2. A delivery is acked after the flush of its page and never before, so that a message is either
+//!    out or still in the queue.
+//! 3. When the connection is lost, the client makes it again, and what was not acked comes again.
+//! 4. At the end (`--count`, `--timeout`, SIGINT, SIGTERM) the subscription is ended first, then
+//!    the last page is acked, then the client is closed, which says that the broker has heard of
+//!    all acks; a delivery that was not written goes back to its queue.
+
+use std::io;
+use std::pin::Pin;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use clap::Args;
+use courant_client::{EndOfSubscription, Message, Mode, RequestError, Subscription};
+use courant_wire::text::DestinationKind;
+use tokio::io::Stdin;
+use tokio::time::{Sleep, sleep};
+
+use crate::cli::destination::{Destination, parse_name};
+use crate::cli::endpoint::Endpoint;
+use crate::cli::form::Form;
+use crate::cli::input::Lines;
+use crate::cli::refused::Refused;
+use crate::cli::session::Session;
+use crate::cli::verdict;
+use crate::quantity::{parse_ms, time_text};
+use crate::serve::signals::Signals;
+
+mod connection;
+mod printer;
+
+use crate::cli::cmd::subscribe::connection::Connection;
+use crate::cli::cmd::subscribe::printer::{Page, Printer, Reader};
+
+/// Open deliveries that the broker may hand over ahead of the acks.
+const CREDIT: u32 = 1000;
+/// The most that the broker grants; for deliveries that stay open.
+const CREDIT_MAX: u32 = 65_535;
+/// Messages that are formatted before anything else is looked at.
+const TURN: usize = 1000;
+/// Bytes that wait for the reader of stdout before no more are formatted.
+const PAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+const VERDICT_BYTES_MAX: usize = 256;
+/// How long the reader of stdout may take after a signal.
+const LAST_PAGE_TIME_MAX: Duration = Duration::from_secs(5);
+
+const HELP: &str = "\
+A message is acknowledged after it was written to stdout; one that was not
+written goes back to its queue. To take only some, use -n: what is on its way to
+head(1) counts as written. Bodies are printed as they are; if they may contain
+line breaks, use --json.
+
+When the broker restarts, sub waits for it and goes on. Messages whose
+acknowledgement was lost with the connection are printed again.
+
+--json prints {\"destination\":..,\"msg_id\":..,\"attempt\":..,\"headers\":{..},
+\"body\":..}, and \"properties\":{..} if there are any. A body that is not UTF-8
+is in \"body_base64\" instead; a header given twice is an array; a live message has
+\"msg_id\":null.
+
+--manual-ack reads from stdin what became of each message, one a line: MSG_ID or
+\"ack MSG_ID\", \"nack MSG_ID\" (back to the queue), \"reject MSG_ID\" (never deliver
+it again). All others go back to the queue at the end, so with an empty stdin it
+only looks.
+
+Examples:
+  courant sub queue:orders -n 3
+  courant sub queue:orders --declare --timeout 10s
+  courant sub topic:events --name billing    messages wait while it is away
+  courant sub topic:events --live            at most once, at full speed
+  courant sub 'topic:sensors.*' --json       every topic that matches, and which it was
+  courant sub exchange:logs -k 'app.*.error' --live
+
+Exit codes:
+  0  --count was reached, --timeout ended it and there was no --count, or it was
+     ended by SIGINT, SIGTERM or a closed pipe
+  1  refused by the broker, or failed, or --timeout ended it before --count was
+     reached; the reason is on stderr
+  2  wrong usage";
+
+/// Print messages as they arrive, one a line, and acknowledge them
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+pub(crate) struct Subscribe {
+    #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
+    #[arg(
+        help = "queue:NAME, topic:NAME or exchange:NAME; write %XX in NAME for a byte that you \
+                  can't type, %25 for %"
+    )]
+    destination: Destination,
+
+    /// Create the queue or topic if it does not exist
+    #[arg(long)]
+    declare: bool,
+
+    /// Subscribe to a topic or exchange under this name: messages wait while nobody reads them
+    #[arg(long, value_parser = parse_name)]
+    name: Option<String>,
+
+    /// The binding key, or pattern, of a subscription to an exchange
+    #[arg(short, long, allow_hyphen_values = true)]
+    key: Option<String>,
+
+    /// Stop after N messages
+    #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+
+    /// Stop when no message has arrived for this long, as in 500ms, 30s or 1h
+    #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
+    timeout: Option<u64>,
+
+    #[arg(
+        long,
+        help = "Acknowledge nothing; print MSG_ID, a tab and the body, and read from stdin what \
+                  became of each message"
+    )]
+    manual_ack: bool,
+
+    /// Subscribe to a topic or exchange live: fastest, at most once, nothing is kept
+    #[arg(long, conflicts_with_all = ["name", "manual_ack"])]
+    live: bool,
+
+    /// Print each message as a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Subscribe {
+    /// What can only be wrong together.
+    pub(crate) fn check(&self) -> Result<(), clap::Error> {
+        let to = &self.destination;
+        if self.declare && to.is_pattern() {
+            let sentence =
+                format!("--declare is for one topic, and {to} is a pattern: leave it out");
+            return Err(crate::cli::cmd::usage("sub", &sentence));
+        }
+        let is_wrong = match to.kind {
+            DestinationKind::Queue if self.live => "--live is for topics and exchanges",
+            DestinationKind::Queue if self.name.is_some() => "--name is for topics and exchanges",
+            DestinationKind::Exchange if self.declare => "--declare is for queues and topics",
+            DestinationKind::Exchange => return Ok(()),
+            _ if self.key.is_some() => "--key is for exchanges",
+            _ => return Ok(()),
+        };
+        Err(crate::cli::cmd::usage(
+            "sub",
+            &format!("{is_wrong}, and {to} is not one: leave it out"),
+        ))
+    }
+
+    /// Subscribes, and prints until the end.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let mut signals = Signals::listen()?;
+        let session = Session::open_with(&self.endpoint, "courant sub", |options| options).await?;
+        let connection = Connection {
+            events: session.client.events(),
+            address: session.address.clone(),
+            meanwhile: self.meanwhile(),
+            is_up: true,
+            losses: 0,
+            failures: 0,
+        };
+        if self.declare {
+            session.declare(&self.destination).await?;
+        }
+        let subscription = match session.client.subscribe(self.subscribe()?).await {
+            Err(RequestError::Refused(refusal)) => bail!(Refused::with_declare(refusal)),
+            subscribed => subscribed.map_err(|error| session.failed(error))?,
+        };
+        let verdicts = self.manual_ack.then(|| Lines::new(tokio::io::stdin(), VERDICT_BYTES_MAX));
+        let run = Run {
+            wanted: self.count.unwrap_or(u64::MAX),
+            stopped: None,
+            is_acked: true,
+            subscribe: self,
+            session,
+            connection,
+            subscription,
+            page: Page::default(),
+            verdicts,
+        };
+        run.drive(&mut signals).await
+    }
+
+    fn subscribe(&self) -> anyhow::Result<courant_client::Subscribe> {
+        let to = self.destination.with_key(self.key.as_deref().unwrap_or_default())?;
+        let subscribe = courant_client::Subscribe::new(to);
+        Ok(match &self.name {
+            Some(name) => subscribe.mode(Mode::Durable(name.clone())),
+            None if self.live => subscribe.mode(Mode::Live),
+            None => subscribe,
+        }
+        .credit(self.credit()))
+    }
+
+    fn credit(&self) -> u32 {
+        let credit = if self.manual_ack { CREDIT_MAX } else { CREDIT };
+        let count = self.count.and_then(|count| u32::try_from(count).ok());
+        count.unwrap_or(credit).min(credit)
+    }
+
+    /// Returns true if messages wait at the broker while this is not connected. If they do, the
+    /// subscription may also be ended before its last deliveries are acked.
+    fn is_kept(&self) -> bool {
+        self.destination.kind == DestinationKind::Queue || self.name.is_some()
+    }
+
+    fn meanwhile(&self) -> &'static str {
+        if self.is_kept() {
+            ""
+        } else if self.live {
+            "; messages published meanwhile were missed"
+        } else {
+            "; messages published meanwhile were missed; with --name they would wait"
+        }
+    }
+
+    fn form(&self) -> Form {
+        match (self.json, self.manual_ack) {
+            (true, _) => Form::Json,
+            (false, true) => Form::Handle,
+            (false, false) => Form::Body,
+        }
+    }
+}
+
+/// A running subscription.
+#[derive(Debug)]
+struct Run {
+    subscribe: Subscribe,
+    /// Messages that are still to be taken; zero once this was stopped.
+    wanted: u64,
+    stopped: Option<Stopped>,
+    /// The last acks went to a connection that was there.
+    is_acked: bool,
+    session: Session,
+    connection: Connection,
+    subscription: Subscription,
+    page: Page,
+    verdicts: Option<Lines<Stdin>>,
+}
+
+/// Why no more messages are taken.
+#[derive(Debug, Default)]
+struct Stopped {
+    /// The failure, if it is one.
+    reason: Option<anyhow::Error>,
+    /// How often the connection had been lost before.
+    losses: u64,
+}
+
+impl Run {
+    async fn drive(mut self, signals: &mut Signals) -> anyhow::Result<()> {
+        let (mut printer, reader) = (Printer::new(), Reader::watch());
+        // From the first signal on.
+        let mut last_page_deadline: Option<Pin<Box<Sleep>>> = None;
+        let mut idle = self.idle();
+        loop {
+            if printer.is_resting() && !self.page.text.is_empty() {
+                printer.start(&mut self.page);
+            }
+            if printer.is_resting() && self.wanted == 0 {
+                return self.close().await;
+            }
+            let most = usize::try_from(self.wanted).unwrap_or(TURN).min(TURN);
+            let reads = most > 0 && self.page.text.len() < PAGE_BYTES_MAX;
+            tokio::select! {
+                (page, written) = printer.finish() => match written {
+                    Ok(()) => {
+                        self.ack(&page).await;
+                        idle = self.idle();
+                    }
+                    Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                        // Its reader has seen enough; what it did not take goes back.
+                        let _ = self.close().await;
+                        return Ok(());
+                    }
+                    Err(error) => return Err(error).context("cannot write to stdout"),
+                },
+                () = reader.gone() => {
+                    // The same, with nothing on its way: no write would ever tell.
+                    let _ = self.close().await;
+                    return Ok(());
+                }
+                messages = self.subscription.next_many(most), if reads => {
+                    self.take(messages).await;
+                    idle = self.idle();
+                }
+                () = expire(&mut idle), if reads => {
+                    let reason = self.timed_out();
+                    self.stop(reason).await;
+                }
+                event = self.connection.next_event() => if let Err(refused) = event {
+                    self.stop(Some(refused.into())).await;
+                },
+                more = read_verdicts(&mut self.verdicts) => {
+                    more?;
+                    self.take_verdicts().await?;
+                }
+                () = signals.wait(), if last_page_deadline.is_none() => {
+                    last_page_deadline = Some(Box::pin(sleep(LAST_PAGE_TIME_MAX)));
+                    self.stop(None).await;
+                }
+                () = expire(&mut last_page_deadline) => {
+                    bail!("nobody reads stdout; what was not written goes back to the queue");
+                }
+            }
+        }
+    }
+
+    /// The time within which the next message has to come, if there is a limit.
+    fn idle(&self) -> Option<Pin<Box<Sleep>>> {
+        self.subscribe.timeout.map(|ms| Box::pin(sleep(Duration::from_millis(ms))))
+    }
+
+    /// Why it is a failure that no message has come for so long, if it is.
+    fn timed_out(&self) -> Option<anyhow::Error> {
+        let (count, ms) = (self.subscribe.count?, self.subscribe.timeout?);
+        let (came, time) = (count - self.wanted, time_text(Duration::from_millis(ms)));
+        Some(anyhow!("no message for {time}: {came} of {count} have arrived"))
+    }
+
+    /// Takes no more messages. Ending the subscription before the last acks keeps them from
+    /// fetching more deliveries than were asked for.
+    async fn stop(&mut self, reason: Option<anyhow::Error>) {
+        self.wanted = 0;
+        if self.stopped.is_none() {
+            self.stopped = Some(Stopped { reason, losses: self.connection.losses });
+            if self.subscribe.is_kept() {
+                // A broker that is gone has ended it, too.
+                let _ = self.connection.wait_for(self.subscription.end()).await;
+            }
+        }
+    }
+
+    /// Formats messages.
+    async fn take(&mut self, messages: Result<Vec<Message>, EndOfSubscription>) {
+        let messages = match messages {
+            Ok(messages) => messages,
+            Err(end) => {
+                let reason = match end {
+                    EndOfSubscription::Closed => self.session.lost(),
+                    EndOfSubscription::Refused(refusal) => Refused::with_declare(refusal).into(),
+                    end @ EndOfSubscription::Cancelled(_) => anyhow!(end),
+                };
+                return self.stop(Some(reason)).await;
+            }
+        };
+        self.wanted -= messages.len() as u64;
+        let form = self.subscribe.form();
+        for message in &messages {
+            form.message(&mut self.page.text, &self.subscribe.destination, message);
+        }
+        if !self.subscribe.live && !self.subscribe.manual_ack {
+            self.page.messages.extend(messages);
+        }
+        if self.wanted == 0 {
+            self.stop(None).await;
+        }
+    }
+
+    async fn ack(&mut self, page: &Page) {
+        self.is_acked = self.session.client.ack_all(&page.messages).await.is_ok();
+    }
+
+    async fn take_verdicts(&mut self) -> anyhow::Result<()> {
+        let Some(mut lines) = self.verdicts.take() else {
+            return Ok(());
+        };
+        while let Some(line) = lines.next()? {
+            match verdict::parse(line) {
+                Ok(Some((verdict, handle))) => {
+                    let settled = self.session.client.settle_soon(verdict, &[handle]).await;
+                    self.is_acked = settled.is_ok();
+                }
+                Ok(None) => {}
+                Err(sentence) => self.connection.fail(&sentence),
+            }
+        }
+        if !lines.is_done() {
+            self.verdicts = Some(lines);
+        }
+        Ok(())
+    }
+
+    /// Closes the client, and says how it went.
+    async fn close(mut self) -> anyhow::Result<()> {
+        self.stop(None).await;
+        let was_up = self.connection.is_up;
+        let closing = self.session.client.clone().close();
+        let is_closed = self.connection.wait_for(closing).await.unwrap_or(!was_up);
+        self.connection.report_rest();
+        let Stopped { reason, losses } = self.stopped.take().unwrap_or_default();
+        if let Some(reason) = reason {
+            return Err(reason);
+        }
+        let is_settled = is_closed && self.is_acked && self.connection.losses == losses;
+        match self.connection.failures {
+            _ if !is_settled && !self.subscribe.live => {
+                bail!("the broker did not confirm the last acks; their messages may come again")
+            }
+            0 => Ok(()),
+            failures => bail!("settlements that failed: {failures}; their messages come again"),
+        }
+    }
+}
+
+/// Waits for the end of a time; for ever if there is none.
+async fn expire(time: &mut Option<Pin<Box<Sleep>>>) {
+    match time {
+        Some(sleep) => sleep.await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Waits for verdicts; for ever if none will come.
+async fn read_verdicts(verdicts: &mut Option<Lines<Stdin>>) -> anyhow::Result<()> {
+    match verdicts {
+        Some(lines) => lines.fill().await,
+        None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use crate::cli::cmd::{Cli, Command};
+
+    fn credit(words: &[&str]) -> u32 {
+        let words = ["courant", "sub"].iter().chain(words);
+        let Command::Sub(subscribe) = Cli::try_parse_from(words).unwrap().command else {
+            panic!("no sub");
+        };
+        subscribe.check().unwrap();
+        subscribe.credit()
+    }
+
+    #[test]
+    fn no_more_is_asked_for_than_is_wanted() {
+        assert_eq!(credit(&["queue:q"]), 1000);
+        assert_eq!(credit(&["queue:a b", "--count", "3"]), 3);
+        assert_eq!(credit(&["topic:t", "--name", "n m", "--count", "9999"]), 1000);
+        assert_eq!(credit(&["queue:q", "--count", "9999999999"]), 1000);
+        assert_eq!(credit(&["queue:q", "--manual-ack"]), 65_535);
+    }
+}

@@ -1,0 +1,350 @@
+//! `courant top`: how everything is doing, on one screen that is drawn again and again.
+
+mod screen;
+
+use std::fmt::Write as _;
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use courant_wire::text::Line;
+use serde_json::{Value, json};
+
+use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::cmd::top::screen::Screen;
+use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::{print, size};
+use crate::cli::item::Item;
+use crate::cli::session::Session;
+use crate::cli::table::{Align, Table, one_line};
+use crate::clock;
+use crate::serve::signals::Signals;
+
+/// Queues that are shown where there is no screen to fill.
+const QUEUES_SHOWN: usize = 20;
+/// Between two looks at the keyboard.
+const KEYS: Duration = Duration::from_millis(100);
+
+const HELP: &str = "\
+On a terminal it is drawn again every two seconds. Keys: s sorts the queues by the
+next column, q ends it. Otherwise it is printed once, with --json as an object.
+What it says of queues is up to ten seconds old.
+
+Examples:
+  courant top
+  courant top --sort oldest
+  courant top --json
+";
+
+/// Watch how the broker is doing: rates, backlog, what is stuck, the fullest queues
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Top {
+    /// Show the queues that have most of this
+    #[arg(long, value_enum, default_value = "ready")]
+    sort: Sort,
+
+    /// Draw it again every SECONDS
+    #[arg(long, value_name = "SECONDS", default_value = "2")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
+    every: u64,
+
+    /// Print it once as a line of JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+/// A column by which queues are sorted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Sort {
+    Ready,
+    Open,
+    Bytes,
+    Oldest,
+    Published,
+    Delivered,
+    Name,
+}
+
+impl Sort {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Open => "open",
+            Self::Bytes => "bytes",
+            Self::Oldest => "oldest",
+            Self::Published => "published",
+            Self::Delivered => "delivered",
+            Self::Name => "name",
+        }
+    }
+
+    /// The next one, in a circle.
+    fn next(self) -> Self {
+        let all = Self::value_variants();
+        let at = all.iter().position(|sort| *sort == self).unwrap_or(0);
+        all.get(at + 1).copied().unwrap_or(Self::Ready)
+    }
+}
+
+/// What the broker said.
+#[derive(Debug, Default)]
+struct Overview {
+    sums: Item,
+    problems: Vec<Item>,
+    stuck: Vec<Item>,
+    queues: Vec<Item>,
+}
+
+impl Overview {
+    async fn ask(session: &Session, sort: Sort, count: usize) -> anyhow::Result<Self> {
+        let write = |out: &mut Vec<u8>| {
+            let line = Line::new(out, b"LIST overview").token("sort", sort.word().as_bytes());
+            line.number("count", count as u64).end();
+        };
+        Ok(Self::of(session.ask(write).await?.items))
+    }
+
+    fn of(items: Vec<Item>) -> Self {
+        let mut overview = Self::default();
+        for item in items {
+            let kind = item.iter().next().map(|(key, _)| key.to_owned()).unwrap_or_default();
+            match kind.as_str() {
+                "problem" => overview.problems.push(item),
+                "stuck" => overview.stuck.push(item),
+                "queue" => overview.queues.push(item),
+                _ => overview.sums = item,
+            }
+        }
+        overview
+    }
+
+    fn json(&self) -> String {
+        let all = |items: &[Item]| items.iter().map(value).collect::<Vec<_>>();
+        let problems: Vec<_> = self.problems.iter().map(|item| item.get("problem")).collect();
+        let mut object = value(&self.sums);
+        object["problems"] = json!(problems);
+        object["stuck"] = json!(all(&self.stuck));
+        object["queues_shown"] = json!(all(&self.queues));
+        format!("{object}\n")
+    }
+
+    /// All of it for people.
+    fn text(&self, sort: Sort, now: Duration) -> String {
+        let mut text = self.head(now);
+        for problem in &self.problems {
+            let _ = writeln!(text, "! {}", one_line(problem.get("problem").unwrap_or_default()));
+        }
+        if !self.stuck.is_empty() {
+            text.push_str("\nstuck\n");
+        }
+        for stuck in &self.stuck {
+            let said = |key| one_line(stuck.get(key).unwrap_or_default());
+            let _ = writeln!(text, "  {}: {}", said("stuck"), said("sentence"));
+            let _ = writeln!(text, "      {}", said("command"));
+        }
+        if self.queues.is_empty() {
+            text.push_str("\nThere is no queue yet: courant declare queue:NAME makes one.\n");
+            return text;
+        }
+        text.push('\n');
+        let columns = ["queue", "ready", "open", "bytes", "oldest", "published/s", "delivered/s"];
+        let title = |name: &str| {
+            let is_it = name.split('/').next() == Some(sort.word());
+            let align = if name == "queue" { Align::Left } else { Align::Right };
+            (if is_it { format!("{name}*") } else { name.to_owned() }, align)
+        };
+        let rows: Vec<_> = self.queues.iter().map(|queue| row(queue, now)).collect();
+        Table::new(columns.map(title)).write(&mut text, &rows);
+        text
+    }
+
+    fn head(&self, now: Duration) -> String {
+        let sums = &self.sums;
+        let said = |key| sums.get(key).unwrap_or("0");
+        let mut counts =
+            vec![plural(said("queues"), "queue"), plural(said("subscriptions"), "consumer")];
+        counts.extend(sums.get("connections").map(|count| plural(count, "connection")));
+        let mut text = counts.join(", ");
+        let _ = writeln!(text, ", up {}", age(sums.get("since"), now));
+        let _ = writeln!(
+            text,
+            "a second:  {} published, {} delivered, {} settled",
+            said("published"),
+            said("delivered"),
+            said("settled")
+        );
+        let _ = writeln!(
+            text,
+            "messages:  {} ready, {} delayed, {} open, {} dead letters, {}",
+            said("ready"),
+            said("delayed"),
+            said("open"),
+            said("dead_letters"),
+            bytes(sums, "bytes"),
+        );
+        if let Some(queue) = sums.get("oldest_queue") {
+            let since = age(sums.get("oldest"), now);
+            let _ = writeln!(text, "oldest:    waits for {since} in {}", one_line(queue));
+        }
+        if sums.get("log_bytes").is_some() {
+            let _ = writeln!(
+                text,
+                "disk:      {} in the log, {} free;  memory: {} of {}",
+                bytes(sums, "log_bytes"),
+                bytes(sums, "free_bytes"),
+                bytes(sums, "memory_bytes"),
+                bytes(sums, "memory_max_bytes"),
+            );
+        }
+        text
+    }
+}
+
+/// Numbers are numbers, but for names.
+fn value(item: &Item) -> Value {
+    let named = ["queue", "stuck", "oldest_queue", "sentence", "command"];
+    let fields = item.iter().map(|(key, text)| {
+        let number = text.parse::<serde_json::Number>().ok().filter(|_| !named.contains(&key));
+        (key.to_owned(), number.map_or_else(|| json!(text), Value::Number))
+    });
+    fields.collect()
+}
+
+fn row(queue: &Item, now: Duration) -> [String; 7] {
+    let said = |key| queue.get(key).unwrap_or_default().to_owned();
+    let oldest =
+        if queue.get("oldest").is_some() { age(queue.get("oldest"), now) } else { said("") };
+    let (published, delivered) = (said("published"), said("delivered"));
+    [
+        said("queue"),
+        said("ready"),
+        said("open"),
+        bytes(queue, "bytes"),
+        oldest,
+        published,
+        delivered,
+    ]
+}
+
+fn bytes(item: &Item, key: &str) -> String {
+    size(item.get(key).and_then(|bytes| bytes.parse().ok()).unwrap_or(0))
+}
+
+/// How long ago a moment was, in milliseconds since 1970.
+fn age(since_ms: Option<&str>, now: Duration) -> String {
+    let since = since_ms.and_then(|ms| ms.parse().ok()).map_or(now, Duration::from_millis);
+    let seconds = now.saturating_sub(since).as_secs();
+    match seconds {
+        0..=119 => format!("{seconds} s"),
+        120..=7199 => format!("{} min", seconds / 60),
+        7200..=172_799 => format!("{} h", seconds / 3600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// A number with its noun.
+fn plural(count: &str, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+impl Top {
+    /// Shows it until it is enough.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let session = Session::open(&self.endpoint, "courant top").await?;
+        if self.json || !io::stdout().is_terminal() {
+            let overview = Overview::ask(&session, self.sort, QUEUES_SHOWN).await?;
+            let text = overview.text(self.sort, clock::now());
+            return print(&if self.json { overview.json() } else { text });
+        }
+        self.watch(&session).await
+    }
+
+    async fn watch(&self, session: &Session) -> anyhow::Result<()> {
+        let mut signals = Signals::listen()?;
+        let screen = Screen::open()?;
+        let mut sort = self.sort;
+        loop {
+            let overview = Overview::ask(session, sort, screen::lines()).await?;
+            let text = overview.text(sort, clock::now());
+            screen.draw(&text, "q ends, s sorts by the next column")?;
+            let looks = Duration::from_secs(self.every).as_millis() / KEYS.as_millis();
+            for _ in 0..looks {
+                tokio::select! {
+                    () = tokio::time::sleep(KEYS) => {}
+                    () = session.ended() => return Err(session.lost()),
+                    () = signals.wait() => return Ok(()),
+                }
+                match screen.key() {
+                    Some(b'q' | b'Q' | 0x1b) => return Ok(()),
+                    Some(b's' | b'S') => {
+                        sort = sort.next();
+                        break;
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use courant_wire::Limits;
+    use courant_wire::text::{DecodedReply, Reply, decode_reply};
+
+    use super::*;
+
+    fn item(fields: &str) -> Item {
+        match decode_reply(format!("OK {fields}\n").as_bytes(), &Limits::DEFAULT) {
+            DecodedReply::Reply { reply: Reply::Ok { fields }, .. } => Item::of(fields),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn people_read_a_screen_and_programs_an_object() {
+        let overview = Overview::of(vec![
+            item(
+                "since:1000 queues:1 ready:7 delayed:0 open:2 bytes:2048 subscriptions:0 \
+                  dead_letters:0 published:1.5 delivered:0.0 settled:0.0 oldest:1000 \
+                  oldest_queue:17",
+            ),
+            item("problem:the%20disk%20is%20full"),
+            item("stuck:17 sentence:Nobody%20gets%20them. command:courant%20sub%20queue:17"),
+            item(
+                "queue:17 ready:7 open:2 bytes:2048 subscriptions:0 published:1.5 \
+                  delivered:0.0 settled:0.0 oldest:1000",
+            ),
+        ]);
+        assert_eq!(
+            overview.text(Sort::Ready, Duration::from_secs(181)),
+            "1 queue, 0 consumers, up 3 min\n\
+             a second:  1.5 published, 0.0 delivered, 0.0 settled\n\
+             messages:  7 ready, 0 delayed, 2 open, 0 dead letters, 2.0 KiB\n\
+             oldest:    waits for 3 min in 17\n\
+             ! the disk is full\n\
+             \n\
+             stuck\n  17: Nobody gets them.\n      courant sub queue:17\n\
+             \n\
+             queue  ready*  open    bytes  oldest  published/s  delivered/s\n\
+             17          7     2  2.0 KiB   3 min          1.5          0.0\n"
+        );
+        let object: Value = serde_json::from_str(&overview.json()).unwrap();
+        assert_eq!(object["published"], 1.5);
+        assert_eq!(object["oldest_queue"], "17");
+        assert_eq!(object["problems"], json!(["the disk is full"]));
+        assert_eq!(object["queues_shown"][0]["queue"], "17");
+    }
+
+    #[test]
+    fn every_column_has_its_turn() {
+        let turns = std::iter::successors(Some(Sort::Ready), |sort| Some(sort.next()));
+        let turns: Vec<_> = turns.take(8).map(Sort::word).collect();
+        let words = ["ready", "open", "bytes", "oldest", "published", "delivered", "name", "ready"];
+        assert_eq!(turns, words);
+    }
+}

@@ -1,0 +1,81 @@
+//! The terminal as long as something is drawn on it: keys come at once and unseen, and when it is
+//! over all is as before.
+
+use std::io::{self, IsTerminal, Read, Write};
+
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
+};
+
+use crate::cli::table::terminal_width;
+
+/// To another page of the terminal, without a cursor; and back.
+const ENTER: &str = "\x1b[?1049h\x1b[?25l";
+const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
+
+/// A screen that is drawn on.
+#[derive(Debug)]
+pub(super) struct Screen {
+    /// How the keyboard was; `None` if there is none.
+    before: Option<Termios>,
+}
+
+impl Screen {
+    pub(super) fn open() -> io::Result<Self> {
+        let before = if io::stdin().is_terminal() { tcgetattr(io::stdin()).ok() } else { None };
+        if let Some(mut keyboard) = before.clone() {
+            keyboard.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
+            // A read gives what there is, also nothing.
+            keyboard.special_codes[SpecialCodeIndex::VMIN] = 0;
+            keyboard.special_codes[SpecialCodeIndex::VTIME] = 0;
+            tcsetattr(io::stdin(), OptionalActions::Now, &keyboard)?;
+        }
+        let screen = Self { before };
+        screen.write(ENTER)?;
+        Ok(screen)
+    }
+
+    /// Puts a text in the place of the one before, and a line below it; what does not fit is cut
+    /// off.
+    pub(super) fn draw(&self, text: &str, last: &str) -> io::Result<()> {
+        let width = terminal_width().unwrap_or(80);
+        let mut page = String::from("\x1b[H");
+        for line in text.lines().take(lines().saturating_sub(1)).chain([last]) {
+            page.extend(line.chars().take(width));
+            page.push_str("\x1b[K\r\n");
+        }
+        // The cursor stays on the last line, or all would move up.
+        page.truncate(page.len() - "\r\n".len());
+        page.push_str("\x1b[J");
+        self.write(&page)
+    }
+
+    /// A key that was hit since it was asked last.
+    pub(super) fn key(&self) -> Option<u8> {
+        self.before.as_ref()?;
+        let mut key = [0];
+        matches!(io::stdin().read(&mut key), Ok(1)).then_some(key[0])
+    }
+
+    #[expect(clippy::unused_self, reason = "nothing is written without a screen")]
+    fn write(&self, text: &str) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        out.write_all(text.as_bytes())?;
+        out.flush()
+    }
+}
+
+impl Drop for Screen {
+    fn drop(&mut self) {
+        let _ = self.write(LEAVE);
+        if let Some(before) = &self.before {
+            let _ = tcsetattr(io::stdin(), OptionalActions::Now, before);
+        }
+    }
+}
+
+/// How many lines there are.
+pub(super) fn lines() -> usize {
+    let lines = tcgetwinsize(io::stdout()).map_or(0, |size| usize::from(size.ws_row));
+    if lines == 0 { 24 } else { lines }
+}

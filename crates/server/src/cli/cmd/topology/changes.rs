@@ -1,0 +1,244 @@
+//! What has to be done so that a broker has what a file says: exchanges before queues, queues
+//! before bindings, and what goes last.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use anyhow::bail;
+use courant::{POLICIES, Policy, QueuePolicies};
+use courant_wire::text::{DestinationKind, Line, request};
+use serde_json::{Value, json};
+
+use crate::cli::cmd::topology::file::{Binding, Exchange, Topology};
+use crate::cli::cmd::topology::there::There;
+use crate::cli::destination::Escaped;
+
+/// Stands for the value that a policy has where nobody chose one.
+const USUAL: &str = "default";
+
+/// All that is to be done, in order.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(crate) steps: Vec<Step>,
+    /// What is at the broker, not in the file, and stays.
+    left: Vec<String>,
+}
+
+/// One thing to do.
+#[derive(Debug)]
+pub(super) enum Step {
+    MakeExchange(String, Exchange),
+    MakeQueue(String, QueuePolicies),
+    /// Each policy with its old and its new value.
+    ChangeQueue(String, Vec<(&'static str, String, String)>),
+    Bind(Binding),
+    Unbind(Binding),
+    /// With so many messages.
+    DeleteQueue(String, u64),
+    DeleteExchange(String),
+}
+
+impl Plan {
+    /// Compares what is there with what is wanted.
+    pub(super) fn new(there: &There, wanted: &Topology, deletes: bool) -> anyhow::Result<Self> {
+        let mut plan = Self::default();
+        plan.make_exchanges(&there.topology, wanted)?;
+        for (name, policies) in &wanted.queues {
+            match there.topology.queues.get(name) {
+                None => plan.steps.push(Step::MakeQueue(name.clone(), policies.clone())),
+                Some(now) if now.durable != policies.durable => bail!(
+                    "queue:{name} has another durable, which cannot be changed: empty and delete \
+                     it first, or say in the file what it is"
+                ),
+                Some(now) if now != policies => {
+                    let changes = changes(now, policies);
+                    plan.steps.push(Step::ChangeQueue(name.clone(), changes));
+                }
+                Some(_) => {}
+            }
+        }
+        let bindings = wanted.bindings.difference(&there.topology.bindings);
+        plan.steps.extend(bindings.cloned().map(Step::Bind));
+        plan.end(there, wanted, deletes);
+        Ok(plan)
+    }
+
+    /// An exchange comes after its alternate.
+    fn make_exchanges(&mut self, there: &Topology, wanted: &Topology) -> anyhow::Result<()> {
+        let mut known: BTreeSet<&str> = there.exchanges.keys().map(String::as_str).collect();
+        let mut left = Vec::new();
+        for (name, exchange) in &wanted.exchanges {
+            match there.exchanges.get(name) {
+                None => left.push((name, exchange)),
+                Some(now) if now == exchange => {}
+                Some(_) => bail!(
+                    "exchange:{name} is there with other options, which cannot be changed: delete \
+                     it first, or say in the file what it is"
+                ),
+            }
+        }
+        while !left.is_empty() {
+            let before = left.len();
+            left.retain(|(name, exchange)| {
+                let waits = exchange.alternate.as_deref().is_some_and(|alternate| {
+                    wanted.exchanges.contains_key(alternate) && !known.contains(alternate)
+                });
+                if !waits {
+                    known.insert(name);
+                    let step = Step::MakeExchange((*name).clone(), (*exchange).clone());
+                    self.steps.push(step);
+                }
+                waits
+            });
+            if left.len() == before {
+                let names: Vec<_> = left.iter().map(|(name, _)| name.as_str()).collect();
+                bail!("these exchanges are alternates of each other: {}", names.join(", "));
+            }
+        }
+        Ok(())
+    }
+
+    /// What is not in the file goes, or is named.
+    fn end(&mut self, there: &There, wanted: &Topology, deletes: bool) {
+        let now = &there.topology;
+        let gone =
+            |name: &&String| !wanted.queues.contains_key(*name) && !there.passing.contains(*name);
+        let queues = now.queues.keys().filter(gone).map(|name| {
+            Step::DeleteQueue(name.clone(), there.messages.get(name).copied().unwrap_or(0))
+        });
+        let exchanges = now.exchanges.keys().filter(|name| !wanted.exchanges.contains_key(*name));
+        let exchanges = exchanges.cloned().map(Step::DeleteExchange);
+        let stays = |binding: &&Binding| {
+            let (is_queue, name) = &binding.to;
+            let has_target = if *is_queue {
+                wanted.queues.contains_key(name)
+            } else {
+                wanted.exchanges.contains_key(name)
+            };
+            let has_source = wanted.exchanges.contains_key(&binding.from)
+                || !now.exchanges.contains_key(&binding.from);
+            has_target && has_source
+        };
+        // The others go with their ends.
+        let bindings = now.bindings.difference(&wanted.bindings).filter(stays);
+        let steps = bindings.cloned().map(Step::Unbind).chain(queues).chain(exchanges);
+        if deletes {
+            self.steps.extend(steps);
+        } else {
+            self.left.extend(steps.map(|step| step.to_string()));
+        }
+    }
+
+    /// Changes with what is to be done.
+    pub(super) fn id(&self) -> String {
+        let mut hasher = DefaultHasher::new();
+        self.steps.iter().for_each(|step| step.to_string().hash(&mut hasher));
+        format!("{:08x}", hasher.finish() >> 32)
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let steps: Vec<_> = self.steps.iter().map(ToString::to_string).collect();
+        json!({ "plan": self.id(), "changes": steps, "left": self.left })
+    }
+}
+
+/// Policies that differ, with the words for both values.
+fn changes(now: &QueuePolicies, wanted: &QueuePolicies) -> Vec<(&'static str, String, String)> {
+    let text = |policy: &Policy, policies| {
+        let value = policy.get(policies).filter(|value| policy.usual().as_ref() != Some(value));
+        value.map_or(USUAL.to_owned(), |value| policy.text(&value))
+    };
+    let both = POLICIES.iter().map(|policy| (policy.name, text(policy, now), text(policy, wanted)));
+    both.filter(|(_, now, wanted)| now != wanted).collect()
+}
+
+impl Step {
+    /// Writes the command that does it.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        let queue = DestinationKind::Queue;
+        match self {
+            Self::MakeExchange(name, exchange) => {
+                let line = request::declare_line(out, DestinationKind::Exchange, name.as_bytes());
+                let kind = format!("{:?}", exchange.kind).to_lowercase();
+                let mut line = line.token("kind", kind.as_bytes());
+                if exchange.internal {
+                    line = line.yes_no("internal", true);
+                }
+                if exchange.auto_delete {
+                    line = line.yes_no("auto_delete", true);
+                }
+                if let Some(alternate) = &exchange.alternate {
+                    line = line.text("alternate", alternate.as_bytes());
+                }
+                line.end();
+            }
+            Self::MakeQueue(name, policies) => {
+                let mut line = request::declare_line(out, queue, name.as_bytes());
+                for (policy, value) in policies.chosen() {
+                    line = line.text(policy.name, policy.text(&value).as_bytes());
+                }
+                line.end();
+            }
+            Self::ChangeQueue(name, changes) => {
+                let line = request::declare_line(out, queue, name.as_bytes());
+                let mut line = line.yes_no("change", true);
+                for (policy, _, value) in changes {
+                    line = line.text(policy, value.as_bytes());
+                }
+                line.end();
+            }
+            Self::Bind(binding) => binding.write(out, b"BIND"),
+            Self::Unbind(binding) => binding.write(out, b"UNBIND"),
+            Self::DeleteQueue(name, _) => {
+                Line::new(out, b"DELETE").destination(queue, name.as_bytes()).end();
+            }
+            Self::DeleteExchange(name) => {
+                let line = Line::new(out, b"DELETE");
+                line.destination(DestinationKind::Exchange, name.as_bytes()).end();
+            }
+        }
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::MakeExchange(name, exchange) => {
+                let kind = format!("{:?}", exchange.kind).to_lowercase();
+                write!(f, "+ exchange:{} kind:{kind}", Escaped(name))
+            }
+            Self::MakeQueue(name, policies) => {
+                write!(f, "+ queue:{}", Escaped(name))?;
+                policies.chosen().try_for_each(|(policy, value)| {
+                    write!(f, " {}:{}", policy.name, Escaped(&policy.text(&value)))
+                })
+            }
+            Self::ChangeQueue(name, changes) => {
+                write!(f, "~ queue:{}", Escaped(name))?;
+                changes.iter().try_for_each(|(policy, now, wanted)| {
+                    write!(f, " {policy}:{} → {}", Escaped(now), Escaped(wanted))
+                })
+            }
+            Self::Bind(binding) => write!(f, "+ {binding}"),
+            Self::Unbind(binding) => write!(f, "- {binding}"),
+            Self::DeleteQueue(name, messages) => {
+                write!(f, "- queue:{} with {messages} messages", Escaped(name))
+            }
+            Self::DeleteExchange(name) => write!(f, "- exchange:{}", Escaped(name)),
+        }
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.steps.is_empty() {
+            writeln!(f, "nothing to do: the broker has what the file says")?;
+        }
+        self.steps.iter().try_for_each(|step| writeln!(f, "{step}"))?;
+        if !self.left.is_empty() {
+            writeln!(f, "\nnot in the file; --delete would remove:")?;
+        }
+        self.left.iter().try_for_each(|left| writeln!(f, "{left}"))
+    }
+}

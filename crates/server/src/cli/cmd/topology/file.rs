@@ -1,0 +1,323 @@
+//! What there is to be at a broker, and how it stands in a file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use anyhow::{Context, anyhow, bail};
+use courant::{POLICIES, Policy, PolicyForm, PolicyValue, QueuePolicies};
+use courant_wire::text::{DestinationKind, HeaderForm, Line};
+use serde::{Deserialize, Serialize};
+use toml::Value;
+
+use crate::cli::cmd::set::value_of;
+use crate::cli::destination::{Destination, Escaped};
+use crate::quantity::{bytes_text, time_text};
+
+/// Queues, exchanges and bindings.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Topology {
+    pub(super) queues: BTreeMap<String, QueuePolicies>,
+    pub(super) exchanges: BTreeMap<String, Exchange>,
+    pub(super) bindings: BTreeSet<Binding>,
+}
+
+/// How an exchange routes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Exchange {
+    #[serde(default)]
+    pub(super) kind: Kind,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) internal: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) auto_delete: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) alternate: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Kind {
+    #[default]
+    Direct,
+    Fanout,
+    Topic,
+    Headers,
+    Hash,
+}
+
+/// Where an exchange leads, by which rule: keys and values of BIND.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Binding {
+    pub(super) from: String,
+    /// Whether it leads to a queue, and its name.
+    pub(super) to: (bool, String),
+    pub(super) rule: BTreeSet<(String, String)>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct File {
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    queues: BTreeMap<String, BTreeMap<String, Value>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    exchanges: BTreeMap<String, Exchange>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    bindings: Vec<FiledBinding>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct FiledBinding {
+    from: String,
+    to: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    weight: Option<u64>,
+    #[serde(rename = "match", skip_serializing_if = "Option::is_none")]
+    mode: Option<String>,
+    /// Headers that only have to be there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    present: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    headers: BTreeMap<String, Value>,
+}
+
+/// A value of the file in the words of the text protocol.
+fn word(value: &Value) -> anyhow::Result<String> {
+    Ok(match value {
+        Value::String(text) => text.clone(),
+        Value::Integer(number) => number.to_string(),
+        Value::Boolean(is) => if *is { "yes" } else { "no" }.to_owned(),
+        other => bail!("{other} is no text, whole number, true or false"),
+    })
+}
+
+impl Topology {
+    /// Reads a file.
+    pub(super) fn read(text: &str) -> anyhow::Result<Self> {
+        let file: File = toml::from_str(text)?;
+        let mut read = Self { exchanges: file.exchanges, ..Self::default() };
+        for (name, policies) in file.queues {
+            let policies = policies_of(&policies).with_context(|| format!("queue {name}"))?;
+            read.queues.insert(name, policies);
+        }
+        for binding in file.bindings {
+            let about = format!("the binding from {} to {}", binding.from, binding.to);
+            read.bindings.insert(binding.read().context(about)?);
+        }
+        Ok(read)
+    }
+
+    /// The same as a file.
+    pub(super) fn toml(&self) -> String {
+        let queues = self.queues.iter().map(|(name, policies)| {
+            let policies = policies
+                .chosen()
+                .map(|(policy, value)| (policy.name.to_owned(), filed(policy, &value)));
+            (name.clone(), policies.collect())
+        });
+        let file = File {
+            queues: queues.collect(),
+            exchanges: self.exchanges.clone(),
+            bindings: self.bindings.iter().map(Binding::filed).collect(),
+        };
+        toml::to_string(&file).unwrap_or_default()
+    }
+}
+
+fn policies_of(said: &BTreeMap<String, Value>) -> anyhow::Result<QueuePolicies> {
+    let mut policies = QueuePolicies::default();
+    for (name, value) in said {
+        let name = name.to_lowercase().replace('-', "_");
+        let policy = Policy::find(&name).filter(|policy| policy.name != "exclusive");
+        let policy = policy.ok_or_else(|| {
+            let names: Vec<_> = POLICIES.iter().map(|policy| policy.name).collect();
+            anyhow!("a queue has no policy {name}; it has {}", names.join(", "))
+        })?;
+        let value = value_of(policy, &word(value)?).map_err(|why| anyhow!("{name}: {why}"))?;
+        let set = policy.parse(&value).and_then(|value| policy.set(&mut policies, value));
+        set.map_err(|_| anyhow!("{name} takes {}", policy.takes))?;
+    }
+    match policies.contradiction() {
+        Some(sentence) => bail!("{sentence}"),
+        None => Ok(policies),
+    }
+}
+
+/// A policy as people write it.
+fn filed(policy: &Policy, value: &PolicyValue) -> Value {
+    match (policy.form, value) {
+        (PolicyForm::YesNo, PolicyValue::Number(number)) => Value::Boolean(*number == 1),
+        (PolicyForm::Milliseconds, PolicyValue::Number(ms)) => {
+            Value::String(time_text(std::time::Duration::from_millis(*ms)))
+        }
+        (PolicyForm::Bytes, PolicyValue::Number(bytes)) => Value::String(bytes_text(*bytes)),
+        (PolicyForm::Count, PolicyValue::Number(number)) => {
+            Value::Integer(i64::try_from(*number).unwrap_or(i64::MAX))
+        }
+        _ => Value::String(policy.text(value)),
+    }
+}
+
+impl FiledBinding {
+    fn read(self) -> anyhow::Result<Binding> {
+        // A topic is an exchange.
+        let from =
+            self.from.split_once(':').filter(|(kind, _)| ["exchange", "topic"].contains(kind));
+        let from = from.map_or(&*self.from, |(_, name)| name).to_owned();
+        let to = Destination::parse_target(&self.to).map_err(|why| anyhow!("to: {why}"))?;
+        let mut rule = BTreeSet::new();
+        let mut add = |key: &str, value: String| rule.insert((key.to_owned(), value));
+        for (key, value) in [("key", self.key), ("match", self.mode)] {
+            value.filter(|value| !value.is_empty()).map(|value| add(key, value));
+        }
+        if let Some(weight) = self.weight {
+            add("weight", weight.to_string());
+        }
+        for name in self.present {
+            add(HeaderForm::Null.key(), format!("{name}="));
+        }
+        for (name, value) in self.headers {
+            let form = match value {
+                Value::Integer(_) => HeaderForm::Int,
+                Value::Boolean(_) => HeaderForm::Bool,
+                _ => HeaderForm::Text,
+            };
+            add(form.key(), format!("{name}={}", word(&value)?));
+        }
+        let to = (to.kind == DestinationKind::Queue, to.name);
+        Ok(Binding { from, to, rule })
+    }
+}
+
+impl Binding {
+    fn filed(&self) -> FiledBinding {
+        let (is_queue, name) = &self.to;
+        let kind = if *is_queue { "queue" } else { "exchange" };
+        let to = format!("{kind}:{name}");
+        let mut filed = FiledBinding { from: self.from.clone(), to, ..FiledBinding::default() };
+        for (key, value) in &self.rule {
+            let (name, text) = value.split_once('=').unwrap_or((value, ""));
+            let header = match key.as_str() {
+                "key" => {
+                    filed.key = Some(value.clone());
+                    continue;
+                }
+                "weight" => {
+                    filed.weight = value.parse().ok();
+                    continue;
+                }
+                "match" => {
+                    filed.mode = Some(value.clone());
+                    continue;
+                }
+                "hn" => {
+                    filed.present.push(name.to_owned());
+                    continue;
+                }
+                "hi" => text.parse().map_or_else(|_| text.into(), Value::Integer),
+                "hb" => Value::Boolean(text == "yes"),
+                _ => text.into(),
+            };
+            filed.headers.insert(name.to_owned(), header);
+        }
+        filed
+    }
+
+    /// Writes BIND or UNBIND.
+    pub(super) fn write(&self, out: &mut Vec<u8>, verb: &[u8]) {
+        let (is_queue, name) = &self.to;
+        let kind = if *is_queue { DestinationKind::Queue } else { DestinationKind::Exchange };
+        let mut line = Line::new(out, verb)
+            .destination(DestinationKind::Exchange, self.from.as_bytes())
+            .destination(kind, name.as_bytes());
+        for (key, value) in &self.rule {
+            let form = HeaderForm::ALL.into_iter().find(|form| form.key() == key);
+            line = match (form, value.split_once('=')) {
+                (Some(form), Some((name, text))) => {
+                    line.typed_header(form, name.as_bytes(), text.as_bytes())
+                }
+                _ => line.text(key, value.as_bytes()),
+            };
+        }
+        line.end();
+    }
+}
+
+impl fmt::Display for Binding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (is_queue, name) = &self.to;
+        let kind = if *is_queue { "queue" } else { "exchange" };
+        write!(f, "exchange:{} → {kind}:{}", Escaped(&self.from), Escaped(name))?;
+        self.rule.iter().try_for_each(|(key, value)| write!(f, " {key}:{}", Escaped(value)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = r#"
+[queues.audit]
+
+[queues."eu orders"]
+max_bytes = "64 MiB"
+max_length = 1000
+overflow = "drop-oldest"
+retry_delay = "10s"
+single_active = true
+
+[exchanges.logs]
+kind = "topic"
+alternate = "lost"
+
+[exchanges.lost]
+kind = "fanout"
+
+[[bindings]]
+from = "logs"
+to = "queue:eu orders"
+key = "app.*.error"
+
+[[bindings]]
+from = "parts"
+to = "exchange:logs"
+match = "any"
+present = ["x-p"]
+
+[bindings.headers]
+large = true
+size = 5
+type = "video"
+"#;
+
+    #[test]
+    fn a_file_is_written_as_it_is_read() {
+        let read = Topology::read(FILE).unwrap();
+        assert_eq!((read.queues.len(), read.exchanges.len(), read.bindings.len()), (2, 2, 2));
+        assert_eq!(Topology::read(&read.toml()).unwrap(), read);
+        let mut lines = Vec::new();
+        read.bindings.iter().for_each(|binding| binding.write(&mut lines, b"BIND"));
+        let expected = "BIND exchange:logs queue:eu%20orders key:app.*.error\n\
+                        BIND exchange:parts exchange:logs h:type=video hb:large=yes hi:size=5 \
+                        hn:x-p= match:any\n";
+        assert_eq!(String::from_utf8(lines).unwrap(), expected);
+    }
+
+    #[test]
+    fn what_is_wrong_is_said() {
+        for (text, why) in [
+            ("[queues.a]\nspeed = 5", "a queue has no policy speed"),
+            ("[queues.a]\nretry_delay = 5", "write a time with its unit"),
+            ("[queues.a]\nretry_jitter = true", "retry_jitter are about retry_delay"),
+            ("[exchanges.a]\nkind = \"any\"", "unknown variant"),
+            ("[[bindings]]\nfrom = \"a\"\nto = \"b\"", "to: "),
+            ("[queue.a]", "unknown field"),
+        ] {
+            let error = format!("{:#}", Topology::read(text).unwrap_err());
+            assert!(error.contains(why), "{error}");
+        }
+    }
+}

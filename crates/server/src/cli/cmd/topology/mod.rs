@@ -1,0 +1,163 @@
+//! `courant export`, `plan` and `apply`: queues, exchanges and bindings as a file.
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::print;
+use crate::cli::session::Session;
+use crate::encoding;
+
+mod changes;
+mod file;
+mod there;
+
+use crate::cli::cmd::topology::changes::Plan;
+use crate::cli::cmd::topology::file::Topology;
+use crate::cli::cmd::topology::there::There;
+
+const HELP: &str = "\
+The file says which queues, exchanges and bindings there are to be. A policy that it
+does not name has its usual value. What is at the broker and not in the file stays,
+unless you say --delete. Queues that come and go by themselves (auto_delete, dead-letter
+queues that the broker made) are touched only if the file names them; those of a
+connection or a device, and exchanges whose names begin with amq., never are.
+
+  [queues.orders]
+  max_length = 100000
+  retry_delay = \"10s\"
+
+  [exchanges.logs]
+  kind = \"topic\"
+
+  [[bindings]]
+  from = \"logs\"
+  to = \"queue:orders\"
+  key = \"app.*.error\"
+
+Examples:
+  courant export > topology.toml
+  courant plan topology.toml
+  courant apply topology.toml
+";
+
+/// Write the queues, exchanges and bindings that there are as a file
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Export {
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+/// Show what a file would change
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Compare {
+    #[command(flatten)]
+    wanted: Wanted,
+}
+
+/// Make queues, exchanges and bindings as a file says
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Apply {
+    #[command(flatten)]
+    wanted: Wanted,
+
+    /// Do it only if it is still the plan that courant plan showed, by its id
+    #[arg(long, value_name = "ID")]
+    plan: Option<String>,
+}
+
+#[derive(Debug, Args)]
+struct Wanted {
+    /// The file; - for standard input
+    file: PathBuf,
+
+    /// Delete what is not in the file, with the messages in it
+    #[arg(long)]
+    delete: bool,
+
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Export {
+    /// Prints the file.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let session = Session::open(&self.endpoint, "courant export").await?;
+        print(&There::read(&session).await?.lasting().toml())
+    }
+}
+
+impl Compare {
+    /// Prints the plan and does nothing.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let session = Session::open(&self.wanted.endpoint, "courant plan").await?;
+        let plan = self.wanted.plan(&session).await?;
+        if self.wanted.json {
+            return print(&format!("{}\n", plan.json()));
+        }
+        let mut text = plan.to_string();
+        if !plan.steps.is_empty() {
+            let (file, id) = (self.wanted.file.display(), plan.id());
+            let delete = if self.wanted.delete { " --delete" } else { "" };
+            let _ = write!(text, "\nto do just this: courant apply {file}{delete} --plan {id}\n");
+        }
+        print(&text)
+    }
+}
+
+impl Apply {
+    /// Does everything in order, and says each thing when it is done.
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let session = Session::open(&self.wanted.endpoint, "courant apply").await?;
+        let plan = self.wanted.plan(&session).await?;
+        if let Some(id) = self.plan.as_ref().filter(|id| **id != plan.id()) {
+            bail!(
+                "the plan {id} is overtaken: the broker or the file has changed since\n\
+                 to see what there is to do now: courant plan {}",
+                self.wanted.file.display()
+            );
+        }
+        for (done, step) in plan.steps.iter().enumerate() {
+            let asked = session.ask(|out| step.write(out)).await;
+            asked.with_context(|| {
+                let left = plan.steps.len() - done;
+                format!("{step}\n{done} changes are made, {left} are not; nothing is undone")
+            })?;
+            if !self.wanted.json {
+                print(&format!("{step}\n"))?;
+            }
+        }
+        if self.wanted.json {
+            return print(&format!("{}\n", json!({ "changes": plan.steps.len() })));
+        }
+        print(&format!("{} changes made\n", plan.steps.len()))
+    }
+}
+
+impl Wanted {
+    async fn plan(&self, session: &Session) -> anyhow::Result<Plan> {
+        let file = self.file.display();
+        let bytes = if self.file == Path::new("-") {
+            let mut bytes = Vec::new();
+            std::io::Read::read_to_end(&mut std::io::stdin().lock(), &mut bytes)?;
+            bytes
+        } else {
+            std::fs::read(&self.file).with_context(|| format!("cannot read {file}"))?
+        };
+        let text = encoding::text(&bytes).with_context(|| format!("cannot read {file}"))?;
+        let wanted = Topology::read(text).with_context(|| format!("in {file}"))?;
+        Plan::new(&There::read(session).await?, &wanted, self.delete)
+    }
+}

@@ -1,0 +1,127 @@
+//! What is at the broker, without what comes and goes by itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use courant::{POLICIES, QueuePolicies};
+use serde::Deserialize as _;
+use serde::de::IntoDeserializer as _;
+use serde::de::value::Error as NoKind;
+
+use crate::cli::cmd::list::Pages;
+use crate::cli::cmd::topology::file::{Binding, Exchange, Kind, Topology};
+use crate::cli::item::Item;
+use crate::cli::session::Session;
+
+/// What begins so belongs to a protocol.
+const OWN: &[&str] = &["amq.", "mqtt/"];
+/// What a dead-letter queue that the broker made is called behind the name of its queue.
+const DEAD: &str = "/dead";
+
+/// What is at the broker.
+#[derive(Debug, Default)]
+pub(super) struct There {
+    pub(super) topology: Topology,
+    /// Queues that come and go by themselves: compared with a file that names them, and else left
+    /// alone.
+    pub(super) passing: BTreeSet<String>,
+    /// How many messages the queues have.
+    pub(super) messages: BTreeMap<String, u64>,
+}
+
+async fn all(session: &Session, what: &'static str) -> anyhow::Result<Vec<Item>> {
+    let (mut pages, mut all) = (Pages::of(what, None), Vec::new());
+    while let Some(items) = pages.next(session).await? {
+        all.extend(items);
+    }
+    Ok(all)
+}
+
+fn is_own(name: &str) -> bool {
+    OWN.iter().any(|own| name.starts_with(own))
+}
+
+fn is_set(item: &Item, key: &str) -> bool {
+    item.get(key) == Some("yes")
+}
+
+impl There {
+    /// Asks the broker.
+    pub(super) async fn read(session: &Session) -> anyhow::Result<Self> {
+        let queues = all(session, "queues").await?;
+        let exchanges = all(session, "exchanges").await?;
+        Ok(Self::of(&queues, &exchanges, &all(session, "bindings").await?))
+    }
+
+    /// What a file is to say of it.
+    pub(super) fn lasting(self) -> Topology {
+        let Self { mut topology, passing, .. } = self;
+        topology.queues.retain(|name, _| !passing.contains(name));
+        topology.bindings.retain(|binding| !binding.to.0 || !passing.contains(&binding.to.1));
+        topology
+    }
+
+    fn of(queues: &[Item], exchanges: &[Item], bindings: &[Item]) -> Self {
+        let mut there = Self::default();
+        let names: BTreeSet<_> = queues.iter().filter_map(|item| item.get("queue")).collect();
+        for item in queues {
+            let Some(name) = item.get("queue") else { continue };
+            let is_made = name.strip_suffix(DEAD).is_some_and(|of| names.contains(of));
+            if is_own(name) || is_set(item, "exclusive") {
+                continue;
+            }
+            if is_made || is_set(item, "auto_delete") {
+                there.passing.insert(name.to_owned());
+            }
+            there.topology.queues.insert(name.to_owned(), policies(item));
+            let counts = ["ready", "open", "delayed"].map(|key| item.get(key));
+            let counts = counts.iter().flatten().filter_map(|text| text.parse::<u64>().ok());
+            there.messages.insert(name.to_owned(), counts.sum());
+        }
+        for item in exchanges {
+            if let Some(name) =
+                item.get("exchange").filter(|name| !name.is_empty() && !is_own(name))
+            {
+                there.topology.exchanges.insert(name.to_owned(), exchange(item));
+            }
+        }
+        for item in bindings {
+            there.topology.bindings.extend(binding(item, &there.topology));
+        }
+        there
+    }
+}
+
+fn policies(item: &Item) -> QueuePolicies {
+    let mut policies = QueuePolicies::default();
+    for policy in POLICIES {
+        if let Some(Ok(value)) = item.get(policy.name).map(|text| policy.parse(text)) {
+            // The broker has it.
+            let _ = policy.set(&mut policies, value);
+        }
+    }
+    policies
+}
+
+fn exchange(item: &Item) -> Exchange {
+    let kind: Result<Kind, NoKind> =
+        Kind::deserialize(item.get("kind").unwrap_or_default().into_deserializer());
+    Exchange {
+        kind: kind.unwrap_or_default(),
+        internal: is_set(item, "internal"),
+        auto_delete: is_set(item, "auto_delete"),
+        alternate: item.get("alternate").map(str::to_owned),
+    }
+}
+
+/// A binding that leads to something of the topology.
+fn binding(item: &Item, topology: &Topology) -> Option<Binding> {
+    let from = item.get("from")?.to_owned();
+    let to = match (item.get("queue"), item.get("exchange")) {
+        (Some(name), _) if topology.queues.contains_key(name) => (true, name.to_owned()),
+        (None, Some(name)) if topology.exchanges.contains_key(name) => (false, name.to_owned()),
+        _ => return None,
+    };
+    let rule = item.iter().filter(|(key, _)| !["from", "queue", "exchange"].contains(key));
+    let rule = rule.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    Some(Binding { from, to, rule })
+}

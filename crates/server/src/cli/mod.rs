@@ -1,0 +1,16 @@
+//! The command line. `cmd/` has one file per command, and the other files are their helpers.
+
+pub(crate) mod cmd;
+pub(crate) mod destination;
+pub(crate) mod endpoint;
+pub(crate) mod failure;
+pub(crate) mod folder_report;
+pub(crate) mod form;
+pub(crate) mod input;
+pub(crate) mod item;
+pub(crate) mod moment;
+pub(crate) mod progress;
+pub(crate) mod refused;
+pub(crate) mod session;
+pub(crate) mod table;
+pub(crate) mod verdict;

@@ -1,0 +1,87 @@
+//! A refusal by the broker, as a person reads it: number, name, sentence, and what to do.
+//!
+//! The broker names what would help in the words of its text protocol; here they are commands of
+//! `courant`.
+
+use std::fmt;
+
+use courant_client::Refusal;
+
+use crate::cli::destination::{Escaped, KINDS};
+
+/// The broker said no.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Refused {
+    refusal: Refusal,
+    /// The command that was refused has a flag `--declare`.
+    has_declare: bool,
+}
+
+impl Refused {
+    /// The refusal of a command without a flag `--declare`.
+    pub(crate) fn of(refusal: Refusal) -> Self {
+        Self { refusal, has_declare: false }
+    }
+
+    /// The refusal of `courant pub` or `courant sub`.
+    pub(crate) fn with_declare(refusal: Refusal) -> Self {
+        Self { refusal, has_declare: true }
+    }
+
+    /// What is wrong, and the command that declares what is missing.
+    fn missing(&self) -> Option<(&str, String)> {
+        let (wrong, command) = self.refusal.sentence.split_once("; declare it first: DECLARE ")?;
+        let (kind, name) = command.split_once(':')?;
+        let command = match self.refusal.name.as_str() {
+            "no-such-subscriber" => "courant declare subscriber TOPIC NAME".to_owned(),
+            _ if KINDS.contains(&kind) => format!("courant declare {kind}:{}", Escaped(name)),
+            _ => return None,
+        };
+        let flag = if self.has_declare && kind != "exchange" { ", or add --declare" } else { "" };
+        Some((wrong, format!("{command}{flag}")))
+    }
+}
+
+impl fmt::Display for Refused {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Refusal { number, name, sentence, .. } = &self.refusal;
+        write!(formatter, "refused: {number} {name}: ")?;
+        match self.missing() {
+            Some((wrong, command)) => write!(formatter, "{wrong}; declare it first: {command}"),
+            None => formatter.write_str(sentence),
+        }
+    }
+}
+
+impl std::error::Error for Refused {}
+
+#[cfg(test)]
+mod tests {
+    use courant_client::Retry;
+
+    use super::*;
+
+    fn refusal(number: u16, name: &str, sentence: &str) -> Refusal {
+        let (name, sentence) = (name.to_owned(), sentence.to_owned());
+        Refusal { number, name, sentence, retry: Retry::Changed }
+    }
+
+    #[test]
+    fn what_is_missing_can_be_declared_by_what_is_shown() {
+        let sentence = "queue a b does not exist; declare it first: DECLARE queue:a b";
+        let missing = refusal(201, "no-such-queue", sentence);
+        let shown = "refused: 201 no-such-queue: queue a b does not exist; declare it first: \
+                     courant declare queue:a%20b";
+        assert_eq!(Refused::of(missing.clone()).to_string(), shown);
+        let with_flag = format!("{shown}, or add --declare");
+        assert_eq!(Refused::with_declare(missing).to_string(), with_flag);
+    }
+
+    #[test]
+    fn any_other_refusal_is_as_it_is() {
+        assert_eq!(
+            Refused::with_declare(refusal(700, "log-poisoned", "the log is closed")).to_string(),
+            "refused: 700 log-poisoned: the log is closed"
+        );
+    }
+}

@@ -1,0 +1,188 @@
+//! The configurations of `BlockQueue` (YAML) and pub-sub (`.env`), two brokers that speak HTTP, as
+//! files of ours. No key is dropped without a word.
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use crate::config::node::Node;
+use crate::config::{Fault, file};
+use crate::import::polestar::{ImportError, quoted, shown};
+
+const DATABASE: &str = "messages are in the data folder, without a database";
+const ENGINE: &str = "it is not needed here";
+
+/// The file of a `BlockQueue`, as the text of a file in TOML.
+pub(crate) fn import_blockqueue(path: &Path) -> Result<String, ImportError> {
+    let mut keys = Vec::new();
+    flatten("", file::read(path)?.table, &mut keys);
+    let mut page = Page::new(path, "blockqueue");
+    for (key, value) in keys {
+        match (key.to_ascii_lowercase().as_str(), value.as_str()) {
+            ("http.port", port) => page.port(port),
+            ("logging.level", level) => page.log.push(("level", level.to_ascii_lowercase())),
+            ("logging.type", "json") => page.log.push(("format", "json".to_owned())),
+            ("logging.type", _) => page.leave(&key, &value, "the usual format is for reading"),
+            ("http.shutdown", _) => page.leave(&key, &value, "it ends within ten seconds"),
+            ("http.driver", _) => page.leave(&key, &value, DATABASE),
+            (other, _) => {
+                let of_storage = ["sqlite.", "turso.", "pgsql.", "etcd.", "metric."];
+                let is_known = of_storage.iter().any(|section| other.starts_with(section));
+                page.leave(&key, &value, if is_known { DATABASE } else { "no key of BlockQueue" });
+            }
+        }
+    }
+    Ok(page.finish())
+}
+
+/// The environment of a pub-sub, as the text of a file in TOML.
+pub(crate) fn import_pub_sub(path: &Path) -> Result<String, ImportError> {
+    let text = file::text(path)?;
+    let mut page = Page::new(path, "pub-sub");
+    for (number, line) in text.lines().enumerate() {
+        let line = line.trim();
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let line = line.strip_prefix("export ").unwrap_or(line);
+        let Some((key, value)) = line.split_once('=') else {
+            let reason = format!("line {}: NAME=VALUE is expected", number + 1);
+            return Err(Fault::Syntax { path: path.to_owned(), reason }.into());
+        };
+        let (key, value) = (key.trim(), unquoted(value));
+        match key.to_ascii_uppercase().as_str() {
+            "HTTP_PORT" => page.port(value),
+            "ALLOWED_HOSTS" => {
+                page.http.push(("hosts", value.to_owned()));
+                page.http.push(("origins", value.to_owned()));
+            }
+            "DATABASE_NAME" | "DO_MIGRATIONS" => page.leave(key, value, DATABASE),
+            "CHECKPOINT_IN_SECONDS" => {
+                page.leave(key, value, "a message is on disk before it is confirmed");
+            }
+            "MAX_WORKERS_ALLOWED_CONCURRENTLY_FOR_REAL_TIME_UPDATES"
+            | "WORKERS_ALLOWED_FOR_SYNC" => page.leave(key, value, ENGINE),
+            _ => page.leave(key, value, "no variable of pub-sub"),
+        }
+    }
+    Ok(page.finish())
+}
+
+/// Keys of tables in tables, with dots.
+fn flatten(prefix: &str, table: Vec<(String, Node)>, keys: &mut Vec<(String, String)>) {
+    for (name, node) in table {
+        let key = if prefix.is_empty() { name } else { format!("{prefix}.{name}") };
+        match node {
+            Node::Table(inner) => flatten(&key, inner, keys),
+            plain => keys.push((key, plain.to_text())),
+        }
+    }
+}
+
+/// A value without its quotes, or without the comment behind it.
+fn unquoted(value: &str) -> &str {
+    let value = value.trim();
+    for quote in ['"', '\''] {
+        if let Some((inner, _)) = value.strip_prefix(quote).and_then(|rest| rest.split_once(quote))
+        {
+            return inner;
+        }
+    }
+    value.split_once(" #").map_or(value, |(value, _)| value).trim_end()
+}
+
+/// A file of ours as it is written.
+struct Page {
+    text: String,
+    http: Vec<(&'static str, String)>,
+    log: Vec<(&'static str, String)>,
+    left: String,
+}
+
+impl Page {
+    fn new(path: &Path, from: &str) -> Self {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let text = format!("# Made from {} by `courant config import {from}`.\n", shown(&name));
+        Self { text, http: Vec::new(), log: Vec::new(), left: String::new() }
+    }
+
+    fn port(&mut self, port: &str) {
+        self.http.push(("address", format!("127.0.0.1:{port}")));
+    }
+
+    fn leave(&mut self, key: &str, value: &str, reason: &str) {
+        let _ = writeln!(self.left, "#   {} = {}: {reason}", shown(key), shown(value));
+    }
+
+    fn finish(self) -> String {
+        let Self { mut text, http, log, left } = self;
+        for (section, options) in [("http", http), ("log", log)] {
+            if options.is_empty() {
+                continue;
+            }
+            let _ = write!(text, "\n[{section}]\n");
+            if section == "http" {
+                text.push_str(
+                    "# Other machines are let in only where there are users: \
+                 see docs/reference/config.md.\n",
+                );
+            }
+            for (name, value) in options {
+                let _ = writeln!(text, "{name} = {}", quoted(&value));
+            }
+        }
+        if !left.is_empty() {
+            let _ = write!(text, "\n# Not taken:\n{left}");
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Environment, check};
+    use super::*;
+
+    /// What a text becomes, and that we can read it.
+    fn imported(
+        name: &str,
+        text: &str,
+        import: fn(&Path) -> Result<String, ImportError>,
+    ) -> (String, super::super::Config) {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, ours) = (folder.path().join(name), folder.path().join("courant.toml"));
+        std::fs::write(&path, text).unwrap();
+        let text = import(&path).unwrap();
+        std::fs::write(&ours, &text).unwrap();
+        let config = check(&ours, &Environment::default());
+        (text.clone(), config.unwrap_or_else(|faults| panic!("{faults}\n{text}")))
+    }
+
+    #[test]
+    fn blockqueue() {
+        let yaml = "http:\n  port: 8080\n  shutdown: \"30s\"\n  driver: sqlite\nlogging:\n  \
+                    level: \"debug\"\n  type:  \"json\"\nsqlite:\n  db_name: \"blockqueue\"\n";
+        let (text, config) = imported("config.yaml", yaml, import_blockqueue);
+        let address = config.settings.http_address.map(|address| address.to_string());
+        assert_eq!(address.as_deref(), Some("127.0.0.1:8080"));
+        assert_eq!(config.settings.log_level.to_string(), "debug");
+        for part in ["http.shutdown = 30s: it ends", "sqlite.db_name = blockqueue: messages are"] {
+            assert!(text.contains(part), "{text}");
+        }
+    }
+
+    #[test]
+    fn pub_sub() {
+        let env = "\u{feff}# mine\r\nHTTP_PORT=\"8060\"\r\nexport ALLOWED_HOSTS='*'\r\n\
+                   DO_MIGRATIONS=true # yes\r\nOTHER=\r\n";
+        let (text, config) = imported(".env", env, import_pub_sub);
+        let address = config.settings.http_address.map(|address| address.to_string());
+        assert_eq!(address.as_deref(), Some("127.0.0.1:8060"));
+        assert_eq!(
+            (config.settings.http_hosts, config.settings.http_origins),
+            (vec!["*".to_owned()], vec!["*".to_owned()])
+        );
+        for part in ["DO_MIGRATIONS = true: messages are", "OTHER = : no variable"] {
+            assert!(text.contains(part), "{text}");
+        }
+    }
+}

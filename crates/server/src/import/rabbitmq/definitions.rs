@@ -1,0 +1,128 @@
+//! What a definitions.json says, as far as it means something here. Fields that are not known are
+//! passed over: every version has some more.
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+/// The whole file. That of a single virtual host has no users, and names none.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Definitions {
+    pub(crate) users: Vec<User>,
+    pub(crate) vhosts: Vec<Vhost>,
+    pub(crate) permissions: Vec<Permission>,
+    pub(crate) topic_permissions: Vec<Value>,
+    pub(crate) parameters: Vec<Parameter>,
+    pub(crate) policies: Vec<Policy>,
+    pub(crate) queues: Vec<Queue>,
+    pub(crate) exchanges: Vec<Exchange>,
+    pub(crate) bindings: Vec<Binding>,
+}
+
+impl Definitions {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.users.is_empty()
+            && self.vhosts.is_empty()
+            && self.queues.is_empty()
+            && self.exchanges.is_empty()
+            && self.bindings.is_empty()
+    }
+}
+
+/// Where a file does not say which one it is.
+fn root() -> String {
+    "/".to_owned()
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct User {
+    pub(crate) name: String,
+    #[serde(default)]
+    pub(crate) password_hash: String,
+    #[serde(default)]
+    pub(crate) hashing_algorithm: String,
+    /// A list, or words between commas in old versions.
+    #[serde(default)]
+    pub(crate) tags: Value,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Vhost {
+    pub(crate) name: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Permission {
+    pub(crate) user: String,
+    #[serde(default = "root")]
+    pub(crate) vhost: String,
+    pub(crate) configure: String,
+    pub(crate) write: String,
+    pub(crate) read: String,
+}
+
+/// Settings of plug-ins.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Parameter {
+    #[serde(default)]
+    pub(crate) component: String,
+    #[serde(default)]
+    pub(crate) name: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Policy {
+    #[serde(default = "root")]
+    pub(crate) vhost: String,
+    pub(crate) name: String,
+    pub(crate) pattern: String,
+    #[serde(default, rename = "apply-to")]
+    pub(crate) apply_to: String,
+    #[serde(default)]
+    pub(crate) definition: Map<String, Value>,
+    #[serde(default)]
+    pub(crate) priority: i64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Queue {
+    pub(crate) name: String,
+    #[serde(default = "root")]
+    pub(crate) vhost: String,
+    #[serde(default)]
+    pub(crate) durable: bool,
+    #[serde(default)]
+    pub(crate) auto_delete: bool,
+    #[serde(default)]
+    pub(crate) arguments: Map<String, Value>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Exchange {
+    pub(crate) name: String,
+    #[serde(default = "root")]
+    pub(crate) vhost: String,
+    #[serde(rename = "type")]
+    pub(crate) kind: String,
+    #[serde(default)]
+    pub(crate) auto_delete: bool,
+    #[serde(default)]
+    pub(crate) internal: bool,
+    #[serde(default)]
+    pub(crate) arguments: Map<String, Value>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Binding {
+    #[serde(default)]
+    pub(crate) source: String,
+    #[serde(default = "root")]
+    pub(crate) vhost: String,
+    pub(crate) destination: String,
+    #[serde(default)]
+    pub(crate) destination_type: String,
+    #[serde(default)]
+    pub(crate) routing_key: String,
+    #[serde(default)]
+    pub(crate) arguments: Map<String, Value>,
+}

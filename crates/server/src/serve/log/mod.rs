@@ -1,0 +1,105 @@
+//! The log, on stderr. Its level can be changed while the broker runs.
+//!
+//! Nobody who logs waits: a thread writes (`worker.rs`). At the end it has [`FLUSHED_WITHIN`].
+
+use std::ffi::OsStr;
+use std::io::{self, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::Context;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use tracing_subscriber::Registry;
+use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::{Layer, SubscriberExt};
+use tracing_subscriber::reload::{self, Handle};
+use tracing_subscriber::util::SubscriberInitExt;
+
+use crate::config::LogFormat;
+
+mod worker;
+
+use crate::serve::log::worker::Lines;
+
+/// How long the end of the process waits for whoever reads stderr.
+const FLUSHED_WITHIN: Duration = Duration::from_secs(1);
+
+/// A log in JSON was started: whoever reads it expects the last line to be JSON, too.
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// The log of this process. Waiting lines are written when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Log {
+    level: Handle<LevelFilter, Registry>,
+    lines: Lines,
+}
+
+impl Log {
+    /// Starts the log. `no_color` is the variable `NO_COLOR`.
+    pub(crate) fn start(
+        level: LevelFilter,
+        format: LogFormat,
+        no_color: Option<&OsStr>,
+    ) -> anyhow::Result<Self> {
+        let is_colored = io::stderr().is_terminal() && no_color.is_none_or(OsStr::is_empty);
+        let report = move |count| {
+            // Straight to stderr: this is the thread that writes there anyway.
+            let note = tracing_subscriber::registry().with(layer(format, is_colored, io::stderr));
+            tracing::subscriber::with_default(note, || {
+                tracing::warn!(count, "lines of the log were left out: stderr was not read");
+            });
+        };
+        let lines = Lines::start(io::stderr(), report).context("cannot start the log")?;
+        let (filter, level) = reload::Layer::new(level);
+        let writer = lines.clone();
+        tracing_subscriber::registry()
+            .with(filter)
+            .with(layer(format, is_colored, move || writer.clone()))
+            .try_init()
+            .map_err(|error| anyhow::anyhow!("cannot set up the log: {error}"))?;
+        IS_JSON.store(matches!(format, LogFormat::Json), Ordering::Relaxed);
+        Ok(Self { level, lines })
+    }
+
+    /// Changes the level.
+    pub(crate) fn set_level(&self, level: LevelFilter) {
+        // It fails only after the log itself is gone, when there is nobody to tell.
+        let _ = self.level.modify(|filter| *filter = level);
+    }
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        self.lines.flush(FLUSHED_WITHIN);
+    }
+}
+
+/// What turns events into lines, each written at once.
+fn layer<S, W>(format: LogFormat, is_colored: bool, writer: W) -> Box<dyn Layer<S> + Send + Sync>
+where
+    S: tracing::Subscriber + for<'a> tracing_subscriber::registry::LookupSpan<'a>,
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer);
+    match format {
+        LogFormat::Human => lines.with_ansi(is_colored).boxed(),
+        LogFormat::Json => lines.with_ansi(false).json().flatten_event(true).boxed(),
+    }
+}
+
+/// Prints why the process fails. If nobody reads stderr, the exit code has to do.
+pub(crate) fn print_error(error: &str) {
+    let stderr = io::stderr();
+    let wait = Timespec::try_from(FLUSHED_WITHIN).ok();
+    let mut readers = [PollFd::new(&stderr, PollFlags::OUT)];
+    if poll(&mut readers, wait.as_ref()) == Ok(0) {
+        return;
+    }
+    if IS_JSON.load(Ordering::Relaxed) {
+        let line = tracing_subscriber::registry().with(layer(LogFormat::Json, false, io::stderr));
+        tracing::subscriber::with_default(line, || tracing::error!(error, "the broker ends"));
+    } else {
+        let _ = writeln!(stderr.lock(), "courant: {error}");
+    }
+}

@@ -1,0 +1,12 @@
+//! The running broker: startup, logging, signals and configuration reloads.
+
+pub(crate) mod assemble;
+pub(crate) mod descriptors;
+#[cfg(feature = "testing")]
+pub(crate) mod fail_point;
+pub(crate) mod log;
+pub(crate) mod prepared;
+pub(crate) mod reload;
+pub(crate) mod signals;
+#[cfg(feature = "testing")]
+pub(crate) mod test_clock;

@@ -1,0 +1,180 @@
+//! What SIGHUP does: the same places are read again, and what can be changed is changed.
+//!
+//! 1. Everything is read and looked at. One fault, and nothing is changed. A file that has become
+//!    empty is one, and so is one that has lost all its users: without users everybody on this
+//!    machine may do everything, and a file that is being written must not lead there. Who means it
+//!    restarts the broker.
+//! 2. What can be changed while the broker runs is changed; nothing of that can fail any more.
+//! 3. What was changed is logged, and what needs a restart is named, now and at every later SIGHUP.
+
+use courant::AccessOptions;
+use courant::access::Revoked;
+
+use crate::config::{Change, Config, Fault, Faults, OPTIONS, Row, Sources};
+use crate::serve::assemble::Assembly;
+use crate::serve::log::Log;
+use crate::serve::prepared::Prepared;
+
+/// A configuration in force, and where it is read again.
+#[derive(Debug)]
+pub(crate) struct Reload {
+    sources: Sources,
+    in_force: Config,
+    log: Log,
+}
+
+/// What a new configuration differs in: rows, with the old and the new text.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Differences {
+    changed: Vec<String>,
+    waiting: Vec<String>,
+}
+
+impl Reload {
+    /// With the configuration that the broker was started with.
+    pub(crate) fn new(sources: Sources, in_force: Config, log: Log) -> Self {
+        Self { sources, in_force, log }
+    }
+
+    /// Everything that can fail.
+    fn read(&self) -> Result<(Config, Prepared), Faults> {
+        let new = self.sources.load()?;
+        if let Some(what) = lost(&self.in_force, &new) {
+            let path = new.file.unwrap_or_default();
+            return Err(Faults(vec![Fault::Lost { path, what }]));
+        }
+        let prepared = new.prepare()?;
+        Ok((new, prepared))
+    }
+
+    /// Reads again. Says in the log what became of it.
+    pub(crate) fn run(&mut self, assembly: &Assembly) {
+        let (new, Prepared { access, certificate, .. }) = match self.read() {
+            Ok(read) => read,
+            Err(faults) => {
+                for fault in &faults.0 {
+                    tracing::error!("configuration: {fault}");
+                }
+                tracing::error!("configuration: nothing was changed");
+                return;
+            }
+        };
+        let level = self.in_force.settings.log_level;
+        let differences = take(&mut self.in_force, &new);
+        self.in_force.is_file_blank = new.is_file_blank;
+        // A log that becomes quieter still says that it does.
+        self.log.set_level(level.max(self.in_force.settings.log_level));
+        if self.in_force.settings.access != new.settings.access {
+            self.in_force.settings.access = new.settings.access;
+            let Revoked { changed, closed } = assembly.broker().set_access(access);
+            let AccessOptions { users, roles } = &self.in_force.settings.access;
+            let (users, roles) = (users.len(), roles.len());
+            tracing::info!(users, roles, changed, closed, "configuration: users and roles");
+        }
+        let has_certificate = certificate.is_some();
+        let is_required = self.in_force.settings.native_tls_required;
+        let mut doors = assembly.doors();
+        match doors.try_for_each(|door| door.set_tls(certificate.clone(), is_required)) {
+            Ok(()) if has_certificate => tracing::info!("configuration: read the certificate"),
+            Ok(()) => {}
+            // Reading made sure of a certificate where TLS is required.
+            Err(error) => tracing::error!(%error, "configuration: TLS was not changed"),
+        }
+        assembly.broker().set_limits(self.in_force.settings.limits());
+        assembly.broker().set_live_wait(self.in_force.settings.limits_live_wait);
+        let caps = self.in_force.settings.native_per_source();
+        assembly.doors().for_each(|door| door.set_source_caps(caps));
+        for line in &differences.changed {
+            tracing::info!("configuration: {line}");
+        }
+        for line in &differences.waiting {
+            tracing::warn!("configuration: {line} needs a restart");
+        }
+        let (changed, waiting) = (differences.changed.len(), differences.waiting.len());
+        tracing::info!(changed, waiting, "configuration: read again");
+        self.log.set_level(self.in_force.settings.log_level);
+    }
+}
+
+/// What a file has lost that nobody takes away by halves.
+fn lost(in_force: &Config, new: &Config) -> Option<&'static str> {
+    let has_users = |config: &Config| !config.settings.access.users.is_empty();
+    if new.is_file_blank && !in_force.is_file_blank {
+        Some("the file is empty")
+    } else if has_users(in_force) && !has_users(new) {
+        Some("no users are left")
+    } else {
+        None
+    }
+}
+
+/// Takes into `in_force` what may be changed while the broker runs.
+fn take(in_force: &mut Config, new: &Config) -> Differences {
+    let mut differences = Differences::default();
+    let mut wanted = new.settings.clone();
+    for (index, option) in OPTIONS.iter().enumerate() {
+        let Row { key, field, change, .. } = option;
+        let (old, new_text) = (field.text(&mut in_force.settings), field.text(&mut wanted));
+        if old == new_text {
+            continue;
+        }
+        let line = format!("{key}: {old} -> {new_text}");
+        match change {
+            Change::Reload if field.set(&mut in_force.settings, &new_text).is_ok() => {
+                in_force.origins[index] = new.origins[index].clone();
+                differences.changed.push(line);
+            }
+            Change::Reload | Change::Restart => differences.waiting.push(line),
+        }
+    }
+    differences
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Environment, Flags};
+
+    fn config(variables: &[(&str, &str)]) -> Config {
+        let environment = Environment::of(variables);
+        Sources { flags: Flags::default(), environment }.load().unwrap()
+    }
+
+    #[test]
+    fn a_file_may_not_lose_everything() {
+        let of_file = |text: &str| {
+            let folder = tempfile::tempdir().unwrap();
+            let path = folder.path().join("a.yaml");
+            std::fs::write(&path, text).unwrap();
+            config(&[("COURANT_CONFIG", path.to_str().unwrap())])
+        };
+        let user = format!("users: [{{name: a, token_hashes: ['{}']}}]\n", "ab".repeat(32));
+        let (users, options, blank) =
+            (of_file(&user), of_file("log: {level: warn}"), of_file("\n"));
+        for (in_force, new, is_lost) in [
+            (&users, &options, true),
+            (&users, &of_file("users: []"), true),
+            (&users, &of_file("users:"), true),
+            (&users, &blank, true),
+            (&options, &blank, true),
+            (&options, &of_file("# log: {level: warn}"), false),
+            (&options, &users, false),
+            (&blank, &blank, false),
+        ] {
+            assert_eq!(lost(in_force, new).is_some(), is_lost, "{in_force:?} {new:?}");
+        }
+    }
+
+    #[test]
+    fn what_needs_a_restart_stays_and_is_named_again() {
+        let mut in_force = config(&[]);
+        let new = config(&[("COURANT_LOG_LEVEL", "debug"), ("COURANT_DATA", "/elsewhere")]);
+        let first = take(&mut in_force, &new);
+        assert_eq!(first.changed, ["log.level: info -> debug"]);
+        assert_eq!(first.waiting, ["data: ./courant-data -> /elsewhere"]);
+        assert_eq!(in_force.settings.log_level, new.settings.log_level);
+        let second = take(&mut in_force, &new);
+        assert_eq!((second.changed, second.waiting), (vec![], first.waiting));
+        assert_eq!(take(&mut in_force, &config(&[])).waiting, [""; 0]);
+    }
+}
