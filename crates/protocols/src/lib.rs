@@ -31,7 +31,7 @@ pub use telemetry::otlp;
 pub use amqp::AmqpOptions;
 pub use http::HttpOptions;
 pub use mqtt::MqttOptions;
-pub use native::NativeOptions;
 pub use net::acceptor::Listening;
+pub use net::options::NativeOptions;
 pub use net::source::SourceCaps;
 pub use net::tls::{Authorities, Certificate, CertificateError};

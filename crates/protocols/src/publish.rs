@@ -2,7 +2,7 @@
 
 use crate::net::connection::Batch;
 use courant::{
-    Header, Outgoing, Properties, Published, Refusal, Selector, Session, Undone, Verdict,
+    Destination, Header, Outgoing, Properties, Selector, Session, Undone, Value, Verdict,
 };
 
 /// What a publisher says of a message, in the words of a protocol.
@@ -81,20 +81,29 @@ fn with_properties<'a, 'm: 'a>(
     outgoing
 }
 
-/// Publishes one message, and waits for room. Says its id.
-pub(crate) async fn publish_one(
-    session: &mut Session,
-    message: Outgoing<'_>,
-    said: Option<&impl Describe>,
-) -> Result<Published, Refusal> {
-    let mut headers = Vec::new();
-    if let Some(said) = said {
-        said.headers(&mut headers);
+/// Returns the properties of one message. `headers` is the storage for its headers.
+pub(crate) fn properties_in<'s>(
+    described: Option<&'s impl Describe>,
+    headers: &'s mut Vec<Header<'s>>,
+) -> Properties<'s> {
+    let Some(described) = described else { return Properties::default() };
+    described.headers(headers);
+    described.properties(headers)
+}
+
+/// Where messages go, as a text says it: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+pub(crate) fn place<'a>(to: &'a str, key: &'a [u8]) -> Result<Destination<'a>, String> {
+    let parts = to.split_once(':').filter(|(_, name)| !name.is_empty());
+    match parts {
+        Some(("queue", name)) if key.is_empty() => Ok(Destination::Queue(name)),
+        Some(("topic", name)) if key.is_empty() => Ok(Destination::Topic(name)),
+        Some(("queue", _)) => Err("a queue takes no key".to_owned()),
+        Some(("exchange" | "topic", name)) => Ok(Destination::Exchange(name, key)),
+        _ => Err(format!("{to:?} is none of queue:NAME, topic:NAME and exchange:NAME")),
     }
-    let properties = said.map(|said| said.properties(&headers)).unwrap_or_default();
-    let message = Outgoing { properties: &properties, ..message };
-    while session.publish(&[message], true).is_err() {
-        session.room().await;
-    }
-    session.outcomes().first().copied().unwrap_or(Err(Refusal::Closing))
+}
+
+/// The trace that a program in this process gave a message, as the header that clients look for.
+pub(crate) fn trace_header<'a>(properties: &courant::Properties<'a>) -> Option<Header<'a>> {
+    Some(Header { name: courant::span::TRACEPARENT, value: Value::Text(properties.trace?) })
 }

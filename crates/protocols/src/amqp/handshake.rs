@@ -7,10 +7,10 @@ use crate::amqp::outlet::{Agreed, ChannelOutlet, Line, write_close};
 use crate::amqp::problem::{Problem, code};
 use crate::amqp::unsettled::Unsettled;
 use crate::clock::ahead;
-use crate::native::handshake::{Insecure, secure, within};
 use crate::net::connection::read_more;
+use crate::net::handshake::{Insecure, secure, within};
 use crate::net::log::Stranger;
-use crate::net::socket::{Reader, Writer};
+use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use crate::subscriptions::Subscriptions;
 use courant::{Client, Credentials, Principal, Refusal, Session};
@@ -21,7 +21,6 @@ use courant_wire::amqp::{
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 /// Bytes of a frame before anything else is agreed: tokens are long.
 const FIRST_FRAME_MAX: usize = 8192;
@@ -81,13 +80,13 @@ struct About {
 
 /// Opens a connection. `None` if it does not go on.
 pub(super) async fn accept(
-    halves: (OwnedReadHalf, OwnedWriteHalf),
+    stream: Stream,
     carry: &mut Vec<u8>,
     (door, (source, counted)): (&AmqpDoor, (IpAddr, &mut CountedConnection)),
 ) -> Option<Greeted> {
     let deadline = ahead(door.door.handshake_within);
     let log = &door.door.gate.log;
-    let (reader, writer) = match secure(halves, deadline, &door.door).await {
+    let (reader, writer) = match secure(stream, deadline, &door.door).await {
         Ok(halves) => halves,
         Err(insecure) => {
             if let Some(Insecure { refused, .. }) = insecure {

@@ -23,11 +23,11 @@ mod topology;
 mod transaction;
 mod unsettled;
 
-use crate::native::{Door, NativeOptions};
-use crate::net::acceptor::{Gate, GateOptions, Listening, Serve, Work};
+use crate::net::acceptor::{Gate, Listening, Serve, Work};
 use crate::net::connection::{converse, read_more};
-use crate::net::large::LargeCommands;
-use crate::net::socket::Reader;
+use crate::net::door::Door;
+use crate::net::options::NativeOptions;
+use crate::net::socket::{Reader, Stream};
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
 use courant::Broker;
@@ -36,7 +36,6 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 
 pub(crate) use arguments::arguments_of;
 pub use arguments::{is_argument, queue_policies};
@@ -78,14 +77,14 @@ impl Serve for AmqpDoor {
 
     fn serve(
         self: Arc<Self>,
-        stream: TcpStream,
+        stream: Stream,
         source: IpAddr,
         mut counted: CountedConnection,
     ) -> Work {
         Box::pin(async move {
             let mut carry = Vec::new();
             let from = (source, &mut counted);
-            let greeted = handshake::accept(stream.into_split(), &mut carry, (&self, from)).await;
+            let greeted = handshake::accept(stream, &mut carry, (&self, from)).await;
             let Some(greeted) = greeted else { return };
             let handshake::Greeted { mut handler, mut reader, writer } = greeted;
             let user = handler.user.clone();
@@ -130,16 +129,6 @@ async fn read_out(reader: &mut Reader) {
 /// this machine is let in.
 pub async fn listen(broker: Broker, options: AmqpOptions) -> io::Result<Listening> {
     let AmqpOptions { address, common, says_courant } = options;
-    let NativeOptions { handshake_within, ping_every, .. } = common;
-    let gate = GateOptions {
-        address,
-        connections_max: common.connections_max,
-        per_source: common.per_source,
-        certificate: common.certificate,
-        tls_required: common.tls_required,
-    };
-    let gate = Gate::new(broker, &gate)?;
-    let large = LargeCommands::default();
-    let door = Door { gate, handshake_within, ping_every, large };
+    let door = Door::new(broker, NativeOptions { address, ..common })?;
     Listening::begin(Arc::new(AmqpDoor { door, says_courant }), address).await
 }

@@ -5,8 +5,7 @@
 
 use super::mailbox::Unheard;
 use super::problem::Problem;
-use super::serve::Door;
-use crate::http::compat::rabbitmq;
+use crate::net::acceptor::Gate;
 use crate::net::log::Stranger;
 use crate::net::source::CountedConnection;
 use axum::extract::FromRequestParts;
@@ -32,8 +31,9 @@ const NAMESPACE_DEFAULT: &str = "/";
 
 /// One connection, as its requests share it.
 pub(crate) struct Connection {
-    pub(crate) door: Arc<Door>,
+    pub(crate) gate: Arc<Gate>,
     pub(crate) source: IpAddr,
+    pub(crate) is_tls: bool,
     /// TLS is required, and it has none.
     pub(crate) is_too_plain: bool,
     counted: Mutex<CountedConnection>,
@@ -64,16 +64,18 @@ struct Common {
 
 impl Connection {
     pub(crate) fn new(
-        door: Arc<Door>,
-        (source, counted): (IpAddr, CountedConnection),
-        is_too_plain: bool,
+        gate: Arc<Gate>,
+        source: IpAddr,
+        counted: CountedConnection,
+        is_tls: bool,
     ) -> Self {
+        let is_too_plain = !is_tls && gate.tls().1;
         let (counted, idle) = (Mutex::new(counted), Mutex::default());
-        Self { door, source, is_too_plain, counted, idle }
+        Self { gate, source, is_tls, is_too_plain, counted, idle }
     }
 
     async fn login(&self, credentials: &Credentials<'_>) -> Result<Arc<Principal>, Problem> {
-        let gate = &self.door.gate;
+        let gate = &self.gate;
         let principal = gate.broker.login(credentials, self.source).await.map_err(|refusal| {
             let user = match credentials {
                 Credentials::Password { user, .. } => Some(*user),
@@ -90,7 +92,7 @@ impl Connection {
 impl Caller {
     /// Begins a session for this request alone.
     pub(crate) fn attach(&self, outlet: Box<dyn Outlet>) -> Result<Session, Problem> {
-        let broker = &self.connection.door.gate.broker;
+        let broker = &self.connection.gate.broker;
         let session = broker.attach(&self.namespace, &self.principal, outlet);
         session.map_err(|refusal| Problem::about(refusal, &self.namespace))
     }
@@ -98,7 +100,7 @@ impl Caller {
     /// The same in another namespace than the request names.
     pub(crate) fn session_in(&self, namespace: &str) -> Result<Session, Problem> {
         let outlet = Box::new(Unheard(self.client()));
-        let session = self.connection.door.gate.broker.attach(namespace, &self.principal, outlet);
+        let session = self.connection.gate.broker.attach(namespace, &self.principal, outlet);
         session.map_err(|refusal| Problem::about(refusal, namespace))
     }
 
@@ -180,11 +182,17 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
             _ if header.is_some() => return Err(Problem::about(Refusal::BadCredentials, "")),
             _ => common.access_token.as_deref().map_or(Credentials::None, Credentials::Token),
         };
-        let is_open = !connection.door.gate.broker.has_credentials();
+        let is_open = !connection.gate.broker.has_credentials();
         let credentials =
-            if is_open && rabbitmq::is_here(&parts.uri) { Credentials::None } else { credentials };
+            if is_open && is_management_api(&parts.uri) { Credentials::None } else { credentials };
         let principal = connection.login(&credentials).await?;
         let namespace = common.namespace.unwrap_or_else(|| NAMESPACE_DEFAULT.to_owned());
         Ok(Self { connection, principal, namespace })
     }
+}
+
+/// Returns true for a path of `RabbitMQ`'s management API. Its tools always send credentials, even
+/// if the broker has no users.
+fn is_management_api(uri: &axum::http::Uri) -> bool {
+    uri.path().starts_with("/api/")
 }

@@ -28,13 +28,13 @@ struct Health {
 
 /// A broker whose log has failed has to be started again.
 async fn live(Extension(connection): Extension<Arc<Connection>>) -> impl IntoResponse {
-    let broker = &connection.door.gate.broker;
+    let broker = &connection.gate.broker;
     answer(if broker.is_poisoned() { broker.problems() } else { Vec::new() })
 }
 
 /// One that is full or short of memory lives, and takes no messages.
 async fn ready(Extension(connection): Extension<Arc<Connection>>) -> impl IntoResponse {
-    answer(connection.door.gate.broker.problems())
+    answer(connection.gate.broker.problems())
 }
 
 fn answer(problems: Vec<&'static str>) -> impl IntoResponse {

@@ -2,11 +2,10 @@
 //! answers takes them.
 //!
 //! A frame is four bytes of length and its text, so that live runs, which come as bytes, can be
-//! told apart too. An empty frame is a mark: whoever sent it as a reply knows that all that was
-//! handed over before has come.
+//! told apart too.
 
 use courant::{
-    Alarm, Cause, Client, Flush, LiveFormat, LiveMessage, Message, Outlet, Refusal, Session, Tag,
+    Alarm, Cause, Client, Flush, LiveFormat, LiveMessage, Message, Outlet, Refusal, Tag,
 };
 use std::future::Future;
 use std::pin::Pin;
@@ -48,7 +47,7 @@ pub(crate) fn frame(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     }
 }
 
-/// The frames of a buffer, without marks.
+/// The frames of a buffer, except empty ones.
 pub(crate) fn frames(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         loop {
@@ -68,7 +67,6 @@ struct Held {
     frames: Vec<u8>,
     /// Bytes that were taken and that the client may not have.
     taken: usize,
-    marks: usize,
     /// Why the session ended.
     refusal: Option<Refusal>,
     /// Nobody takes anything any more.
@@ -129,45 +127,6 @@ impl Mailbox {
             news.await;
         }
     }
-
-    /// Is ready when there is something to take, or nothing will come any more.
-    pub(crate) async fn filled(&self) {
-        loop {
-            let news = self.0.news.notified();
-            {
-                let held = self.0.lock();
-                if !held.frames.is_empty() || held.refusal.is_some() {
-                    return;
-                }
-            }
-            news.await;
-        }
-    }
-
-    /// Waits for all that was handed over, and takes it.
-    pub(crate) async fn take_rest(&self, session: &Session) -> Vec<u8> {
-        session.outbox().reply(&[0; 4], None);
-        session.outbox().flush();
-        let mut all = Vec::new();
-        loop {
-            let news = self.0.news.notified();
-            {
-                let mut held = self.0.lock();
-                held.taken = 0;
-                if all.is_empty() {
-                    std::mem::swap(&mut held.frames, &mut all);
-                } else {
-                    all.append(&mut held.frames);
-                }
-                if std::mem::take(&mut held.marks) > 0 || held.refusal.is_some() {
-                    return all;
-                }
-            }
-            // There may be more than fits.
-            self.0.room.notify_one();
-            news.await;
-        }
-    }
 }
 
 impl Drop for Mailbox {
@@ -207,12 +166,7 @@ impl<F: Format> Outlet for Post<F> {
     }
 
     fn bytes(&mut self, bytes: &mut Vec<u8>) {
-        let mut held = self.shared.lock();
-        if bytes[..] == [0; 4] {
-            held.marks += 1;
-        } else {
-            held.frames.extend_from_slice(bytes);
-        }
+        self.shared.lock().frames.extend_from_slice(bytes);
     }
 
     fn held_bytes(&self) -> usize {

@@ -373,7 +373,7 @@ impl<'a> Received<'a> {
             reply_to: said.reply_to,
             app_id: said.app_id,
             timestamp: said.timestamp_ms,
-            headers: Headers(said.headers, crate::native::option::trace_header(said)),
+            headers: Headers(said.headers, crate::publish::trace_header(said)),
         }
     }
 }

@@ -15,7 +15,7 @@ pub(crate) fn routes() -> Router {
 }
 
 async fn metrics(caller: Caller) -> Result<impl IntoResponse, Problem> {
-    let broker = caller.connection.door.gate.broker.clone();
+    let broker = caller.connection.gate.broker.clone();
     // Whoever may see how the broker is doing may see this.
     caller.session()?.stats().map_err(|refusal| Problem::about(refusal, "metrics"))?;
     let page = tokio::task::spawn_blocking(move || page(&broker)).await;

@@ -2,6 +2,7 @@
 
 use super::problem::Problem;
 use super::schema;
+use crate::http::problem::Refusals;
 use crate::http::v1::{
     browse, claim, commit, dead_letters, overview, publish, resources, rewind, schedules, search,
     sse, websocket,
@@ -13,18 +14,12 @@ use serde_json::json;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{OpenApi as Document, RefOr, Required};
-use utoipa::{Modify, OpenApi, ToResponse};
+use utoipa::{Modify, OpenApi};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 /// The page that shows the document. It needs no network.
 const PAGE: &str = include_str!("page.html");
-
-/// Why it was not done
-#[derive(ToResponse)]
-#[response(content_type = "application/problem+json")]
-#[expect(dead_code, reason = "describes an answer")]
-pub(crate) struct Refusals(Problem);
 
 #[derive(OpenApi)]
 #[openapi(

@@ -5,7 +5,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use courant::Refusal;
 use serde::Serialize;
-use utoipa::ToSchema;
+use utoipa::{ToResponse, ToSchema};
 
 /// Why a request was not done.
 #[derive(Debug, Clone, Serialize, ToSchema)]
@@ -194,3 +194,9 @@ fn status(refusal: Refusal) -> StatusCode {
         _ => StatusCode::BAD_REQUEST,
     }
 }
+
+/// Why it was not done
+#[derive(ToResponse)]
+#[response(content_type = "application/problem+json")]
+#[expect(dead_code, reason = "describes an answer")]
+pub(crate) struct Refusals(Problem);

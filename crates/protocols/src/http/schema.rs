@@ -116,7 +116,7 @@ pub(crate) fn some_id() -> Schema {
 
 /// Some of them.
 pub(crate) fn ids() -> Schema {
-    let most = Some(crate::http::v1::claim::SETTLE_MAX);
+    let most = Some(crate::http::schema::SETTLE_MAX);
     ArrayBuilder::new().items(RefOr::T(id())).max_items(most).build().into()
 }
 
@@ -124,13 +124,13 @@ pub(crate) fn ids() -> Schema {
 pub(crate) fn claims() -> Schema {
     let pattern = concat!("^", number!(14), r"\.", number!(11), "$");
     let id = text(pattern, "The id that came with the claim").build();
-    let most = Some(crate::http::v1::claim::SETTLE_MAX);
+    let most = Some(crate::http::schema::SETTLE_MAX);
     ArrayBuilder::new().items(RefOr::T(id.into())).max_items(most).build().into()
 }
 
 /// Some of them, or null.
 pub(crate) fn some_ids() -> Schema {
-    let most = Some(crate::http::v1::claim::SETTLE_MAX);
+    let most = Some(crate::http::schema::SETTLE_MAX);
     let kinds = SchemaType::from_iter([Type::Array, Type::Null]);
     ArrayBuilder::new().schema_type(kinds).items(RefOr::T(id())).max_items(most).build().into()
 }
@@ -215,3 +215,6 @@ pub(crate) fn rule() -> Schema {
         .description(Some("Those with all or any of these headers; for the kind `headers`."));
     OneOfBuilder::new().item(by_key).item(by_weight).item(by_headers).build().into()
 }
+
+/// Most messages that one request settles.
+pub(crate) const SETTLE_MAX: usize = 10_000;

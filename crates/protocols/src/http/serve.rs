@@ -7,6 +7,8 @@ use super::rate::Rate;
 use super::{dashboard, health, metrics, openapi, problem};
 use crate::http::compat::{blockqueue, pubsub};
 use crate::net::acceptor::{Gate, Serve, Work};
+use crate::net::handshake::TLS_FIRST_BYTE;
+use crate::net::socket::Stream;
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
 use axum::Router;
@@ -36,12 +38,10 @@ const HEAD_WITHIN: Duration = Duration::from_secs(30);
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// Requests at a time on one connection of HTTP/2.
 const STREAMS_MAX: u32 = 128;
-/// The first byte of a client that wants TLS.
-const TLS_FIRST_BYTE: u8 = 0x16;
 
 /// What all connections of the door share.
 pub(crate) struct Door {
-    pub(crate) gate: Gate,
+    gate: Arc<Gate>,
     allowed: Allowed,
     rate: Rate,
     router: Router,
@@ -58,7 +58,7 @@ impl Door {
             .merge(more)
             .fallback(problem::no_route)
             .method_not_allowed_fallback(problem::no_method);
-        Self { gate, allowed, rate, router }
+        Self { gate: Arc::new(gate), allowed, rate, router }
     }
 }
 
@@ -67,13 +67,12 @@ impl Serve for Door {
         &self.gate
     }
 
-    fn serve(
-        self: Arc<Self>,
-        stream: TcpStream,
-        source: IpAddr,
-        counted: CountedConnection,
-    ) -> Work {
-        Box::pin(serve(self, stream, (source, counted)))
+    fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work {
+        match stream {
+            Stream::Tcp(stream) => Box::pin(serve(self, stream, source, counted)),
+            // No route tunnels HTTP through itself.
+            Stream::WebSocket(_) => Box::pin(async {}),
+        }
     }
 
     fn refusal(&self, refused: &Refused) -> Vec<u8> {
@@ -85,7 +84,7 @@ impl Serve for Door {
     }
 }
 
-async fn serve(door: Arc<Door>, stream: TcpStream, who: (IpAddr, CountedConnection)) {
+async fn serve(door: Arc<Door>, stream: TcpStream, source: IpAddr, counted: CountedConnection) {
     let mut first = [0];
     let peeked = tokio::select! {
         peeked = tokio::time::timeout(HEAD_WITHIN, stream.peek(&mut first)) => peeked,
@@ -94,20 +93,18 @@ async fn serve(door: Arc<Door>, stream: TcpStream, who: (IpAddr, CountedConnecti
     if !matches!(peeked, Ok(Ok(1..))) {
         return;
     }
-    let (certificate, is_tls_required) = door.gate.tls();
-    if first[0] != TLS_FIRST_BYTE {
-        let connection = Connection::new(Arc::clone(&door), who, is_tls_required);
-        return answer(stream, Arc::new(connection)).await;
+    let is_tls = first[0] == TLS_FIRST_BYTE;
+    let connection = Arc::new(Connection::new(Arc::clone(&door.gate), source, counted, is_tls));
+    if !is_tls {
+        return answer(stream, &door, connection).await;
     }
     // Without a certificate there is nothing that such a client would understand.
-    let Some(certificate) = certificate else { return };
+    let Some(certificate) = door.gate.tls().0 else { return };
     let mut config = (*certificate.0).clone();
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let shaken = TlsAcceptor::from(Arc::new(config)).accept(stream);
     match tokio::time::timeout(HEAD_WITHIN, shaken).await {
-        Ok(Ok(stream)) => {
-            answer(stream, Arc::new(Connection::new(Arc::clone(&door), who, false))).await;
-        }
+        Ok(Ok(stream)) => answer(stream, &door, connection).await,
         Ok(Err(error)) => tracing::debug!(%error, "TLS did not begin"),
         Err(_) => {}
     }
@@ -116,12 +113,13 @@ async fn serve(door: Arc<Door>, stream: TcpStream, who: (IpAddr, CountedConnecti
 /// Answers the requests of a connection.
 async fn answer(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    door: &Arc<Door>,
     connection: Arc<Connection>,
 ) {
-    let door = Arc::clone(&connection.door);
+    let shared = Arc::clone(door);
     let service = service_fn(move |request| {
-        let connection = Arc::clone(&connection);
-        async move { Ok::<_, Infallible>(respond(request, connection).await) }
+        let (door, connection) = (Arc::clone(&shared), Arc::clone(&connection));
+        async move { Ok::<_, Infallible>(respond(request, &door, connection).await) }
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
@@ -149,8 +147,11 @@ async fn answer(
     }
 }
 
-async fn respond(mut request: Request<Incoming>, connection: Arc<Connection>) -> Response<Body> {
-    let door = Arc::clone(&connection.door);
+async fn respond(
+    mut request: Request<Incoming>,
+    door: &Door,
+    connection: Arc<Connection>,
+) -> Response<Body> {
     let is_open = !door.gate.broker.has_credentials();
     let origin = match door.allowed.check(&request, is_open) {
         Ok(origin) => origin,

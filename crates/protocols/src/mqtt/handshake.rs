@@ -9,10 +9,10 @@ use crate::mqtt::outlet::{Agreed, MqttOutlet};
 use crate::mqtt::problem::{Problem, connect_code};
 use crate::mqtt::publish::ALIAS_MAX;
 use crate::mqtt::saved::{self, FOREVER, Saved};
-use crate::native::handshake::{Insecure, secure, within};
 use crate::net::connection::read_more;
+use crate::net::handshake::{Insecure, secure, within};
 use crate::net::log::Stranger;
-use crate::net::socket::{Reader, Writer};
+use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use courant::limits::{CREDIT_MAX, NAME_BYTES_MAX};
 use courant::{Client, Credentials, Principal, Refusal, Session};
@@ -23,7 +23,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 /// Bytes of a CONNECT: each of its fields may have 64 KiB, and few have.
 const CONNECT_BYTES_MAX: usize = 256 << 10;
@@ -48,13 +47,13 @@ pub(super) struct Greeted {
 
 /// Opens a connection. `None` if it does not go on.
 pub(super) async fn accept(
-    halves: (OwnedReadHalf, OwnedWriteHalf),
+    stream: Stream,
     carry: &mut Vec<u8>,
     (door, (source, counted)): (&Arc<MqttDoor>, (IpAddr, &mut CountedConnection)),
 ) -> Option<Greeted> {
     let deadline = ahead(door.door.handshake_within);
     let log = &door.door.gate.log;
-    let (mut reader, writer) = match secure(halves, deadline, &door.door).await {
+    let (mut reader, writer) = match secure(stream, deadline, &door.door).await {
         Ok(halves) => halves,
         Err(insecure) => {
             if let Some(Insecure { refused, .. }) = insecure {

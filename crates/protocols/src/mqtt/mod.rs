@@ -21,10 +21,11 @@ mod sys;
 mod topic;
 mod will;
 
-use crate::native::{Door, NativeOptions};
-use crate::net::acceptor::{Gate, GateOptions, Listening, Serve, Work};
+use crate::net::acceptor::{Gate, Listening, Serve, Work};
 use crate::net::connection::converse;
-use crate::net::large::LargeCommands;
+use crate::net::door::Door;
+use crate::net::options::NativeOptions;
+use crate::net::socket::Stream;
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
 use clients::Clients;
@@ -35,7 +36,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use sys::Sys;
-use tokio::net::TcpStream;
 use will::Wills;
 
 /// Options of the MQTT door.
@@ -81,14 +81,14 @@ impl Serve for MqttDoor {
 
     fn serve(
         self: Arc<Self>,
-        stream: TcpStream,
+        stream: Stream,
         source: IpAddr,
         mut counted: CountedConnection,
     ) -> Work {
         Box::pin(async move {
             let mut carry = Vec::new();
             let from = (source, &mut counted);
-            let greeted = handshake::accept(stream.into_split(), &mut carry, (&self, from));
+            let greeted = handshake::accept(stream, &mut carry, (&self, from));
             // What it needs is much, and not needed any more when it is done.
             let greeted = Box::pin(greeted).await;
             let Some(greeted) = greeted else { return };
@@ -113,17 +113,7 @@ impl Serve for MqttDoor {
 /// this machine is let in.
 pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listening> {
     let MqttOptions { address, common } = options;
-    let NativeOptions { handshake_within, ping_every, .. } = common;
-    let gate = GateOptions {
-        address,
-        connections_max: common.connections_max,
-        per_source: common.per_source,
-        certificate: common.certificate,
-        tls_required: common.tls_required,
-    };
-    let gate = Gate::new(broker, &gate)?;
-    let large = LargeCommands::default();
-    let door = Door { gate, handshake_within, ping_every, large };
+    let door = Door::new(broker, NativeOptions { address, ..common })?;
     let (clients, retained, wills) = (Arc::default(), Retained::default(), Wills::default());
     let last_id = AtomicU64::new(1);
     let sys = Sys::default();

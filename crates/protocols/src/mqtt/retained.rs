@@ -5,7 +5,7 @@
 
 use super::message::{Kept, Own, Said, flag, write_properties};
 use super::topic::matches;
-use crate::publish::publish_one;
+use crate::publish::properties_in;
 use courant::{
     Broker, BrowsedMessage, Destination, EmbeddedSession, Level, MessageId, Outgoing, Principal,
     Properties, QueueOptions, QueuePolicies, Refusal,
@@ -174,9 +174,11 @@ impl Space {
         let said = Said::read(publish, (flags | flag::EARLIER, publish.topic), now_ms);
         let deadline_ms = said.as_ref().and_then(|said| said.deadline_ms);
         let to = session.destination(Destination::Queue(QUEUE));
-        let (properties, payload, level) = (&Properties::NONE, publish.payload, Level::Committed);
+        let (payload, level) = (publish.payload, Level::Committed);
+        let mut headers = Vec::new();
+        let properties = &properties_in(said.as_ref(), &mut headers);
         let outgoing = Outgoing { to, properties, payload, level, is_durable: true };
-        let published = publish_one(session, outgoing, said.as_ref()).await?;
+        let published = session.send(outgoing).await?;
         Ok((published.id.ok_or(Refusal::Closing)?, deadline_ms))
     }
 

@@ -4,9 +4,8 @@
 //! There is one note with its subscriptions; one for each message that it has and that it was not
 //! told to forget; and a copy of each message of quality 2 that it sent and has not released.
 
-use super::message::{Own, Said};
+use super::message::Own;
 use super::topic::Wanted;
-use crate::publish::publish_one;
 use courant::limits::VISIBILITY_MS_MAX;
 use courant::{
     Destination, Level, MessageId, Operation, Outgoing, Overflow, Properties, Published,
@@ -176,5 +175,5 @@ pub(super) async fn write(
     let to = session.destination(Destination::Queue(&state_queue(queue)));
     let (properties, level) = (&Properties::NONE, Level::Committed);
     let outgoing = Outgoing { to, properties, payload: &payload, level, is_durable: true };
-    publish_one(session, outgoing, None::<&Said<'_>>).await
+    session.send(outgoing).await
 }

@@ -10,11 +10,11 @@ use super::retained::Last;
 use super::saved::{self, Note, SavedFilter, state_queue};
 use super::sys;
 use super::topic::{QUEUE, Wanted, matches, pattern};
-use crate::publish::publish_one;
+use crate::publish::properties_in;
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
 use courant::{
-    ALL_TOPICS, BindTo, Destination, Level, Outgoing, Properties, QueueOptions, QueuePolicies,
-    Refusal, SubscribeOptions, Subscribed, Tag, Topology,
+    ALL_TOPICS, BindTo, Destination, Level, Outgoing, QueueOptions, QueuePolicies, Refusal,
+    SubscribeOptions, Subscribed, Tag, Topology,
 };
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::reply::{self, Publication};
@@ -346,9 +346,11 @@ impl Handler {
             said.deadline_ms = last.deadline_ms;
         }
         let to = self.session.destination(Destination::Queue(&self.queue));
-        let (properties, payload, level) = (&Properties::NONE, publish.payload, Level::Memory);
+        let (payload, level) = (publish.payload, Level::Memory);
+        let mut headers = Vec::new();
+        let properties = &properties_in(said.as_ref(), &mut headers);
         let outgoing = Outgoing { to, properties, payload, level, is_durable: true };
-        publish_one(&mut self.session, outgoing, said.as_ref()).await.map(drop)
+        self.session.send(outgoing).await.map(drop)
     }
 }
 

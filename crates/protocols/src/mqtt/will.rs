@@ -9,7 +9,7 @@ use super::handler::Handler;
 use super::message::{Kept, Said};
 use super::topic::swap;
 use crate::mqtt::handshake::NAMESPACE;
-use crate::publish::{Describe, publish_one};
+use crate::publish::{Describe, properties_in};
 use courant::{
     ALL_TOPICS, Broker, BrowsedMessage, Destination, EmbeddedSession, Header, Level, MessageId,
     Outgoing, Principal, Properties, QueueOptions, QueuePolicies, Refusal, Value,
@@ -113,10 +113,12 @@ impl Wills {
             session.declare_queue_with(QUEUE, &policies).await?;
         }
         let to = session.destination(Destination::Queue(QUEUE));
-        let (properties, level) = (&Properties::NONE, Level::Committed);
+        let level = Level::Committed;
+        let will_headers = WillHeaders { owner, user, delay_s };
+        let mut headers = Vec::new();
+        let properties = &properties_in(Some(&will_headers), &mut headers);
         let outgoing = Outgoing { to, properties, payload: &packet, level, is_durable: true };
-        let headers = WillHeaders { owner, user, delay_s };
-        let published = publish_one(session, outgoing, Some(&headers)).await?;
+        let published = session.send(outgoing).await?;
         Ok(Will { message, delay_s, id: published.id.ok_or(Refusal::Closing)? })
     }
 
@@ -253,9 +255,11 @@ async fn publish(
     }
     let said = Said::read(&publish, (0, ""), now_ms);
     let to = session.destination(to);
-    let (properties, payload, is_durable) = (&Properties::NONE, publish.payload, publish.qos > 0);
+    let (payload, is_durable) = (publish.payload, publish.qos > 0);
+    let mut headers = Vec::new();
+    let properties = &properties_in(said.as_ref(), &mut headers);
     let outgoing = Outgoing { to, properties, payload, level: Level::Memory, is_durable };
-    match publish_one(session, outgoing, said.as_ref()).await {
+    match session.send(outgoing).await {
         Ok(_) | Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic) => Ok(()),
         Err(refusal) => Err(refusal),
     }

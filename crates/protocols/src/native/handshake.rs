@@ -4,10 +4,12 @@
 //! is for. All of it, from the first byte to the broker's answer, has one deadline.
 
 use crate::clock::ahead;
-use crate::native::{Door, binary, text};
+use crate::native::{binary, text};
 use crate::net::connection::read_more;
+use crate::net::door::Door;
+use crate::net::handshake::{Insecure, TLS_FIRST_BYTE, secure, within};
 use crate::net::log::Stranger;
-use crate::net::socket::{self, Reader, Writer};
+use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
 use crate::subscriptions::Subscriptions;
@@ -16,14 +18,10 @@ use courant_wire::Limits;
 use courant_wire::text::{Command, Decoded, Line, Login, WireError, decode};
 use std::net::IpAddr;
 use std::sync::Arc;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::{Instant, timeout_at};
 
 /// How long the reason may take to reach a client that is not let in.
 const REASON_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
-
-/// The first byte of a client that wants TLS: a record of its handshake. No command begins so.
-const TLS_FIRST_BYTE: u8 = 0x16;
 
 /// The namespace of clients that name none.
 const NAMESPACE_DEFAULT: &str = "/";
@@ -78,12 +76,12 @@ struct Connect {
 /// Waits for CONNECT, in the clear or behind TLS, and answers it. `None` if the connection does
 /// not go on.
 pub(crate) async fn accept(
-    halves: (OwnedReadHalf, OwnedWriteHalf),
+    stream: Stream,
     carry: &mut Vec<u8>,
     (door, source, counted): (&Door, IpAddr, &mut CountedConnection),
 ) -> Option<Accepted> {
     let deadline = ahead(door.handshake_within);
-    let (mut reader, writer) = begin(halves, deadline, (door, source)).await?;
+    let (mut reader, writer) = begin(stream, deadline, (door, source)).await?;
     let certified = writer.certified();
     let login = log_in(&mut reader, carry, (door, source, certified.as_deref()));
     let (connect, login) = within(deadline, door, login)
@@ -170,25 +168,13 @@ fn stranger(source: IpAddr, connect: Option<&Connect>) -> Stranger<'_> {
     Stranger { source, user, client_id }
 }
 
-/// Waits no longer than that, nor for a door that lets nobody in any more.
-pub(crate) async fn within<T>(
-    deadline: Instant,
-    door: &Door,
-    what: impl Future<Output = T>,
-) -> Result<T, Refusal> {
-    tokio::select! {
-        done = timeout_at(deadline, what) => done.map_err(|_| Refusal::HandshakeTimeout),
-        () = door.gate.stopped() => Err(Refusal::Closing),
-    }
-}
-
 /// Finds out whether the client wants TLS, and shakes hands if so.
-async fn begin(
-    halves: (OwnedReadHalf, OwnedWriteHalf),
+pub(crate) async fn begin(
+    stream: Stream,
     deadline: Instant,
     (door, source): (&Door, IpAddr),
 ) -> Option<(Reader, Writer)> {
-    match secure(halves, deadline, door).await {
+    match secure(stream, deadline, door).await {
         Ok(halves) => Some(halves),
         Err(None) => None,
         Err(Some(Insecure { writer, first, refused })) => {
@@ -197,48 +183,6 @@ async fn begin(
             None
         }
     }
-}
-
-/// A client that is refused before anything is read from it.
-#[derive(Debug)]
-pub(crate) struct Insecure {
-    pub(crate) writer: Writer,
-    /// What it would say first.
-    first: Option<u8>,
-    pub(crate) refused: Refused,
-}
-
-/// Finds out whether a client wants TLS, and shakes hands if so. Nothing is said to one that went
-/// away.
-pub(crate) async fn secure(
-    (mut reader, writer): (OwnedReadHalf, OwnedWriteHalf),
-    deadline: Instant,
-    door: &Door,
-) -> Result<(Reader, Writer), Option<Insecure>> {
-    let first = within(deadline, door, socket::first_byte(&mut reader)).await;
-    let (certificate, is_required) = door.gate.tls();
-    let byte = first.as_ref().ok().and_then(|first| *first.as_ref().ok()?);
-    let refused = match (first, certificate) {
-        (Ok(Err(_) | Ok(None)), _) => return Err(None),
-        (Ok(Ok(Some(TLS_FIRST_BYTE))), Some(certificate)) => {
-            let shaken = socket::accept(reader, writer, &certificate);
-            return match within(deadline, door, shaken).await {
-                Ok(Ok(halves)) => Ok(halves),
-                Ok(Err(error)) => {
-                    tracing::debug!(%error, "TLS did not begin");
-                    Err(None)
-                }
-                Err(_) => Err(None),
-            };
-        }
-        (Ok(Ok(Some(TLS_FIRST_BYTE))), None) => {
-            Refused::about(Refusal::NotSupported, "TLS without a certificate")
-        }
-        (Ok(Ok(Some(_))), _) if is_required => Refused::about(Refusal::TlsRequired, ""),
-        (Ok(Ok(Some(_))), _) => return Ok((Reader::Plain(reader), Writer::Plain(writer))),
-        (Err(refusal), _) => Refused::about(refusal, ""),
-    };
-    Err(Some(Insecure { writer: Writer::Plain(writer), first: byte, refused }))
 }
 
 /// What a client shows: what it says, or else its certificate, if that is for the user it names.

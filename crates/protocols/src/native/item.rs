@@ -86,7 +86,7 @@ fn message<'o>(line: Line<'o>, message: &BrowsedMessage) -> Line<'o> {
         line = line.text(name, text);
     }
     let (mut room, payload) = (Vec::new(), message.payload());
-    line = crate::native::text::message::properties(line, &message.properties(&mut room));
+    line = crate::native::option::properties(line, &message.properties(&mut room));
     line.number("bytes", payload.len() as u64)
         .text("payload", &payload[..payload.len().min(PAYLOAD_MAX)])
 }

@@ -1,7 +1,8 @@
 //! Text and headers as they stand in options, both ways.
 
+use crate::publish::trace_header;
 use crate::refusal::Refused;
-use courant::{Destination, Header, Refusal, Value};
+use courant::{Header, Properties, Refusal, Value};
 use courant_wire::Text;
 use courant_wire::text::{HeaderField, HeaderForm, Key, Line, Options};
 
@@ -80,19 +81,31 @@ fn unescape(value: &Text<'_>) -> Result<String, Refused> {
     String::from_utf8(bytes.to_vec()).map_err(|_| not_text("an option"))
 }
 
-/// Where messages go, as a text says it: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
-pub(crate) fn place<'a>(to: &'a str, key: &'a [u8]) -> Result<Destination<'a>, String> {
-    let parts = to.split_once(':').filter(|(_, name)| !name.is_empty());
-    match parts {
-        Some(("queue", name)) if key.is_empty() => Ok(Destination::Queue(name)),
-        Some(("topic", name)) if key.is_empty() => Ok(Destination::Topic(name)),
-        Some(("queue", _)) => Err("a queue takes no key".to_owned()),
-        Some(("exchange" | "topic", name)) => Ok(Destination::Exchange(name, key)),
-        _ => Err(format!("{to:?} is none of queue:NAME, topic:NAME and exchange:NAME")),
+/// Writes what a publisher said beside the body.
+pub(crate) fn properties<'o>(line: Line<'o>, properties: &Properties<'_>) -> Line<'o> {
+    let mut line = headers(line, properties.headers);
+    line = headers(line, trace_header(properties).as_slice());
+    let texts = [
+        ("content_type", properties.content_type.map(str::as_bytes)),
+        ("content_encoding", properties.content_encoding.map(str::as_bytes)),
+        ("correlation_id", properties.correlation_id),
+        ("reply_to", properties.reply_to.map(str::as_bytes)),
+        ("app_id", properties.app_id.map(str::as_bytes)),
+        ("user_id", properties.user_id.map(str::as_bytes)),
+        ("ordering", properties.ordering_key),
+        ("dedup", properties.dedup_key),
+    ];
+    for (name, value) in texts {
+        if let Some(value) = value {
+            line = line.text(name, value);
+        }
     }
-}
-
-/// The trace that a program in this process gave a message, as the header that clients look for.
-pub(crate) fn trace_header<'a>(properties: &courant::Properties<'a>) -> Option<Header<'a>> {
-    Some(Header { name: courant::span::TRACEPARENT, value: Value::Text(properties.trace?) })
+    let numbers =
+        [("priority", properties.priority.map(u64::from)), ("timestamp", properties.timestamp_ms)];
+    for (name, value) in numbers {
+        if let Some(value) = value {
+            line = line.number(name, value);
+        }
+    }
+    line
 }

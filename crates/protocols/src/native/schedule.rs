@@ -1,6 +1,7 @@
 //! Schedules in the words of the text protocol.
 
-use crate::native::option::{not_text, place, text};
+use crate::native::option::{not_text, text};
+use crate::publish::place;
 use crate::refusal::Refused;
 use courant::{
     AdminAnswer, AdminRequest, Missed, Properties, Refusal, ScheduleChange, ScheduleReport, Session,

@@ -2,6 +2,7 @@
 
 use crate::net::listener;
 use crate::net::log::ConnectionLog;
+use crate::net::socket::Stream;
 use crate::net::source::{CountedConnection, SourceCaps, Sources};
 use crate::net::tls::Certificate;
 use crate::refusal::Refused;
@@ -12,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
 const NO_CERTIFICATE: &str = "TLS is required, and there is no certificate";
@@ -87,12 +88,7 @@ pub(crate) trait Serve: Send + Sync + 'static {
     fn gate(&self) -> &Gate;
 
     /// Serves a connection until it ends.
-    fn serve(
-        self: Arc<Self>,
-        stream: TcpStream,
-        source: IpAddr,
-        counted: CountedConnection,
-    ) -> Work;
+    fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work;
 
     /// What a client is told that is not let in, before anything is read from it.
     fn refusal(&self, refused: &Refused) -> Vec<u8>;

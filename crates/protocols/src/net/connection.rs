@@ -12,8 +12,8 @@
 //! [`NativeOptions::handshake_within`]: crate::NativeOptions::handshake_within
 
 use crate::clock;
-use crate::native::Door;
 use crate::net::backpressure;
+use crate::net::door::Door;
 use crate::net::keepalive::{self, Activity, Ahead};
 use crate::net::log::End;
 use crate::net::socket::Reader;

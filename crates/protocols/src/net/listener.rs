@@ -2,6 +2,7 @@
 
 use crate::net::acceptor::Serve;
 use crate::net::log::{self, Stranger};
+use crate::net::socket::Stream;
 use crate::refusal::Refused;
 use courant::Refusal;
 use courant::access::Source;
@@ -63,7 +64,7 @@ async fn admit(stream: TcpStream, source: IpAddr, door: &Arc<dyn Serve>) {
     }
     let door = Arc::clone(door);
     tokio::spawn(async move {
-        door.serve(stream, source, counted).await;
+        door.serve(Stream::Tcp(stream), source, counted).await;
         drop(permit);
     });
 }

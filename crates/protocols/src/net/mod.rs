@@ -3,10 +3,14 @@
 pub(crate) mod acceptor;
 pub(crate) mod backpressure;
 pub(crate) mod connection;
+pub(crate) mod door;
+pub(crate) mod handshake;
 pub(crate) mod keepalive;
 pub(crate) mod large;
 pub(crate) mod listener;
 pub(crate) mod log;
+pub(crate) mod options;
+pub(crate) mod pipe;
 pub(crate) mod socket;
 pub(crate) mod source;
 pub mod tls;

@@ -1,4 +1,4 @@
-//! A connection's two ends, plain or behind TLS.
+//! The two ends of a connection: plain TCP, TLS, or a WebSocket.
 //!
 //! Reading and writing go on at the same time, from different threads: the plain halves share
 //! nothing but the socket, the halves behind TLS share its state under a lock that is held while
@@ -7,6 +7,7 @@
 //! What TLS has encrypted and the socket has not taken is at most [`ENCRYPTED_BYTES_MAX`] and a
 //! record; no more is encrypted before it is gone.
 
+use crate::net::pipe::{Pipe, PipeReader, PipeWriter};
 use crate::net::tls::{Certificate, name_in};
 use rustls::{Connection, ServerConnection};
 use socket2::SockRef;
@@ -17,10 +18,20 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 /// Bytes that are encrypted at a time.
 const ENCRYPTED_BYTES_MAX: usize = 32 * 1024;
+
+/// A connection as a listener or a WebSocket route passes it to a protocol.
+#[derive(Debug)]
+pub(crate) enum Stream {
+    /// Plaintext or TLS, which the first byte decides.
+    Tcp(TcpStream),
+    /// The binary messages of a WebSocket.
+    WebSocket(Box<Pipe>),
+}
 
 /// The receiving end.
 #[derive(Debug)]
@@ -29,6 +40,8 @@ pub(crate) enum Reader {
     Plain(OwnedReadHalf),
     /// Bytes that are decrypted.
     Tls(OwnedReadHalf, Arc<TlsConnection>),
+    /// Bytes from a WebSocket.
+    Pipe(Box<PipeReader>),
 }
 
 /// The sending end.
@@ -38,6 +51,8 @@ pub(crate) enum Writer {
     Plain(OwnedWriteHalf),
     /// Bytes that are encrypted.
     Tls(Arc<TlsConnection>),
+    /// Bytes for a WebSocket.
+    Pipe(PipeWriter),
 }
 
 /// What the two ends of a connection behind TLS share.
@@ -122,6 +137,7 @@ impl Reader {
         match self {
             Self::Plain(half) => Pin::new(half).poll_read(context, buffer),
             Self::Tls(half, tls) => tls.poll_read(half, context, buffer),
+            Self::Pipe(pipe) => pipe.poll_read(context, buffer),
         }
     }
 }
@@ -134,6 +150,7 @@ impl Writer {
         match self {
             Self::Plain(half) => half.try_write(bytes),
             Self::Tls(tls) => tls.try_write(bytes),
+            Self::Pipe(pipe) => pipe.try_write(bytes),
         }
     }
 
@@ -141,7 +158,7 @@ impl Writer {
     #[inline]
     pub(crate) fn try_finish(&self) -> io::Result<()> {
         match self {
-            Self::Plain(_) => Ok(()),
+            Self::Plain(_) | Self::Pipe(_) => Ok(()),
             Self::Tls(tls) => tls.finish(&mut tls.lock()),
         }
     }
@@ -151,6 +168,7 @@ impl Writer {
         match self {
             Self::Plain(half) => half.writable().await,
             Self::Tls(tls) => tls.half.writable().await,
+            Self::Pipe(pipe) => pipe.writable().await,
         }
     }
 
@@ -191,6 +209,7 @@ impl Writer {
         let half = match self {
             Self::Plain(half) => half,
             Self::Tls(tls) => &tls.half,
+            Self::Pipe(pipe) => return pipe.shutdown(),
         };
         // It fails only where the client is gone already.
         let _ = SockRef::from(half.as_ref()).shutdown(Shutdown::Write);

@@ -16,7 +16,7 @@ use crate::cli::destination::parse_name_of;
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Endpoint {
     /// The broker's address: HOST or HOST:PORT
-    #[arg(long, env = "COURANT_ADDR", default_value = crate::cli::cmd::ADDRESS_DEFAULT)]
+    #[arg(long, env = "COURANT_ADDR", default_value = crate::cli::endpoint::ADDRESS_DEFAULT)]
     pub(crate) addr: String,
 
     /// The namespace that all names belong to
@@ -111,3 +111,6 @@ impl Endpoint {
         })
     }
 }
+
+/// Where the native door listens unless told otherwise.
+pub(crate) const ADDRESS_DEFAULT: &str = "127.0.0.1:7530";

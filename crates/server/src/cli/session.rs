@@ -149,7 +149,7 @@ fn unconnected(error: ConnectError, address: &str) -> anyhow::Error {
 
 pub(crate) fn with_port(address: &str) -> String {
     if address.is_empty() {
-        return crate::cli::cmd::ADDRESS_DEFAULT.to_owned();
+        return crate::cli::endpoint::ADDRESS_DEFAULT.to_owned();
     }
     let has_port = address.rsplit_once(':').is_some_and(|(host, port)| {
         !port.is_empty()
@@ -159,7 +159,7 @@ pub(crate) fn with_port(address: &str) -> String {
     if has_port {
         return address.to_owned();
     }
-    let default = crate::cli::cmd::ADDRESS_DEFAULT;
+    let default = crate::cli::endpoint::ADDRESS_DEFAULT;
     let port = default.rsplit_once(':').map_or("", |(_, port)| port);
     if address.contains(':') && !address.ends_with(']') {
         format!("[{address}]:{port}")
@@ -169,7 +169,7 @@ pub(crate) fn with_port(address: &str) -> String {
 }
 
 fn serve_command(address: &str) -> String {
-    if address == crate::cli::cmd::ADDRESS_DEFAULT {
+    if address == crate::cli::endpoint::ADDRESS_DEFAULT {
         "courant serve".to_owned()
     } else {
         format!("courant serve --native {address}")

@@ -4,7 +4,6 @@
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query, duration};
-use crate::http::mailbox::Format;
 use crate::http::message::{Id, Said};
 use crate::http::problem::Problem;
 use crate::http::trace::RequestTrace;
@@ -16,11 +15,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use courant::{
     AdminAnswer, AdminRequest, BindTo, Collection, Destination, ExchangeKind, ExchangeOptions,
-    Item, Level, ListRequest, LiveMessage, Message, Outgoing, QueueOptions, Refusal, Resource,
-    Session, Tag, Verdict, subscriber_queue,
+    Item, Level, ListRequest, Message, Outgoing, QueueOptions, Refusal, Resource, Session, Verdict,
+    subscriber_queue,
 };
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Messages that a read gives at most.
@@ -285,27 +283,16 @@ async fn publish_all(
     Ok(success(None))
 }
 
-/// Messages as that broker shows them.
-struct Texts;
-
 #[derive(Serialize)]
 struct Text<'a> {
     id: String,
     message: &'a str,
 }
 
-impl Format for Texts {
-    fn message(&self, out: &mut Vec<u8>, _: Tag, message: &Message<'_>) {
-        let id = Id::new(message.id, message.lease).to_string();
-        write(out, &Text { id, message: &String::from_utf8_lossy(message.payload) });
-    }
-
-    /// It has no live subscriptions.
-    fn live(&self, _: &mut Vec<u8>, _: Tag, _: &LiveMessage<'_>) {}
-
-    fn live_prefix(&self, _: Tag) -> Vec<u8> {
-        Vec::new()
-    }
+/// Writes a message in `BlockQueue`'s format.
+fn write_message(out: &mut Vec<u8>, message: &Message<'_>) {
+    let id = Id::new(message.id, message.lease).to_string();
+    write(out, &Text { id, message: &String::from_utf8_lossy(message.payload) });
 }
 
 #[derive(Deserialize)]
@@ -326,9 +313,9 @@ async fn read(
     };
     let queue = subscriber_queue(&topic, &subscriber);
     let wanted = Wanted { wait, count: READ_MAX, lease_ms: None };
-    let claimed = claim(&caller, &queue, wanted, Arc::new(Texts)).await;
+    let claimed = claim(&caller, &queue, wanted).await;
     let claimed = claimed.map_err(|problem| unknown(problem, &subscriber))?;
-    Ok(list("{\"message\":\"success\",\"data\":[", &claimed, "]}"))
+    Ok(list("{\"message\":\"success\",\"data\":[", &claimed, "]}", write_message))
 }
 
 /// A queue that does not exist is a subscriber that does not.

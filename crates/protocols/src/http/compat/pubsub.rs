@@ -200,7 +200,7 @@ impl Listener for Client {
     }
 
     async fn stopped(&self) {
-        self.caller.connection.door.gate.stopped().await;
+        self.caller.connection.gate.stopped().await;
     }
 }
 

@@ -186,7 +186,7 @@ async fn whoami(caller: Caller) -> Answer {
 
 async fn nodes(caller: Caller) -> Answer {
     caller.session()?;
-    let broker = &caller.connection.door.gate.broker;
+    let broker = &caller.connection.gate.broker;
     let has = |alarm| broker.alarms().any(|on| on == alarm);
     Ok(Json(json!([{
         "name": NODE,
@@ -238,7 +238,7 @@ async fn is_alive(caller: Caller, Path(vhost): Path<String>) -> Result<Response,
 }
 
 async fn alarms(caller: Caller) -> Result<Response, Problem> {
-    let broker = &caller.connection.door.gate.broker;
+    let broker = &caller.connection.gate.broker;
     if broker.is_poisoned() {
         return Ok(failed("the log cannot be written any more"));
     }
@@ -267,10 +267,4 @@ async fn has_protocol(
     let protocol = protocol.to_ascii_lowercase();
     let found = listeners.iter().any(|it| protocol.starts_with(it.protocol));
     if found { ok() } else { failed("no active listener") }
-}
-
-/// Returns true if a path is one of these: tools of `RabbitMQ` always send a login, also where
-/// there are no users yet.
-pub(crate) fn is_here(uri: &axum::http::Uri) -> bool {
-    uri.path().starts_with("/api/")
 }

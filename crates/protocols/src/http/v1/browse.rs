@@ -3,8 +3,7 @@
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query};
 use crate::http::message::{Id, Waiting, header};
-use crate::http::openapi::Refusals;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
 use crate::http::v1::claim::NotSettled;
 use crate::http::v1::dead_letters::died_in;

@@ -3,20 +3,17 @@
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query, Time};
-use crate::http::mailbox::{Format, Mailbox, frames};
+use crate::http::mailbox::Format;
 use crate::http::message::{Id, Received, received, received_live};
 use crate::http::problem::Problem;
 use crate::http::schema;
+use crate::http::schema::SETTLE_MAX;
 use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use courant::limits::{VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
-use courant::{
-    Lease, LiveMessage, Message, MessageId, Refusal, Session, Settling, SubscribeOptions,
-    Subscribed, Tag, Verdict,
-};
+use courant::{Lease, LiveMessage, Message, MessageId, Refusal, Session, Tag, Verdict};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 
@@ -24,12 +21,8 @@ use utoipa::{IntoParams, ToSchema};
 const WAIT_MAX: Duration = Duration::from_mins(5);
 /// Most messages in one answer.
 const CLAIM_MAX: u32 = 1_000;
-/// Bytes of messages in one answer, unless a single one has more.
-const CLAIM_BYTES_MAX: u64 = 8 << 20;
 /// Longest time that a message waits: a hundred years. Whoever says more gets that.
 const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3600 * 1000;
-/// Most messages that one request settles.
-pub(crate) const SETTLE_MAX: usize = 10_000;
 
 /// What is asked of a queue.
 pub(crate) struct Wanted {
@@ -38,40 +31,28 @@ pub(crate) struct Wanted {
     pub(crate) lease_ms: Option<u64>,
 }
 
-/// Claims messages of a queue, as frames of a format. Waits until there is one, or for so long.
-/// What is claimed stays open when the connection ends; what was not sent goes back at once.
+/// Claims messages of a queue, waiting for the first one as long as requested. The leases outlive
+/// the connection. If the request is canceled before this returns, the messages are requeued.
 pub(crate) async fn claim(
     caller: &Caller,
     queue: &str,
     wanted: Wanted,
-    format: Arc<impl Format>,
-) -> Result<Vec<u8>, Problem> {
-    let (mailbox, outlet) = Mailbox::new(format, caller.client());
-    let mut session = caller.attach(outlet)?;
-    let options = SubscribeOptions {
-        settling: Settling::Manual,
-        credit: wanted.count,
-        credit_bytes: Some(CLAIM_BYTES_MAX),
-        visibility_ms: wanted.lease_ms,
+) -> Result<Vec<courant::Claimed>, Problem> {
+    let mut session = caller.session()?;
+    let (wait, lease) = (wanted.wait.min(WAIT_MAX), wanted.lease_ms.map(Duration::from_millis));
+    let received = tokio::select! {
+        biased;
+        received = session.receive(queue, wanted.count, wait, lease) => received,
+        () = caller.connection.gate.stopped() => Err(Refusal::Closing),
     };
-    let begun = session.subscribe(Subscribed::Claim(queue), 0, options).await;
-    begun.map_err(|refusal| Problem::about(refusal, queue))?;
-    session.begin_deliveries();
-    tokio::select! {
-        () = mailbox.filled() => {}
-        () = tokio::time::sleep(wanted.wait.min(WAIT_MAX)) => {}
-        () = caller.connection.door.gate.stopped() => {}
+    match received {
+        Ok(claimed) => {
+            session.leave();
+            Ok(claimed)
+        }
+        Err(Refusal::Closing) => Ok(Vec::new()),
+        Err(refusal) => Err(Problem::about(refusal, queue)),
     }
-    // One that was deleted meanwhile has ended already.
-    let _ = session.unsubscribe(0);
-    let claimed = mailbox.take_rest(&session).await;
-    if claimed.is_empty()
-        && let Some(refusal) = session.outbox().refusal().filter(|it| *it != Refusal::Closing)
-    {
-        return Err(Problem::about(refusal, queue));
-    }
-    session.leave();
-    Ok(claimed)
 }
 
 /// Settles messages of a queue, and waits until that is on disk.
@@ -111,17 +92,21 @@ pub(crate) fn write(out: &mut Vec<u8>, what: &impl Serialize) {
     }
 }
 
-/// An answer in JSON: `before`, the frames with commas between them, `behind`.
-pub(crate) fn list(before: &str, claimed: &[u8], behind: &str) -> Response {
-    let mut json = Vec::with_capacity(before.len() + claimed.len() + behind.len());
-    json.extend_from_slice(before.as_bytes());
-    for (place, frame) in frames(claimed).enumerate() {
-        if place > 0 {
+/// Returns a JSON response: `before`, the messages separated by commas, and `after`.
+pub(crate) fn list(
+    before: &str,
+    claimed: &[courant::Claimed],
+    after: &str,
+    write_one: impl Fn(&mut Vec<u8>, &Message<'_>),
+) -> Response {
+    let mut json = before.as_bytes().to_vec();
+    for (index, message) in claimed.iter().filter_map(courant::Claimed::message).enumerate() {
+        if index > 0 {
             json.push(b',');
         }
-        json.extend_from_slice(frame);
+        write_one(&mut json, &message);
     }
-    json.extend_from_slice(behind.as_bytes());
+    json.extend_from_slice(after.as_bytes());
     let kind = HeaderValue::from_static("application/json");
     ([(CONTENT_TYPE, kind)], json).into_response()
 }
@@ -156,7 +141,7 @@ pub(crate) struct Claimed<'a> {
     params(("queue" = String, Path, description = "Name of the queue"), HowToClaim),
     responses(
         (status = 200, body = Claimed),
-        (status = "default", response = crate::http::openapi::Refusals)
+        (status = "default", response = crate::http::problem::Refusals)
     )
 )]
 pub(crate) async fn claim_some(
@@ -170,8 +155,8 @@ pub(crate) async fn claim_some(
     }
     let wait = how.timeout.map_or(Duration::ZERO, |time| time.0);
     let wanted = Wanted { wait, count, lease_ms: how.lease.map(Time::ms) };
-    let claimed = claim(&caller, &queue, wanted, Arc::new(Objects)).await?;
-    Ok(list("{\"messages\":[", &claimed, "]}"))
+    let claimed = claim(&caller, &queue, wanted).await?;
+    Ok(list("{\"messages\":[", &claimed, "]}", |out, it| Objects.message(out, 0, it)))
 }
 
 /// Messages to be settled, by the ids that came with them.
@@ -242,7 +227,7 @@ impl NotSettled {
     request_body = Verdicts,
     responses(
         (status = 200, body = Settled),
-        (status = "default", response = crate::http::openapi::Refusals)
+        (status = "default", response = crate::http::problem::Refusals)
     )
 )]
 pub(crate) async fn settle_some(
@@ -292,7 +277,7 @@ pub(crate) async fn settle_some(
         ("queue" = String, Path, description = "Name of the queue"),
         ("id" = String, Path, description = "The id that came with the message")
     ),
-    responses((status = 204), (status = "default", response = crate::http::openapi::Refusals))
+    responses((status = 204), (status = "default", response = crate::http::problem::Refusals))
 )]
 pub(crate) async fn acknowledge(
     caller: Caller,

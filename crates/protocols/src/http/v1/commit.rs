@@ -3,11 +3,10 @@
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path};
 use crate::http::message::Id;
-use crate::http::openapi::Refusals;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
+use crate::http::schema::SETTLE_MAX;
 use crate::http::trace::RequestTrace;
-use crate::http::v1::claim::SETTLE_MAX;
 use crate::http::v1::publish::{Confirmed, NewMessage, Prepared};
 use axum::Json as Answer;
 use courant::{Handle, Level, Refusal, Undone, Verdict};

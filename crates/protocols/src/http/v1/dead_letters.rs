@@ -3,8 +3,7 @@
 use crate::http::caller::Caller;
 use crate::http::input::Json;
 use crate::http::message::Id;
-use crate::http::openapi::Refusals;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
 use crate::http::v1::resources::ask;
 use axum::Json as Answer;

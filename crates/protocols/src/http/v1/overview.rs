@@ -2,8 +2,7 @@
 
 use crate::http::caller::Caller;
 use crate::http::input::Path;
-use crate::http::openapi::Refusals;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::browse::Found;
 use axum::Json as Answer;
 use courant::{Operation, Operations, Point, Session, UserReport};
@@ -44,7 +43,7 @@ pub(crate) async fn me(caller: Caller) -> Result<Answer<Me>, Problem> {
     let view = session.view()?;
     Ok(Answer(Me {
         user: caller.user().to_owned(),
-        login: caller.connection.door.gate.broker.has_credentials(),
+        login: caller.connection.gate.broker.has_credentials(),
         namespace: caller.namespace().to_owned(),
         namespaces: namespaces(&session)?,
         may: words(view.operations_on_any()),
@@ -90,7 +89,7 @@ pub(crate) struct Users {
 pub(crate) async fn users(caller: Caller) -> Result<Answer<Users>, Problem> {
     let allowed = caller.session()?.view()?.allow_everywhere();
     allowed.map_err(|refusal| Problem::about(refusal, "users"))?;
-    let users = caller.connection.door.gate.broker.users().into_iter();
+    let users = caller.connection.gate.broker.users().into_iter();
     let user =
         |user: UserReport| User { name: user.name, roles: user.roles, sessions: user.connections };
     Ok(Answer(Users { items: users.map(user).collect() }))

@@ -233,7 +233,7 @@ async fn publish_body(
     request_body(content = Option<Vec<u8>>, content_type = "application/octet-stream"),
     responses(
         (status = 200, body = Confirmed),
-        (status = "default", response = crate::http::openapi::Refusals)
+        (status = "default", response = crate::http::problem::Refusals)
     )
 )]
 pub(crate) async fn to_queue(
@@ -252,7 +252,7 @@ pub(crate) async fn to_queue(
     request_body(content = Option<Vec<u8>>, content_type = "application/octet-stream"),
     responses(
         (status = 200, body = Confirmed),
-        (status = "default", response = crate::http::openapi::Refusals)
+        (status = "default", response = crate::http::problem::Refusals)
     )
 )]
 pub(crate) async fn to_topic(
@@ -271,7 +271,7 @@ pub(crate) async fn to_topic(
     request_body(content = Option<Vec<u8>>, content_type = "application/octet-stream"),
     responses(
         (status = 200, body = Confirmed),
-        (status = "default", response = crate::http::openapi::Refusals)
+        (status = "default", response = crate::http::problem::Refusals)
     )
 )]
 pub(crate) async fn to_exchange(
@@ -286,7 +286,7 @@ pub(crate) async fn to_exchange(
 
 /// What a text such as `queue:orders` stands for.
 pub(crate) fn destination<'a>(to: &'a str, key: &'a str) -> Result<Destination<'a>, Problem> {
-    crate::native::option::place(to, key.as_bytes()).map_err(Problem::bad)
+    crate::publish::place(to, key.as_bytes()).map_err(Problem::bad)
 }
 
 /// A message that is ready to be published.
@@ -326,7 +326,7 @@ impl<'a> Prepared<'a> {
     request_body = NewMessages,
     responses(
         (status = 200, body = Outcomes),
-        (status = "default", response = crate::http::openapi::Refusals)
+        (status = "default", response = crate::http::problem::Refusals)
     )
 )]
 pub(crate) async fn many(

@@ -3,8 +3,7 @@
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query, Time};
 use crate::http::message::{header, payload};
-use crate::http::openapi::Refusals;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
 use crate::http::v1::publish::destination;
 use crate::http::v1::resources::{Page, Place, ask, list};

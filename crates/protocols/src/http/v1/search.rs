@@ -2,8 +2,7 @@
 
 use crate::http::caller::Caller;
 use crate::http::input::Query;
-use crate::http::openapi::Refusals;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::resources::{Page, Place, count, list, no_page};
 use crate::http::v1::view::Queue;
 use axum::Json as Answer;

@@ -9,8 +9,7 @@ use crate::http::caller::{Caller, Connection};
 use crate::http::input::{Path, Query};
 use crate::http::mailbox::{Format, LiveFrames, Mailbox, frames};
 use crate::http::message::{Id, received, received_live};
-use crate::http::openapi::Refusals;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::claim::write;
 use axum::body::{Body, Bytes};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -77,7 +76,7 @@ impl Stream {
         let taken = tokio::select! {
             taken = self.mailbox.take(&mut self.taken) => taken,
             () = tokio::time::sleep(COMMENT_EVERY) => return Some(Bytes::from_static(b":\n\n")),
-            () = self.connection.door.gate.stopped() => return None,
+            () = self.connection.gate.stopped() => return None,
         };
         taken.ok()?;
         let mut events = Vec::with_capacity(self.taken.len());

@@ -282,7 +282,7 @@ impl Listener for Client {
     }
 
     async fn stopped(&self) {
-        self.caller.connection.door.gate.stopped().await;
+        self.caller.connection.gate.stopped().await;
     }
 }
 
@@ -396,10 +396,7 @@ impl Client {
         let prepared = Prepared::new(&mut self.session, message)?;
         let properties = prepared.properties(self.session.now_ms());
         let outgoing = prepared.outgoing(&properties, (*confirm).into());
-        while self.session.publish(&[outgoing], true).is_err() {
-            self.session.room().await;
-        }
-        let outcome = self.session.outcomes().first().copied().unwrap_or(Err(Refusal::Closing));
+        let outcome = self.session.send(outgoing).await;
         self.session.forget_destinations();
         let name = message.to.split_once(':').map_or("", |(_, name)| name);
         let published = outcome.map_err(|refusal| Problem::about(refusal, name))?;

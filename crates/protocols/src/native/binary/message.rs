@@ -1,6 +1,6 @@
 //! A message as this door writes it, and what is said of one, both ways.
 
-use crate::native::option::trace_header;
+use crate::publish::trace_header;
 use courant::{Header, Lease, Message, Properties, Value};
 use courant_wire::binary::{self, DeliveryHead, Property, reply};
 use courant_wire::{Handle, MessageId};

@@ -1,6 +1,6 @@
 //! Messages of live subscriptions.
 
-use crate::native::text::message::properties;
+use crate::native::option::properties;
 use crate::subscriptions::Subscription;
 use courant::{LiveFormat, LiveMessage};
 use courant_wire::text::{Line, reply};

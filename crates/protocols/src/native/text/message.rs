@@ -1,7 +1,7 @@
 //! A message as this door writes it: MSG, its fields, its body.
 
-use crate::native::option::{headers, trace_header};
-use courant::{Lease, Message, Properties};
+use crate::native::option::properties;
+use courant::{Lease, Message};
 use courant_wire::text::{Line, reply};
 use courant_wire::{Handle, MessageId};
 
@@ -37,33 +37,4 @@ pub(crate) fn write_message(
     }
     let mut room = Vec::new();
     properties(line, &message.properties(&mut room)).end_with_body(message.payload);
-}
-
-/// Writes what a publisher said beside the body.
-pub(crate) fn properties<'o>(line: Line<'o>, properties: &Properties<'_>) -> Line<'o> {
-    let mut line = headers(line, properties.headers);
-    line = headers(line, trace_header(properties).as_slice());
-    let texts = [
-        ("content_type", properties.content_type.map(str::as_bytes)),
-        ("content_encoding", properties.content_encoding.map(str::as_bytes)),
-        ("correlation_id", properties.correlation_id),
-        ("reply_to", properties.reply_to.map(str::as_bytes)),
-        ("app_id", properties.app_id.map(str::as_bytes)),
-        ("user_id", properties.user_id.map(str::as_bytes)),
-        ("ordering", properties.ordering_key),
-        ("dedup", properties.dedup_key),
-    ];
-    for (name, value) in texts {
-        if let Some(value) = value {
-            line = line.text(name, value);
-        }
-    }
-    let numbers =
-        [("priority", properties.priority.map(u64::from)), ("timestamp", properties.timestamp_ms)];
-    for (name, value) in numbers {
-        if let Some(value) = value {
-            line = line.number(name, value);
-        }
-    }
-    line
 }

@@ -44,9 +44,6 @@ mod top;
 mod topology;
 mod user;
 
-/// Where the native door listens unless told otherwise.
-pub(crate) const ADDRESS_DEFAULT: &str = "127.0.0.1:7530";
-
 /// How long tasks that outlive their broker may take to notice.
 const STRAGGLERS_TIME_MAX: Duration = Duration::from_millis(500);
 

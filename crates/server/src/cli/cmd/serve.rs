@@ -151,7 +151,7 @@ async fn announce(addresses: Addresses) {
 
 fn announcement(Addresses { native, amqp, mqtt, http }: Addresses) -> String {
     let address = native.to_string();
-    let option = if address == crate::cli::cmd::ADDRESS_DEFAULT {
+    let option = if address == crate::cli::endpoint::ADDRESS_DEFAULT {
         String::new()
     } else {
         format!(" --addr {address}")

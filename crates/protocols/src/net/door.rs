@@ -1,0 +1,39 @@
+//! The state that all connections of a native, AMQP or MQTT listener share.
+
+use crate::net::acceptor::{Gate, GateOptions};
+use crate::net::large::LargeCommands;
+use crate::net::options::NativeOptions;
+use courant::Broker;
+use std::io;
+use std::time::Duration;
+
+/// What all connections of the door share.
+#[derive(Debug)]
+pub(crate) struct Door {
+    pub(crate) gate: Gate,
+    /// How long a connection may take to send CONNECT.
+    pub(crate) handshake_within: Duration,
+    /// After so long without a word a client is sent a PING.
+    pub(crate) ping_every: Duration,
+    /// Commands that are larger than one read.
+    pub(crate) large: LargeCommands,
+}
+
+impl Door {
+    /// Fails if the options are unsafe or contradict each other; see [`Gate::new`].
+    pub(crate) fn new(broker: Broker, options: NativeOptions) -> io::Result<Self> {
+        let gate = GateOptions {
+            address: options.address,
+            connections_max: options.connections_max,
+            per_source: options.per_source,
+            certificate: options.certificate,
+            tls_required: options.tls_required,
+        };
+        Ok(Self {
+            gate: Gate::new(broker, &gate)?,
+            handshake_within: options.handshake_within,
+            ping_every: options.ping_every,
+            large: LargeCommands::default(),
+        })
+    }
+}

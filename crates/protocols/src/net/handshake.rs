@@ -1,0 +1,76 @@
+//! The first step of every connection: detects TLS and performs its handshake, within a deadline.
+
+use crate::net::door::Door;
+use crate::net::socket;
+use crate::net::socket::{Reader, Stream, Writer};
+use crate::refusal::Refused;
+use courant::Refusal;
+use tokio::time::{Instant, timeout_at};
+
+/// The first byte of a client that wants TLS: a record of its handshake. No command begins so.
+pub(crate) const TLS_FIRST_BYTE: u8 = 0x16;
+
+/// Waits no longer than that, nor for a door that lets nobody in any more.
+pub(crate) async fn within<T>(
+    deadline: Instant,
+    door: &Door,
+    what: impl Future<Output = T>,
+) -> Result<T, Refusal> {
+    tokio::select! {
+        done = timeout_at(deadline, what) => done.map_err(|_| Refusal::HandshakeTimeout),
+        () = door.gate.stopped() => Err(Refusal::Closing),
+    }
+}
+
+/// A client that is refused before anything is read from it.
+#[derive(Debug)]
+pub(crate) struct Insecure {
+    pub(crate) writer: Writer,
+    /// What it would say first.
+    pub(crate) first: Option<u8>,
+    pub(crate) refused: Refused,
+}
+
+/// Finds out whether a client wants TLS, and shakes hands if so. Nothing is said to one that went
+/// away.
+pub(crate) async fn secure(
+    stream: Stream,
+    deadline: Instant,
+    door: &Door,
+) -> Result<(Reader, Writer), Option<Insecure>> {
+    let (mut reader, writer) = match stream {
+        Stream::Tcp(stream) => stream.into_split(),
+        Stream::WebSocket(pipe) => {
+            let writer = Writer::Pipe(pipe.writer);
+            if !pipe.is_tls && door.gate.tls().1 {
+                let refused = Refused::about(Refusal::TlsRequired, "");
+                return Err(Some(Insecure { writer, first: None, refused }));
+            }
+            return Ok((Reader::Pipe(Box::new(pipe.reader)), writer));
+        }
+    };
+    let first = within(deadline, door, socket::first_byte(&mut reader)).await;
+    let (certificate, is_required) = door.gate.tls();
+    let byte = first.as_ref().ok().and_then(|first| *first.as_ref().ok()?);
+    let refused = match (first, certificate) {
+        (Ok(Err(_) | Ok(None)), _) => return Err(None),
+        (Ok(Ok(Some(TLS_FIRST_BYTE))), Some(certificate)) => {
+            let shaken = socket::accept(reader, writer, &certificate);
+            return match within(deadline, door, shaken).await {
+                Ok(Ok(halves)) => Ok(halves),
+                Ok(Err(error)) => {
+                    tracing::debug!(%error, "TLS did not begin");
+                    Err(None)
+                }
+                Err(_) => Err(None),
+            };
+        }
+        (Ok(Ok(Some(TLS_FIRST_BYTE))), None) => {
+            Refused::about(Refusal::NotSupported, "TLS without a certificate")
+        }
+        (Ok(Ok(Some(_))), _) if is_required => Refused::about(Refusal::TlsRequired, ""),
+        (Ok(Ok(Some(_))), _) => return Ok((Reader::Plain(reader), Writer::Plain(writer))),
+        (Err(refusal), _) => Refused::about(refusal, ""),
+    };
+    Err(Some(Insecure { writer: Writer::Plain(writer), first: byte, refused }))
+}
