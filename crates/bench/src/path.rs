@@ -13,8 +13,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use courant::{
-    Alarm, Broker, Cause, Destination, Flush, Level, LiveFormat, LiveMessage, Message, Options,
-    Outgoing, Outlet, Principal, Properties, Refusal, Session, SubscribeOptions, Subscribed, Tag,
+    Alarm, Broker, Cause, ConfirmLevel, Destination, Flush, LiveFormat, LiveMessage, Message,
+    Options, Outgoing, Outlet, Principal, Properties, Refusal, Session, SubscribeOptions,
+    Subscribed, Tag,
 };
 use courant_engine::ExchangeKind;
 use courant_wire::text::{Decoded, DestinationKind, decode, reply, request};
@@ -264,7 +265,7 @@ fn outgoing<'a>(
     properties: &'a Properties<'a>,
     payload: &'a [u8],
 ) -> Outgoing<'a> {
-    Outgoing { to, properties, payload, level: Level::Committed, is_durable: true }
+    Outgoing { to, properties, payload, level: ConfirmLevel::Committed, is_durable: true }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub(crate) async fn tour(folder: &Path, out: &mut impl Write) -> Result<(), Box<
     producer.declare_queue("orders", QueueOptions::default()).await?;
     for order in ["a lamp", "two chairs", "a table"] {
         let confirm = producer.publish(Destination::Queue("orders"), order.as_bytes()).await?;
-        writeln!(out, "{order}: {} to {} queue", confirm.level.word(), confirm.queues)?;
+        writeln!(out, "{order}: {} to {} queue", confirm.level.as_str(), confirm.queues)?;
     }
 
     let mut consumer = broker.session("consumer")?;

@@ -31,11 +31,17 @@ impl Alarm {
     pub const ALL: [Self; 2] = [Self::Memory, Self::Disk];
 
     /// One word for it.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Memory => "memory",
             Self::Disk => "disk",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 
     fn bit(self) -> u8 {

@@ -359,9 +359,9 @@ impl Broker {
             state.join(id, Arc::clone(&outbox));
             (id, user, outbox, account)
         };
-        let most = self.inner.options.in_flight_bytes_max;
+        let max = self.inner.options.in_flight_bytes_max;
         let jobs = Arc::clone(&self.inner.jobs);
-        Ok(Session::new(Arc::clone(shard), jobs, id, &user, outbox, account, most))
+        Ok(Session::new(Arc::clone(shard), jobs, id, &user, outbox, account, max))
     }
 
     /// Begins a session in this process, in the namespace `/`, without restrictions.
@@ -386,7 +386,7 @@ impl Broker {
     /// Work that goes on in steps, such as emptying a long queue.
     pub fn workers(&self) -> Vec<WorkerReport> {
         let purges = self.inner.shard.lock().engine.workers().into_iter().map(WorkerReport::from);
-        purges.chain(self.inner.jobs.redrives.behind(None)).collect()
+        purges.chain(self.inner.jobs.redrives.after(None)).collect()
     }
 
     /// Every queue and how it is doing.

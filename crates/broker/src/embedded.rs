@@ -3,7 +3,7 @@
 use crate::alarm::Alarm;
 use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::limits::{OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
-use crate::message::confirm::{Confirm, Level};
+use crate::message::confirm::{Confirm, ConfirmLevel};
 use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::session::publish::Outgoing;
@@ -146,7 +146,7 @@ impl EmbeddedSession {
     ) -> Result<Confirm, Refusal> {
         let to = self.session.destination(to);
         let properties = &Properties::NONE;
-        let (level, is_durable) = (Level::Committed, true);
+        let (level, is_durable) = (ConfirmLevel::Committed, true);
         let message = Outgoing { to, properties, payload, level, is_durable };
         let published = self.session.send(message).await?;
         if let Some(ticket) = published.after {

@@ -5,9 +5,9 @@
 //! [`Outlet`]. Everything runs on the caller's tokio runtime, apart from the log's own thread and
 //! one thread that reads bodies back from disk.
 //!
-//! What is promised: a publish that was confirmed as [`Level::Committed`] is on disk; no consumer
-//! of a queue ever sees a message that a crash can take back. Live subscriptions see messages at
-//! once and at most once. What a slow one misses, and what consumers reject, is counted
+//! What is promised: a publish that was confirmed as [`ConfirmLevel::Committed`] is on disk; no
+//! consumer of a queue ever sees a message that a crash can take back. Live subscriptions see
+//! messages at once and at most once. What a slow one misses, and what consumers reject, is counted
 //! ([`StatsSnapshot`]).
 //!
 //! Enums that are returned may gain variants in later releases: match them with a `_` arm.
@@ -81,7 +81,7 @@ pub use error::{CloseError, OpenError};
 pub use jobs::history::Point;
 pub use jobs::report::WorkerReport;
 pub use jobs::sample::Rates;
-pub use message::confirm::{Confirm, Level};
+pub use message::confirm::{Confirm, ConfirmLevel};
 pub use message::destination::Destination;
 pub use options::Options;
 pub use options::quota::Limits;
@@ -89,10 +89,14 @@ pub use schedule::calendar::Calendar;
 pub use schedule::{Missed, ScheduleChange, ScheduleReport};
 pub use session::Session;
 pub use session::claim::Claimed;
-pub use session::publish::{DestinationId, Outgoing, Published, Room};
+pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};
 pub use session::subscribe::Subscribed;
 pub use session::subscriber::subscriber_queue;
-pub use session::transaction::Undone;
+pub use session::transaction::TransactionError;
 pub use stats::{Stats, StatsSnapshot};
 
 pub use courant_storage::Ticket;
+
+// The former names of types, kept so that existing programs compile.
+#[doc(hidden)]
+pub use {Backpressure as Room, ConfirmLevel as Level, TransactionError as Undone};

@@ -168,8 +168,8 @@ impl Batch {
         self.answered = end;
         match &mut self.recipients {
             Recipients::Publisher { account, first } => {
-                for (behind, number) in (0..).zip(*first + place(start)..*first + place(end)) {
-                    if let Err(error) = result(behind) {
+                for (after, number) in (0..).zip(*first + place(start)..*first + place(end)) {
+                    if let Err(error) = result(after) {
                         account.fail(number, error);
                     }
                 }
@@ -177,10 +177,10 @@ impl Batch {
             }
             Recipients::Waiters(waiters) => {
                 let waiters = waiters.get_mut(start..end).unwrap_or_default();
-                for (behind, waiter) in (0..).zip(waiters) {
+                for (after, waiter) in (0..).zip(waiters) {
                     if let Some(waiter) = waiter.take() {
                         // Whoever does not wait any more need not be told.
-                        let _ = waiter.sender.send(result(behind));
+                        let _ = waiter.sender.send(result(after));
                     }
                 }
             }
@@ -197,7 +197,7 @@ impl Batch {
             account.free(place(end - start), place(bytes));
             self.answered = end;
         } else {
-            self.answer(count, |behind| Ok(confirm(behind)));
+            self.answer(count, |after| Ok(confirm(after)));
         }
     }
 
@@ -233,8 +233,8 @@ impl Batch {
     }
 
     /// Where a message begins in the bytes.
-    fn start_of(&self, place: usize) -> usize {
-        let before = place.checked_sub(1).and_then(|before| self.ends.get(before));
+    fn start_of(&self, index: usize) -> usize {
+        let before = index.checked_sub(1).and_then(|before| self.ends.get(before));
         before.copied().unwrap_or_default()
     }
 }

@@ -178,9 +178,9 @@ impl Subscription {
     }
 
     /// Waits for a message, and takes all that are there then, but no more than so many.
-    pub async fn next_many(&mut self, most: usize) -> Result<Vec<Message>, EndOfSubscription> {
+    pub async fn next_many(&mut self, max: usize) -> Result<Vec<Message>, EndOfSubscription> {
         let mut messages = vec![self.next().await?];
-        while messages.len() < most
+        while messages.len() < max
             && let Some(message) = self.take()
         {
             messages.push(message);

@@ -26,13 +26,19 @@ impl Operation {
     pub const ALL: [Self; 4] = [Self::Publish, Self::Consume, Self::Configure, Self::Inspect];
 
     /// A word for it.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Configure => "configure",
             Self::Publish => "publish",
             Self::Consume => "consume",
             Self::Inspect => "inspect",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 
@@ -109,14 +115,14 @@ impl Pattern {
         for segment in &self.segments {
             let (mut filled, mut rest) = (String::new(), &**segment);
             while let Some(at) = rest.find('%') {
-                let (before, behind) = rest.split_at(at);
+                let (before, after) = rest.split_at(at);
                 filled.push_str(before);
-                let name = match behind.get(..2) {
+                let name = match after.get(..2) {
                     Some("%u") => level(user)?,
                     Some("%c") => level(client_id)?,
                     _ => "%".to_owned(),
                 };
-                rest = &behind[if name == "%" { 1 } else { 2 }..];
+                rest = &after[if name == "%" { 1 } else { 2 }..];
                 filled.push_str(&name);
             }
             filled.push_str(rest);
@@ -194,18 +200,18 @@ impl Pattern {
         let mut covered = vec![false; key.len() + 1];
         covered[key.len()] = true;
         for segment in self.segments.iter().rev() {
-            let behind = std::mem::replace(&mut covered, vec![false; key.len() + 1]);
+            let after = std::mem::replace(&mut covered, vec![false; key.len() + 1]);
             let (is_any, is_one) = (&**segment == SEGMENTS, &**segment == TEXT);
-            covered[key.len()] = is_any && behind[key.len()];
+            covered[key.len()] = is_any && after[key.len()];
             for (at, step) in key.iter().enumerate().rev() {
                 covered[at] = match step {
-                    _ if is_any => behind[at] || covered[at + 1],
+                    _ if is_any => after[at] || covered[at + 1],
                     Step::Literal(text) => {
-                        behind[at + 1] && segment_matches(segment.as_bytes(), text)
+                        after[at + 1] && segment_matches(segment.as_bytes(), text)
                     }
-                    Step::One => is_one && behind[at + 1],
+                    Step::One => is_one && after[at + 1],
                     // None, or one and then any number of them.
-                    Step::Any => is_one && covered[at + 1] && behind[at],
+                    Step::Any => is_one && covered[at + 1] && after[at],
                 };
             }
         }

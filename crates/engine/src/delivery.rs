@@ -55,7 +55,7 @@ impl ReturnCause {
     }
 
     /// A word for people and logs.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Nacked => "nacked",
             Self::TimedOut => "timed-out",
@@ -63,6 +63,12 @@ impl ReturnCause {
             Self::Released => "released",
             Self::Snoozed => "snoozed",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 
@@ -176,7 +182,7 @@ impl Cause {
     }
 
     /// A word for people and logs.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Acked => "acked",
             Self::Rejected => "rejected",
@@ -193,6 +199,12 @@ impl Cause {
             Self::Retained => "retained",
             Self::Forgotten => "forgotten",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 

@@ -17,13 +17,13 @@ use crate::queue::page::LoadError;
 use crate::queue::{Queue, QueueCounts, QueuePolicies};
 use crate::record::{Record, SeqRange, Targets};
 use crate::refusal::Refusal;
-use crate::state::durable::Ledger;
+use crate::state::durable::DurableState;
 use crate::state::queues::Queues;
 pub use crate::state::route::{Publish, Route};
 use crate::state::session::Session;
 use crate::state::snapshots::Snapshots;
 use crate::state::task::{Task, Worker};
-use crate::state::volatile::{Floor, Remains};
+use crate::state::volatile::{Remains, VolatileState};
 use foldhash::fast::FixedState;
 use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -31,16 +31,16 @@ use std::sync::Arc;
 /// The state of one shard.
 #[derive(Debug, Default)]
 pub struct Engine {
-    pub(crate) ledger: Ledger,
+    pub(crate) durable: DurableState,
     pub(crate) queues: Queues,
-    pub(crate) floor: Floor,
+    pub(crate) volatile: VolatileState,
     pub(crate) snapshots: Snapshots,
 }
 
 impl Engine {
     /// The term of the last opening.
     pub fn term(&self) -> u64 {
-        self.ledger.term
+        self.durable.term
     }
 
     /// A number that is equal where equal records were applied, whatever else happened. For an
@@ -55,7 +55,7 @@ impl Engine {
         mut load: impl FnMut(u64, &mut Vec<u8>) -> Result<(), E>,
     ) -> Result<u64, LoadError<E>> {
         let mut hasher = FixedState::default().build_hasher();
-        self.ledger.hash_into(&mut hasher);
+        self.durable.hash_into(&mut hasher);
         for queue in self.queues.durable() {
             (queue.id, queue.namespace, &queue.name, &queue.stored.past).hash(&mut hasher);
             queue.policies.durable.hash(&mut hasher);
@@ -78,25 +78,25 @@ impl Engine {
     /// Nothing is admitted before it was applied.
     pub fn opening(&self) -> Record<'static> {
         Record::Opened {
-            term: self.ledger.term.saturating_add(1),
-            block: self.ledger.block.saturating_add(1),
+            term: self.durable.term.saturating_add(1),
+            block: self.durable.block.saturating_add(1),
         }
     }
 
     /// The record that reserves the next block of numbers, when the current one runs low.
     pub fn reservation(&mut self) -> Option<Record<'static>> {
-        let wanted = self.ledger.block.saturating_add(1);
-        let left = first_of(wanted).saturating_sub(self.floor.next_seq);
-        if left > SEQ_BLOCK / 2 || self.floor.pending.block == wanted {
+        let wanted = self.durable.block.saturating_add(1);
+        let left = first_of(wanted).saturating_sub(self.volatile.next_seq);
+        if left > SEQ_BLOCK / 2 || self.volatile.pending.block == wanted {
             return None;
         }
-        self.floor.pending.block = wanted;
+        self.volatile.pending.block = wanted;
         Some(Record::BlockReserved { block: wanted })
     }
 
     /// The record of [`Self::reservation`] was not written: it is to be given again.
     pub fn forget_reservation(&mut self) {
-        self.floor.pending.block = 0;
+        self.volatile.pending.block = 0;
     }
 
     /// Begins a session, unless it is one too many of its namespace or user.
@@ -105,32 +105,32 @@ impl Engine {
         namespace: &str,
         principal: Arc<Principal>,
     ) -> Result<SessionId, Refusal> {
-        let id = self.ledger.namespace_names.get(namespace).copied();
+        let id = self.durable.namespace_names.get(namespace).copied();
         let id = id.ok_or(Refusal::NoSuchNamespace)?;
-        let space = self.ledger.namespaces.get(&id).ok_or(Refusal::NoSuchNamespace)?;
+        let space = self.durable.namespaces.get(&id).ok_or(Refusal::NoSuchNamespace)?;
         let session = Session::new((id, space.name.clone()), principal, None);
-        self.floor.add_session(session)
+        self.volatile.add_session(session)
     }
 
     /// Begins another session of the same connection: what it has open, its credit and its end are
     /// its own, the exclusive queues are those of both.
     pub fn attach_beside(&mut self, first: SessionId) -> Result<SessionId, Refusal> {
-        let there = self.floor.sessions.get(first.0).ok_or(Refusal::Closing)?;
+        let there = self.volatile.sessions.get(first.0).ok_or(Refusal::Closing)?;
         let namespace = (there.namespace, there.namespace_name.clone());
         let session = Session::new(namespace, Arc::clone(&there.principal), Some(first.0));
-        self.floor.add_session(session)
+        self.volatile.add_session(session)
     }
 
     /// Lets a session do anything with what has that name, or begins with it and `/`.
-    pub fn give_name(&mut self, session: SessionId, name: &str) {
-        if let Some(who) = self.floor.sessions.get_mut(session.0) {
+    pub fn grant_prefix(&mut self, session: SessionId, name: &str) {
+        if let Some(who) = self.volatile.sessions.get_mut(session.0) {
             who.own_name = Some(name.into());
         }
     }
 
     /// The name of a session's user, and its namespace.
     pub fn owner_of(&self, session: SessionId) -> Option<(String, Name)> {
-        let who = self.floor.sessions.get(session.0)?;
+        let who = self.volatile.sessions.get(session.0)?;
         Some((who.principal.name.clone(), who.namespace_name.clone()))
     }
 
@@ -139,11 +139,11 @@ impl Engine {
         if size > MESSAGE_BYTES_MAX {
             return Err(Refusal::MessageTooLarge);
         }
-        let seq = self.floor.next_seq;
-        if seq >= first_of(self.ledger.block.saturating_add(1)) {
+        let seq = self.volatile.next_seq;
+        if seq >= first_of(self.durable.block.saturating_add(1)) {
             return Err(Refusal::TooManyInFlight);
         }
-        self.floor.next_seq = seq + 1;
+        self.volatile.next_seq = seq + 1;
         Ok(seq)
     }
 
@@ -170,8 +170,8 @@ impl Engine {
 
     /// Gives a record that is not a message its number, so that all records of a lane rise.
     pub fn number(&mut self) -> u64 {
-        let seq = self.floor.next_seq;
-        self.floor.next_seq += 1;
+        let seq = self.volatile.next_seq;
+        self.volatile.next_seq += 1;
         seq
     }
 
@@ -230,9 +230,9 @@ impl Engine {
         conditions: &Conditions,
         targets: Targets<'_>,
     ) -> bool {
-        self.floor.next_seq = self.floor.next_seq.max(seq.saturating_add(1));
-        let is_new = comes && seq > self.ledger.last_seq;
-        self.ledger.last_seq = self.ledger.last_seq.max(seq);
+        self.volatile.next_seq = self.volatile.next_seq.max(seq.saturating_add(1));
+        let is_new = comes && seq > self.durable.last_seq;
+        self.durable.last_seq = self.durable.last_seq.max(seq);
         let (mut has_changed, may_repeat) = (false, targets.iter().len() > 1);
         for target in targets.iter() {
             self.queues.edit(target, |queue| {
@@ -254,15 +254,15 @@ impl Engine {
     }
 
     fn apply_queue_deleted(&mut self, id: QueueId, effects: &mut Effects) -> bool {
-        self.floor.pending.gone_queues.remove(&id);
+        self.volatile.pending.gone_queues.remove(&id);
         // What goes takes its bindings with it: routes that used them have to be found again.
         self.queue_changed(id);
-        let loose = self.ledger.bindings.leading_to(Target::Queue(id));
+        let loose = self.durable.bindings.leading_to(Target::Queue(id));
         let loose: Vec<_> = loose.map(|(exchange, _)| exchange).collect();
         let Some(queue) = self.take_queue(id, effects) else { return false };
-        self.ledger.delete_queue(id, queue.namespace, &queue.name);
+        self.durable.delete_queue(id, queue.namespace, &queue.name);
         if queue.stored.chunks.alive() > CHUNK_ENTRIES as u64 {
-            self.floor.durable_remains.push(Remains { _chunks: queue.stored.chunks });
+            self.volatile.durable_remains.push(Remains { _chunks: queue.stored.chunks });
         }
         for exchange in loose {
             self.lost_binding(exchange);
@@ -272,24 +272,24 @@ impl Engine {
 
     fn apply_other(&mut self, record: &Record<'_>, effects: &mut Effects) -> bool {
         let loose = self.loosen(record);
-        let Self { ledger, queues, .. } = self;
-        let has_changed = ledger.apply(record, |id| queues.all.contains_key(&id));
+        let Self { durable, queues, .. } = self;
+        let has_changed = durable.apply(record, |id| queues.all.contains_key(&id));
         match *record {
             Record::Opened { term, block } => {
-                self.floor.leases.begin_term(term);
+                self.volatile.leases.begin_term(term);
                 // The first number of the block is this record's own.
                 let next = first_of(block).saturating_add(1);
-                self.floor.next_seq = self.floor.next_seq.max(next);
+                self.volatile.next_seq = self.volatile.next_seq.max(next);
                 self.queues.edit_all(Queue::begin);
                 self.find_unmoved();
             }
             Record::WorkerBegun { id, kind, queue, below } if has_changed => {
-                self.floor.workers.insert(id, Worker::new(Task { kind, queue, below }));
+                self.volatile.workers.insert(id, Worker::new(Task { kind, queue, below }));
             }
             Record::WorkerEnded { id } => {
-                self.floor.workers.remove(&id);
+                self.volatile.workers.remove(&id);
             }
-            Record::KeyUsed { ref key, .. } => self.floor.keys.arrived(key),
+            Record::KeyUsed { ref key, .. } => self.volatile.keys.arrived(key),
             _ => self.follow_topology(record, has_changed, effects),
         }
         for exchange in loose {
@@ -302,12 +302,12 @@ impl Engine {
     fn loosen(&mut self, record: &Record<'_>) -> Vec<ExchangeId> {
         let Record::ExchangeDeleted { id } = *record else { return Vec::new() };
         self.exchange_changed(id);
-        let leading = self.ledger.bindings.leading_to(Target::Exchange(id));
+        let leading = self.durable.bindings.leading_to(Target::Exchange(id));
         leading.map(|(exchange, _)| exchange).collect()
     }
 
     fn follow_binding(&mut self, exchange: ExchangeId, target: Target, key: &[u8]) {
-        self.floor.pending.arrived(exchange, target, key);
+        self.volatile.pending.arrived(exchange, target, key);
         self.binding_changed(exchange, key);
         self.lost_binding(exchange);
     }
@@ -316,7 +316,7 @@ impl Engine {
     fn follow_topology(&mut self, record: &Record<'_>, has_changed: bool, effects: &mut Effects) {
         match *record {
             Record::NamespaceDeclared { name, .. } => {
-                self.floor.pending.namespaces.remove(name);
+                self.volatile.pending.namespaces.remove(name);
             }
             Record::Bound { exchange, queue, key } | Record::Unbound { exchange, queue, key } => {
                 self.follow_binding(exchange, Target::Queue(queue), key);
@@ -326,13 +326,14 @@ impl Engine {
             }
             Record::QueueDeclared { id, namespace, ref name, ref policies } => {
                 let key = (namespace, name.clone());
-                if self.floor.pending.queues.get(&key).is_some_and(|(pending, _)| *pending == id) {
-                    self.floor.pending.queues.remove(&key);
+                if self.volatile.pending.queues.get(&key).is_some_and(|(pending, _)| *pending == id)
+                {
+                    self.volatile.pending.queues.remove(&key);
                 }
                 if !has_changed {
                     return;
                 }
-                self.floor.routes.raise_name(namespace, name.as_str());
+                self.volatile.routes.raise_name(namespace, name.as_str());
                 let policies = QueuePolicies::clone(policies);
                 self.add_queue(Queue::new(id, namespace, name.clone(), policies));
             }
@@ -340,14 +341,14 @@ impl Engine {
                 self.exchange_appeared(namespace, name);
                 let Ok(name) = Name::new(name.as_bytes()) else { return };
                 let key = (namespace, name);
-                let pending = &mut self.floor.pending.exchanges;
+                let pending = &mut self.volatile.pending.exchanges;
                 if pending.get(&key).is_some_and(|(pending, _)| *pending == id) {
                     pending.remove(&key);
                 }
             }
             Record::ExchangeDeleted { id } => {
-                self.floor.pending.gone_exchanges.remove(&id);
-                let bindings = self.floor.bindings.forget_exchange(id);
+                self.volatile.pending.gone_exchanges.remove(&id);
+                let bindings = self.volatile.bindings.forget_exchange(id);
                 for (_, target) in bindings.iter().flat_map(Table::iter) {
                     let Target::Queue(queue) = target else { continue };
                     // A session's own queue, made to listen there.
@@ -363,7 +364,7 @@ impl Engine {
 
     /// What is left of long queues that are gone. Dropping it takes a while: not under a lock.
     pub fn take_remains(&mut self) -> Vec<Remains> {
-        std::mem::take(&mut self.floor.durable_remains)
+        std::mem::take(&mut self.volatile.durable_remains)
     }
 
     /// How a queue is doing.
@@ -379,17 +380,17 @@ impl Engine {
     /// The name of a queue, and the namespace it is in.
     pub fn queue_name(&self, id: QueueId) -> Option<(&Name, &Name)> {
         let queue = self.queues.get(id)?;
-        Some((&self.ledger.namespaces.get(&queue.namespace)?.name, &queue.name))
+        Some((&self.durable.namespaces.get(&queue.namespace)?.name, &queue.name))
     }
 
     /// The name of a namespace.
     pub fn namespace_name(&self, id: NamespaceId) -> Option<Name> {
-        self.ledger.namespaces.get(&id).map(|space| space.name.clone())
+        self.durable.namespaces.get(&id).map(|space| space.name.clone())
     }
 
     /// The name of an exchange, if it still exists.
     pub fn exchange_name(&self, id: ExchangeId) -> Option<&Name> {
-        self.ledger.exchanges.get(&id).map(|exchange| &exchange.name)
+        self.durable.exchanges.get(&id).map(|exchange| &exchange.name)
     }
 
     /// The number of a queue that the session may use so.
@@ -399,7 +400,7 @@ impl Engine {
         operation: Operation,
         name: &str,
     ) -> Result<QueueId, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let found = self.find_queue(who.namespace, name);
         match found.and_then(|id| self.queues.get(id)) {
             Some(queue) => who.allow_queue(session.0, operation, queue)?,
@@ -415,7 +416,7 @@ impl Engine {
         operation: Operation,
         name: &str,
     ) -> Result<ExchangeId, Refusal> {
-        let session = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let session = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         session.allow(operation, name)?;
         self.find_exchange(session.namespace, name).ok_or(Refusal::NoSuchExchange)
     }
@@ -431,7 +432,7 @@ impl Engine {
     /// Every queue with its namespace, and how it is doing.
     pub fn all_queues(&self) -> Vec<(Name, Name, QueueCounts)> {
         let counted = |queue: &Queue| {
-            let space = self.ledger.namespaces.get(&queue.namespace)?;
+            let space = self.durable.namespaces.get(&queue.namespace)?;
             Some((space.name.clone(), queue.name.clone(), queue.counts()))
         };
         self.queues.all.values().filter_map(counted).collect()

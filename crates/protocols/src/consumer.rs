@@ -3,8 +3,8 @@
 use crate::refusal::Refused;
 use crate::subscriptions::{Subscription, Subscriptions};
 use courant::{
-    ALL_TOPICS, Level, Message, Refusal, Selector, Session, Settling, SubscribeOptions, Subscribed,
-    Tag, Ticket, Verdict,
+    ALL_TOPICS, ConfirmLevel, Message, Refusal, Selector, Session, Settling, SubscribeOptions,
+    Subscribed, Tag, Ticket, Verdict,
 };
 use courant_wire::text::DestinationKind;
 use std::ops::Range;
@@ -42,13 +42,13 @@ impl Verdicts {
 
     /// Each with its reason.
     fn said(&self) -> Vec<(Selector, Verdict, &str)> {
-        let reason = |place| {
-            let at = self.reasons.partition_point(|(places, _)| places.end <= place);
-            let found = self.reasons.get(at).filter(|(places, _)| places.contains(&place));
+        let reason = |index| {
+            let at = self.reasons.partition_point(|(places, _)| places.end <= index);
+            let found = self.reasons.get(at).filter(|(places, _)| places.contains(&index));
             found.map_or("", |(_, reason)| reason)
         };
         let each = self.all.iter().enumerate();
-        each.map(|(place, (selector, verdict))| (*selector, *verdict, reason(place))).collect()
+        each.map(|(index, (selector, verdict))| (*selector, *verdict, reason(index))).collect()
     }
 }
 
@@ -142,18 +142,18 @@ impl Consumer {
         session: &mut Session,
         verdicts: &Verdicts,
         is_synced: bool,
-    ) -> Option<(Ticket, Level)> {
+    ) -> Option<(Ticket, ConfirmLevel)> {
         self.settled.clear();
         if verdicts.reasons.is_empty() {
             session.settle(&verdicts.all, &mut self.settled);
         } else {
-            session.settle_saying(&verdicts.said(), &mut self.settled);
+            session.settle_with_reason(&verdicts.said(), &mut self.settled);
         }
         if !is_synced {
             return None;
         }
         match session.settles_synced() {
-            Ok(ticket) => Some((ticket, Level::Committed)),
+            Ok(ticket) => Some((ticket, ConfirmLevel::Committed)),
             Err(refusal) => {
                 self.settled.fill(Err(refusal));
                 None

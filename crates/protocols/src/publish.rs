@@ -2,7 +2,7 @@
 
 use crate::net::connection::Batch;
 use courant::{
-    Destination, Header, Outgoing, Properties, Selector, Session, Undone, Value, Verdict,
+    Destination, Header, Outgoing, Properties, Selector, Session, TransactionError, Value, Verdict,
 };
 
 /// What a publisher says of a message, in the words of a protocol.
@@ -34,7 +34,7 @@ pub(crate) async fn commit<'m>(
     messages: impl Iterator<Item = Outgoing<'m>>,
     said: &[(usize, impl Describe)],
     verdicts: &[(Selector, Verdict)],
-) -> Result<(), Undone> {
+) -> Result<(), TransactionError> {
     let headers = headers_of(said);
     let all = properties_of(said, &headers);
     let outgoing = with_properties(messages, said, &all);

@@ -12,8 +12,8 @@ pub(crate) fn encode(out: &mut Vec<u8>, bytes: &[u8]) {
             _ => break,
         };
         let digits = [a >> 2, (a & 3) << 4 | b >> 4, (b & 15) << 2 | c >> 6, c & 63];
-        for (place, digit) in digits.into_iter().enumerate() {
-            out.push(if place <= group.len() { ALPHABET[usize::from(digit)] } else { b'=' });
+        for (index, digit) in digits.into_iter().enumerate() {
+            out.push(if index <= group.len() { ALPHABET[usize::from(digit)] } else { b'=' });
         }
     }
 }

@@ -64,7 +64,7 @@ fn change(shard: &Shard, session: SessionId, now: &Arc<Principal>) -> Option<Arc
             outbox.cancel(target.tag, Cause::NotAllowed);
             touch(&mut touched, &outbox);
         }
-        shard.hand_out(state, &mut touched);
+        shard.dispatch(state, &mut touched);
         told = Some(outbox);
         drop(guard);
         flush(&touched);

@@ -122,7 +122,7 @@ impl Session {
     pub(crate) async fn see(
         &mut self,
         queue: &str,
-        behind: (u64, usize),
+        after: (u64, usize),
         with_retained: bool,
     ) -> Result<Part, Refusal> {
         let shard = Arc::clone(&self.shard);
@@ -130,7 +130,7 @@ impl Session {
             let (loaded, session) = (shard.loaded.notified(), self.id);
             let part = self.step(|engine, effects| {
                 let id = engine.queue_of(session, Operation::Consume, queue)?;
-                let seen = engine.browse((session, id), behind, with_retained, effects);
+                let seen = engine.browse((session, id), after, with_retained, effects);
                 let (messages, has_more) = seen?;
                 Ok(Part { messages, has_more, is_durable: id.is_durable() })
             })??;

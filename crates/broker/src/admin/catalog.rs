@@ -65,7 +65,7 @@ impl Session {
             return Ok((found, more.map(|id| id.0)));
         }
         // Their numbers are above all of the engine's.
-        let redrives = self.jobs.redrives.behind(after).into_iter();
+        let redrives = self.jobs.redrives.after(after).into_iter();
         found.extend(redrives.filter(|it| view.sees_in(&it.namespace, &it.queue)));
         let is_cut = found.len() > count.max(1);
         found.truncate(count.max(1));

@@ -161,7 +161,7 @@ impl Session {
         let next = if matches!(of, Some(BindTo::Queue(_))) {
             None
         } else {
-            (!self.shard.router.behind(None, 1).is_empty()).then_some(SubscriptionPlace::Lives)
+            (!self.shard.router.after(None, 1).is_empty()).then_some(SubscriptionPlace::Lives)
         };
         Ok((found.collect(), more.map(SubscriptionPlace::Queue).or(next)))
     }
@@ -172,7 +172,7 @@ impl Session {
         after: Option<LiveId>,
         count: usize,
     ) -> Result<(Vec<Found>, Option<SubscriptionPlace>), Refusal> {
-        let looked_at = self.shard.router.behind(after, LOOKED_AT_MAX);
+        let looked_at = self.shard.router.after(after, LOOKED_AT_MAX);
         let state = self.shard.lock();
         let of = of.map(|of| state.engine.target_of(self.id, of)).transpose()?;
         let mut found = Vec::new();

@@ -244,7 +244,7 @@ impl SubscriptionReport {
     fn is_busy(&self) -> bool {
         match &self.listening {
             Listening::Queue(queue) => {
-                let bytes = queue.credit_bytes.is_some_and(|most| queue.open_bytes >= most);
+                let bytes = queue.credit_bytes.is_some_and(|max| queue.open_bytes >= max);
                 queue.open >= queue.credit || bytes
             }
             Listening::Live(..) => false,

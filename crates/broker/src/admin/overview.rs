@@ -280,8 +280,8 @@ pub struct History {
 }
 
 impl History {
-    fn new(step: Duration, (points, end_ms): (Vec<Point>, u64), most: usize) -> Self {
-        let missing = std::iter::repeat_n(None, most.saturating_sub(points.len()));
+    fn new(step: Duration, (points, end_ms): (Vec<Point>, u64), max: usize) -> Self {
+        let missing = std::iter::repeat_n(None, max.saturating_sub(points.len()));
         let points = missing.chain(points.into_iter().map(Some)).collect();
         Self { step_ms: u64::try_from(step.as_millis()).unwrap_or(u64::MAX), end_ms, points }
     }

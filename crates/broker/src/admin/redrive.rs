@@ -138,11 +138,11 @@ impl Session {
     async fn deaths_in(
         &mut self,
         queue: &str,
-        most: usize,
+        max: usize,
     ) -> Result<(Vec<(u64, Arc<LastDeath>)>, bool), Refusal> {
         let (mut found, mut after, mut looked_at) = (Vec::new(), 0, 0);
-        while looked_at < most {
-            let part = self.see(queue, (after, STEP.min(most - looked_at)), false).await?;
+        while looked_at < max {
+            let part = self.see(queue, (after, STEP.min(max - looked_at)), false).await?;
             let Some(last) = part.messages.last() else { break };
             (after, looked_at) = (last.seq, looked_at + part.messages.len());
             let has_more = part.has_more;
@@ -151,7 +151,7 @@ impl Session {
                 return Ok((found, false));
             }
         }
-        Ok((found, looked_at >= most))
+        Ok((found, looked_at >= max))
     }
 
     /// The same of those that are named.

@@ -92,14 +92,14 @@ impl Pipe {
     }
 
     /// Adds the next deliveries whose bodies are to be read from disk.
-    pub(crate) fn wanted(&self, (most, bytes_max): (usize, usize), wanted: &mut Vec<Delivery>) {
+    pub(crate) fn wanted(&self, (max, bytes_max): (usize, usize), wanted: &mut Vec<Delivery>) {
         // Consecutive runs are read together, however small each of them is.
         let is_cold = |item: &&Item| matches!(item, Item::Run(_, Source::Disk, _));
         let counts = self.waiting.items.iter().take_while(is_cold).map(|item| match item {
             Item::Run(_, _, count) => *count,
             _ => 0,
         });
-        let count = counts.sum::<usize>().min(most);
+        let count = counts.sum::<usize>().min(max);
         let mut bytes = 0;
         for placed in self.waiting.deliveries.iter().take(count) {
             bytes += placed.delivery.size as usize;

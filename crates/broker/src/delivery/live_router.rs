@@ -178,11 +178,11 @@ impl Router {
         self.counters.raise_all();
     }
 
-    /// The next subscriptions behind one, at most `most`.
-    pub(crate) fn behind(&self, after: Option<LiveId>, most: usize) -> Vec<ListedLive> {
+    /// The next subscriptions behind one, at most `max`.
+    pub(crate) fn after(&self, after: Option<LiveId>, max: usize) -> Vec<ListedLive> {
         let first = after.map_or(Bound::Unbounded, Bound::Excluded);
         let lists = self.lists.read().unwrap_or_else(PoisonError::into_inner);
-        let next = lists.order.range((first, Bound::Unbounded)).take(most);
+        let next = lists.order.range((first, Bound::Unbounded)).take(max);
         next.filter_map(|id| {
             let (place, target) = lists.targets.get(id)?;
             let (exchange, key) = (place.exchange, Key::clone(&place.key));

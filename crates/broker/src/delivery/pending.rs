@@ -6,7 +6,7 @@
 use crate::alarm::{Alarm, AlarmSet};
 use crate::delivery::body::{Placed, Source};
 use crate::delivery::outlet::Tag;
-use crate::message::confirm::Level;
+use crate::message::confirm::ConfirmLevel;
 use courant_engine::{Cause, Refusal};
 use courant_storage::Ticket;
 use std::collections::VecDeque;
@@ -58,7 +58,7 @@ impl Queue {
 #[derive(Debug)]
 pub(crate) struct Span {
     pub(crate) after: Ticket,
-    pub(crate) level: Level,
+    pub(crate) level: ConfirmLevel,
     pub(crate) bytes: usize,
 }
 
@@ -76,11 +76,11 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    pub(crate) fn reached(&self, after: Ticket, level: Level) -> bool {
+    pub(crate) fn reached(&self, after: Ticket, level: ConfirmLevel) -> bool {
         match level {
-            Level::Memory => true,
-            Level::Written => self.written.max(self.committed) >= after,
-            Level::Committed => self.committed >= after,
+            ConfirmLevel::Memory => true,
+            ConfirmLevel::Written => self.written.max(self.committed) >= after,
+            ConfirmLevel::Committed => self.committed >= after,
         }
     }
 

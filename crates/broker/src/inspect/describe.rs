@@ -77,7 +77,7 @@ fn describe(record: &Record<'_>, fields: &mut Vec<(&'static str, String)>) {
         Record::ExchangeDeclared { id, namespace, name, spec } => {
             field("exchange", &id.0);
             field("namespace", &namespace.0);
-            field("type", &spec.kind.word());
+            field("type", &spec.kind.as_str());
             field("name", &name);
             describe_exchange(&spec, &mut field);
         }
@@ -100,7 +100,7 @@ fn describe(record: &Record<'_>, fields: &mut Vec<(&'static str, String)>) {
         Record::QueueDeleted { id } => field("queue", &id.0),
         Record::WorkerBegun { id, kind, queue, below } => {
             field("worker", &id.0);
-            field("work", &kind.word());
+            field("work", &kind.as_str());
             field("queue", &queue.0);
             field("below", &below);
         }
@@ -166,13 +166,13 @@ fn describe_messages(
             }
             if let Some(origin) = origin {
                 field("moved-from", &format!("{}:{}", origin.queue.0, origin.seq));
-                field("cause", &origin.cause.word());
+                field("cause", &origin.cause.as_str());
             }
             field("queues", &list(targets.iter().map(|queue| queue.0.to_string())));
         }
         Record::Settled { queue, cause, ranges } => {
             field("queue", &queue.0);
-            field("cause", &cause.word());
+            field("cause", &cause.as_str());
             field("messages", &list(ranges.iter().map(range)));
         }
         Record::Acked { each } => {
@@ -181,7 +181,7 @@ fn describe_messages(
         }
         Record::Returned { queue, cause, time_ms, messages, .. } => {
             field("queue", &queue.0);
-            field("cause", &cause.map_or("unknown", ReturnCause::word));
+            field("cause", &cause.map_or("unknown", ReturnCause::as_str));
             field("time-ms", &time_ms);
             field("attempts", &list(messages.iter().map(returned)));
         }

@@ -22,8 +22,8 @@ struct Found {
 }
 
 /// Returns true if so much is too much, now that it was or was not.
-pub(crate) fn is_above(was: bool, used: u64, most: u64) -> bool {
-    if was { used >= most - most / 10 } else { used > most }
+pub(crate) fn is_above(was: bool, used: u64, max: u64) -> bool {
+    if was { used >= max - max / 10 } else { used > max }
 }
 
 /// Returns true if so little is too little, now that it was or was not.
@@ -84,12 +84,12 @@ impl Watch {
     /// Turns the alarms on and off, and returns those that are on.
     fn judge(&self, before: AlarmSet, found: Found) -> AlarmSet {
         let alarms = &self.shard.alarms;
-        let most = alarms.memory_max_bytes();
+        let max = alarms.memory_max_bytes();
         let least = alarms.disk_free_min_bytes();
         let is_short = is_below(alarms.is_disk_short(), found.free_bytes, least);
         let mut now = AlarmSet::default();
         let was_above = before.has(Alarm::Memory);
-        now.set(Alarm::Memory, is_above(was_above, found.used_bytes, most));
+        now.set(Alarm::Memory, is_above(was_above, found.used_bytes, max));
         now.set(Alarm::Disk, is_short || found.is_full);
         alarms.store(now, is_short);
         now

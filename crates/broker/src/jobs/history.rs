@@ -28,9 +28,9 @@ pub struct Point {
 pub(crate) struct History(VecDeque<[u16; 5]>);
 
 impl History {
-    /// Adds a point; of more than `most` the oldest goes.
-    pub(crate) fn push(&mut self, point: Point, most: usize) {
-        while self.0.len() >= most {
+    /// Adds a point; of more than `max` the oldest goes.
+    pub(crate) fn push(&mut self, point: Point, max: usize) {
+        while self.0.len() >= max {
             self.0.pop_front();
         }
         let Point { published, delivered, settled, waiting, bytes } = point;

@@ -49,7 +49,7 @@ impl Redrives {
     }
 
     /// Those behind a number, in order.
-    pub(crate) fn behind(&self, after: Option<u32>) -> Vec<WorkerReport> {
+    pub(crate) fn after(&self, after: Option<u32>) -> Vec<WorkerReport> {
         let first = after.map_or(0, |after| after.saturating_add(1));
         self.lock().running.range(first..).map(|(_, report)| report.clone()).collect()
     }

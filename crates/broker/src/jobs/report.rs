@@ -23,7 +23,7 @@ impl From<Progress> for WorkerReport {
     fn from(worker: Progress) -> Self {
         Self {
             id: worker.id.0,
-            kind: worker.kind.word(),
+            kind: worker.kind.as_str(),
             namespace: worker.namespace.to_string(),
             queue: worker.queue.to_string(),
             done: worker.done,

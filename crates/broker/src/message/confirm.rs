@@ -2,9 +2,9 @@
 
 use courant_engine::MessageId;
 
-/// How far a message has come when it is confirmed. A higher level includes the lower ones.
+/// How durable a message is when it is confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Level {
+pub enum ConfirmLevel {
     /// The broker has it in memory.
     Memory,
     /// The operating system has it.
@@ -13,14 +13,20 @@ pub enum Level {
     Committed,
 }
 
-impl Level {
+impl ConfirmLevel {
     /// The word for it.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Memory => "memory",
             Self::Written => "written",
             Self::Committed => "committed",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 
@@ -30,7 +36,7 @@ pub struct Confirm {
     /// The message.
     pub id: MessageId,
     /// How far it has come.
-    pub level: Level,
+    pub level: ConfirmLevel,
     /// How many queues it reached.
     pub queues: u32,
 }

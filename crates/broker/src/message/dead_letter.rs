@@ -73,7 +73,7 @@ struct Hop {
 impl Hop {
     /// Returns true if a consumer brought it about.
     fn is_judged(&self) -> bool {
-        [Cause::Rejected, Cause::MaxAttempts].iter().any(|cause| cause.word() == self.cause)
+        [Cause::Rejected, Cause::MaxAttempts].iter().any(|cause| cause.as_str() == self.cause)
     }
 }
 
@@ -114,7 +114,7 @@ impl<'a> Letter<'a> {
     pub(crate) fn note(&self, leaving: &Leaving, death: &Death, error: &str) -> Note {
         let mut hops: Vec<Hop> =
             self.text(HOPS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-        let (queue, cause) = (death.queue.to_string(), leaving.cause.word().to_owned());
+        let (queue, cause) = (death.queue.to_string(), leaving.cause.as_str().to_owned());
         let known = hops.iter().position(|hop| hop.queue == queue && hop.cause == cause);
         let words = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let (exchange, key) = (words(self.envelope.exchange), words(self.envelope.key));

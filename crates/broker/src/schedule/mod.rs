@@ -8,7 +8,7 @@ pub(crate) mod calendar;
 mod thread;
 
 use crate::error::Refused;
-use crate::message::confirm::Level;
+use crate::message::confirm::ConfirmLevel;
 use crate::message::destination::{Destination, Target, name_of};
 use crate::message::envelope::{self, Envelope};
 use crate::session::Session;
@@ -48,7 +48,7 @@ impl Missed {
     pub const ALL: [Self; 3] = [Self::Once, Self::All, Self::Skip];
 
     /// The word for it in the protocols.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Once => "once",
             Self::All => "all",
@@ -56,9 +56,15 @@ impl Missed {
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
+
     /// The one that a word means.
     pub fn from_word(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|missed| missed.word() == word)
+        Self::ALL.into_iter().find(|missed| missed.as_str() == word)
     }
 }
 
@@ -405,5 +411,5 @@ fn outgoing<'a>(
     properties: &'a Properties<'a>,
     payload: &'a [u8],
 ) -> Outgoing<'a> {
-    Outgoing { to, properties, payload, level: Level::Committed, is_durable: true }
+    Outgoing { to, properties, payload, level: ConfirmLevel::Committed, is_durable: true }
 }

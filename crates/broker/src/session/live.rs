@@ -6,8 +6,8 @@
 use crate::delivery::live_router::LiveTargets;
 use crate::delivery::outlet::LiveMessage;
 use crate::session::Session;
-use crate::session::publish::{Outgoing, PublishBuffers, Published, Room};
-use crate::session::route_cache::Known;
+use crate::session::publish::{Backpressure, Outgoing, PublishBuffers, Published};
+use crate::session::route_cache::CachedRoute;
 use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
 use courant_engine::Refusal;
@@ -20,7 +20,7 @@ impl Session {
         &mut self,
         batch: &[Outgoing<'_>],
         buffers: &mut PublishBuffers,
-    ) -> Result<(), Room> {
+    ) -> Result<(), Backpressure> {
         for run in batch.chunk_by(|one, next| one.to == next.to) {
             let known = run.first().and_then(|first| self.known.get_mut(first.to.0 as usize));
             let Some(known) = known else { continue };
@@ -36,7 +36,7 @@ impl Session {
                 }
             }
         }
-        if buffers.lagging.is_some() { Err(Room) } else { Ok(()) }
+        if buffers.lagging.is_some() { Err(Backpressure) } else { Ok(()) }
     }
 
     /// Gives the admitted messages to live subscribers, and notes which of them reached nobody.
@@ -90,7 +90,7 @@ impl Session {
 }
 
 /// Finds the live subscribers of a destination again if some came or went.
-fn refresh_live(known: &mut Known, shard: &Shard) {
+fn refresh_live(known: &mut CachedRoute, shard: &Shard) {
     let Ok(route) = &known.route else {
         known.live = Arc::default();
         return;

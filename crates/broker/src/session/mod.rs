@@ -6,6 +6,7 @@
 pub(crate) mod backpressure;
 pub(crate) mod claim;
 pub(crate) mod dedup;
+mod deprecated;
 pub(crate) mod in_flight;
 pub(crate) mod live;
 pub(crate) mod publish;
@@ -22,7 +23,7 @@ use crate::delivery::outlet::Tag;
 use crate::jobs::Jobs;
 use crate::limits::SHARD;
 use crate::memory::account::Account;
-use crate::message::confirm::Level;
+use crate::message::confirm::ConfirmLevel;
 use crate::message::destination::{Destination, Target};
 use crate::message::envelope;
 use crate::shard::state::State;
@@ -37,7 +38,7 @@ use courant_engine::{
 use courant_storage::{Purpose, Ticket, Urgency};
 use in_flight::Flight;
 use publish::{DestinationId, PublishBuffers};
-use route_cache::{Destinations, Known};
+use route_cache::{CachedRoute, Destinations};
 use std::collections::HashMap;
 use std::sync::Arc;
 use subscribe::Held;
@@ -128,13 +129,13 @@ impl Session {
 
     /// Lets the session do anything with queues of that name, or whose names begin with it and `/`:
     /// they are its client's own, whatever that one may do besides.
-    pub fn give_name(&mut self, name: &str) {
-        self.shard.lock().engine.give_name(self.id, name);
+    pub fn grant_prefix(&mut self, name: &str) {
+        self.shard.lock().engine.grant_prefix(self.id, name);
     }
 
     /// The name of the queue, topic or exchange that a destination is.
     pub fn name_of(&self, to: DestinationId) -> &str {
-        self.known.get(to.0 as usize).map_or("", Known::name)
+        self.known.get(to.0 as usize).map_or("", CachedRoute::name)
     }
 
     /// Refused if the session may not publish there, whether anybody listens or not.
@@ -327,7 +328,7 @@ impl Session {
 
     /// The same, each with a text that says why. It goes with a message that comes back or becomes
     /// a dead letter; what is longer than 512 bytes is cut off.
-    pub fn settle_saying(
+    pub fn settle_with_reason(
         &mut self,
         verdicts: &[(Selector, Verdict, &str)],
         results: &mut Vec<Result<u32, Refusal>>,
@@ -354,18 +355,19 @@ impl Session {
                 let verdict = said.0;
                 let state = &mut *guard;
                 let (engine, effects) = (&mut state.engine, &mut state.effects);
-                let mut result = engine.settle_saying(self.id, selector, said, now_ms, effects);
+                let mut result =
+                    engine.settle_with_reason(self.id, selector, said, now_ms, effects);
                 // All up to one go in steps, between which others get the shard.
                 while let (Selector::UpTo(handle), Ok(count)) = (selector, result)
                     && !matches!(verdict, Verdict::Extend(_))
                     && guard.engine.is_open(handle)
                 {
-                    shard.hand_out(&mut guard, &mut self.touched);
+                    shard.dispatch(&mut guard, &mut self.touched);
                     drop(guard);
                     guard = shard.lock();
                     let state = &mut *guard;
                     let (engine, effects) = (&mut state.engine, &mut state.effects);
-                    let more = engine.settle_saying(self.id, selector, said, now_ms, effects);
+                    let more = engine.settle_with_reason(self.id, selector, said, now_ms, effects);
                     result = more.map(|more| count + more).or(Ok(count));
                     if more.is_err() {
                         break;
@@ -378,7 +380,7 @@ impl Session {
                 }
                 results.push(result);
             }
-            shard.hand_out(&mut guard, &mut self.touched);
+            shard.dispatch(&mut guard, &mut self.touched);
         }
         Stats::add(&shard.stats.settled, settled);
         self.outbox.note_done(0, settled);
@@ -418,9 +420,9 @@ impl Session {
     /// Closes the session if more is held for its connection than may be: `carried` bytes that the
     /// door read and that could not be done yet, what is on its way into the log, and what is on
     /// its way to the client. Says whether it was closed.
-    pub fn look_at_memory(&mut self, carried: usize) -> bool {
+    pub fn enforce_memory_limit(&mut self, carried: usize) -> bool {
         let more = self.flight.bytes().saturating_add(carried);
-        self.shard.look_at_memory(&self.outbox, more)
+        self.shard.enforce_memory_limit(&self.outbox, more)
     }
 
     /// Counts the connection as one that is closed because it says nothing.
@@ -429,8 +431,8 @@ impl Session {
     }
 
     /// Waits until a ticket of this session is committed.
-    pub async fn committed(&self, ticket: Ticket) -> Result<Level, Refusal> {
-        self.outbox.committed(ticket).await.map(|()| Level::Committed)
+    pub async fn committed(&self, ticket: Ticket) -> Result<ConfirmLevel, Refusal> {
+        self.outbox.committed(ticket).await.map(|()| ConfirmLevel::Committed)
     }
 
     /// Waits until all that this session published is committed, so that it can be seen.
@@ -439,7 +441,7 @@ impl Session {
     }
 
     /// Waits until a ticket of this session has reached a level.
-    pub async fn reached(&self, ticket: Ticket, level: Level) -> Result<(), Refusal> {
+    pub async fn reached(&self, ticket: Ticket, level: ConfirmLevel) -> Result<(), Refusal> {
         self.outbox.reached(ticket, level).await
     }
 
@@ -494,7 +496,7 @@ impl Session {
             if !more {
                 state.leave(self.id);
             }
-            self.shard.hand_out(state, &mut touched);
+            self.shard.dispatch(state, &mut touched);
             self.shard.flush_settles(state);
         }
         flush(&touched);

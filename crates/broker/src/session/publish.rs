@@ -4,13 +4,13 @@ use crate::clock;
 use crate::delivery::outbox::Outbox;
 use crate::log::codec::{self, Form};
 use crate::message::admission::{conditions_of, size_of_message};
-use crate::message::confirm::Level;
+use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;
 use crate::session::backpressure::Hold;
 use crate::session::dedup::{self, Sent};
-use crate::session::route_cache::Known;
-use crate::session::transaction::{Undone, With};
+use crate::session::route_cache::CachedRoute;
+use crate::session::transaction::{TransactionError, With};
 use crate::shard::Shard;
 use crate::shard::state::State;
 use crate::stats::Stats;
@@ -39,9 +39,10 @@ pub struct Outgoing<'a> {
     /// Its payload.
     pub payload: &'a [u8],
     /// How far it must have come before it is confirmed, where it goes into a durable queue.
-    pub level: Level,
+    pub level: ConfirmLevel,
     /// Whether its publisher wants to know that it is on disk. If not it is confirmed at once: as
-    /// [`Level::Memory`], whatever `level` says. Durable queues keep it in the log all the same.
+    /// [`ConfirmLevel::Memory`], whatever `level` says. Durable queues keep it in the log all the
+    /// same.
     pub is_durable: bool,
 }
 
@@ -51,7 +52,7 @@ pub struct Published {
     /// Its id; `None` if nobody asked and no queue needed one.
     pub id: Option<MessageId>,
     /// The level it is confirmed at, once `after` has reached it.
-    pub level: Level,
+    pub level: ConfirmLevel,
     /// How many queues it reached.
     pub queues: u32,
     /// Whether it reached nobody: no queue, and no live subscriber.
@@ -67,7 +68,7 @@ pub struct Published {
 /// the batch only so much was done as there are [`Session::outcomes`]. Wait with
 /// [`Session::room`], then publish the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room;
+pub struct Backpressure;
 
 /// Room that is reused from batch to batch.
 #[derive(Debug, Default)]
@@ -93,7 +94,7 @@ pub(crate) struct PublishBuffers {
     /// What goes into the log together with the batch.
     pub(crate) with: Option<With>,
     /// Why nothing of all that was done.
-    pub(crate) undone: Option<Undone>,
+    pub(crate) undone: Option<TransactionError>,
     /// The live subscriber that the batch waits for.
     pub(crate) lagging: Option<Arc<Outbox>>,
 }
@@ -112,7 +113,7 @@ impl Session {
 
     /// Publishes a batch, in order. The outcomes are in [`Session::outcomes`], one a message.
     /// With `wants_ids` each message that was admitted has an id.
-    pub fn publish(&mut self, batch: &[Outgoing<'_>], wants_ids: bool) -> Result<(), Room> {
+    pub fn publish(&mut self, batch: &[Outgoing<'_>], wants_ids: bool) -> Result<(), Backpressure> {
         let mut buffers = std::mem::take(&mut self.buffers);
         buffers.outcomes.clear();
         buffers.is_held = false;
@@ -146,7 +147,7 @@ impl Session {
         let is_held = buffers.is_held;
         self.buffers = buffers;
         self.flush_touched();
-        if is_held { Err(Room) } else { done }
+        if is_held { Err(Backpressure) } else { done }
     }
 
     /// Tells the client of alarms that came on or went off, ahead of the replies to its batch. The
@@ -214,7 +215,7 @@ impl Session {
         &mut self,
         batch: &[Outgoing<'_>],
         buffers: &mut PublishBuffers,
-    ) -> Result<(), Room> {
+    ) -> Result<(), Backpressure> {
         self.find_live(batch, buffers)?;
         buffers.outcomes.extend(batch.iter().map(|message| {
             let known = self.known.get(message.to.0 as usize);
@@ -222,7 +223,7 @@ impl Session {
             if size_of_message(envelope, message.payload.len()).is_err() {
                 return Err(Refusal::MessageTooLarge);
             }
-            let level = Level::Memory;
+            let level = ConfirmLevel::Memory;
             Ok(Published { id: None, queues: 0, ..Published::new(level) })
         }));
         Ok(())
@@ -232,7 +233,7 @@ impl Session {
         &mut self,
         batch: &[Outgoing<'_>],
         buffers: &mut PublishBuffers,
-    ) -> Result<(), Room> {
+    ) -> Result<(), Backpressure> {
         let shard = Arc::clone(&self.shard);
         let Ok(mut guard) = shard.lock_intact() else {
             buffers.outcomes.extend(batch.iter().map(|_| Err(Refusal::LogPoisoned)));
@@ -250,7 +251,7 @@ impl Session {
         self.waits_for = bytes.and_then(|more| self.flight.has_to_land(more, flight_bytes_max));
         if self.waits_for.is_some() {
             self.hold = None;
-            return Err(Room);
+            return Err(Backpressure);
         }
         let (stamp, mut transient) = (shard.clock.now_ms(), None);
         (buffers.copies, buffers.is_used_up) = (0, shard.memory_bounds.is_used_up(&self.account));
@@ -274,7 +275,7 @@ impl Session {
                 Ok(ticket) => Some(ticket),
                 Err(Refusal::TooManyInFlight) => {
                     self.hold = None;
-                    return Err(Room);
+                    return Err(Backpressure);
                 }
                 // What needs no log goes on.
                 Err(Refusal::DiskFull) if !is_together => {
@@ -298,7 +299,7 @@ impl Session {
         if let Some(open) = transient {
             self.keep(state, open, buffers.copies);
         }
-        shard.hand_out(state, &mut self.touched);
+        shard.dispatch(state, &mut self.touched);
         Ok(())
     }
 
@@ -349,10 +350,10 @@ impl Session {
         let mut wants_written = false;
         for (outcome, message) in buffers.outcomes.iter_mut().zip(batch) {
             if let Ok(published) = outcome
-                && published.level > Level::Memory
+                && published.level > ConfirmLevel::Memory
             {
                 published.after = Some(ticket);
-                wants_written |= message.level == Level::Written;
+                wants_written |= message.level == ConfirmLevel::Written;
             }
         }
         state.wait(ticket, &self.outbox);
@@ -381,7 +382,7 @@ type Sinks<'a> = (u64, Option<&'a mut OpenBatch>, &'a mut Option<OpenBatch>);
 fn admit_all(
     shard: &Shard,
     state: &mut State,
-    known: &[Known],
+    known: &[CachedRoute],
     batch: &[Outgoing<'_>],
     (stamp, mut log, transient): Sinks<'_>,
     buffers: &mut PublishBuffers,
@@ -416,7 +417,7 @@ fn admit_all(
 fn admit_one(
     shard: &Shard,
     state: &mut State,
-    (known, route): (&Known, &Route),
+    (known, route): (&CachedRoute, &Route),
     message: &Outgoing<'_>,
     (stamp, log, transient): Sinks<'_>,
     buffers: &mut PublishBuffers,
@@ -444,7 +445,7 @@ fn admit_one(
         Some(Sent::First(key)) => Some(key),
         Some(Sent::Again(seq)) => {
             Stats::add(&shard.stats.deduplicated, 1);
-            let level = if is_logged { message.level } else { Level::Memory };
+            let level = if is_logged { message.level } else { ConfirmLevel::Memory };
             return Ok(Published { is_duplicate: true, ..published(shard, route, seq, level) });
         }
         None => None,
@@ -459,7 +460,7 @@ fn admit_one(
         envelope::put_envelope(out, envelope, !message.is_durable);
         out.extend_from_slice(message.payload);
     };
-    let mut level = Level::Memory;
+    let mut level = ConfirmLevel::Memory;
     let mut log = log;
     if is_logged && let Some(log) = &mut log {
         shard.put_message(log, seq, (route, &conditions, None), write_body);
@@ -504,20 +505,20 @@ fn check_place(
 }
 
 /// What its publisher hears of a message that went this way.
-fn published(shard: &Shard, route: &Route, seq: u64, level: Level) -> Published {
+fn published(shard: &Shard, route: &Route, seq: u64, level: ConfirmLevel) -> Published {
     let queues = u32::try_from(route.reach()).unwrap_or(u32::MAX);
     let id = Some(MessageId { shard: shard.number, seq });
     Published { id, queues, ..Published::new(level) }
 }
 
 impl Published {
-    fn new(level: Level) -> Self {
+    fn new(level: ConfirmLevel) -> Self {
         let (is_unroutable, is_duplicate) = (false, false);
         Self { id: None, level, queues: 0, is_unroutable, after: None, is_duplicate }
     }
 }
 
-impl Known {
+impl CachedRoute {
     /// Returns true if the route has to be found for each message.
     pub(crate) fn needs_headers(&self) -> bool {
         self.route.as_ref().is_ok_and(|route| route.needs_headers)

@@ -1,6 +1,7 @@
 //! Receives a batch of messages in one call, for consumers that poll.
 //!
-//! The call holds a short-lived subscription, so it takes its turn with the queue's other consumers.
+//! The call holds a short-lived subscription, so it takes its turn with the queue's other
+//! consumers.
 
 use super::Session;
 use super::claim::Claimed;

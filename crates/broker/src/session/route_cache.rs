@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A destination that a session looked up, and where its messages go.
-pub(crate) struct Known {
+pub(crate) struct CachedRoute {
     kind: Kind,
-    pub(crate) text: Text,
+    pub(crate) text: RouteKey,
     /// Where its messages go besides.
     others: Box<[(Kind, Box<[u8]>)]>,
     /// What the route hangs on.
@@ -37,13 +37,13 @@ pub(crate) struct Known {
 /// Exchange, key, and the envelope of a message without properties. They stand together: who
 /// publishes to thousands of destinations waits for the memory of each.
 #[derive(Clone)]
-pub(crate) struct Text {
+pub(crate) struct RouteKey {
     bytes: Arc<[u8]>,
     /// Where the key begins, and where it ends.
     key: (usize, usize),
 }
 
-impl Text {
+impl RouteKey {
     fn new(exchange: &[u8], key: &[u8], publisher: &[u8]) -> Self {
         let mut bytes = [exchange, key].concat();
         let ends = (exchange.len(), bytes.len());
@@ -83,11 +83,11 @@ enum Kind {
 /// Kind, exchange and key.
 type Named<'a> = (Kind, &'a [u8], &'a [u8]);
 
-impl Known {
+impl CachedRoute {
     fn new((kind, exchange, key): Named<'_>, publisher: &[u8]) -> Self {
         Self {
             kind,
-            text: Text::new(exchange, key, publisher),
+            text: RouteKey::new(exchange, key, publisher),
             others: Box::default(),
             slots: Slots::default(),
             version: u64::MAX,
@@ -159,7 +159,7 @@ impl Known {
 
 /// All that a session remembers, by their numbers.
 pub(crate) struct Destinations {
-    all: Vec<Known>,
+    all: Vec<CachedRoute>,
     /// Who publishes there; see [`envelope::publisher`].
     publisher: Vec<u8>,
     names: HashTable<u32>,
@@ -199,7 +199,7 @@ impl Destinations {
             return DestinationId(*number);
         }
         let number = u32::try_from(all.len()).unwrap_or(u32::MAX);
-        all.push(Known::new(named, publisher));
+        all.push(CachedRoute::new(named, publisher));
         names.insert_unique(hash, number, |number| {
             all.get(*number as usize).map_or(0, |known| hasher.hash_one(known.named()))
         });
@@ -211,19 +211,20 @@ impl Destinations {
         let first = keys.first().copied().unwrap_or_default();
         let others = keys.get(1..).unwrap_or_default();
         let kind = if exchange.is_empty() { Kind::Queue } else { Kind::Exchange };
-        let mut known = Known::new((kind, exchange.as_bytes(), first), &self.publisher);
+        let mut known = CachedRoute::new((kind, exchange.as_bytes(), first), &self.publisher);
         known.others = others.iter().map(|key| (kind, Box::from(*key))).collect();
         self.push(known)
     }
 
     /// The number of an exchange with a key, and a queue beside it.
     pub(crate) fn beside(&mut self, (exchange, key): (&str, &[u8]), queue: &str) -> DestinationId {
-        let mut known = Known::new((Kind::Exchange, exchange.as_bytes(), key), &self.publisher);
+        let mut known =
+            CachedRoute::new((Kind::Exchange, exchange.as_bytes(), key), &self.publisher);
         known.others = Box::from([(Kind::Queue, Box::from(queue.as_bytes()))]);
         self.push(known)
     }
 
-    fn push(&mut self, known: Known) -> DestinationId {
+    fn push(&mut self, known: CachedRoute) -> DestinationId {
         self.all.push(known);
         DestinationId(u32::try_from(self.all.len() - 1).unwrap_or(u32::MAX))
     }
@@ -253,7 +254,7 @@ impl Destinations {
             dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let Some(last) = all.len().checked_sub(1) else { return };
         let leaves = usize::try_from(*dice >> 33).unwrap_or(0) % all.len();
-        let is_at = |place: usize| move |number: &u32| *number as usize == place;
+        let is_at = |index: usize| move |number: &u32| *number as usize == index;
         if let Ok(entry) = names.find_entry(hasher.hash_one(all[leaves].named()), is_at(leaves)) {
             entry.remove();
         }
@@ -265,15 +266,15 @@ impl Destinations {
 }
 
 impl Deref for Destinations {
-    type Target = [Known];
+    type Target = [CachedRoute];
 
-    fn deref(&self) -> &[Known] {
+    fn deref(&self) -> &[CachedRoute] {
         &self.all
     }
 }
 
 impl DerefMut for Destinations {
-    fn deref_mut(&mut self) -> &mut [Known] {
+    fn deref_mut(&mut self) -> &mut [CachedRoute] {
         &mut self.all
     }
 }

@@ -22,11 +22,11 @@ impl Session {
         messages: &[(MessageId, Option<Lease>)],
         verdict: Verdict,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        self.settle_in_saying(queue, messages, (verdict, "")).await
+        self.settle_in_with_reason(queue, messages, (verdict, "")).await
     }
 
-    /// The same with a text that says why; see [`Session::settle_saying`].
-    pub async fn settle_in_saying(
+    /// The same with a text that says why; see [`Session::settle_with_reason`].
+    pub async fn settle_in_with_reason(
         &mut self,
         queue: &str,
         messages: &[(MessageId, Option<Lease>)],
@@ -37,7 +37,7 @@ impl Session {
         let mut results = vec![Err(Refusal::NoSuchMessage); messages.len()];
         let there = messages.iter().enumerate().filter(|(_, (id, _))| id.shard == SHARD);
         let mut left: Vec<_> =
-            there.map(|(place, (id, lease))| (place, (id.seq, *lease))).collect();
+            there.map(|(index, (id, lease))| (index, (id.seq, *lease))).collect();
         loop {
             let loaded = shard.loaded.notified();
             let wanted: Vec<_> = left.iter().map(|(_, message)| *message).collect();
@@ -48,9 +48,9 @@ impl Session {
                 state.engine.settle_in((self.id, id), &wanted, said, effects)
             })?;
             let mut settled = settled?.into_iter();
-            left.retain(|(place, _)| match settled.next().flatten() {
+            left.retain(|(index, _)| match settled.next().flatten() {
                 Some(result) => {
-                    results[*place] = result;
+                    results[*index] = result;
                     false
                 }
                 None => true,

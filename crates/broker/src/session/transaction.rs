@@ -4,7 +4,7 @@
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
-use crate::session::publish::{Outgoing, PublishBuffers, Room};
+use crate::session::publish::{Backpressure, Outgoing, PublishBuffers};
 use crate::shard::Shard;
 use crate::shard::state::State;
 use crate::stats::Stats;
@@ -29,9 +29,9 @@ pub(crate) enum With {
     Run(Run),
 }
 
-/// Why nothing was done of what was to be done together.
+/// The reason why a transaction was rejected. None of its operations took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Undone {
+pub struct TransactionError {
     /// What was refused: the place of a message, or of a verdict behind all messages.
     pub place: usize,
     /// Why.
@@ -47,7 +47,7 @@ impl Session {
         &mut self,
         batch: &[Outgoing<'_>],
         verdicts: &[(Selector, Verdict)],
-    ) -> Result<(), Undone> {
+    ) -> Result<(), TransactionError> {
         self.commit_with(batch, With::Settles(verdicts.to_vec())).await
     }
 
@@ -58,17 +58,21 @@ impl Session {
         batch: &[Outgoing<'_>],
         queue: &str,
         verdicts: &[(Handle, Verdict)],
-    ) -> Result<(), Undone> {
-        let undone = |refusal| Undone { place: batch.len(), refusal };
+    ) -> Result<(), TransactionError> {
+        let undone = |refusal| TransactionError { place: batch.len(), refusal };
         let id = self.shard.lock().engine.queue_of(self.id, Operation::Consume, queue);
         let id = id.map_err(undone)?;
         self.commit_with(batch, With::SettlesIn(id, verdicts.to_vec())).await
     }
 
-    async fn commit_with(&mut self, batch: &[Outgoing<'_>], with: With) -> Result<(), Undone> {
+    async fn commit_with(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        with: With,
+    ) -> Result<(), TransactionError> {
         self.publish_with(batch, with).await?;
         let committed = self.outbox().clone().committed(self.last_ticket).await;
-        committed.map_err(|refusal| Undone { place: 0, refusal })
+        committed.map_err(|refusal| TransactionError { place: 0, refusal })
     }
 
     /// Publishes a batch and writes what goes with it, or does nothing of that.
@@ -76,13 +80,13 @@ impl Session {
         &mut self,
         batch: &[Outgoing<'_>],
         with: With,
-    ) -> Result<(), Undone> {
+    ) -> Result<(), TransactionError> {
         loop {
             if let Ok(done) = self.publish_at_once(batch, with.clone()) {
                 return done;
             }
             let room = tokio::time::timeout(PATIENCE, self.room()).await;
-            room.map_err(|_| Undone { place: 0, refusal: Refusal::TooManyInFlight })?;
+            room.map_err(|_| TransactionError { place: 0, refusal: Refusal::TooManyInFlight })?;
         }
     }
 
@@ -91,7 +95,7 @@ impl Session {
         &mut self,
         batch: &[Outgoing<'_>],
         with: With,
-    ) -> Result<Result<(), Undone>, Room> {
+    ) -> Result<Result<(), TransactionError>, Backpressure> {
         self.buffers.with = Some(with);
         self.buffers.undone = None;
         let published = self.publish(batch, true);
@@ -102,7 +106,7 @@ impl Session {
             None if is_undone => {
                 // It was refused as a whole.
                 let refusal = self.outcomes().iter().find_map(|outcome| outcome.err());
-                Err(Undone { place: 0, refusal: refusal.unwrap_or(Refusal::Closing) })
+                Err(TransactionError { place: 0, refusal: refusal.unwrap_or(Refusal::Closing) })
             }
             None => Ok(()),
         })
@@ -119,7 +123,7 @@ impl Session {
     ) -> bool {
         let mut noted = Vec::new();
         let checked = if self.shard.alarms.is_disk_short() {
-            Err(Undone { place: 0, refusal: Refusal::DiskFull })
+            Err(TransactionError { place: 0, refusal: Refusal::DiskFull })
         } else {
             self.check_messages(state, now_ms, (batch, buffers), &mut noted)
         };
@@ -147,7 +151,7 @@ impl Session {
                 }
                 _ => Ok(0),
             };
-            let undone = |(nth, refusal)| Undone { place: batch.len() + nth, refusal };
+            let undone = |(nth, refusal)| TransactionError { place: batch.len() + nth, refusal };
             settles.map(drop).map_err(undone)
         });
         if let Err(undone) = checked {
@@ -163,10 +167,10 @@ impl Session {
         now_ms: u64,
         (batch, buffers): (&[Outgoing<'_>], &PublishBuffers),
         noted: &mut Vec<(u32, Vec<u8>)>,
-    ) -> Result<(), Undone> {
+    ) -> Result<(), TransactionError> {
         let mut routes = buffers.routes.iter();
         for (place, message) in batch.iter().enumerate() {
-            let undone = |refusal| Undone { place, refusal };
+            let undone = |refusal| TransactionError { place, refusal };
             let known = self.known.get(message.to.0 as usize);
             let known = known.ok_or(undone(Refusal::NoSuchQueue))?;
             let own = if known.needs_headers() { routes.next() } else { None };

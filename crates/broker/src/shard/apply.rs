@@ -50,7 +50,7 @@ impl Shard {
                 is_done = next.last().is_none_or(Option::is_none);
                 left = left.saturating_sub(records.sum());
             }
-            self.hand_out(state, touched);
+            self.dispatch(state, touched);
         }
         Stats::add(&self.stats.batches_committed, 1);
         Ok(())

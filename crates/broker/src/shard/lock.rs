@@ -74,7 +74,7 @@ impl Shard {
         let result = {
             let mut state = self.lock_intact()?;
             let result = change(&mut state);
-            self.hand_out(&mut state, touched);
+            self.dispatch(&mut state, touched);
             result
         };
         flush(touched);

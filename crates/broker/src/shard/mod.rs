@@ -28,7 +28,7 @@ use crate::delivery::route_versions::Counters;
 use crate::limits::LIVE_WAIT_MS;
 use crate::log::codec::{self, Form};
 use crate::memory::account::MemoryBounds;
-use crate::message::confirm::Level;
+use crate::message::confirm::ConfirmLevel;
 use crate::options::quota::Limits;
 use crate::shard::state::State;
 use crate::stats::Stats;
@@ -233,11 +233,11 @@ impl Shard {
             && *ticket <= up_to
         {
             if let Some((ticket, outbox)) = state.waiting.pop_front() {
-                outbox.note(ticket, Level::Committed);
+                outbox.note(ticket, ConfirmLevel::Committed);
                 touch(touched, &outbox);
             }
         }
-        self.hand_out(state, touched);
+        self.dispatch(state, touched);
     }
 
     /// Notes that everything up to the ticket was written.
@@ -247,7 +247,7 @@ impl Shard {
             && *ticket <= up_to
         {
             if let Some((ticket, outbox)) = state.waiting_written.pop_front() {
-                outbox.note(ticket, Level::Written);
+                outbox.note(ticket, ConfirmLevel::Written);
                 touch(touched, &outbox);
             }
         }
@@ -255,7 +255,7 @@ impl Shard {
 
     /// Moves ready messages into outboxes and publishes route changes. Call it last before
     /// releasing the lock, or use [`Self::update`], which does that.
-    pub(crate) fn hand_out(&self, state: &mut State, touched: &mut Touched) {
+    pub(crate) fn dispatch(&self, state: &mut State, touched: &mut Touched) {
         if self.has_panicked() {
             return;
         }
@@ -266,7 +266,7 @@ impl Shard {
         }
         loop {
             let more = state.engine.dispatch(now_ms, &mut state.effects);
-            let more = more || state.engine.shed(now_ms, &mut state.effects);
+            let more = more || state.engine.drop_overflow(now_ms, &mut state.effects);
             state.move_effects(self, touched);
             if !more {
                 break;
@@ -299,7 +299,7 @@ impl Shard {
 
     /// Closes a connection for which more is held than may be; `more` is what its outbox does not
     /// know of. Says whether it was.
-    pub(crate) fn look_at_memory(&self, outbox: &Outbox, more: usize) -> bool {
+    pub(crate) fn enforce_memory_limit(&self, outbox: &Outbox, more: usize) -> bool {
         let held = outbox.pressure().saturating_add(more);
         let is_over = held as u64 > self.memory_bounds.connection_max_bytes();
         if is_over && outbox.close(Refusal::ConnectionMemory) {
@@ -315,7 +315,7 @@ impl Shard {
             let Ok(mut guard) = self.lock_intact() else { return };
             let state = &mut *guard;
             let more = state.engine.expire(self.clock.now_ms(), &mut state.effects);
-            self.hand_out(state, &mut touched);
+            self.dispatch(state, &mut touched);
             // Expiry makes room on a full disk, so it does not wait for the pause.
             if more {
                 self.flush_settles(state);
@@ -344,7 +344,7 @@ impl Shard {
                 return false;
             }
             let more = state.engine.work(self.clock.now_ms(), &mut state.effects);
-            self.hand_out(state, &mut touched);
+            self.dispatch(state, &mut touched);
             self.flush_settles(state);
             more
         };

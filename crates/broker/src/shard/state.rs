@@ -5,7 +5,7 @@ use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
 use crate::log::codec::Scratch;
 use crate::memory::account::Accounts;
-use crate::message::confirm::Level;
+use crate::message::confirm::ConfirmLevel;
 use crate::shard::ack_batch::{AckedBatch, Pace};
 use crate::shard::receiver::Receiver;
 use crate::shard::tracer::Tracer;
@@ -145,7 +145,7 @@ impl State {
     /// Notes that an outbox waits for a ticket, which may be committed already.
     pub(crate) fn wait(&mut self, ticket: Ticket, outbox: &Arc<Outbox>) {
         if ticket <= self.applied {
-            outbox.note(ticket, Level::Committed);
+            outbox.note(ticket, ConfirmLevel::Committed);
             return;
         }
         if !self
@@ -210,7 +210,7 @@ impl State {
                 }
             }
             if outbox.is_congested() || outbox.is_closed() {
-                shard.look_at_memory(outbox, 0);
+                shard.enforce_memory_limit(outbox, 0);
                 self.engine.set_stalled(SessionId(run.session), true);
                 outbox.stall();
             }

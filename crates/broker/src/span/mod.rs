@@ -23,11 +23,17 @@ pub enum Step {
 
 impl Step {
     /// Its name.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Publish => "publish",
             Self::Deliver => "deliver",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 

@@ -27,19 +27,19 @@ impl Engine {
         let spec = self.spec_of(namespace, options)?;
         let same = |is: bool, then| if is { Ok(then) } else { Err(Refusal::DeclaredOtherwise) };
         if let Some(id) = self.find_exchange(namespace, name) {
-            let there = self.ledger.exchanges.get(&id).map(|exchange| exchange.spec);
+            let there = self.durable.exchanges.get(&id).map(|exchange| exchange.spec);
             return same(there == Some(spec), Admission::Done);
         }
         let key = (namespace, valid(name)?);
-        if let Some((_, pending)) = self.floor.pending.exchanges.get(&key) {
+        if let Some((_, pending)) = self.volatile.pending.exchanges.get(&key) {
             return same(*pending == spec, Admission::Pending);
         }
-        if self.ledger.exchanges.len() + self.floor.pending.exchanges.len() >= EXCHANGES_MAX {
+        if self.durable.exchanges.len() + self.volatile.pending.exchanges.len() >= EXCHANGES_MAX {
             return Err(Refusal::TooManyExchanges);
         }
         self.room_for_exchange(namespace)?;
-        let pending = &mut self.floor.pending;
-        let id = pending.next_exchange.max(self.ledger.next_exchange);
+        let pending = &mut self.volatile.pending;
+        let id = pending.next_exchange.max(self.durable.next_exchange);
         if id == u32::MAX {
             return Err(Refusal::TooManyExchanges);
         }
@@ -67,10 +67,10 @@ impl Engine {
         name: &str,
         options: ExchangeOptions<'_>,
     ) -> Option<&'static str> {
-        let who = self.floor.sessions.get(session.0)?;
+        let who = self.volatile.sessions.get(session.0)?;
         who.allow(Operation::Configure, name).ok()?;
         let id = self.find_exchange(who.namespace, name)?;
-        let there = self.ledger.exchanges.get(&id)?;
+        let there = self.durable.exchanges.get(&id)?;
         let Ok(spec) = self.spec_of(who.namespace, options) else { return Some("alternate") };
         there.spec.differing(&spec)
     }
@@ -83,16 +83,16 @@ impl Engine {
         exchange: &str,
         to: BindTo<'_>,
     ) -> Option<ExchangeKind> {
-        let who = self.floor.sessions.get(session.0)?;
+        let who = self.volatile.sessions.get(session.0)?;
         let change = Topology::Bind { exchange, to, key: b"" };
         who.allow_change(&change, |name| self.is_own((session, who.namespace), name)).ok()?;
         let id = self.find_exchange(who.namespace, exchange)?;
-        self.ledger.exchanges.get(&id).map(|there| there.spec.kind)
+        self.durable.exchanges.get(&id).map(|there| there.spec.kind)
     }
 
     /// Returns true if an exchange of that name is there, whoever may use it.
     pub fn has_exchange(&self, session: SessionId, name: &str) -> bool {
-        let who = self.floor.sessions.get(session.0);
+        let who = self.volatile.sessions.get(session.0);
         who.is_some_and(|who| self.find_exchange(who.namespace, name).is_some())
     }
 
@@ -104,7 +104,7 @@ impl Engine {
         key: &[u8],
     ) -> Result<(ExchangeId, ExchangeKind), Refusal> {
         let id = self.source_of(session, name, key)?;
-        let there = self.ledger.exchanges.get(&id).ok_or(Refusal::NoSuchExchange)?;
+        let there = self.durable.exchanges.get(&id).ok_or(Refusal::NoSuchExchange)?;
         let kind = there.spec.kind;
         match kind {
             ExchangeKind::Headers | ExchangeKind::Hash => Err(Refusal::NotSupported),
@@ -120,7 +120,7 @@ impl Engine {
         exchange: &str,
         key: &[u8],
     ) -> Result<ExchangeId, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         who.allow_hearing(exchange, key)?;
         self.find_exchange(who.namespace, exchange).ok_or(Refusal::NoSuchExchange)
     }
@@ -128,14 +128,14 @@ impl Engine {
     /// Returns true if a queue has the messages of all topics that a key finds and no others: those
     /// who may hear these may share it.
     pub fn is_group(&self, session: SessionId, queue: &str, key: &str) -> bool {
-        let namespace = self.floor.sessions.get(session.0).map(|who| who.namespace);
+        let namespace = self.volatile.sessions.get(session.0).map(|who| who.namespace);
         let found = namespace.and_then(|namespace| self.find_queue(namespace, queue));
         let Some(target) = found.map(Target::Queue) else { return false };
         let is_of_group = |(exchange, of): (ExchangeId, &Key)| {
             let name = self.exchange_name(exchange).map(Name::as_str);
             name == Some(ALL_TOPICS) && **of == *key.as_bytes() || name == Some(key)
         };
-        let both = [&self.ledger.bindings, &self.floor.bindings];
+        let both = [&self.durable.bindings, &self.volatile.bindings];
         let mut all = both.into_iter().flat_map(|bindings| bindings.leading_to(target)).peekable();
         all.peek().is_some() && all.all(is_of_group)
     }
@@ -144,9 +144,9 @@ impl Engine {
     /// what the group hears. Any other queue of that name is left to what is permitted besides.
     pub fn join_group(&mut self, session: SessionId, queue: &str, key: &str) {
         let is_group = self.is_group(session, queue, key);
-        let Some(who) = self.floor.sessions.get(session.0) else { return };
+        let Some(who) = self.volatile.sessions.get(session.0) else { return };
         let is_free = self.find_queue(who.namespace, queue).is_none();
-        let Some(who) = self.floor.sessions.get_mut(session.0) else { return };
+        let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
         who.groups.retain(|(other, _)| **other != *queue);
         if is_group || is_free {
             who.groups.push((queue.into(), key.into()));
@@ -164,14 +164,14 @@ impl Engine {
             return Err(Refusal::ExchangeInUse);
         }
         self.exchange_changed(id);
-        self.floor.pending.gone_exchanges.insert(id);
+        self.volatile.pending.gone_exchanges.insert(id);
         Ok(Admission::Log(Record::ExchangeDeleted { id }))
     }
 
     /// Returns true if a binding leads from an exchange, or is about to.
     fn is_bound(&self, id: ExchangeId) -> bool {
-        self.ledger.bindings.count(id) + self.floor.bindings.count(id) > 0
-            || self.floor.pending.will_have_bindings(id)
+        self.durable.bindings.count(id) + self.volatile.bindings.count(id) > 0
+            || self.volatile.pending.will_have_bindings(id)
     }
 
     pub(crate) fn bind<'a>(
@@ -183,32 +183,32 @@ impl Engine {
     ) -> Result<Admission<'a>, Refusal> {
         let binding = self.found(who, (exchange, to, key))?;
         let (exchange, target, _) = binding;
-        let kind = self.ledger.exchanges.get(&exchange).map(|there| there.spec.kind);
+        let kind = self.durable.exchanges.get(&exchange).map(|there| there.spec.kind);
         let kind = kind.ok_or(Refusal::NoSuchExchange)?;
         if !bindable(kind, key) {
             return Err(Refusal::BadBinding);
         }
         let is_there = || {
-            let both = [&self.ledger.bindings, &self.floor.bindings];
+            let both = [&self.durable.bindings, &self.volatile.bindings];
             both.into_iter().any(|bindings| bindings.has(exchange, key, target))
         };
-        match self.floor.pending.is_bound(binding) {
+        match self.volatile.pending.is_bound(binding) {
             Some(true) => return Ok(Admission::Pending),
             None if is_there() => return Ok(Admission::Done),
             _ => {}
         }
-        let there = self.ledger.bindings.count(exchange) + self.floor.bindings.count(exchange);
-        if there + self.floor.pending.bindings.len() >= BINDINGS_MAX {
+        let there = self.durable.bindings.count(exchange) + self.volatile.bindings.count(exchange);
+        if there + self.volatile.pending.bindings.len() >= BINDINGS_MAX {
             return Err(Refusal::TooManyBindings);
         }
         self.room_for_binding(who.1)?;
         match target {
             Target::Queue(queue) if !queue.is_durable() => {
-                self.floor.bindings.bind((exchange, who.1, kind), key, target);
+                self.volatile.bindings.bind((exchange, who.1, kind), key, target);
                 self.binding_changed(exchange, key);
                 return Ok(Admission::Done);
             }
-            _ => self.floor.pending.will_be_bound(binding, true),
+            _ => self.volatile.pending.will_be_bound(binding, true),
         }
         Ok(Admission::Log(match target {
             Target::Queue(queue) => Record::Bound { exchange, queue, key },
@@ -223,9 +223,9 @@ impl Engine {
         exchange: &str,
         key: &[u8],
     ) -> Result<(), Refusal> {
-        let namespace = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?.namespace;
+        let namespace = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?.namespace;
         let found = self.find_exchange(namespace, exchange).ok_or(Refusal::NoSuchExchange)?;
-        let there = self.ledger.exchanges.get(&found).ok_or(Refusal::NoSuchExchange)?;
+        let there = self.durable.exchanges.get(&found).ok_or(Refusal::NoSuchExchange)?;
         if !bindable(there.spec.kind, key) {
             return Err(Refusal::BadBinding);
         }
@@ -244,18 +244,18 @@ impl Engine {
         if let Target::Queue(queue) = target
             && !queue.is_durable()
         {
-            if !self.floor.bindings.unbind(exchange, key, target) {
+            if !self.volatile.bindings.unbind(exchange, key, target) {
                 return Err(Refusal::NoSuchBinding);
             }
             self.binding_changed(exchange, key);
             self.lost_binding(exchange);
             return Ok(Admission::Done);
         }
-        let pending = self.floor.pending.is_bound(binding);
-        if !pending.unwrap_or_else(|| self.ledger.bindings.has(exchange, key, target)) {
+        let pending = self.volatile.pending.is_bound(binding);
+        if !pending.unwrap_or_else(|| self.durable.bindings.has(exchange, key, target)) {
             return Err(Refusal::NoSuchBinding);
         }
-        self.floor.pending.will_be_bound(binding, false);
+        self.volatile.pending.will_be_bound(binding, false);
         Ok(Admission::Log(match target {
             Target::Queue(queue) => Record::Unbound { exchange, queue, key },
             Target::Exchange(to) => Record::ExchangeUnbound { from: exchange, to, key },
@@ -280,25 +280,25 @@ impl Engine {
     /// A binding from an exchange is gone: perhaps it was the last one.
     pub(crate) fn lost_binding(&mut self, exchange: ExchangeId) {
         if self.is_unused(exchange) {
-            self.floor.unused_exchanges.insert(exchange);
+            self.volatile.unused_exchanges.insert(exchange);
         }
     }
 
     /// Returns true if an exchange goes because no binding leads from it any more.
     fn is_unused(&self, id: ExchangeId) -> bool {
-        let there = self.ledger.exchanges.get(&id);
+        let there = self.durable.exchanges.get(&id);
         there.is_some_and(|there| there.spec.auto_delete)
-            && !self.floor.pending.gone_exchanges.contains(&id)
+            && !self.volatile.pending.gone_exchanges.contains(&id)
             && !self.is_bound(id)
     }
 
     /// Takes the next exchange that goes because no binding leads from it any more; its record is
     /// written now.
     pub(crate) fn take_unused_exchange(&mut self) -> Option<ExchangeId> {
-        while let Some(id) = self.floor.unused_exchanges.pop_first() {
+        while let Some(id) = self.volatile.unused_exchanges.pop_first() {
             if self.is_unused(id) {
                 self.exchange_changed(id);
-                self.floor.pending.gone_exchanges.insert(id);
+                self.volatile.pending.gone_exchanges.insert(id);
                 return Some(id);
             }
         }
@@ -306,7 +306,7 @@ impl Engine {
     }
 
     pub(crate) fn find_exchange(&self, namespace: NamespaceId, name: &str) -> Option<ExchangeId> {
-        let id = *self.ledger.namespaces.get(&namespace)?.exchanges.get(name)?;
-        (!self.floor.pending.gone_exchanges.contains(&id)).then_some(id)
+        let id = *self.durable.namespaces.get(&namespace)?.exchanges.get(name)?;
+        (!self.volatile.pending.gone_exchanges.contains(&id)).then_some(id)
     }
 }

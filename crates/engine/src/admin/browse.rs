@@ -33,7 +33,7 @@ pub enum MessageState {
 
 impl MessageState {
     /// The word for it in the protocols.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "ready",
             Self::Delayed(_) => "delayed",
@@ -42,6 +42,12 @@ impl MessageState {
             Self::Leaving => "leaving",
             Self::Retained => "retained",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 
@@ -73,7 +79,7 @@ impl Engine {
         with_retained: bool,
         effects: &mut Effects,
     ) -> Result<(Vec<Seen>, bool), Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
         who.allow_queue(session.0, Operation::Consume, there)?;
         let chunks = &there.stored.chunks;
@@ -90,7 +96,7 @@ impl Engine {
             if found.len() == count {
                 return Ok((found, true));
             }
-            found.push(there.see(&entry, self.floor.now_ms));
+            found.push(there.see(&entry, self.volatile.now_ms));
             next = behind(Position(entry.position.0 + 1));
         }
         if found.iter().any(|seen| seen.state == MessageState::Leaving) {
@@ -103,10 +109,10 @@ impl Engine {
 
     /// What is held is with a consumer, or leaves.
     fn find_holders(&self, queue: QueueId, found: &mut [Seen]) {
-        let held = self.floor.leases.of_queue(queue).map(|(seq, id, _)| (seq, id));
+        let held = self.volatile.leases.of_queue(queue).map(|(seq, id, _)| (seq, id));
         let held: BTreeMap<_, _> = held.collect();
         for seen in found.iter_mut().filter(|seen| seen.state == MessageState::Leaving) {
-            let holder = held.get(&seen.seq).and_then(|id| self.floor.subscriptions.get(id.0));
+            let holder = held.get(&seen.seq).and_then(|id| self.volatile.subscriptions.get(id.0));
             if let Some(holder) = holder {
                 seen.state = MessageState::Delivered(SessionId(holder.session));
             }

@@ -71,11 +71,11 @@ impl Engine {
         after: Option<u32>,
         count: usize,
     ) -> Result<Slots<ListedSession>, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let sees_all = who.allow_all(Operation::Inspect).is_ok();
         let mut found = Vec::new();
         let (mut last, mut looked_at) = (None, 0);
-        for (key, there) in self.floor.sessions.slots_from(first_behind(after)) {
+        for (key, there) in self.volatile.sessions.slots_from(first_behind(after)) {
             if found.len() >= count.max(1) || looked_at >= LOOKED_AT_MAX {
                 return Ok((found, last));
             }
@@ -98,7 +98,7 @@ impl Engine {
         let mut listed =
             ListedSession { id, user, subscriptions: 0, open: 0, open_bytes: 0, is_stalled };
         for id in &there.subscriptions {
-            if let Some(held) = self.floor.subscriptions.get(id.0) {
+            if let Some(held) = self.volatile.subscriptions.get(id.0) {
                 listed.open += u64::from(held.credit.messages);
                 listed.open_bytes += held.credit.bytes;
                 listed.subscriptions += u32::from(!held.is_ended && there.claims != Some(*id));
@@ -120,7 +120,7 @@ impl Engine {
         let of = of.map(|of| self.target_of(session, of)).transpose()?;
         let mut found = Vec::new();
         let mut last = None;
-        let slots = self.floor.subscriptions.slots_from(first_behind(after));
+        let slots = self.volatile.subscriptions.slots_from(first_behind(after));
         for (looked_at, (key, there)) in slots.enumerate() {
             if found.len() >= count.max(1) || looked_at >= LOOKED_AT_MAX {
                 return Ok((found, last));
@@ -142,8 +142,8 @@ impl Engine {
         there: &Subscription,
     ) -> Option<ListedSubscription> {
         let id = SubscriptionId(id);
-        let who = self.floor.sessions.get(asking.0)?;
-        let owner = self.floor.sessions.get(there.session)?;
+        let who = self.volatile.sessions.get(asking.0)?;
+        let owner = self.volatile.sessions.get(there.session)?;
         if owner.namespace != who.namespace || owner.claims == Some(id) {
             return None;
         }
@@ -155,7 +155,7 @@ impl Engine {
         };
         let source = match queue.source {
             Some(exchange) => {
-                let mut keys = self.floor.bindings.leading_to(Target::Queue(queue.id));
+                let mut keys = self.volatile.bindings.leading_to(Target::Queue(queue.id));
                 let key = keys.next().map(|(_, key)| key.clone()).unwrap_or_default();
                 Some((self.exchange_name(exchange)?.clone(), key))
             }
@@ -164,7 +164,7 @@ impl Engine {
         let named = source.as_ref().map_or(&queue.name, |(exchange, _)| exchange);
         let is_seen =
             there.session == asking.0 || who.allow(Operation::Inspect, named.as_str()).is_ok();
-        let oldest = self.floor.leases.first(there.open);
+        let oldest = self.volatile.leases.first(there.open);
         (is_meant && is_seen).then(|| ListedSubscription {
             id,
             session: SessionId(there.session),
@@ -187,8 +187,8 @@ impl Engine {
         owner: SessionId,
         exchange: ExchangeId,
     ) -> Option<&Name> {
-        let who = self.floor.sessions.get(session.0)?;
-        let there = self.ledger.exchanges.get(&exchange)?;
+        let who = self.volatile.sessions.get(session.0)?;
+        let there = self.durable.exchanges.get(&exchange)?;
         let is_seen = there.namespace == who.namespace
             && (owner == session || who.allow(Operation::Inspect, there.name.as_str()).is_ok());
         is_seen.then_some(&there.name)
@@ -196,7 +196,7 @@ impl Engine {
 
     /// Returns true if the operation is permitted on everything in the session's namespace.
     pub fn allow_all(&self, session: SessionId, operation: Operation) -> Result<(), Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         who.allow_all(operation)
     }
 

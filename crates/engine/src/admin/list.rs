@@ -88,8 +88,8 @@ impl Engine {
         after: Option<&str>,
         count: usize,
     ) -> Result<Part<ListedQueue>, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        if !self.ledger.namespaces.contains_key(&who.namespace) {
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        if !self.durable.namespaces.contains_key(&who.namespace) {
             return Err(Refusal::NoSuchNamespace);
         }
         let limit = count.min(LOOKED_AT_MAX) + 1;
@@ -118,10 +118,10 @@ impl Engine {
         limit: usize,
     ) -> BTreeMap<&Name, QueueId> {
         // The names of durable and of transient queues never meet.
-        let durable = self.ledger.namespaces.get(&namespace).into_iter().flat_map(|space| {
-            space.queues.range::<str, _>((behind(after), Bound::Unbounded)).take(limit)
+        let durable = self.durable.namespaces.get(&namespace).into_iter().flat_map(|space| {
+            space.queues.range::<str, _>((range_after(after), Bound::Unbounded)).take(limit)
         });
-        let transient = self.floor.transient_names_of(namespace, after).take(limit);
+        let transient = self.volatile.transient_names_of(namespace, after).take(limit);
         let mut found: BTreeMap<&Name, QueueId> =
             durable.chain(transient).map(|(name, id)| (name, *id)).collect();
         while found.len() > limit {
@@ -139,7 +139,7 @@ impl Engine {
 
     /// The number of a queue that the session may look at.
     pub(crate) fn queue_seen(&self, session: SessionId, name: &str) -> Result<QueueId, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let id = self.find_queue(who.namespace, name);
         match id.and_then(|id| self.queues.get(id)) {
             Some(queue) => who.allow_queue(session.0, Operation::Inspect, queue)?,
@@ -155,8 +155,8 @@ impl Engine {
         after: Option<&str>,
         count: usize,
     ) -> Result<Part<()>, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let names = self.ledger.namespaces.values().map(|space| &space.name);
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let names = self.durable.namespaces.values().map(|space| &space.name);
         let mut names: Vec<&Name> = names
             .filter(|name| after.is_none_or(|after| name.as_str() > after))
             .filter(|name| who.principal.may_enter(name.as_str()))
@@ -179,8 +179,8 @@ impl Engine {
         count: usize,
     ) -> Result<(Vec<ListedBinding>, Option<BindingPlace>), Refusal> {
         let of = of.map(|of| self.target_of(session, of)).transpose()?;
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let Some(space) = self.ledger.namespaces.get(&who.namespace) else {
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let Some(space) = self.durable.namespaces.get(&who.namespace) else {
             return Err(Refusal::NoSuchNamespace);
         };
         let first = after.map_or(Bound::Unbounded, |after| match after.at {
@@ -194,14 +194,14 @@ impl Engine {
                 return Ok((found, last));
             }
             left -= 1;
-            let there = self.ledger.exchanges.get(id);
+            let there = self.durable.exchanges.get(id);
             let there = there.filter(|_| who.allow(Operation::Inspect, name.as_str()).is_ok());
             if let Some(there) = there {
                 let behind = after.filter(|after| after.exchange == *name);
                 let behind = behind.and_then(|after| after.at.as_ref());
                 let behind = behind.map(|(key, target)| (&key[..], *target));
-                let most = if of.is_some() { left } else { left.min(count.max(1) - found.len()) };
-                for (key, target) in self.bindings_behind(*id, behind, most + 1) {
+                let max = if of.is_some() { left } else { left.min(count.max(1) - found.len()) };
+                for (key, target) in self.bindings_behind(*id, behind, max + 1) {
                     if found.len() >= count.max(1) || left == 0 {
                         return Ok((found, last));
                     }
@@ -232,12 +232,11 @@ impl Engine {
     fn bindings_behind(
         &self,
         exchange: ExchangeId,
-        behind: Option<(&[u8], Target)>,
+        after: Option<(&[u8], Target)>,
         wanted: usize,
     ) -> Vec<(Key, Target)> {
-        let tables = [self.ledger.bindings.of(exchange), self.floor.bindings.of(exchange)];
-        let parts =
-            tables.into_iter().flatten().flat_map(|table| table.behind(behind).take(wanted));
+        let tables = [self.durable.bindings.of(exchange), self.volatile.bindings.of(exchange)];
+        let parts = tables.into_iter().flatten().flat_map(|table| table.after(after).take(wanted));
         let mut all: Vec<_> = parts.map(|(key, target)| (key.clone(), target)).collect();
         all.sort_unstable();
         all.truncate(wanted);
@@ -258,21 +257,21 @@ impl Engine {
         after: Option<&str>,
         count: usize,
     ) -> Result<Part<ListedExchange>, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let Some(space) = self.ledger.namespaces.get(&who.namespace) else {
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let Some(space) = self.durable.namespaces.get(&who.namespace) else {
             return Err(Refusal::NoSuchNamespace);
         };
         let limit = count.min(LOOKED_AT_MAX) + 1;
         let mut part = Part { items: Vec::new(), more: None };
         let mut last = None;
-        let behind = space.exchanges.range::<str, _>((behind(after), Bound::Unbounded));
+        let behind = space.exchanges.range::<str, _>((range_after(after), Bound::Unbounded));
         for (at, (name, id)) in behind.take(limit).enumerate() {
             if at + 1 == limit {
                 part.more = last;
                 break;
             }
             last = Some(name.clone());
-            let Some(exchange) = self.ledger.exchanges.get(id) else { continue };
+            let Some(exchange) = self.durable.exchanges.get(id) else { continue };
             if who.allow(Operation::Inspect, name.as_str()).is_ok() {
                 part.items.push((name.clone(), self.listed_exchange(exchange)));
             }
@@ -283,18 +282,18 @@ impl Engine {
     /// One exchange or topic as it is listed.
     pub fn list_exchange(&self, session: SessionId, name: &str) -> Result<ListedExchange, Refusal> {
         let id = self.exchange_of(session, Operation::Inspect, name)?;
-        let exchange = self.ledger.exchanges.get(&id).ok_or(Refusal::NoSuchExchange)?;
+        let exchange = self.durable.exchanges.get(&id).ok_or(Refusal::NoSuchExchange)?;
         Ok(self.listed_exchange(exchange))
     }
 
     fn listed_exchange(&self, exchange: &Exchange) -> ListedExchange {
         let Exchange { id, spec, .. } = *exchange;
         let alternate = spec.alternate.and_then(|id| self.exchange_name(id)).cloned();
-        let bindings = self.ledger.bindings.count(id) + self.floor.bindings.count(id);
+        let bindings = self.durable.bindings.count(id) + self.volatile.bindings.count(id);
         ListedExchange { spec, alternate, bindings: bindings as u64 }
     }
 }
 
-fn behind(after: Option<&str>) -> Bound<&str> {
+fn range_after(after: Option<&str>) -> Bound<&str> {
     after.map_or(Bound::Unbounded, Bound::Excluded)
 }

@@ -11,18 +11,18 @@ use std::collections::BTreeMap;
 impl Engine {
     /// Puts a queue there that is not there yet.
     pub(crate) fn add_queue(&mut self, queue: Queue) {
-        self.floor.usage.queues.add(&queue.namespace);
+        self.volatile.usage.queues.add(&queue.namespace);
         self.queues.insert(queue);
     }
 
     /// Puts other quotas in the place of those there are.
     pub fn set_quotas(&mut self, quotas: Quotas) {
-        self.floor.usage.quotas = quotas;
+        self.volatile.usage.quotas = quotas;
     }
 
     /// What the namespace of a session may not have more of, in words: `queues`, `bindings`.
     pub fn used_up(&self, session: SessionId) -> Option<String> {
-        let namespace = self.floor.sessions.get(session.0)?.namespace;
+        let namespace = self.volatile.sessions.get(session.0)?.namespace;
         let all = [
             ("queues", self.room_for_queue(namespace)),
             ("exchanges", self.room_for_exchange(namespace)),
@@ -35,8 +35,8 @@ impl Engine {
 
     /// Returns true if one queue more may be in a namespace.
     pub(crate) fn room_for_queue(&self, namespace: NamespaceId) -> Result<(), Refusal> {
-        let Usage { quotas, queues, .. } = &self.floor.usage;
-        let (there, pending) = (queues.of(&namespace), &self.floor.pending.queues);
+        let Usage { quotas, queues, .. } = &self.volatile.usage;
+        let (there, pending) = (queues.of(&namespace), &self.volatile.pending.queues);
         within(quotas.queues_per_namespace_max, there, pending.len(), || {
             count_of(pending, namespace)
         })
@@ -44,25 +44,26 @@ impl Engine {
 
     /// Returns true if one exchange more may be in a namespace.
     pub(crate) fn room_for_exchange(&self, namespace: NamespaceId) -> Result<(), Refusal> {
-        let most = self.floor.usage.quotas.exchanges_per_namespace_max;
-        let there = self.ledger.namespaces.get(&namespace).map_or(0, |space| space.exchanges.len());
-        let pending = &self.floor.pending.exchanges;
-        within(most, there, pending.len(), || count_of(pending, namespace))
+        let max = self.volatile.usage.quotas.exchanges_per_namespace_max;
+        let there =
+            self.durable.namespaces.get(&namespace).map_or(0, |space| space.exchanges.len());
+        let pending = &self.volatile.pending.exchanges;
+        within(max, there, pending.len(), || count_of(pending, namespace))
     }
 
     /// Returns true if one binding more may be in a namespace.
     pub(crate) fn room_for_binding(&self, namespace: NamespaceId) -> Result<(), Refusal> {
-        let most = self.floor.usage.quotas.bindings_per_namespace_max;
-        let (ledger, floor) = (&self.ledger.bindings, &self.floor.bindings);
-        let there = ledger.count_in(namespace) + floor.count_in(namespace);
-        let pending = &self.floor.pending.bindings;
+        let max = self.volatile.usage.quotas.bindings_per_namespace_max;
+        let (durable, volatile) = (&self.durable.bindings, &self.volatile.bindings);
+        let there = durable.count_in(namespace) + volatile.count_in(namespace);
+        let pending = &self.volatile.pending.bindings;
         let is_here = |exchange: &ExchangeId| {
-            self.ledger.exchanges.get(exchange).is_some_and(|there| there.namespace == namespace)
+            self.durable.exchanges.get(exchange).is_some_and(|there| there.namespace == namespace)
         };
-        within(most, there, pending.len(), || {
+        within(max, there, pending.len(), || {
             let made = pending.iter().filter(|(_, (is_bound, _))| *is_bound);
             let here = made.filter(|((exchange, ..), _)| is_here(exchange));
-            here.filter(|((exchange, to, key), _)| !ledger.has(*exchange, key, *to)).count()
+            here.filter(|((exchange, to, key), _)| !durable.has(*exchange, key, *to)).count()
         })
     }
 }
@@ -70,12 +71,12 @@ impl Engine {
 /// Returns true if one more is allowed. What is in flight is counted, by `count`, only where the
 /// most that it can be would matter.
 fn within(
-    most: usize,
+    max: usize,
     there: usize,
     pending_most: usize,
     count: impl Fn() -> usize,
 ) -> Result<(), Refusal> {
-    if there + pending_most < most || there + count() < most {
+    if there + pending_most < max || there + count() < max {
         Ok(())
     } else {
         Err(Refusal::NamespaceQuota)

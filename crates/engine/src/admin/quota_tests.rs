@@ -27,14 +27,14 @@ fn counted<K: Ord>(all: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
 }
 
 fn bindings_of(engine: &Engine, is_floor: bool) -> BTreeMap<NamespaceId, usize> {
-    let all = if is_floor { &engine.floor.bindings } else { &engine.ledger.bindings };
-    let space = |exchange| engine.ledger.exchanges[&exchange].namespace;
+    let all = if is_floor { &engine.volatile.bindings } else { &engine.durable.bindings };
+    let space = |exchange| engine.durable.exchanges[&exchange].namespace;
     counted(all.iter().flat_map(|(exchange, table)| table.iter().map(move |_| space(exchange))))
 }
 
 fn check(engine: &Engine, seed: u64) {
-    let (floor, usage) = (&engine.floor, &engine.floor.usage);
-    let sessions = || floor.sessions.iter().map(|(_, session)| session);
+    let (volatile, usage) = (&engine.volatile, &engine.volatile.usage);
+    let sessions = || volatile.sessions.iter().map(|(_, session)| session);
     assert_eq!(usage.sessions.0, counted(sessions().map(|it| it.namespace)), "{seed}");
     assert_eq!(usage.users.0, counted(sessions().map(|it| it.principal.name.clone())));
     assert_eq!(
@@ -43,15 +43,16 @@ fn check(engine: &Engine, seed: u64) {
         "{seed}"
     );
     for space in (0..SPACES.len()).filter_map(|n| u32::try_from(n).ok()).map(NamespaceId) {
-        for (bindings, is_floor) in [(&engine.ledger.bindings, false), (&floor.bindings, true)] {
+        for (bindings, is_floor) in [(&engine.durable.bindings, false), (&volatile.bindings, true)]
+        {
             let there = bindings_of(engine, is_floor).get(&space).copied().unwrap_or(0);
             assert_eq!(bindings.count_in(space), there, "{seed} {space:?} {is_floor}");
         }
         assert!(usage.sessions.of(&space) <= QUOTAS.sessions_per_namespace_max);
         assert!(usage.queues.of(&space) <= QUOTAS.queues_per_namespace_max, "{seed}");
-        let both = engine.ledger.bindings.count_in(space) + floor.bindings.count_in(space);
+        let both = engine.durable.bindings.count_in(space) + volatile.bindings.count_in(space);
         assert!(both <= QUOTAS.bindings_per_namespace_max, "{seed} {space:?}: {both}");
-        let exchanges = engine.ledger.namespaces.get(&space).map_or(0, |it| it.exchanges.len());
+        let exchanges = engine.durable.namespaces.get(&space).map_or(0, |it| it.exchanges.len());
         assert!(exchanges <= QUOTAS.exchanges_per_namespace_max, "{seed}");
     }
 }
@@ -134,8 +135,8 @@ impl Bench {
                 let session = self.some_session();
                 let exchange = ExchangeId(u32::try_from(self.random(40)).unwrap_or(0));
                 // It may be an exchange of another namespace: the shell looks it up by name.
-                let here = self.engine.floor.sessions.get(session.0).map(|it| it.namespace);
-                let there = self.engine.ledger.exchanges.get(&exchange);
+                let here = self.engine.volatile.sessions.get(session.0).map(|it| it.namespace);
+                let there = self.engine.durable.exchanges.get(&exchange);
                 if there.map(|it| it.namespace) == here {
                     let opened = self.engine.open_session_queue(session, exchange, b"#");
                     self.refused += usize::from(opened == Err(Refusal::NamespaceQuota));

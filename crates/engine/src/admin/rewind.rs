@@ -55,7 +55,7 @@ impl Engine {
             return Err(Refusal::NothingRetained);
         }
         let Some(first) = self.first_since(queue, since, effects) else { return Ok(None) };
-        let below = self.floor.next_seq;
+        let below = self.volatile.next_seq;
         let count = self.queues.get(queue).map_or(0, |queue| queue.retained_since(first));
         Ok(Some((count, Record::Rewound { queue, first, below })))
     }
@@ -75,10 +75,10 @@ impl Engine {
             return Err(Refusal::NothingRetained);
         }
         let (namespace, policies) = (there.namespace, there.policies.clone());
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         who.allow(Operation::Configure, fork)?;
         // Also one that is about to go: to declare it would keep it.
-        let space = self.ledger.namespaces.get(&namespace);
+        let space = self.durable.namespaces.get(&namespace);
         let is_taken = space.is_some_and(|space| space.queues.contains_key(fork));
         if is_taken || self.find_queue(namespace, fork).is_some() {
             return Err(Refusal::QueueExists);

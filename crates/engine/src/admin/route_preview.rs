@@ -31,7 +31,7 @@ impl Engine {
         to: Publish<'_>,
         headers: &[Header<'_>],
     ) -> Result<Trace, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let (name, key) = match to {
             Publish::Queue(name) | Publish::Topic(name) => (name, &b""[..]),
             Publish::Exchange(name, key) => (name, key),
@@ -42,7 +42,7 @@ impl Engine {
         let mut steps = Vec::new();
         for (at, id) in route.through.iter().enumerate() {
             let key = if at < route.with_key { key } else { name.as_bytes() };
-            if let Some(exchange) = self.ledger.exchanges.get(id).filter(|there| sees(&there.name))
+            if let Some(exchange) = self.durable.exchanges.get(id).filter(|there| sees(&there.name))
             {
                 self.trace_from(exchange, key, headers, &mut steps);
             }
@@ -66,7 +66,7 @@ impl Engine {
         found.sort_unstable();
         found.dedup();
         for target in &found {
-            let both = [&self.ledger.bindings, &self.floor.bindings];
+            let both = [&self.durable.bindings, &self.volatile.bindings];
             let keys = both.into_iter().flat_map(|bindings| bindings.leading_to(*target));
             let keys = keys.filter(|(exchange, _)| *exchange == from.id).take(LOOKED_AT_MAX);
             let fits = keys.filter(|(_, rule)| leads_on((from.spec.kind, rule), key, headers));

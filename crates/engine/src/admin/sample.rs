@@ -48,13 +48,13 @@ impl Engine {
     pub fn sample(&self, round: &mut Round, see: &mut dyn FnMut(SampledQueue, &[QueueId])) -> bool {
         let first = round.at.as_ref().map_or(NamespaceId::DEFAULT, |(space, _)| *space);
         let after = round.at.as_ref().and_then(|(_, after)| after.clone());
-        let mut spaces = self.ledger.namespaces.range(first..);
+        let mut spaces = self.durable.namespaces.range(first..);
         let Some((space, _)) = spaces.next() else { return false };
         let after = after.filter(|_| *space == first);
         let found = self.names_behind(*space, after.as_ref().map(Name::as_str), LOOKED_AT_MAX);
         for id in found.values() {
             if let Some(queue) = self.queues.get(*id) {
-                see(queue.sampled(self.floor.now_ms), &self.dead_letters_of(queue));
+                see(queue.sampled(self.volatile.now_ms), &self.dead_letters_of(queue));
             }
         }
         if found.len() == LOOKED_AT_MAX {
@@ -93,22 +93,22 @@ impl Engine {
 
     /// The number that the next message gets.
     pub fn next_seq(&self) -> u64 {
-        self.floor.next_seq
+        self.volatile.next_seq
     }
 
     /// How many connections a namespace has.
     pub fn connections(&self, namespace: NamespaceId) -> usize {
-        self.floor.usage.connections(namespace)
+        self.volatile.usage.connections(namespace)
     }
 
     /// How many connections a user has, in all namespaces together.
     pub fn connections_of(&self, user: &String) -> usize {
-        self.floor.usage.connections_of(user)
+        self.volatile.usage.connections_of(user)
     }
 
     /// Whose a session is, and in which namespace.
     pub fn principal_of(&self, session: SessionId) -> Option<(Arc<Principal>, NamespaceId, Name)> {
-        let who = self.floor.sessions.get(session.0)?;
+        let who = self.volatile.sessions.get(session.0)?;
         Some((Arc::clone(&who.principal), who.namespace, who.namespace_name.clone()))
     }
 }

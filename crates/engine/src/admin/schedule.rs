@@ -21,7 +21,7 @@ impl Engine {
         let namespace = self.namespace_for(session, name)?;
         check_name(name)?;
         let is_new = self.schedule(namespace, name).is_none();
-        if is_new && self.ledger.schedules.len() >= SCHEDULES_MAX {
+        if is_new && self.durable.schedules.len() >= SCHEDULES_MAX {
             return Err(Refusal::NamespaceQuota);
         }
         Ok(Record::ScheduleSet { namespace, name, definition, done_ms, template: 0, size: 0 })
@@ -40,7 +40,7 @@ impl Engine {
 
     /// The namespace of a session that may change a schedule.
     fn namespace_for(&self, session: SessionId, name: &str) -> Result<NamespaceId, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         who.allow(Operation::Configure, name)?;
         Ok(who.namespace)
     }
@@ -48,17 +48,17 @@ impl Engine {
     /// A schedule by its name.
     pub fn schedule(&self, namespace: NamespaceId, name: &str) -> Option<&Schedule> {
         let name = Name::new(name.as_bytes()).ok()?;
-        self.ledger.schedules.get(&(namespace, name))
+        self.durable.schedules.get(&(namespace, name))
     }
 
     /// Schedules of all namespaces.
     pub fn schedules(&self) -> impl Iterator<Item = (NamespaceId, &Name, &Schedule)> {
-        self.ledger.schedules.iter().map(|((namespace, name), of)| (*namespace, name, of))
+        self.durable.schedules.iter().map(|((namespace, name), of)| (*namespace, name, of))
     }
 
     /// Those that a session may look at, by name.
     pub fn list_schedules(&self, session: SessionId) -> Result<Vec<(Name, Schedule)>, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let mine = self.schedules().filter(|(namespace, name, _)| {
             let may = [Operation::Inspect, Operation::Configure];
             *namespace == who.namespace && who.allow_one(&may, name.as_str()).is_ok()

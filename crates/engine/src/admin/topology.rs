@@ -27,7 +27,7 @@ impl Engine {
         request: Topology<'a>,
         effects: &mut Effects,
     ) -> Result<Admission<'a>, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let namespace = who.namespace;
         who.allow_change(&request, |name| self.is_own((session, namespace), name))?;
         match request {
@@ -73,14 +73,14 @@ impl Engine {
     }
 
     fn declare_namespace<'a>(&mut self, name: &'a str) -> Result<Admission<'a>, Refusal> {
-        if self.ledger.namespace_names.contains_key(name) {
+        if self.durable.namespace_names.contains_key(name) {
             return Ok(Admission::Done);
         }
-        let pending = &mut self.floor.pending;
+        let pending = &mut self.volatile.pending;
         if pending.namespaces.contains_key(name) {
             return Ok(Admission::Pending);
         }
-        let id = pending.next_namespace.max(self.ledger.next_namespace);
+        let id = pending.next_namespace.max(self.durable.next_namespace);
         pending.next_namespace = id.saturating_add(1);
         let id = NamespaceId(id);
         pending.namespaces.insert(valid(name)?, id);
@@ -104,23 +104,23 @@ impl Engine {
             let Some(there) = self.queues.all.get_mut(&id) else {
                 return Err(Refusal::NoSuchQueue);
             };
-            there.note_use(self.floor.now_ms);
+            there.note_use(self.volatile.now_ms);
             return same(there.policies == *policies, Admission::Done);
         }
         if !self.is_given(name) {
             check_name(name)?;
         }
         let key = (namespace, valid(name)?);
-        if let Some((_, pending)) = self.floor.pending.queues.get(&key) {
+        if let Some((_, pending)) = self.volatile.pending.queues.get(&key) {
             return same(pending == policies, Admission::Pending);
         }
-        if self.queues.all.len() + self.floor.pending.queues.len() >= QUEUES_MAX {
+        if self.queues.all.len() + self.volatile.pending.queues.len() >= QUEUES_MAX {
             return Err(Refusal::TooManyQueues);
         }
         self.room_for_queue(namespace)?;
         if !policies.durable {
             let id = self.new_transient_queue(namespace, key.1.clone(), policies.clone());
-            self.floor.transient_names.insert(key, id);
+            self.volatile.transient_names.insert(key, id);
             if policies.exclusive {
                 self.own(session, id);
             }
@@ -136,12 +136,12 @@ impl Engine {
         name: Name,
         policies: &QueuePolicies,
     ) -> Result<Admission<'static>, Refusal> {
-        let pending = &mut self.floor.pending;
+        let pending = &mut self.volatile.pending;
         let key = (namespace, name.clone());
         if pending.queues.contains_key(&key) {
             return Ok(Admission::Pending);
         }
-        let id = pending.next_queue.max(self.ledger.next_queue);
+        let id = pending.next_queue.max(self.durable.next_queue);
         if id >= QueueId::TRANSIENT {
             return Err(Refusal::TooManyQueues);
         }
@@ -190,14 +190,14 @@ impl Engine {
     ) -> QueueId {
         // Numbers of this opening: they wrap after 2³¹, and skip what is still there.
         let id = loop {
-            let id = QueueId(self.floor.next_transient | QueueId::TRANSIENT);
-            self.floor.next_transient = self.floor.next_transient.wrapping_add(1);
+            let id = QueueId(self.volatile.next_transient | QueueId::TRANSIENT);
+            self.volatile.next_transient = self.volatile.next_transient.wrapping_add(1);
             if !self.queues.all.contains_key(&id) {
                 break id;
             }
         };
         policies.options.durable = false;
-        self.floor.routes.raise_name(namespace, name.as_str());
+        self.volatile.routes.raise_name(namespace, name.as_str());
         self.add_queue(Queue::new(id, namespace, name, policies));
         id
     }
@@ -213,38 +213,38 @@ impl Engine {
         if self.queues.all.len() >= QUEUES_MAX {
             return Err(Refusal::TooManyQueues);
         }
-        let kind = self.ledger.exchanges.get(&exchange).map(|there| there.spec.kind);
+        let kind = self.durable.exchanges.get(&exchange).map(|there| there.spec.kind);
         let kind = kind.ok_or(Refusal::NoSuchExchange)?;
         if !bindable(kind, key) {
             return Err(Refusal::BadBinding);
         }
-        let there = self.ledger.bindings.count(exchange) + self.floor.bindings.count(exchange);
+        let there = self.durable.bindings.count(exchange) + self.volatile.bindings.count(exchange);
         if there >= BINDINGS_MAX {
             return Err(Refusal::TooManyBindings);
         }
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let namespace = who.namespace;
         self.room_for_queue(namespace)?;
         self.room_for_binding(namespace)?;
-        let name = valid(&format!("$session.{}", self.floor.next_transient))?;
+        let name = valid(&format!("$session.{}", self.volatile.next_transient))?;
         let id = self.new_transient_queue(namespace, name, QueuePolicies::default());
         self.own(session, id);
         if let Some(queue) = self.queues.all.get_mut(&id) {
             queue.source = Some(exchange);
         }
-        self.floor.bindings.bind((exchange, namespace, kind), key, Target::Queue(id));
+        self.volatile.bindings.bind((exchange, namespace, kind), key, Target::Queue(id));
         self.binding_changed(exchange, key);
         Ok(id)
     }
 
     /// Lets a queue belong to a session alone, and go with it.
     fn own(&mut self, session: SessionId, id: QueueId) {
-        let beside = self.floor.sessions.get(session.0).and_then(|who| who.beside);
+        let beside = self.volatile.sessions.get(session.0).and_then(|who| who.beside);
         let owner = beside.unwrap_or(session.0);
         if let Some(queue) = self.queues.all.get_mut(&id) {
             queue.owner = Some(owner);
         }
-        if let Some(who) = self.floor.sessions.get_mut(owner) {
+        if let Some(who) = self.volatile.sessions.get_mut(owner) {
             who.owned.push(id);
         }
     }
@@ -255,22 +255,22 @@ impl Engine {
     }
 
     fn is_shut_out(&self, session: SessionId, queue: &Queue) -> bool {
-        self.floor.sessions.get(session.0).is_none_or(|who| who.is_shut_out(session.0, queue))
+        self.volatile.sessions.get(session.0).is_none_or(|who| who.is_shut_out(session.0, queue))
     }
 
     /// A name for a queue that nobody has chosen: unique for ever, because it has the term.
     pub fn give_queue_name(&mut self) -> String {
-        let number = self.floor.names_given;
-        self.floor.names_given += 1;
-        format!("{GIVEN}{}.{number}", self.ledger.term)
+        let number = self.volatile.names_given;
+        self.volatile.names_given += 1;
+        format!("{GIVEN}{}.{number}", self.durable.term)
     }
 
     /// Returns true if a name was given by this opening.
     fn is_given(&self, name: &str) -> bool {
         let number = name.strip_prefix(GIVEN).and_then(|rest| rest.split_once('.'));
         number.is_some_and(|(term, number)| {
-            term.parse() == Ok(self.ledger.term)
-                && number.parse().is_ok_and(|number: u64| number < self.floor.names_given)
+            term.parse() == Ok(self.durable.term)
+                && number.parse().is_ok_and(|number: u64| number < self.volatile.names_given)
         })
     }
 
@@ -282,11 +282,11 @@ impl Engine {
         name: &str,
         policies: &QueuePolicies,
     ) -> Option<&'static str> {
-        let namespace = self.floor.sessions.get(session.0)?.namespace;
+        let namespace = self.volatile.sessions.get(session.0)?.namespace;
         if let Some(id) = self.find_queue(namespace, name) {
             return policies.differing(&self.queues.get(id)?.policies);
         }
-        let (_, pending) = self.floor.pending.queues.get(&(namespace, valid(name).ok()?))?;
+        let (_, pending) = self.volatile.pending.queues.get(&(namespace, valid(name).ok()?))?;
         policies.differing(pending)
     }
 
@@ -313,7 +313,7 @@ impl Engine {
         }
         if id.is_durable() {
             self.queue_changed(id);
-            self.floor.pending.gone_queues.insert(id);
+            self.volatile.pending.gone_queues.insert(id);
             return Ok(Admission::Log(Record::QueueDeleted { id }));
         }
         self.delete_transient(id, effects);
@@ -323,15 +323,18 @@ impl Engine {
     /// The broker ends, and all sessions with it. That takes no durable queue with it, whatever is
     /// in them: an orderly end keeps what a crash would keep.
     pub fn begin_close(&mut self) {
-        self.floor.is_closing = true;
+        self.volatile.is_closing = true;
     }
 
     /// The last subscription of a queue ended: if it is made so, it goes with that.
     pub(crate) fn end_unused(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get(id) else { return };
-        let stays = self.floor.is_closing && id.is_durable();
+        let stays = self.volatile.is_closing && id.is_durable();
         let is_passing = |id: &SubscriptionId| {
-            self.floor.subscriptions.get(id.0).is_some_and(|subscription| subscription.is_passing)
+            self.volatile
+                .subscriptions
+                .get(id.0)
+                .is_some_and(|subscription| subscription.is_passing)
         };
         if queue.policies.auto_delete && !stays && queue.consumers.all.iter().all(is_passing) {
             self.mark_deleted(id);
@@ -341,34 +344,34 @@ impl Engine {
     /// Lets a queue go. It cannot be found from now on; the record of a durable one follows with
     /// [`Self::write_settles`], a transient one goes with the next [`Self::delete_marked`].
     pub(crate) fn mark_deleted(&mut self, id: QueueId) {
-        if id.is_durable() && !self.floor.pending.gone_queues.insert(id) {
+        if id.is_durable() && !self.volatile.pending.gone_queues.insert(id) {
             return;
         }
         self.queue_changed(id);
-        self.floor.marked.push(id);
+        self.volatile.marked.push(id);
     }
 
     /// A durable queue that is to go, and whose record could not be written yet, is declared again:
     /// it stays. Otherwise the record of another queue of its name would come before its own.
     fn keep_after_all(&mut self, namespace: NamespaceId, name: &str) {
-        if self.floor.marked.is_empty() {
+        if self.volatile.marked.is_empty() {
             return;
         }
-        let space = self.ledger.namespaces.get(&namespace);
+        let space = self.durable.namespaces.get(&namespace);
         let Some(id) = space.and_then(|space| space.queues.get(name)).copied() else { return };
-        let Some(at) = self.floor.marked.iter().position(|marked| *marked == id) else { return };
-        self.floor.marked.swap_remove(at);
-        self.floor.pending.gone_queues.remove(&id);
+        let Some(at) = self.volatile.marked.iter().position(|marked| *marked == id) else { return };
+        self.volatile.marked.swap_remove(at);
+        self.volatile.pending.gone_queues.remove(&id);
         self.queue_changed(id);
-        self.queues.edit(id, |queue| queue.keep(self.floor.now_ms));
+        self.queues.edit(id, |queue| queue.keep(self.volatile.now_ms));
     }
 
     /// Removes transient queues that are to go.
     pub fn delete_marked(&mut self, effects: &mut Effects) {
-        if self.floor.marked.is_empty() {
+        if self.volatile.marked.is_empty() {
             return;
         }
-        for id in self.floor.marked.extract_if(.., |id| !id.is_durable()).collect::<Vec<_>>() {
+        for id in self.volatile.marked.extract_if(.., |id| !id.is_durable()).collect::<Vec<_>>() {
             self.delete_transient(id, effects);
         }
     }
@@ -379,12 +382,12 @@ impl Engine {
         let Some(queue) = self.take_queue(id, effects) else { return };
         let chunks = queue.stored.chunks;
         if chunks.alive() > STEP_MESSAGES_MAX as u64 {
-            self.floor.remains.push(chunks);
+            self.volatile.remains.push(chunks);
         } else {
             effects.freed.extend(chunks.iter().map(|entry| entry.seq));
         }
-        self.floor.transient_names.remove(&(queue.namespace, queue.name));
-        for (exchange, _) in self.floor.bindings.forget_target(Target::Queue(id)) {
+        self.volatile.transient_names.remove(&(queue.namespace, queue.name));
+        for (exchange, _) in self.volatile.bindings.forget_target(Target::Queue(id)) {
             self.lost_binding(exchange);
         }
     }
@@ -392,9 +395,9 @@ impl Engine {
     /// Takes a queue out: its subscriptions end, and their open deliveries.
     pub(crate) fn take_queue(&mut self, id: QueueId, effects: &mut Effects) -> Option<Queue> {
         let queue = self.queues.remove(id)?;
-        self.floor.usage.forget_queue(queue.namespace);
-        self.floor.workers.retain(|_, worker| worker.task.queue != id);
-        if let Some(owner) = queue.owner.and_then(|owner| self.floor.sessions.get_mut(owner))
+        self.volatile.usage.forget_queue(queue.namespace);
+        self.volatile.workers.retain(|_, worker| worker.task.queue != id);
+        if let Some(owner) = queue.owner.and_then(|owner| self.volatile.sessions.get_mut(owner))
             && let Some(at) = owner.owned.iter().position(|owned| *owned == id)
         {
             owner.owned.swap_remove(at);
@@ -408,17 +411,18 @@ impl Engine {
 
     /// Ends one subscription of a queue that is gone.
     fn drop_subscription(&mut self, id: SubscriptionId, effects: &mut Effects) {
-        let Some(mut subscription) = self.floor.subscriptions.remove(id.0) else { return };
-        while let Some(lease) = self.floor.leases.first(subscription.open).map(|open| open.lease) {
-            let open = self.floor.leases.close(&mut subscription.open, lease);
+        let Some(mut subscription) = self.volatile.subscriptions.remove(id.0) else { return };
+        while let Some(lease) = self.volatile.leases.first(subscription.open).map(|open| open.lease)
+        {
+            let open = self.volatile.leases.close(&mut subscription.open, lease);
             if open.is_some_and(|open| open.is_watched) {
-                self.floor.note_closed(lease, Outcome::Gone(Cause::QueueDeleted), "");
+                self.volatile.note_closed(lease, Outcome::Gone(Cause::QueueDeleted), "");
             }
         }
         if let Some(alarm) = subscription.alarm_ms {
-            self.floor.alarms.remove(&(alarm, id));
+            self.volatile.alarms.remove(&(alarm, id));
         }
-        if let Some(session) = self.floor.sessions.get_mut(subscription.session) {
+        if let Some(session) = self.volatile.sessions.get_mut(subscription.session) {
             session.subscriptions.retain(|other| *other != id);
             session.starved.retain(|other| *other != id);
             if subscription.is_counted() {
@@ -438,15 +442,15 @@ impl Engine {
     }
 
     pub(crate) fn find_queue(&self, namespace: NamespaceId, name: &str) -> Option<QueueId> {
-        let space = self.ledger.namespaces.get(&namespace)?;
+        let space = self.durable.namespaces.get(&namespace)?;
         let durable = space.queues.get(name).copied();
         if let Some(id) = durable
-            && !self.floor.pending.gone_queues.contains(&id)
+            && !self.volatile.pending.gone_queues.contains(&id)
         {
             return Some(id);
         }
         let key = (namespace, Name::new(name.as_bytes()).ok()?);
-        self.floor.transient_names.get(&key).copied()
+        self.volatile.transient_names.get(&key).copied()
     }
 
     /// A queue that does not belong to another session.

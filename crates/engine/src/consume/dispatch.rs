@@ -16,14 +16,14 @@ use crate::queue::{Need, Queue, Taken};
 use crate::slab::Slab;
 use crate::state::session::Session;
 use crate::state::subscription::{Settling, Subscription};
-use crate::state::volatile::Floor;
+use crate::state::volatile::VolatileState;
 use std::collections::BTreeSet;
 
 impl Engine {
     /// Hands over what is ready, at most [`STEP_MESSAGES_MAX`] messages and no more once
     /// [`STEP_BYTES_MAX`] bytes are handed over. Returns true if there is more to do.
     pub fn dispatch(&mut self, now_ms: u64, effects: &mut Effects) -> bool {
-        self.floor.now_ms = self.floor.now_ms.max(now_ms);
+        self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
         let mut left = Budget { messages: STEP_MESSAGES_MAX, bytes: STEP_BYTES_MAX };
         while !left.is_spent() {
             let Some(id) = self.queues.lists.dirty.pop_front() else { return false };
@@ -34,17 +34,17 @@ impl Engine {
 
     /// Hands over nothing any more, for good. Publishing and settling go on.
     pub fn begin_drain(&mut self) {
-        self.floor.is_draining = true;
+        self.volatile.is_draining = true;
     }
 
     /// Returns true after [`Self::begin_drain`].
     pub fn is_draining(&self) -> bool {
-        self.floor.is_draining
+        self.volatile.is_draining
     }
 
     /// How many messages consumers hold.
     pub fn open_deliveries(&self) -> usize {
-        self.floor.leases.open_count()
+        self.volatile.leases.open_count()
     }
 
     /// How many queues have something to hand over.
@@ -54,8 +54,9 @@ impl Engine {
 
     /// Hands over messages of one queue.
     fn serve(&mut self, id: QueueId, now_ms: u64, left: &mut Budget, effects: &mut Effects) {
-        let Floor { sessions, subscriptions, leases, alarms, is_draining, .. } = &mut self.floor;
-        let suspect_below = self.ledger.suspect_below;
+        let VolatileState { sessions, subscriptions, leases, alarms, is_draining, .. } =
+            &mut self.volatile;
+        let suspect_below = self.durable.suspect_below;
         let mut hands =
             Hands { left, sessions, subscriptions, leases, alarms, now_ms, suspect_below };
         let Some(queue) = self.queues.all.get_mut(&id) else { return };
@@ -132,7 +133,7 @@ impl Hands<'_> {
         let start = u32::try_from(effects.deliveries.len()).unwrap_or(u32::MAX);
         let (mut got, mut bytes) = (0, 0);
         let is_manual = subscription.settling == Settling::Manual;
-        let most = room(subscription, session);
+        let max = room(subscription, session);
         let has_any_size = is_manual && subscription.has_any_size(session);
         let deadline_ms = self.now_ms.saturating_add(subscription.visibility_ms);
         let queue_id = queue.id;
@@ -141,21 +142,21 @@ impl Hands<'_> {
         let suspect_below = suspect_below.max(queue.stored.suspect_below);
         let delivery = |taken: &Taken, lease| delivery(taken, (queue_id, lease), suspect_below);
         let end = loop {
-            if got >= most || self.left.is_spent() || self.leases.is_full() {
+            if got >= max || self.left.is_spent() || self.leases.is_full() {
                 break End::Turn;
             }
             if has_any_size {
                 let now = self.left.messages.min(self.leases.room());
-                let most = most.min(got + u32::try_from(now).unwrap_or(TURN_MESSAGES_MAX));
+                let max = max.min(got + u32::try_from(now).unwrap_or(TURN_MESSAGES_MAX));
                 let is_empty = queue.take_run(|taken| {
                     bytes += u64::from(taken.size);
                     let lease = self.leases.open(&mut subscription.open, taken, to);
                     effects.deliveries.push(delivery(&taken, lease));
                     self.left.spend(taken.size);
                     got += 1;
-                    got < most && self.left.bytes > 0
+                    got < max && self.left.bytes > 0
                 });
-                if is_empty || got >= most || self.left.is_spent() {
+                if is_empty || got >= max || self.left.is_spent() {
                     break if is_empty { End::Empty } else { End::Turn };
                 }
             }
@@ -246,14 +247,14 @@ fn room(subscription: &Subscription, session: &Session) -> u32 {
     if !subscription.has_credit() || subscription.is_without_room(session) {
         return 0;
     }
-    let mut most = TURN_MESSAGES_MAX;
+    let mut max = TURN_MESSAGES_MAX;
     if subscription.settling == Settling::Manual {
-        most = most.min(subscription.credit.room());
+        max = max.min(subscription.credit.room());
         if subscription.is_counted() {
-            most = most.min(session.credit.room());
+            max = max.min(session.credit.room());
         }
     }
-    most
+    max
 }
 
 /// Why a message is too large behind those that are about to be opened; `None` if it fits.

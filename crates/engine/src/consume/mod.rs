@@ -1,5 +1,6 @@
 //! The consume path: subscriptions, dispatch, acknowledgments and dead letters.
 
+mod deprecated;
 pub(crate) mod dispatch;
 pub(crate) mod moving;
 pub(crate) mod prefetch;

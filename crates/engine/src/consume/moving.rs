@@ -34,7 +34,7 @@ pub fn dead_letter_queue(name: &str) -> String {
 impl Engine {
     /// Notes the messages that were dead letters when the process ended, and that nobody moved.
     pub(crate) fn find_unmoved(&mut self) {
-        let unmoved = &mut self.floor.unmoved;
+        let unmoved = &mut self.volatile.unmoved;
         unmoved.clear();
         for queue in self.queues.all.values() {
             let past = queue.stored.past.iter();
@@ -48,14 +48,14 @@ impl Engine {
     /// something is in [`Effects::wanted`], once that was installed.
     pub fn find_dead(&mut self, effects: &mut Effects) -> bool {
         for _ in 0..STEP_MESSAGES_MAX {
-            let Some((id, seq)) = self.floor.unmoved.pop() else { return false };
+            let Some((id, seq)) = self.volatile.unmoved.pop() else { return false };
             let done = self.queues.edit(id, |queue| queue.take_unmoved(seq, effects));
             if done == Some(false) {
-                self.floor.unmoved.push((id, seq));
+                self.volatile.unmoved.push((id, seq));
                 break;
             }
         }
-        !self.floor.unmoved.is_empty()
+        !self.volatile.unmoved.is_empty()
     }
 
     /// Returns true if there are dead letters that nobody moves yet.
@@ -85,7 +85,7 @@ impl Engine {
     /// The name of the namespace that a queue is in; empty if it is gone.
     pub fn namespace_of(&self, queue: QueueId) -> String {
         let space = self.queues.get(queue).map(|queue| queue.namespace);
-        let space = space.and_then(|id| self.ledger.namespaces.get(&id));
+        let space = space.and_then(|id| self.durable.namespaces.get(&id));
         space.map_or_else(String::new, |space| space.name.to_string())
     }
 
@@ -103,7 +103,7 @@ impl Engine {
         seq: u64,
         effects: &mut Effects,
     ) -> Result<Option<Leaving>, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
         who.allow_queue(session.0, Operation::Consume, there)?;
         let taken = self.queues.edit(queue, |there| there.take_to_move(seq, effects));

@@ -18,7 +18,7 @@ use std::sync::Arc;
 impl Engine {
     /// Every session and whose it is.
     pub fn principals(&self) -> Vec<(SessionId, Arc<Principal>)> {
-        let all = self.floor.sessions.iter();
+        let all = self.volatile.sessions.iter();
         all.map(|(key, session)| (SessionId(key), Arc::clone(&session.principal))).collect()
     }
 
@@ -31,12 +31,12 @@ impl Engine {
         principal: Arc<Principal>,
         effects: &mut Effects,
     ) -> bool {
-        let Some(who) = self.floor.sessions.get_mut(id.0) else { return false };
+        let Some(who) = self.volatile.sessions.get_mut(id.0) else { return false };
         let before = std::mem::replace(&mut who.principal, principal);
         let now = Arc::clone(&who.principal);
         let (claims, subscriptions) = (who.claims, who.subscriptions.clone());
         if who.beside.is_none() {
-            self.floor.change_user(&before.name, &now.name);
+            self.volatile.change_user(&before.name, &now.name);
         }
         self.forget_routes();
         let mut left = STEP_MESSAGES_MAX;
@@ -56,42 +56,42 @@ impl Engine {
     /// Returns true if a session may consume a queue; what it consumes from an exchange through a
     /// queue of its own, with or without a name, it consumes from the exchange.
     fn may_consume(&self, id: SessionId, queue: QueueId) -> bool {
-        let Some(who) = self.floor.sessions.get(id.0) else { return false };
+        let Some(who) = self.volatile.sessions.get(id.0) else { return false };
         let Some(there) = self.queues.get(queue) else { return true };
         if there.source.is_none() && who.own_name.as_deref() != Some(there.name.as_str()) {
             return who.allow_queue(id.0, Operation::Consume, there).is_ok();
         }
-        let both = [&self.ledger.bindings, &self.floor.bindings];
+        let both = [&self.durable.bindings, &self.volatile.bindings];
         let mut all = both.into_iter().flat_map(|all| all.leading_to(Target::Queue(queue)));
         all.all(|(exchange, key)| self.may_consume_from(id, exchange, key))
     }
 
     /// Returns true if a session may consume from an exchange that exists, with that binding key.
     pub fn may_consume_from(&self, id: SessionId, exchange: ExchangeId, key: &[u8]) -> bool {
-        let Some(who) = self.floor.sessions.get(id.0) else { return false };
+        let Some(who) = self.volatile.sessions.get(id.0) else { return false };
         let name = self.exchange_name(exchange);
         name.is_none_or(|name| who.allow_hearing(name.as_str(), key).is_ok())
     }
 
-    /// Ends a subscription that is not allowed. Says how many of `most` messages are left.
+    /// Ends a subscription that is not allowed. Says how many of `max` messages are left.
     fn revoke(
         &mut self,
         session: SessionId,
         id: SubscriptionId,
-        most: usize,
+        max: usize,
         effects: &mut Effects,
     ) -> usize {
-        let Some(subscription) = self.floor.subscriptions.get(id.0) else { return most };
+        let Some(subscription) = self.volatile.subscriptions.get(id.0) else { return max };
         let (queue, is_ended) = (subscription.queue, subscription.is_ended);
         if self.may_consume(session, queue) {
-            return most;
+            return max;
         }
         if !is_ended {
             let cause = Cause::NotAllowed;
             effects.cancelled.push(Cancelled { session: session.0, subscription: id, cause });
             let _ = self.unsubscribe(session, id);
         }
-        let left = self.give_back(id, most, effects);
+        let left = self.give_back(id, max, effects);
         if left > 0 {
             self.forget_subscription(session, id);
             if self.queues.get(queue).is_some_and(|queue| queue.source.is_some()) {
@@ -106,17 +106,17 @@ impl Engine {
         &mut self,
         session: SessionId,
         id: SubscriptionId,
-        most: usize,
+        max: usize,
         effects: &mut Effects,
     ) -> usize {
-        let Some(claims) = self.floor.subscriptions.get(id.0) else { return most };
+        let Some(claims) = self.volatile.subscriptions.get(id.0) else { return max };
         let mut revoked: Vec<Lease> = Vec::new();
-        for open in self.floor.leases.iter(claims.open) {
-            if revoked.len() < most && !self.may_consume(session, open.queue) {
+        for open in self.volatile.leases.iter(claims.open) {
+            if revoked.len() < max && !self.may_consume(session, open.queue) {
                 revoked.push(open.lease);
             }
         }
-        let left = most - revoked.len();
+        let left = max - revoked.len();
         for lease in revoked {
             self.close((id, lease), &Outcome::Ready(ReturnCause::Released).into(), effects);
         }

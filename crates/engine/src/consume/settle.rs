@@ -39,12 +39,12 @@ impl From<Outcome> for Closing<'_> {
 
 /// Returns true if a client may say that.
 pub(crate) fn check_verdict(verdict: Verdict) -> Result<(), Refusal> {
-    let (ms, most) = match verdict {
+    let (ms, max) = match verdict {
         Verdict::Extend(ms) => (ms.unwrap_or(0), VISIBILITY_MS_MAX),
         Verdict::NackFor(ms) | Verdict::Snooze(ms) => (ms, TTL_MS_MAX),
         _ => return Ok(()),
     };
-    if ms > most { Err(Refusal::BadPolicy) } else { Ok(()) }
+    if ms > max { Err(Refusal::BadPolicy) } else { Ok(()) }
 }
 
 impl Engine {
@@ -59,12 +59,12 @@ impl Engine {
         now_ms: u64,
         effects: &mut Effects,
     ) -> Result<u32, Refusal> {
-        self.settle_saying(session, selector, (verdict, ""), now_ms, effects)
+        self.settle_with_reason(session, selector, (verdict, ""), now_ms, effects)
     }
 
     /// The same, with a text that says why. It is kept with a message that comes back or becomes a
     /// dead letter; see [`excerpt`].
-    pub fn settle_saying(
+    pub fn settle_with_reason(
         &mut self,
         session: SessionId,
         selector: Selector,
@@ -73,7 +73,7 @@ impl Engine {
         effects: &mut Effects,
     ) -> Result<u32, Refusal> {
         check_verdict(verdict.0)?;
-        self.floor.now_ms = self.floor.now_ms.max(now_ms);
+        self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
         match selector {
             Selector::One(handle) => {
                 let id = self.holder(session, handle)?;
@@ -88,14 +88,15 @@ impl Engine {
             }
             Selector::UpTo(handle) => {
                 let id = self.holder(session, handle)?;
-                let list = self.floor.subscriptions.get(id.0).map(|s| s.open).unwrap_or_default();
-                let named = self.floor.leases.at(handle.lease);
+                let list =
+                    self.volatile.subscriptions.get(id.0).map(|s| s.open).unwrap_or_default();
+                let named = self.volatile.leases.at(handle.lease);
                 if named.is_none_or(|open| !self.queues.all.contains_key(&open.queue)) {
                     return Err(Refusal::NotOpen);
                 }
                 let is_step = !matches!(verdict.0, Verdict::Extend(_));
                 let mut leases = Vec::new();
-                for open in self.floor.leases.iter(list) {
+                for open in self.volatile.leases.iter(list) {
                     leases.push(open.lease);
                     if open.lease == handle.lease || is_step && leases.len() == STEP_MESSAGES_MAX {
                         break;
@@ -115,7 +116,7 @@ impl Engine {
         match selector {
             Selector::One(handle) | Selector::UpTo(handle) => {
                 self.holder(session, handle)?;
-                let open = self.floor.leases.get(handle.lease, handle.seq);
+                let open = self.volatile.leases.get(handle.lease, handle.seq);
                 let is_there = open.is_some_and(|open| self.queues.all.contains_key(&open.queue));
                 if is_there { Ok(()) } else { Err(Refusal::NotOpen) }
             }
@@ -125,14 +126,14 @@ impl Engine {
 
     /// Returns true if a delivery is open.
     pub fn is_open(&self, handle: Handle) -> bool {
-        self.floor.leases.get(handle.lease, handle.seq).is_some()
+        self.volatile.leases.get(handle.lease, handle.seq).is_some()
     }
 
     /// The subscription of this session that holds the delivery open.
     #[inline]
     fn holder(&self, session: SessionId, handle: Handle) -> Result<SubscriptionId, Refusal> {
-        let open = self.floor.leases.get(handle.lease, handle.seq).ok_or(Refusal::NotOpen)?;
-        let holder = self.floor.subscriptions.get(open.subscription.0);
+        let open = self.volatile.leases.get(handle.lease, handle.seq).ok_or(Refusal::NotOpen)?;
+        let holder = self.volatile.subscriptions.get(open.subscription.0);
         match holder {
             Some(subscription) if subscription.session == session.0 => Ok(open.subscription),
             _ => Err(Refusal::NotOpen),
@@ -141,11 +142,11 @@ impl Engine {
 
     /// The handle of the only open delivery of a message in a session.
     fn only_open(&self, session: SessionId, seq: u64) -> Result<Handle, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let mut found = None;
         for id in &who.subscriptions {
-            let Some(subscription) = self.floor.subscriptions.get(id.0) else { continue };
-            for open in self.floor.leases.iter(subscription.open) {
+            let Some(subscription) = self.volatile.subscriptions.get(id.0) else { continue };
+            for open in self.volatile.leases.iter(subscription.open) {
                 if open.taken.seq == seq && self.queues.all.contains_key(&open.queue) {
                     if found.is_some() {
                         return Err(Refusal::Ambiguous);
@@ -187,16 +188,16 @@ impl Engine {
         effects: &mut Effects,
     ) -> bool {
         if let Verdict::Extend(ms) = verdict {
-            let floor = &mut self.floor;
-            let Some(subscription) = floor.subscriptions.get_mut(id.0) else { return false };
-            let open = floor.leases.at(lease);
+            let volatile = &mut self.volatile;
+            let Some(subscription) = volatile.subscriptions.get_mut(id.0) else { return false };
+            let open = volatile.leases.at(lease);
             let Some(queue) = open.and_then(|open| self.queues.get(open.queue)) else {
                 return false;
             };
             let ms = ms.unwrap_or(queue.policies.visibility_ms);
             let deadline_ms = now_ms.saturating_add(ms);
-            floor.leases.extend(lease, deadline_ms);
-            subscription.set_alarm(id, deadline_ms, &mut floor.alarms);
+            volatile.leases.extend(lease, deadline_ms);
+            subscription.set_alarm(id, deadline_ms, &mut volatile.alarms);
             return true;
         }
         if verdict == Verdict::Ack {
@@ -211,7 +212,7 @@ impl Engine {
     }
 
     fn is_ended(&self, id: SubscriptionId) -> bool {
-        self.floor.subscriptions.get(id.0).is_some_and(|subscription| subscription.is_ended)
+        self.volatile.subscriptions.get(id.0).is_some_and(|subscription| subscription.is_ended)
     }
 
     /// Closes a delivery. Returns true if its queue was still there.
@@ -222,16 +223,16 @@ impl Engine {
         closing: &Closing<'_>,
         effects: &mut Effects,
     ) -> bool {
-        let floor = &mut self.floor;
-        let Some(subscription) = floor.subscriptions.get_mut(id.0) else { return false };
-        let Some(open) = floor.leases.close(&mut subscription.open, lease) else { return false };
+        let volatile = &mut self.volatile;
+        let Some(subscription) = volatile.subscriptions.get_mut(id.0) else { return false };
+        let Some(open) = volatile.leases.close(&mut subscription.open, lease) else { return false };
         subscription.credit.close(1, u64::from(open.taken.size));
         subscription.settled += 1;
         let is_done = subscription.is_ended && subscription.credit.messages == 0;
         let wants_turn = !subscription.has_turn;
         let session = SessionId(subscription.session);
         let is_counted = subscription.is_counted();
-        if is_counted && let Some(who) = floor.sessions.get_mut(session.0) {
+        if is_counted && let Some(who) = volatile.sessions.get_mut(session.0) {
             who.credit.close(1, u64::from(open.taken.size));
         }
         let is_there = self.finish(&open, closing, effects);
@@ -251,7 +252,7 @@ impl Engine {
     #[inline]
     fn finish(&mut self, open: &Open, closing: &Closing<'_>, effects: &mut Effects) -> bool {
         if open.is_watched {
-            self.floor.note_closed(open.lease, closing.outcome, closing.text);
+            self.volatile.note_closed(open.lease, closing.outcome, closing.text);
         }
         if closing.outcome != Outcome::Gone(Cause::Acked) {
             return self.finish_unhandled(open, closing, effects);
@@ -270,7 +271,7 @@ impl Engine {
         &Closing { outcome, delay_ms, text }: &Closing<'_>,
         effects: &mut Effects,
     ) -> bool {
-        let now_ms = self.floor.now_ms;
+        let now_ms = self.volatile.now_ms;
         let done = self.queues.edit(open.queue, |queue| {
             queue.leased = queue.leased.saturating_sub(1);
             match outcome {
@@ -289,11 +290,11 @@ impl Engine {
     /// The connection of a session was lost: what each of its consumers was working on, the oldest
     /// that it had, counts as a failed attempt. Called before [`Self::detach`].
     pub fn lose(&mut self, session: SessionId, effects: &mut Effects) {
-        let Some(who) = self.floor.sessions.get_mut(session.0) else { return };
+        let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
         who.is_stalled = true;
         for id in who.subscriptions.clone() {
-            let Some(subscription) = self.floor.subscriptions.get(id.0) else { continue };
-            if let Some(open) = self.floor.leases.first(subscription.open)
+            let Some(subscription) = self.volatile.subscriptions.get(id.0) else { continue };
+            if let Some(open) = self.volatile.leases.first(subscription.open)
                 && !open.is_buffered
             {
                 let lease = open.lease;
@@ -304,7 +305,7 @@ impl Engine {
 
     /// Releases everything a session holds and ends it, in steps. Returns true if there is more.
     pub fn detach(&mut self, session: SessionId, effects: &mut Effects) -> bool {
-        let Some(who) = self.floor.sessions.get_mut(session.0) else { return false };
+        let Some(who) = self.volatile.sessions.get_mut(session.0) else { return false };
         who.is_stalled = true;
         let subscriptions = who.subscriptions.clone();
         let mut left = STEP_MESSAGES_MAX;
@@ -316,7 +317,7 @@ impl Engine {
             let _ = self.unsubscribe(session, id);
             self.forget_subscription(session, id);
         }
-        let owned = match self.floor.take_session(session) {
+        let owned = match self.volatile.take_session(session) {
             Some(who) => who.owned,
             None => return false,
         };
@@ -330,25 +331,27 @@ impl Engine {
     /// open until their deadline, or until somebody [settles](Self::settle_in) them. Called before
     /// [`Self::detach`].
     pub fn leave_open(&mut self, session: SessionId) {
-        let Some(who) = self.floor.sessions.get_mut(session.0) else { return };
+        let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
         for id in std::mem::take(&mut who.subscriptions) {
             let _ = self.unsubscribe(session, id);
         }
     }
 
-    /// Releases up to `most` open deliveries of a subscription; says how many of `most` are left.
+    /// Releases up to `max` open deliveries of a subscription; says how many of `max` are left.
     pub(crate) fn give_back(
         &mut self,
         id: SubscriptionId,
-        most: usize,
+        max: usize,
         effects: &mut Effects,
     ) -> usize {
-        let mut left = most;
+        let mut left = max;
         while left > 0 {
-            let Some(subscription) = self.floor.subscriptions.get_mut(id.0) else { break };
-            let Some(first) = self.floor.leases.first(subscription.open) else { break };
+            let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) else { break };
+            let Some(first) = self.volatile.leases.first(subscription.open) else { break };
             let lease = first.lease;
-            let Some(open) = self.floor.leases.close(&mut subscription.open, lease) else { break };
+            let Some(open) = self.volatile.leases.close(&mut subscription.open, lease) else {
+                break;
+            };
             subscription.credit.close(1, u64::from(open.taken.size));
             self.finish(&open, &Outcome::Ready(ReturnCause::Released).into(), effects);
             left -= 1;
@@ -359,21 +362,21 @@ impl Engine {
     /// Returns deliveries whose deadline passed, and takes out messages whose own did, at most a
     /// step's worth. Returns true if there may be more that is due.
     pub fn expire(&mut self, now_ms: u64, effects: &mut Effects) -> bool {
-        self.floor.now_ms = self.floor.now_ms.max(now_ms);
+        self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
         let mut left = STEP_MESSAGES_MAX;
-        while let Some(&(alarm, id)) = self.floor.alarms.first()
+        while let Some(&(alarm, id)) = self.volatile.alarms.first()
             && alarm <= now_ms
         {
             if left == 0 {
                 return true;
             }
-            self.floor.alarms.pop_first();
-            let Some(subscription) = self.floor.subscriptions.get_mut(id.0) else { continue };
+            self.volatile.alarms.pop_first();
+            let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) else { continue };
             subscription.alarm_ms = None;
             let list = subscription.open;
             let mut next = u64::MAX;
             let mut due = Vec::new();
-            for open in self.floor.leases.iter(list) {
+            for open in self.volatile.leases.iter(list) {
                 if open.deadline_ms > now_ms {
                     next = next.min(open.deadline_ms);
                 } else if due.len() < left {
@@ -388,11 +391,11 @@ impl Engine {
                 self.time_out(id, lease, effects);
             }
             if next < u64::MAX
-                && let Some(subscription) = self.floor.subscriptions.get_mut(id.0)
+                && let Some(subscription) = self.volatile.subscriptions.get_mut(id.0)
                 && subscription.alarm_ms.is_none()
             {
                 subscription.alarm_ms = Some(next);
-                self.floor.alarms.insert((next, id));
+                self.volatile.alarms.insert((next, id));
             }
         }
         self.expire_messages(now_ms, &mut left, effects)
@@ -401,14 +404,14 @@ impl Engine {
     /// Takes a delivery back that was not settled in time. Of all that a consumer holds then, it
     /// was working on the oldest: the others go back as they are if their time passes, too.
     fn time_out(&mut self, id: SubscriptionId, lease: Lease, effects: &mut Effects) {
-        let Some(open) = self.floor.leases.at(lease) else { return };
+        let Some(open) = self.volatile.leases.at(lease) else { return };
         if open.is_buffered {
             self.close((id, lease), &Outcome::Ready(ReturnCause::Released).into(), effects);
             return;
         }
         self.close((id, lease), &Outcome::Ready(ReturnCause::TimedOut).into(), effects);
-        if let Some(subscription) = self.floor.subscriptions.get(id.0) {
-            self.floor.leases.presume_buffered(subscription.open);
+        if let Some(subscription) = self.volatile.subscriptions.get(id.0) {
+            self.volatile.leases.presume_buffered(subscription.open);
         }
     }
 
@@ -443,7 +446,7 @@ impl Engine {
 
     /// When [`Self::expire`] has something to do next.
     pub fn next_alarm_ms(&self) -> Option<u64> {
-        let lease = self.floor.alarms.first().map(|(alarm, _)| *alarm);
+        let lease = self.volatile.alarms.first().map(|(alarm, _)| *alarm);
         let message = self.queues.lists.timers.first().map(|(timer, _)| *timer);
         lease.into_iter().chain(message).min()
     }
@@ -451,32 +454,32 @@ impl Engine {
     /// Returns true if [`Self::write_settles`] has something to write.
     pub fn has_settles(&self) -> bool {
         !self.queues.lists.unwritten.is_empty()
-            || !self.floor.ended.is_empty()
-            || self.floor.marked.iter().any(|id| id.is_durable())
-            || !self.floor.unused_exchanges.is_empty()
+            || !self.volatile.ended.is_empty()
+            || self.volatile.marked.iter().any(|id| id.is_durable())
+            || !self.volatile.unused_exchanges.is_empty()
     }
 
     /// Gives the records for everything that was settled or came back since the last call, and for
     /// what nobody uses any more, each with its number.
     pub fn write_settles(&mut self, mut write: impl FnMut(u64, &Record<'_>)) {
-        let Self { queues, floor, .. } = self;
+        let Self { queues, volatile, .. } = self;
         let mut number = || {
-            let number = floor.next_seq;
-            floor.next_seq = number.saturating_add(1);
+            let number = volatile.next_seq;
+            volatile.next_seq = number.saturating_add(1);
             number
         };
         for id in queues.lists.unwritten.drain(..) {
             let Some(queue) = queues.all.get_mut(&id) else { continue };
             queue.filed &= !(Need::Record as u8);
-            queue.write(floor.now_ms, |record| write(number(), record));
+            queue.write(volatile.now_ms, |record| write(number(), record));
         }
-        for id in floor.ended.drain(..) {
+        for id in volatile.ended.drain(..) {
             // That of a queue that is gone meanwhile ended with it.
-            if floor.workers.contains_key(&id) {
+            if volatile.workers.contains_key(&id) {
                 write(number(), &Record::WorkerEnded { id });
             }
         }
-        for id in floor.marked.extract_if(.., |id| id.is_durable()) {
+        for id in volatile.marked.extract_if(.., |id| id.is_durable()) {
             write(number(), &Record::QueueDeleted { id });
         }
         while let Some(id) = self.take_unused_exchange() {

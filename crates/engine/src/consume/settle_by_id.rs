@@ -37,14 +37,14 @@ impl Engine {
         effects: &mut Effects,
     ) -> Result<Vec<Option<Result<(), Refusal>>>, Refusal> {
         check_verdict(verdict.0)?;
-        self.floor.now_ms = self.floor.now_ms.max(now_ms);
+        self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
         self.may_settle_in(session, queue)?;
         self.queues.edit(queue, |there| there.note_use(now_ms));
         let mut results = Vec::with_capacity(messages.len());
         // Those that somebody may hold, by number.
         let mut sought = BTreeMap::new();
-        for (place, (seq, lease)) in messages.iter().enumerate() {
-            let open = lease.and_then(|lease| self.floor.leases.get(lease, *seq));
+        for (index, (seq, lease)) in messages.iter().enumerate() {
+            let open = lease.and_then(|lease| self.volatile.leases.get(lease, *seq));
             if let Some(open) = open.filter(|open| open.queue == queue) {
                 let (id, lease) = (open.subscription, open.lease);
                 self.settle_seen(id, lease, verdict, now_ms, effects);
@@ -58,7 +58,7 @@ impl Engine {
                     None
                 }
                 Found::Nowhere => {
-                    sought.insert(*seq, place);
+                    sought.insert(*seq, index);
                     Some(Err(Refusal::NoSuchMessage))
                 }
             });
@@ -66,11 +66,11 @@ impl Engine {
         if sought.is_empty() {
             return Ok(results);
         }
-        let held: Vec<_> = self.floor.leases.of_queue(queue).collect();
+        let held: Vec<_> = self.volatile.leases.of_queue(queue).collect();
         for (seq, id, lease) in held {
-            if let Some(place) = sought.remove(&seq) {
+            if let Some(index) = sought.remove(&seq) {
                 self.settle_seen(id, lease, verdict, now_ms, effects);
-                results[place] = Some(Ok(()));
+                results[index] = Some(Ok(()));
             }
         }
         Ok(results)
@@ -84,13 +84,13 @@ impl Engine {
         handle: Handle,
     ) -> Result<(), Refusal> {
         self.may_settle_in(session, queue)?;
-        let open = self.floor.leases.get(handle.lease, handle.seq);
+        let open = self.volatile.leases.get(handle.lease, handle.seq);
         let is_there = open.is_some_and(|open| open.queue == queue);
         if is_there { Ok(()) } else { Err(Refusal::NotOpen) }
     }
 
     fn may_settle_in(&self, session: SessionId, queue: QueueId) -> Result<(), Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
         who.allow_queue(session.0, Operation::Consume, there)?;
         if who.is_shut_out(session.0, there) { Err(Refusal::QueueExclusive) } else { Ok(()) }
@@ -122,7 +122,7 @@ impl Engine {
     ) -> Result<Option<Position>, Refusal> {
         self.may_settle_in(session, queue)?;
         if from == Position::default() {
-            let held: Vec<_> = self.floor.leases.of_queue(queue).collect();
+            let held: Vec<_> = self.volatile.leases.of_queue(queue).collect();
             for (_, id, lease) in held.into_iter().filter(|(seq, ..)| *seq <= last) {
                 self.close((id, lease), &Outcome::Gone(Cause::Acked).into(), effects);
             }

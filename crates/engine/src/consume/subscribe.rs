@@ -13,7 +13,7 @@ use crate::queue::leases::OpenList;
 use crate::refusal::Refusal;
 use crate::state::credit::Credit;
 use crate::state::subscription::{Settling, Share, SubscribeOptions, Subscription};
-use crate::state::volatile::Floor;
+use crate::state::volatile::VolatileState;
 
 impl Engine {
     /// Begins a subscription on a queue.
@@ -26,7 +26,7 @@ impl Engine {
         if !options.is_valid() {
             return Err(Refusal::BadPolicy);
         }
-        let who = self.floor.sessions.get_mut(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get_mut(session.0).ok_or(Refusal::Closing)?;
         if who.subscriptions.len() >= SUBSCRIPTIONS_MAX {
             return Err(Refusal::TooManySubscriptions);
         }
@@ -53,9 +53,9 @@ impl Engine {
             priority: 0,
             alarm_ms: None,
         };
-        let id = SubscriptionId(self.floor.subscriptions.insert(subscription));
+        let id = SubscriptionId(self.volatile.subscriptions.insert(subscription));
         there.consumers.all.push(id);
-        there.note_use(self.floor.now_ms);
+        there.note_use(self.volatile.now_ms);
         who.subscriptions.push(id);
         self.offer_turn(id);
         Ok(id)
@@ -70,7 +70,7 @@ impl Engine {
         options: SubscribeOptions,
     ) -> Result<SubscriptionId, Refusal> {
         let id = self.subscribe(session, queue, options)?;
-        if let Some(subscription) = self.floor.subscriptions.get_mut(id.0) {
+        if let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) {
             subscription.is_passing = true;
         }
         Ok(id)
@@ -79,7 +79,7 @@ impl Engine {
     /// Lets a subscription that was just begun wait until its turn is
     /// [offered](Self::offer_turn): its client has to hear of it first.
     pub fn hold_turn(&mut self, id: SubscriptionId) {
-        let Some(subscription) = self.floor.subscriptions.get_mut(id.0) else { return };
+        let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) else { return };
         if let Some(queue) = self.queues.all.get_mut(&subscription.queue)
             && queue.consumers.remove(id)
         {
@@ -89,7 +89,7 @@ impl Engine {
 
     /// Keeps others from subscribing to the queue of a subscription as long as that is there.
     pub fn consume_alone(&mut self, id: SubscriptionId) -> Result<(), Refusal> {
-        let queue = self.floor.subscriptions.get(id.0).map(|subscription| subscription.queue);
+        let queue = self.volatile.subscriptions.get(id.0).map(|subscription| subscription.queue);
         let there = queue.and_then(|queue| self.queues.all.get_mut(&queue));
         let consumers = &mut there.ok_or(Refusal::NoSuchQueue)?.consumers;
         if consumers.all.iter().any(|other| *other != id) {
@@ -102,7 +102,7 @@ impl Engine {
     /// Gives a subscription another priority than 0: those with a higher one get messages as long
     /// as they have credit, and the others what is left.
     pub fn set_priority(&mut self, id: SubscriptionId, priority: i32) {
-        let Some(subscription) = self.floor.subscriptions.get_mut(id.0) else { return };
+        let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) else { return };
         subscription.priority = priority;
         self.hold_turn(id);
         self.offer_turn(id);
@@ -110,7 +110,7 @@ impl Engine {
 
     /// Gives a subscription its turn, if it has credit and its session keeps up.
     pub fn offer_turn(&mut self, id: SubscriptionId) {
-        let Floor { subscriptions, sessions, .. } = &mut self.floor;
+        let VolatileState { subscriptions, sessions, .. } = &mut self.volatile;
         let Some(subscription) = subscriptions.get_mut(id.0) else { return };
         if subscription.has_turn || !subscription.has_credit() {
             return;
@@ -143,7 +143,7 @@ impl Engine {
         }
         there.consumers.active = None;
         let priority = |id: &SubscriptionId| {
-            self.floor
+            self.volatile
                 .subscriptions
                 .get(id.0)
                 .map_or(i32::MIN, |subscription| subscription.priority)
@@ -168,13 +168,13 @@ impl Engine {
             there.consumers.leave(id);
             // What holds a session's claims is none of the queue's subscriptions.
             if there.consumers.all.len() < before {
-                there.note_use(self.floor.now_ms);
+                there.note_use(self.volatile.now_ms);
                 if !is_passing {
                     self.end_unused(queue);
                 }
             }
         }
-        if let Some(subscription) = self.floor.subscriptions.get_mut(id.0) {
+        if let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) {
             subscription.has_turn = false;
         }
         if is_done {
@@ -184,11 +184,11 @@ impl Engine {
     }
 
     pub(crate) fn forget_subscription(&mut self, session: SessionId, id: SubscriptionId) {
-        let gone = self.floor.subscriptions.remove(id.0);
+        let gone = self.volatile.subscriptions.remove(id.0);
         if let Some(alarm) = gone.as_ref().and_then(|gone| gone.alarm_ms) {
-            self.floor.alarms.remove(&(alarm, id));
+            self.volatile.alarms.remove(&(alarm, id));
         }
-        if let Some(who) = self.floor.sessions.get_mut(session.0) {
+        if let Some(who) = self.volatile.sessions.get_mut(session.0) {
             who.subscriptions.retain(|other| *other != id);
             who.starved.retain(|other| *other != id);
             if who.claims == Some(id) {
@@ -205,7 +205,7 @@ impl Engine {
         session: SessionId,
         id: SubscriptionId,
     ) -> Result<&mut Subscription, Refusal> {
-        self.floor
+        self.volatile
             .subscriptions
             .get_mut(id.0)
             .filter(|subscription| subscription.session == session.0 && !subscription.is_ended)
@@ -228,7 +228,7 @@ impl Engine {
 
     /// Stops or goes on handing over to a session whose reader is too slow.
     pub fn set_stalled(&mut self, session: SessionId, is_stalled: bool) {
-        let Some(who) = self.floor.sessions.get_mut(session.0) else { return };
+        let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
         if who.is_stalled == is_stalled {
             return;
         }
@@ -255,18 +255,18 @@ impl Engine {
             return Err(Refusal::BadPolicy);
         }
         let id = self.claims_of(session, queue)?;
-        let floor = &mut self.floor;
-        if floor.leases.is_full() {
+        let volatile = &mut self.volatile;
+        if volatile.leases.is_full() {
             return Err(Refusal::TooManyDeliveries);
         }
-        let held = floor.subscriptions.get_mut(id.0).ok_or(Refusal::NoSuchSubscription)?;
+        let held = volatile.subscriptions.get_mut(id.0).ok_or(Refusal::NoSuchSubscription)?;
         if held.credit.messages >= CREDIT_MAX {
             return Err(Refusal::TooManyDeliveries);
         }
-        let leases = &mut floor.leases;
+        let leases = &mut volatile.leases;
         let claimed = self.queues.edit(queue, |there| {
             there.note_use(now_ms);
-            if there.policies.paused || floor.is_draining {
+            if there.policies.paused || volatile.is_draining {
                 return Err(Refusal::NothingWaiting);
             }
             let Some(taken) = there.next(now_ms, effects) else {
@@ -280,11 +280,11 @@ impl Engine {
                 lease = leases.open(&mut held.open, taken, (queue, id, deadline_ms));
                 held.credit.open(1, u64::from(taken.size));
                 there.leased += 1;
-                held.set_alarm(id, deadline_ms, &mut floor.alarms);
+                held.set_alarm(id, deadline_ms, &mut volatile.alarms);
             } else {
                 there.settle(taken, Cause::Acked, effects);
             }
-            let suspect_below = self.ledger.suspect_below.max(there.stored.suspect_below);
+            let suspect_below = self.durable.suspect_below.max(there.stored.suspect_below);
             Ok(Some(delivery(&taken, (queue, lease), suspect_below)))
         });
         claimed.unwrap_or(Err(Refusal::NoSuchQueue))
@@ -292,7 +292,7 @@ impl Engine {
 
     /// The subscription without turns that holds what a session claimed.
     fn claims_of(&mut self, session: SessionId, queue: QueueId) -> Result<SubscriptionId, Refusal> {
-        let who = self.floor.sessions.get_mut(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get_mut(session.0).ok_or(Refusal::Closing)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
         who.allow_queue(session.0, Operation::Consume, there)?;
         if who.is_shut_out(session.0, there) {
@@ -301,7 +301,7 @@ impl Engine {
         if let Some(id) = who.claims {
             return Ok(id);
         }
-        let id = SubscriptionId(self.floor.subscriptions.insert(Subscription {
+        let id = SubscriptionId(self.volatile.subscriptions.insert(Subscription {
             session: session.0,
             queue,
             settling: Settling::Manual,

@@ -37,7 +37,7 @@ pub enum HeaderMode {
 
 impl HeaderMode {
     /// The word for it.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::All => "all",
             Self::Any => "any",
@@ -46,9 +46,15 @@ impl HeaderMode {
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
+
     /// The mode that a word stands for.
     pub fn from_word(word: &str) -> Option<Self> {
-        (1..=4).filter_map(Self::from_number).find(|mode| mode.word() == word)
+        (1..=4).filter_map(Self::from_number).find(|mode| mode.as_str() == word)
     }
 
     fn from_number(number: u8) -> Option<Self> {
@@ -108,14 +114,14 @@ impl<'a> HeaderFilter<'a> {
         let mut last: &[u8] = &[];
         while !rest.is_empty() {
             let begin = rest;
-            let (name, behind) = split_name(rest)?;
-            let (kind, behind) = behind.split_first()?;
-            let (value, behind) = split_sized(behind)?;
-            let entry = &begin[..begin.len() - behind.len()];
+            let (name, after) = split_name(rest)?;
+            let (kind, after) = after.split_first()?;
+            let (value, after) = split_sized(after)?;
+            let entry = &begin[..begin.len() - after.len()];
             if entry <= last {
                 return None;
             }
-            (last, rest) = (entry, behind);
+            (last, rest) = (entry, after);
             headers.push(Header { name, value: value_of(*kind, value)? });
         }
         Some(Self { mode, headers })

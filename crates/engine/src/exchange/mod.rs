@@ -72,7 +72,7 @@ impl ExchangeKind {
     }
 
     /// The word for it.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Direct => "direct",
             Self::Fanout => "fanout",
@@ -82,9 +82,15 @@ impl ExchangeKind {
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
+
     /// The kind that a word stands for.
     pub fn from_word(word: &str) -> Option<Self> {
-        (1..=5).filter_map(Self::from_number).find(|kind| kind.word() == word)
+        (1..=5).filter_map(Self::from_number).find(|kind| kind.as_str() == word)
     }
 }
 

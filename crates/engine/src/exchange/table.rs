@@ -101,7 +101,7 @@ impl<T: Endpoint> Table<T> {
     }
 
     /// Bindings behind one, in the order of keys and of what they lead to.
-    pub(crate) fn behind(&self, after: Option<(&[u8], T)>) -> impl Iterator<Item = (&Key, T)> {
+    pub(crate) fn after(&self, after: Option<(&[u8], T)>) -> impl Iterator<Item = (&Key, T)> {
         let first = after.map_or(Bound::Unbounded, |(key, _)| Bound::Included(key));
         let keys = self.by_key.range::<[u8], _>((first, Bound::Unbounded));
         keys.flat_map(move |(key, ends)| {

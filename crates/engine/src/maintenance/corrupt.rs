@@ -15,8 +15,8 @@ impl Engine {
     /// [`Cause::Corrupt`]; the records follow from [`Self::write_settles`]. Asks for the pages it
     /// needs. The same message again changes nothing.
     pub fn park_corrupt(&mut self, seq: u64, effects: &mut Effects) {
-        self.floor.corrupt.insert(seq);
-        let open: Vec<_> = self.floor.leases.of_message(seq).collect();
+        self.volatile.corrupt.insert(seq);
+        let open: Vec<_> = self.volatile.leases.of_message(seq).collect();
         for lease in open {
             self.close(lease, &Outcome::Gone(Cause::Corrupt).into(), effects);
         }
@@ -38,7 +38,7 @@ impl Engine {
 
     /// Parks what is known to be corrupt and stands in a chunk that was just read.
     pub(crate) fn park_known(&mut self, id: QueueId, base: u64, effects: &mut Effects) {
-        let corrupt = &self.floor.corrupt;
+        let corrupt = &self.volatile.corrupt;
         if corrupt.is_empty() {
             return;
         }

@@ -43,10 +43,10 @@ impl Engine {
         let all = &self.queues.all;
         let since = |first| all.keys().filter(move |id| id.is_durable() && id.0 >= first).copied();
         if cursor.queues.is_none() {
-            for schedule in self.ledger.schedules.values() {
+            for schedule in self.durable.schedules.values() {
                 see(schedule.template, schedule.size);
             }
-            cursor.next_queue = self.ledger.next_queue;
+            cursor.next_queue = self.durable.next_queue;
         }
         let queues = cursor.queues.get_or_insert_with(|| since(0).collect());
         let mut left = CHUNK_ENTRIES;
@@ -54,7 +54,7 @@ impl Engine {
             let Some(id) = queues.last() else {
                 // One that was forked meanwhile may have what its origin has not any more.
                 queues.extend(since(cursor.next_queue));
-                cursor.next_queue = self.ledger.next_queue;
+                cursor.next_queue = self.durable.next_queue;
                 if queues.is_empty() {
                     return Living::Done;
                 }

@@ -142,7 +142,7 @@ impl Engine {
             bits.fill(0);
             (0..count).for_each(|index| bits[index / 64] |= 1 << (index % 64));
             // They may have been handed over before.
-            self.ledger.suspect_below = self.ledger.suspect_below.max(last + 1);
+            self.durable.suspect_below = self.durable.suspect_below.max(last + 1);
         }
         queue.stored.chunks.renew(base, columns, &bits, kept.filter(|_| is_known));
         let name = queue.name.clone();

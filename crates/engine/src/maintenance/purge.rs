@@ -26,9 +26,9 @@ impl Engine {
         if ready + in_flight == 0 {
             return Ok((0, None));
         }
-        let (kind, below) = (WorkerKind::Purge, self.floor.next_seq);
-        let next = &mut self.floor.pending.next_worker;
-        *next = (*next).max(self.ledger.next_worker);
+        let (kind, below) = (WorkerKind::Purge, self.volatile.next_seq);
+        let next = &mut self.volatile.pending.next_worker;
+        *next = (*next).max(self.durable.next_worker);
         let number = *next;
         if number + 1 >= WorkerId::TRANSIENT {
             return Err(Refusal::TooManyQueues);
@@ -39,21 +39,22 @@ impl Engine {
             return Ok((ready, Some(Record::WorkerBegun { id, kind, queue, below })));
         }
         let id = WorkerId(number | WorkerId::TRANSIENT);
-        self.floor.workers.insert(id, Worker::new(Task { kind, queue, below }));
+        self.volatile.workers.insert(id, Worker::new(Task { kind, queue, below }));
         Ok((ready, None))
     }
 
     /// Returns true if [`Self::work`] has something to do.
     pub fn has_work(&self) -> bool {
-        self.floor.workers.values().any(|worker| !worker.is_over) || !self.floor.remains.is_empty()
+        self.volatile.workers.values().any(|worker| !worker.is_over)
+            || !self.volatile.remains.is_empty()
     }
 
     /// Does a step of one worker. Says whether there may be more to do at once; if not, there may
     /// be once what is in [`Effects::wanted`] was installed, or settles were written.
     pub fn work(&mut self, now_ms: u64, effects: &mut Effects) -> bool {
-        let Self { queues, floor, .. } = self;
+        let Self { queues, volatile, .. } = self;
         let (mut left, mut gone) = (STEP_MESSAGES_MAX, Vec::new());
-        for (id, worker) in floor.workers.iter_mut().filter(|(_, worker)| !worker.is_over) {
+        for (id, worker) in volatile.workers.iter_mut().filter(|(_, worker)| !worker.is_over) {
             if left == 0 {
                 break;
             }
@@ -69,20 +70,20 @@ impl Engine {
         }
         for id in gone {
             if id.is_recorded() {
-                if let Some(worker) = floor.workers.get_mut(&id) {
+                if let Some(worker) = volatile.workers.get_mut(&id) {
                     worker.is_over = true;
-                    floor.ended.push(id);
+                    volatile.ended.push(id);
                 }
             } else {
-                floor.workers.remove(&id);
+                volatile.workers.remove(&id);
             }
         }
-        left == 0 || free_remains(&mut floor.remains, left, effects)
+        left == 0 || free_remains(&mut volatile.remains, left, effects)
     }
 
     /// Every worker and how far it has come.
     pub fn workers(&self) -> Vec<Progress> {
-        self.floor.workers.iter().filter_map(|(id, worker)| self.progress(*id, worker)).collect()
+        self.volatile.workers.iter().filter_map(|(id, worker)| self.progress(*id, worker)).collect()
     }
 
     /// Workers behind one, at most `count`, that are about queues which the session may look at.
@@ -92,11 +93,11 @@ impl Engine {
         after: Option<WorkerId>,
         count: usize,
     ) -> Result<(Vec<Progress>, Option<WorkerId>), Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let mut found = Vec::new();
         let mut last = None;
         let first = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let behind = self.floor.workers.range((first, Bound::Unbounded));
+        let behind = self.volatile.workers.range((first, Bound::Unbounded));
         for (looked_at, (id, worker)) in behind.enumerate() {
             if found.len() >= count.max(1) || looked_at >= LOOKED_AT_MAX {
                 return Ok((found, last));
@@ -115,7 +116,7 @@ impl Engine {
     fn progress(&self, id: WorkerId, worker: &Worker) -> Option<Progress> {
         let Task { kind, queue, .. } = worker.task;
         let queue = self.queues.get(queue)?;
-        let namespace = self.ledger.namespaces.get(&queue.namespace)?.name.clone();
+        let namespace = self.durable.namespaces.get(&queue.namespace)?.name.clone();
         let ready = self.counts(queue.id).map_or(0, |counts| counts.ready);
         Some(Progress { id, kind, namespace, queue: queue.name.clone(), done: worker.done, ready })
     }

@@ -31,7 +31,7 @@ impl Engine {
         }
         for queue in queues.iter().flatten() {
             let next =
-                queue.consumers.first().and_then(|next| self.floor.subscriptions.get(next.0));
+                queue.consumers.first().and_then(|next| self.volatile.subscriptions.get(next.0));
             black_box(next.map(|next| (next.credit.messages, next.has_turn)));
         }
     }

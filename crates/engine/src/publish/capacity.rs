@@ -7,8 +7,8 @@
 //! - `reject`: the message is refused as a whole, wherever else it would go.
 //! - `block`: its publisher is *held*: the shell asks again once [`Engine::has_new_room`] says so.
 //! - `drop-oldest`: it is taken; when it arrives the oldest ready messages leave
-//!   ([`Engine::shed`]). What is handed over stays, so a queue whose consumers hold all that it
-//!   may have drops what comes.
+//!   ([`Engine::drop_overflow`]). What is handed over stays, so a queue whose consumers hold all
+//!   that it may have drops what comes.
 //!
 //! Queues without limits pay nothing: their routes say that there is nothing to look at.
 
@@ -49,18 +49,18 @@ impl Engine {
         (size, body): (u32, u32),
         may_hold: bool,
     ) -> Result<(), NoRoom> {
-        let Self { queues, floor, .. } = self;
+        let Self { queues, volatile, .. } = self;
         let mut verdict = Ok(());
-        let first_held = floor.held.len();
+        let first_held = volatile.held.len();
         for id in targets(&route.durable).chain(route.transient.iter().copied()) {
             let Some(queue) = queues.get(id).filter(|queue| queue.is_limited) else {
                 continue;
             };
             let options = &queue.policies;
-            if options.max_message_bytes.is_some_and(|most| body > most)
-                || options.max_bytes.is_some_and(|most| u64::from(size) > most)
+            if options.max_message_bytes.is_some_and(|max| body > max)
+                || options.max_bytes.is_some_and(|max| u64::from(size) > max)
             {
-                floor.held.truncate(first_held);
+                volatile.held.truncate(first_held);
                 return Err(NoRoom::Refused(Refusal::MessageTooLargeForQueue));
             }
             if options.overflow == Overflow::DropOldest || !queue.is_full(size) {
@@ -70,13 +70,13 @@ impl Engine {
                 if verdict.is_ok() {
                     verdict = Err(NoRoom::Held);
                 }
-                floor.held.push((id, size));
+                volatile.held.push((id, size));
             } else {
                 verdict = Err(NoRoom::Refused(Refusal::QueueFull));
             }
         }
         if verdict != Err(NoRoom::Held) {
-            floor.held.truncate(first_held);
+            volatile.held.truncate(first_held);
         }
         verdict
     }
@@ -84,20 +84,22 @@ impl Engine {
     /// Returns true if a queue for which a publisher was held has room again, or is gone. It is
     /// forgotten then: who still has no room is held again.
     pub fn has_new_room(&mut self) -> bool {
-        let Self { queues, floor, .. } = self;
-        if floor.held.is_empty() {
+        let Self { queues, volatile, .. } = self;
+        if volatile.held.is_empty() {
             return false;
         }
-        floor.held.sort_unstable();
-        floor.held.dedup();
-        let all = floor.held.len();
-        floor.held.retain(|(id, size)| queues.get(*id).is_some_and(|queue| queue.is_full(*size)));
-        floor.held.len() < all
+        volatile.held.sort_unstable();
+        volatile.held.dedup();
+        let all = volatile.held.len();
+        volatile
+            .held
+            .retain(|(id, size)| queues.get(*id).is_some_and(|queue| queue.is_full(*size)));
+        volatile.held.len() < all
     }
 
     /// Lets the oldest messages of queues that hold too many leave, a step's worth at most. Returns
     /// true if there is more to do.
-    pub fn shed(&mut self, now_ms: u64, effects: &mut Effects) -> bool {
+    pub fn drop_overflow(&mut self, now_ms: u64, effects: &mut Effects) -> bool {
         let mut left = STEP_MESSAGES_MAX;
         while left > 0 {
             let Some(id) = self.queues.lists.over.pop() else { return false };

@@ -19,24 +19,24 @@ impl Engine {
 
     /// The first message with a key, if that still counts.
     pub fn first_with(&self, hash: u128, now_ms: u64) -> Option<u64> {
-        let LooseKeys { in_flight, transient } = &self.floor.keys;
+        let LooseKeys { in_flight, transient } = &self.volatile.keys;
         let in_flight = in_flight.get(&hash).copied();
-        let known = in_flight.or_else(|| self.ledger.used_keys.find(hash, now_ms));
+        let known = in_flight.or_else(|| self.durable.used_keys.find(hash, now_ms));
         known.or_else(|| transient.find(hash, now_ms))
     }
 
     /// Notes that a message is the first with its key. `is_logged`: a record says so, too.
     pub fn note_key(&mut self, key: UsedKey, now_ms: u64, is_logged: bool) {
         if is_logged {
-            self.floor.keys.in_flight.insert(key.hash, key.seq);
+            self.volatile.keys.in_flight.insert(key.hash, key.seq);
         } else {
-            self.floor.keys.transient.add(key, now_ms);
+            self.volatile.keys.transient.add(key, now_ms);
         }
     }
 
     /// How many keys were forgotten before their time since the last call.
     pub fn take_forgotten_keys(&mut self) -> u64 {
-        std::mem::take(&mut self.ledger.used_keys.forgotten)
-            + std::mem::take(&mut self.floor.keys.transient.forgotten)
+        std::mem::take(&mut self.durable.used_keys.forgotten)
+            + std::mem::take(&mut self.volatile.keys.transient.forgotten)
     }
 }

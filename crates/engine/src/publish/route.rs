@@ -63,7 +63,7 @@ impl Engine {
         to: Publish<'_>,
         headers: Option<&[Header<'_>]>,
     ) -> Result<Route, Refusal> {
-        let who = self.floor.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let (Publish::Queue(name) | Publish::Topic(name) | Publish::Exchange(name, _)) = to;
         match to {
             // Who may publish to a topic may do so there.
@@ -121,7 +121,7 @@ impl Engine {
         let transient = walk.queues.iter().copied().filter(|queue| !queue.is_durable()).collect();
         Ok(Route {
             slots,
-            version: self.floor.routes.at(slots),
+            version: self.volatile.routes.at(slots),
             exchange,
             with_key: walk.with_name.unwrap_or(walk.through.len()),
             through: walk.through.into(),
@@ -136,7 +136,7 @@ impl Engine {
 
     /// What a route to a destination hangs on, whether there is one or not.
     pub fn slots(&self, session: SessionId, to: Publish<'_>) -> Slots {
-        let who = self.floor.sessions.get(session.0);
+        let who = self.volatile.sessions.get(session.0);
         who.map_or_else(Slots::default, |who| self.slots_in(who.namespace, to))
     }
 
@@ -170,21 +170,21 @@ impl Engine {
 
     /// The counters that routes hang on.
     pub fn generations(&self) -> &Generations {
-        &self.floor.routes
+        &self.volatile.routes
     }
 
     /// Returns true if a route still holds.
     pub fn is_current(&self, route: &Route) -> bool {
-        route.version == self.floor.routes.at(route.slots)
+        route.version == self.volatile.routes.at(route.slots)
     }
 
     /// No kept route holds any more: what somebody may do has changed.
     pub fn forget_routes(&mut self) {
-        self.floor.routes.raise_all();
+        self.volatile.routes.raise_all();
     }
 
     fn exchange_named(&self, namespace: NamespaceId, name: &str) -> Option<&Exchange> {
-        self.ledger.exchanges.get(&self.find_exchange(namespace, name)?)
+        self.durable.exchanges.get(&self.find_exchange(namespace, name)?)
     }
 
     /// The topic of which a key on [`ALL_TOPICS`] is the name.
@@ -232,7 +232,7 @@ impl Engine {
         key: &[u8],
         headers: Option<&[Header<'_>]>,
     ) -> Result<(), Refusal> {
-        if self.ledger.exchanges.get(&first).is_some_and(|there| there.spec.is_internal) {
+        if self.durable.exchanges.get(&first).is_some_and(|there| there.spec.is_internal) {
             return Err(Refusal::ExchangeInternal);
         }
         let mut found = Vec::new();
@@ -240,7 +240,7 @@ impl Engine {
         walk.enter(first);
         while let Some(id) = walk.through.get(at) {
             at += 1;
-            let exchange = self.ledger.exchanges.get(id);
+            let exchange = self.durable.exchanges.get(id);
             let Some(exchange) = exchange.filter(|there| !self.is_going(there.id)) else {
                 continue;
             };
@@ -284,12 +284,12 @@ impl Engine {
         headers: &[Header<'_>],
         found: &mut Vec<Target>,
     ) {
-        let pending = &self.floor.pending;
+        let pending = &self.volatile.pending;
         let stays = |target: Target| match target {
             Target::Queue(id) => !pending.gone_queues.contains(&id),
             Target::Exchange(id) => !pending.gone_exchanges.contains(&id),
         };
-        let both = [&self.ledger.bindings, &self.floor.bindings];
+        let both = [&self.durable.bindings, &self.volatile.bindings];
         let tables = both.into_iter().filter_map(|bindings| bindings.of(exchange.id));
         if exchange.spec.kind == ExchangeKind::Hash {
             let chosen = tables.filter_map(|table| table.choose(key, stays));
@@ -306,35 +306,35 @@ impl Engine {
     }
 
     fn is_going(&self, exchange: ExchangeId) -> bool {
-        self.floor.pending.gone_exchanges.contains(&exchange)
+        self.volatile.pending.gone_exchanges.contains(&exchange)
     }
 
     /// Routes that a binding is about have to be found again.
     pub(crate) fn binding_changed(&mut self, exchange: ExchangeId, key: &[u8]) {
-        let Some(there) = self.ledger.exchanges.get(&exchange) else { return };
+        let Some(there) = self.durable.exchanges.get(&exchange) else { return };
         if self.is_fed(exchange) {
-            self.floor.routes.raise_all();
+            self.volatile.routes.raise_all();
         } else {
-            self.floor.routes.raise(slot_of_binding(exchange, there.spec.kind, key));
+            self.volatile.routes.raise(slot_of_binding(exchange, there.spec.kind, key));
         }
     }
 
     /// Routes through an exchange have to be found again.
     pub(crate) fn exchange_changed(&mut self, exchange: ExchangeId) {
         if self.is_fed(exchange) {
-            self.floor.routes.raise_all();
+            self.volatile.routes.raise_all();
         } else {
-            self.floor.routes.raise_exchange(exchange);
+            self.volatile.routes.raise_exchange(exchange);
         }
     }
 
     /// Routes to a queue, and to what its name may mean, have to be found again.
     pub(crate) fn queue_changed(&mut self, id: QueueId) {
         if let Some(queue) = self.queues.get(id) {
-            self.floor.routes.raise_name(queue.namespace, queue.name.as_str());
+            self.volatile.routes.raise_name(queue.namespace, queue.name.as_str());
         }
         let target = Target::Queue(id);
-        let both = [&self.ledger.bindings, &self.floor.bindings];
+        let both = [&self.durable.bindings, &self.volatile.bindings];
         let leading = both.into_iter().flat_map(|bindings| bindings.leading_to(target));
         let leading: Vec<_> = leading.map(|(exchange, key)| (exchange, key.clone())).collect();
         for (exchange, key) in leading {
@@ -346,21 +346,21 @@ impl Engine {
     pub(crate) fn exchange_appeared(&mut self, namespace: NamespaceId, name: &str) {
         let all = self.find_all_topics(namespace);
         if all.is_some_and(|all| self.is_bound_to(all)) {
-            self.floor.routes.raise_all();
+            self.volatile.routes.raise_all();
         } else {
-            self.floor.routes.raise_name(namespace, name);
+            self.volatile.routes.raise_name(namespace, name);
         }
     }
 
     /// Returns true if other exchanges send messages to that one, be it as a topic.
     fn is_fed(&self, exchange: ExchangeId) -> bool {
-        let there = self.ledger.exchanges.get(&exchange).filter(|there| there.is_topic());
+        let there = self.durable.exchanges.get(&exchange).filter(|there| there.is_topic());
         let all = there.and_then(|there| self.find_all_topics(there.namespace));
         self.is_bound_to(exchange) || all.is_some_and(|all| self.is_bound_to(all))
     }
 
     fn is_bound_to(&self, exchange: ExchangeId) -> bool {
-        self.ledger.alternates.contains_key(&exchange)
-            || self.ledger.bindings.leading_to(Target::Exchange(exchange)).next().is_some()
+        self.durable.alternates.contains_key(&exchange)
+            || self.durable.bindings.leading_to(Target::Exchange(exchange)).next().is_some()
     }
 }

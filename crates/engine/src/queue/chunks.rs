@@ -207,9 +207,9 @@ impl Chunks {
     pub(crate) fn slot(&self, number: u64) -> usize {
         let len = self.places.len();
         let Some(last) = self.places.back() else { return 0 };
-        let Some(behind) = last.number.checked_sub(number) else { return len };
+        let Some(after) = last.number.checked_sub(number) else { return len };
         // Without gaps behind it, which is the rule, it can be counted off.
-        if let Some(slot) = usize::try_from(behind).ok().and_then(|n| (len - 1).checked_sub(n))
+        if let Some(slot) = usize::try_from(after).ok().and_then(|n| (len - 1).checked_sub(n))
             && self.places[slot].number == number
         {
             return slot;
@@ -285,15 +285,15 @@ impl Chunks {
         let place = if is_last { self.places.back_mut() } else { self.place_mut(number) };
         let Some(place) = place else { return false };
         let first = number * CHUNK_ENTRIES as u64;
-        let (mut behind, mut wants_more) = (index, false);
+        let (mut after, mut wants_more) = (index, false);
         let base = place.base;
         place.chunk.take_run(index, |index, delta, size| {
-            behind = index + 1;
+            after = index + 1;
             let position = Position(first + index as u64);
             wants_more = see(Entry { position, seq: base + u64::from(delta), size });
             wants_more
         });
-        *from = Position(first + behind as u64);
+        *from = Position(first + after as u64);
         wants_more && is_last
     }
 
@@ -524,7 +524,7 @@ mod tests {
             ),
             dead in prop::collection::vec((0usize..9000, 1usize..3000), 0..4),
             ranges in prop::collection::vec((0usize..9000, 0u64..6000), 1..4),
-            most in prop_oneof![1usize..100, Just(usize::MAX)],
+            max in prop_oneof![1usize..100, Just(usize::MAX)],
         ) {
             let (mut runs, mut steps) = (Chunks::default(), Chunks::default());
             let mut seq = 0;
@@ -564,7 +564,7 @@ mod tests {
             let mut seen = Vec::new();
             while let Next::Entry(entry) = runs.next(from) {
                 from = entry.position;
-                let mut left = most;
+                let mut left = max;
                 let is_last = runs.take_run(&mut from, |entry| {
                     seen.push(entry);
                     left -= 1;

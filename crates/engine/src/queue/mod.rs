@@ -489,7 +489,7 @@ impl Queue {
     /// Returns true if it has no room for a message of that size: what is on its way counts.
     pub(crate) fn is_full(&self, size: u32) -> bool {
         let (count, bytes) = self.load();
-        let exceeds = |most: Option<u64>, load: u64| most.is_some_and(|most| load > most);
+        let exceeds = |max: Option<u64>, load: u64| max.is_some_and(|max| load > max);
         exceeds(self.policies.max_length, count + self.in_flight + 1)
             || exceeds(self.policies.max_bytes, bytes + self.in_flight_bytes + u64::from(size))
     }
@@ -497,8 +497,8 @@ impl Queue {
     /// Returns true if more is in it than it may hold.
     fn has_too_many(&self) -> bool {
         let (count, bytes) = self.load();
-        self.policies.max_length.is_some_and(|most| count > most)
-            || self.policies.max_bytes.is_some_and(|most| bytes > most)
+        self.policies.max_length.is_some_and(|max| count > max)
+            || self.policies.max_bytes.is_some_and(|max| bytes > max)
     }
 
     /// Lets the oldest messages that nobody holds leave, if it holds too many. What is not in

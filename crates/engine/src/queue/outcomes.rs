@@ -26,8 +26,7 @@ impl Queue {
     ) {
         let Taken { seq, position, mut attempts, .. } = taken;
         attempts.count(why);
-        if why.is_failure()
-            && self.policies.max_attempts.is_some_and(|most| attempts.failed >= most)
+        if why.is_failure() && self.policies.max_attempts.is_some_and(|max| attempts.failed >= max)
         {
             let taken = Taken { attempts, ..taken };
             self.reject(taken, Cause::MaxAttempts, (why, text), effects);
@@ -114,7 +113,7 @@ impl Queue {
         if past.attempts.failed == REJECTED {
             return Some(Cause::Rejected);
         }
-        let is_last = |most| past.attempts.failed >= most;
+        let is_last = |max| past.attempts.failed >= max;
         self.policies.max_attempts.is_some_and(is_last).then_some(Cause::MaxAttempts)
     }
 

@@ -120,14 +120,14 @@ impl Ready {
     /// Takes a message out of the order: it is handed over, or has to wait.
     #[inline]
     pub(crate) fn pass(&mut self, rank: Rank) {
-        let (priority, behind) = (rank.priority(), Position(rank.position().0 + 1));
+        let (priority, after) = (rank.priority(), Position(rank.position().0 + 1));
         let mut above = self.above.iter_mut();
         let cursor = match above.find(|(known, _)| priority > 0 && *known == priority) {
             Some((_, cursor)) => cursor,
             None => &mut self.cursor,
         };
-        if behind > *cursor {
-            *cursor = behind;
+        if after > *cursor {
+            *cursor = after;
         } else {
             self.back.remove(&rank);
         }

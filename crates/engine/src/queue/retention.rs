@@ -300,7 +300,7 @@ impl Queue {
             };
             let kept_bytes = self.stored.chunks.retained().1;
             let bytes = kept_bytes.saturating_sub(self.retention.leaving_bytes);
-            let is_too_much = bytes_max.is_some_and(|most| bytes > most);
+            let is_too_much = bytes_max.is_some_and(|max| bytes > max);
             let since_ms = self.stored.chunks.conditions(entry.position).admitted_ms;
             let until_ms = age_ms.map_or(NEVER, |age_ms| since_ms.saturating_add(age_ms));
             if until_ms > now_ms && !is_too_much && self.policies.retains() {
@@ -341,13 +341,13 @@ impl Queue {
                 return count;
             }
             let mut next = place.chunk.next_retained(0);
-            let mut behind = 0;
+            let mut after = 0;
             while let Some(index) = next {
                 let seq = place.chunk.entry(index).map(|(delta, _)| place.base + u64::from(delta));
-                behind += u64::from(seq >= Some(first));
+                after += u64::from(seq >= Some(first));
                 next = place.chunk.next_retained(index + 1);
             }
-            behind
+            after
         };
         places.map(in_place).sum()
     }
@@ -374,7 +374,7 @@ impl Queue {
     pub(crate) fn first_since(&mut self, time_ms: u64) -> Result<u64, u64> {
         let places = &mut self.stored.chunks.places;
         let slot = places.partition_point(|place| place.chunk.outline.begun_ms < time_ms);
-        let behind = places.get(slot).map_or(u64::MAX, |place| place.base);
+        let after = places.get(slot).map_or(u64::MAX, |place| place.base);
         let Some(place) = slot.checked_sub(1).and_then(|slot| places.get_mut(slot)) else {
             return Ok(0);
         };
@@ -391,6 +391,6 @@ impl Queue {
             }
             next = place.chunk.next_alive(index + 1);
         }
-        Ok(behind)
+        Ok(after)
     }
 }

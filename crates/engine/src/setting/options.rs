@@ -28,12 +28,18 @@ impl Overflow {
     }
 
     /// Its word in the protocols.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Reject => "reject",
             Self::Block => "block",
             Self::DropOldest => "drop-oldest",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 

@@ -18,12 +18,12 @@ use crate::queue::stored::{Past, Stored};
 use crate::queue::{Queue, QueuePolicies};
 use crate::record::WorkerKind;
 use crate::snapshot::{OUTDATED, more};
-use crate::state::durable::Ledger;
+use crate::state::durable::DurableState;
 use crate::state::task::Task;
 use std::collections::BTreeMap;
 
 /// Reads a root: the ledger and the durable queues. `pages` gets the numbers of its pages.
-pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(Ledger, Vec<Queue>), Bad> {
+pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(DurableState, Vec<Queue>), Bad> {
     let mut input = Input::new(root);
     let version = input.u32()?;
     if version < WITHOUT_FAILED {
@@ -32,7 +32,7 @@ pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(Ledger, Vec<Q
     if version > WITH_ALL {
         return Err(Bad { at: 0, what: "it has a version that this program does not know" });
     }
-    let mut ledger = Ledger {
+    let mut durable = DurableState {
         term: input.u64()?,
         block: input.u64()?,
         suspect_below: input.u64()?,
@@ -40,44 +40,44 @@ pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(Ledger, Vec<Q
         next_namespace: input.u32()?,
         next_exchange: input.u32()?,
         next_queue: input.u32()?,
-        ..Ledger::default()
+        ..DurableState::default()
     };
-    ledger.namespaces.clear();
-    ledger.namespace_names.clear();
+    durable.namespaces.clear();
+    durable.namespace_names.clear();
     for _ in 0..input.count(5)? {
         let id = NamespaceId(input.u32()?);
-        let is_new = ledger.namespaces.last_key_value().is_none_or(|(last, _)| *last < id);
-        if !is_new || id.0 >= ledger.next_namespace {
+        let is_new = durable.namespaces.last_key_value().is_none_or(|(last, _)| *last < id);
+        if !is_new || id.0 >= durable.next_namespace {
             return Err(input.bad("the number of a namespace"));
         }
-        ledger.add_namespace(id, take_name(&mut input)?);
+        durable.add_namespace(id, take_name(&mut input)?);
     }
     let mut queues: Vec<Queue> = Vec::new();
     for _ in 0..input.count(22)? {
         let queue = take_queue(&mut input, version, pages)?;
         let id = queue.id;
-        let is_known = ledger.namespaces.contains_key(&queue.namespace);
+        let is_known = durable.namespaces.contains_key(&queue.namespace);
         let is_new = queues.last().is_none_or(|last| last.id < id);
-        if !is_new || id.0 >= ledger.next_queue || !is_known {
+        if !is_new || id.0 >= durable.next_queue || !is_known {
             return Err(input.bad("the number of a queue or its namespace"));
         }
         queues.push(queue);
     }
     for _ in 0..input.count(14)? {
-        take_exchange(&mut input, &mut ledger)?;
+        take_exchange(&mut input, &mut durable)?;
     }
     let is_there = |target| match target {
         Target::Queue(id) => find(&queues, id).is_some(),
-        Target::Exchange(id) => ledger.exchanges.contains_key(&id),
+        Target::Exchange(id) => durable.exchanges.contains_key(&id),
     };
     let each = |(_, table): (_, &Table<Target>)| table.iter().all(|(_, to)| is_there(to));
-    if !ledger.bindings.iter().all(each) {
+    if !durable.bindings.iter().all(each) {
         return Err(input.bad("a binding"));
     }
-    take_names(&mut input, &mut ledger, &queues)?;
-    take_workers(&mut input, &mut ledger, &queues)?;
+    take_names(&mut input, &mut durable, &queues)?;
+    take_workers(&mut input, &mut durable, &queues)?;
     if version == WITH_ALL {
-        more::take(&mut input, &mut ledger, pages)?;
+        more::take(&mut input, &mut durable, pages)?;
     }
     if input.left() > 0 {
         return Err(input.bad("it goes on behind its end"));
@@ -86,7 +86,7 @@ pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(Ledger, Vec<Q
     if version < WITH_RARE && version != version_of(queues.iter()) {
         return Err(Bad { at: 0, what: "it has another version than what it says" });
     }
-    Ok((ledger, queues))
+    Ok((durable, queues))
 }
 
 fn find(queues: &[Queue], id: QueueId) -> Option<&Queue> {
@@ -100,27 +100,35 @@ pub(crate) fn take_name(input: &mut Input<'_>) -> Result<Name, Bad> {
 }
 
 /// What was begun and is not done.
-fn take_workers(input: &mut Input<'_>, ledger: &mut Ledger, queues: &[Queue]) -> Result<(), Bad> {
-    ledger.next_worker = input.u32()?;
+fn take_workers(
+    input: &mut Input<'_>,
+    durable: &mut DurableState,
+    queues: &[Queue],
+) -> Result<(), Bad> {
+    durable.next_worker = input.u32()?;
     for _ in 0..input.count(17)? {
         let id = WorkerId(input.u32()?);
         let kind = WorkerKind::from_number(input.u8()?).ok_or(input.bad("the kind of a worker"))?;
         let (queue, below) = (QueueId(input.u32()?), input.u64()?);
-        let is_new = ledger.workers.last_key_value().is_none_or(|(last, _)| *last < id);
-        if !is_new || id.0 >= ledger.next_worker || find(queues, queue).is_none() {
+        let is_new = durable.workers.last_key_value().is_none_or(|(last, _)| *last < id);
+        if !is_new || id.0 >= durable.next_worker || find(queues, queue).is_none() {
             return Err(input.bad("a worker"));
         }
-        ledger.workers.insert(id, Task { kind, queue, below });
+        durable.workers.insert(id, Task { kind, queue, below });
     }
     Ok(())
 }
 
 /// Which exchange and queue each name of a namespace means.
-fn take_names(input: &mut Input<'_>, ledger: &mut Ledger, queues: &[Queue]) -> Result<(), Bad> {
-    for (space_id, space) in &mut ledger.namespaces {
+fn take_names(
+    input: &mut Input<'_>,
+    durable: &mut DurableState,
+    queues: &[Queue],
+) -> Result<(), Bad> {
+    for (space_id, space) in &mut durable.namespaces {
         for _ in 0..input.count(4)? {
             let id = ExchangeId(input.u32()?);
-            let named = ledger.exchanges.get(&id).filter(|there| there.namespace == *space_id);
+            let named = durable.exchanges.get(&id).filter(|there| there.namespace == *space_id);
             let name = &named.ok_or(input.bad("an exchange that is not there"))?.name;
             space.exchanges.insert(name.clone(), id);
         }
@@ -134,11 +142,11 @@ fn take_names(input: &mut Input<'_>, ledger: &mut Ledger, queues: &[Queue]) -> R
     Ok(())
 }
 
-fn take_exchange(input: &mut Input<'_>, ledger: &mut Ledger) -> Result<(), Bad> {
+fn take_exchange(input: &mut Input<'_>, durable: &mut DurableState) -> Result<(), Bad> {
     let (id, namespace) = (ExchangeId(input.u32()?), NamespaceId(input.u32()?));
-    let is_new = ledger.exchanges.last_key_value().is_none_or(|(last, _)| *last < id);
-    let is_known = ledger.namespaces.contains_key(&namespace);
-    if !is_new || id.0 >= ledger.next_exchange || !is_known {
+    let is_new = durable.exchanges.last_key_value().is_none_or(|(last, _)| *last < id);
+    let is_known = durable.namespaces.contains_key(&namespace);
+    if !is_new || id.0 >= durable.next_exchange || !is_known {
         return Err(input.bad("the number of an exchange or its namespace"));
     }
     let kind =
@@ -146,7 +154,7 @@ fn take_exchange(input: &mut Input<'_>, ledger: &mut Ledger) -> Result<(), Bad> 
     let name = take_name(input)?;
     let spec = ExchangeSpec::from_tags(kind, take_tags(input)?)
         .ok_or(input.bad("the options of an exchange"))?;
-    ledger.add_exchange(Exchange { id, namespace, name, spec });
+    durable.add_exchange(Exchange { id, namespace, name, spec });
     for _ in 0..input.count(8)? {
         let target = match input.u8()? {
             TO_QUEUE => Target::Queue(QueueId(input.u32()?)),
@@ -154,7 +162,7 @@ fn take_exchange(input: &mut Input<'_>, ledger: &mut Ledger) -> Result<(), Bad> 
             _ => return Err(input.bad("a binding")),
         };
         let len = input.count(1)?;
-        if !ledger.bind(id, input.take(len)?, target) {
+        if !durable.bind(id, input.take(len)?, target) {
             return Err(input.bad("a binding"));
         }
     }

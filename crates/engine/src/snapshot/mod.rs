@@ -55,7 +55,7 @@ impl Engine {
         let all = Vec::with_capacity(self.snapshots.finished.len());
         let (new, fresh, fresh_keys) = (Vec::new(), Vec::new(), Vec::new());
         let mut paging = Paging { next_page, new, fresh, fresh_keys, all };
-        root::encode((&self.ledger, &self.queues), &mut paging, &mut root);
+        root::encode((&self.durable, &self.queues), &mut paging, &mut root);
         self.snapshots.root_bytes = root.len();
         self.snapshots.unfinished = paging.all;
         self.snapshots.fresh = paging.fresh;
@@ -82,7 +82,7 @@ impl Engine {
                 place.chunk.lender = None;
             }
         }
-        self.ledger.used_keys.note_pages(&fresh_keys);
+        self.durable.used_keys.note_pages(&fresh_keys);
     }
 
     /// Shows the number of every page that the last finished snapshot refers to, and the one that
@@ -98,13 +98,13 @@ impl Engine {
         let mut engine = Self::default();
         let snapshots = &mut engine.snapshots;
         snapshots.root_bytes = root.len();
-        let (ledger, queues) = decode::decode(root, &mut snapshots.finished)
+        let (durable, queues) = decode::decode(root, &mut snapshots.finished)
             .map_err(|bad| RestoreError { at: bad.at, what: bad.what })?;
-        engine.floor.routes.raise_all();
-        engine.floor.leases.begin_term(ledger.term);
-        let workers = ledger.workers.iter().map(|(id, task)| (*id, Worker::new(*task)));
-        engine.floor.workers.extend(workers);
-        engine.ledger = ledger;
+        engine.volatile.routes.raise_all();
+        engine.volatile.leases.begin_term(durable.term);
+        let workers = durable.workers.iter().map(|(id, task)| (*id, Worker::new(*task)));
+        engine.volatile.workers.extend(workers);
+        engine.durable = durable;
         for mut queue in queues {
             if queue.stored.chunks.places.iter().any(|place| place.chunk.lender.is_some()) {
                 engine.queues.lists.forks.insert(queue.id);

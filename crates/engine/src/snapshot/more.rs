@@ -15,7 +15,7 @@ use crate::record::UsedKey;
 use crate::snapshot::decode::take_name;
 use crate::snapshot::root::{Paging, put_name};
 use crate::state::dedup::Part;
-use crate::state::durable::Ledger;
+use crate::state::durable::DurableState;
 use crate::state::schedule::Schedule;
 use std::sync::Arc;
 
@@ -23,13 +23,13 @@ const PAGED: u8 = 1;
 const INLINE: u8 = 2;
 
 /// Returns true if nothing of that is there.
-pub(super) fn is_empty(ledger: &Ledger) -> bool {
-    ledger.used_keys.parts.is_empty() && ledger.schedules.is_empty()
+pub(super) fn is_empty(durable: &DurableState) -> bool {
+    durable.used_keys.parts.is_empty() && durable.schedules.is_empty()
 }
 
-pub(super) fn put(ledger: &Ledger, paging: &mut Paging<'_>, out: &mut Vec<u8>) {
-    put_count(out, ledger.used_keys.parts.len());
-    for part in &ledger.used_keys.parts {
+pub(super) fn put(durable: &DurableState, paging: &mut Paging<'_>, out: &mut Vec<u8>) {
+    put_count(out, durable.used_keys.parts.len());
+    for part in &durable.used_keys.parts {
         let Some(first) = part.keys.first().filter(|_| part.is_full() || part.page != 0) else {
             out.push(INLINE);
             put_count(out, part.keys.len());
@@ -49,8 +49,8 @@ pub(super) fn put(ledger: &Ledger, paging: &mut Paging<'_>, out: &mut Vec<u8>) {
         put_u64(out, page);
         put_u64(out, part.until_ms);
     }
-    put_count(out, ledger.schedules.len());
-    for ((namespace, name), schedule) in &ledger.schedules {
+    put_count(out, durable.schedules.len());
+    for ((namespace, name), schedule) in &durable.schedules {
         put_u32(out, namespace.0);
         put_name(out, name);
         put_count(out, schedule.definition.len());
@@ -64,7 +64,7 @@ pub(super) fn put(ledger: &Ledger, paging: &mut Paging<'_>, out: &mut Vec<u8>) {
 
 pub(super) fn take(
     input: &mut Input<'_>,
-    ledger: &mut Ledger,
+    durable: &mut DurableState,
     pages: &mut Vec<u64>,
 ) -> Result<(), Bad> {
     for _ in 0..input.count(5)? {
@@ -72,13 +72,13 @@ pub(super) fn take(
             PAGED => {
                 let (page, until_ms) = (input.u64()?, input.u64()?);
                 pages.push(page);
-                ledger.used_keys.adopt(Part { until_ms, page, ..Part::default() });
+                durable.used_keys.adopt(Part { until_ms, page, ..Part::default() });
             }
             INLINE => {
                 let count = input.count(UsedKey::BYTES)?;
                 let keys = take_keys(input.take(count * UsedKey::BYTES)?);
                 let keys = keys.ok_or(input.bad("deduplication keys"))?;
-                ledger.used_keys.adopt(Part::new(keys, 0));
+                durable.used_keys.adopt(Part::new(keys, 0));
             }
             _ => return Err(input.bad("the kind of a part")),
         }
@@ -92,8 +92,8 @@ pub(super) fn take(
         let (template, size) = (input.u64()?, input.u32()?);
         let (done_ms, ran_ms) = (input.u64()?, input.u64()?);
         let schedule = Schedule { definition, template, size, done_ms, ran_ms };
-        let is_known = ledger.namespaces.contains_key(&namespace);
-        if !is_known || ledger.schedules.insert((namespace, name), schedule).is_some() {
+        let is_known = durable.namespaces.contains_key(&namespace);
+        if !is_known || durable.schedules.insert((namespace, name), schedule).is_some() {
             return Err(input.bad("a schedule"));
         }
     }
@@ -103,18 +103,18 @@ pub(super) fn take(
 impl Engine {
     /// Pages with deduplication keys that a restored engine needs before anything else.
     pub fn key_pages(&self) -> Vec<u64> {
-        let parts = self.ledger.used_keys.parts.iter();
+        let parts = self.durable.used_keys.parts.iter();
         parts.filter(|part| part.keys.is_empty()).map(|part| part.page).collect()
     }
 
     /// Takes in such a page. Returns false if the bytes are none.
     pub fn install_keys(&mut self, page: u64, bytes: &[u8]) -> bool {
         let Some(keys) = take_keys(bytes).filter(|keys| !keys.is_empty()) else { return false };
-        self.ledger.used_keys.fill(page, keys)
+        self.durable.used_keys.fill(page, keys)
     }
 
     /// Goes on without the keys whose pages are not there.
     pub fn forget_missing_keys(&mut self) {
-        self.ledger.used_keys.forget_missing();
+        self.durable.used_keys.forget_missing();
     }
 }

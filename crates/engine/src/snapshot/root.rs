@@ -52,7 +52,7 @@ use crate::queue::chunks::Place;
 use crate::queue::page::{Contents, Page, put_rare};
 use crate::queue::stored::Past;
 use crate::snapshot::more;
-use crate::state::durable::Ledger;
+use crate::state::durable::DurableState;
 use crate::state::queues::Queues;
 use crate::state::snapshots::Fresh;
 use std::sync::Arc;
@@ -128,22 +128,22 @@ fn added_for(chunk: &Chunk) -> u8 {
 }
 
 pub(crate) fn encode(
-    (ledger, queues): (&Ledger, &Queues),
+    (durable, queues): (&DurableState, &Queues),
     paging: &mut Paging<'_>,
     out: &mut Vec<u8>,
 ) {
     let queues = queues.durable();
     let of_queues = version_of(queues.iter().copied());
-    let version = if more::is_empty(ledger) { of_queues } else { WITH_ALL };
+    let version = if more::is_empty(durable) { of_queues } else { WITH_ALL };
     put_u32(out, version);
-    for number in [ledger.term, ledger.block, ledger.suspect_below, ledger.last_seq] {
+    for number in [durable.term, durable.block, durable.suspect_below, durable.last_seq] {
         put_u64(out, number);
     }
-    for number in [ledger.next_namespace, ledger.next_exchange, ledger.next_queue] {
+    for number in [durable.next_namespace, durable.next_exchange, durable.next_queue] {
         put_u32(out, number);
     }
-    put_count(out, ledger.namespaces.len());
-    for (id, space) in &ledger.namespaces {
+    put_count(out, durable.namespaces.len());
+    for (id, space) in &durable.namespaces {
         put_u32(out, id.0);
         put_name(out, &space.name);
     }
@@ -151,26 +151,26 @@ pub(crate) fn encode(
     for queue in queues {
         put_queue(queue, version, paging, out);
     }
-    put_count(out, ledger.exchanges.len());
-    for exchange in ledger.exchanges.values() {
-        put_exchange(exchange, ledger.bindings.of(exchange.id), out);
+    put_count(out, durable.exchanges.len());
+    for exchange in durable.exchanges.values() {
+        put_exchange(exchange, durable.bindings.of(exchange.id), out);
     }
-    for space in ledger.namespaces.values() {
+    for space in durable.namespaces.values() {
         put_count(out, space.exchanges.len());
         space.exchanges.values().for_each(|id| put_u32(out, id.0));
         put_count(out, space.queues.len());
         space.queues.values().for_each(|id| put_u32(out, id.0));
     }
-    put_u32(out, ledger.next_worker);
-    put_count(out, ledger.workers.len());
-    for (id, task) in &ledger.workers {
+    put_u32(out, durable.next_worker);
+    put_count(out, durable.workers.len());
+    for (id, task) in &durable.workers {
         put_u32(out, id.0);
         out.push(task.kind as u8);
         put_u32(out, task.queue.0);
         put_u64(out, task.below);
     }
     if version == WITH_ALL {
-        more::put(ledger, paging, out);
+        more::put(durable, paging, out);
     }
 }
 

@@ -1,10 +1,10 @@
 //! What depends on records alone, beside the messages of queues: replicated, hashed, kept in
 //! snapshots.
 //!
-//! [`Ledger::apply`] is total. It never refuses, never routes, never looks at a clock. A record
-//! for something already gone is a counted no-op, so that the same records always lead to the
-//! same ledger, whatever happened on the floor. Numbers rise in the log and are never reused, so
-//! a declaration or message with a number that was seen before is such a record too: a prefix
+//! [`DurableState::apply`] is total. It never refuses, never routes, never looks at a clock. A
+//! record for something already gone is a counted no-op, so that the same records always lead to
+//! the same ledger, whatever happened on the floor. Numbers rise in the log and are never reused,
+//! so a declaration or message with a number that was seen before is such a record too: a prefix
 //! applied twice changes nothing.
 
 use crate::exchange::bindings::Bindings;
@@ -28,7 +28,7 @@ pub(crate) struct Namespace {
 
 /// What records say of everything but messages.
 #[derive(Debug)]
-pub(crate) struct Ledger {
+pub(crate) struct DurableState {
     pub(crate) term: u64,
     pub(crate) block: u64,
     /// Messages below may have been handed over without a trace of it.
@@ -53,7 +53,7 @@ pub(crate) struct Ledger {
     pub(crate) last_seq: u64,
 }
 
-impl Default for Ledger {
+impl Default for DurableState {
     fn default() -> Self {
         let mut namespaces = BTreeMap::new();
         let mut namespace_names = BTreeMap::new();
@@ -88,7 +88,7 @@ impl Namespace {
     }
 }
 
-impl Ledger {
+impl DurableState {
     /// Applies one fact that is not about messages. `has_queue` knows which queues there are.
     /// Returns false if it changes nothing.
     pub(crate) fn apply(

@@ -9,7 +9,7 @@ use crate::id::SessionId;
 use crate::name::NamespaceId;
 use crate::refusal::Refusal;
 use crate::state::session::Session;
-use crate::state::volatile::Floor;
+use crate::state::volatile::VolatileState;
 
 /// What is allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Usage {
     }
 }
 
-impl Floor {
+impl VolatileState {
     /// Lets a session in, if it is not one too many.
     pub(crate) fn add_session(&mut self, session: Session) -> Result<SessionId, Refusal> {
         let Usage { quotas, sessions, users, .. } = &mut self.usage;

@@ -27,7 +27,7 @@ pub struct Remains {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Floor {
+pub(crate) struct VolatileState {
     pub(crate) next_seq: u64,
     pub(crate) transient_names: BTreeMap<(NamespaceId, Name), QueueId>,
     /// Bindings of transient queues.
@@ -141,7 +141,7 @@ impl Pending {
     }
 }
 
-impl Floor {
+impl VolatileState {
     /// Transient queues of a namespace with the names that clients know, behind a name.
     pub(crate) fn transient_names_of(
         &self,

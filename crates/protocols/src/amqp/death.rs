@@ -24,13 +24,13 @@ struct Hop {
 
 /// What a message has been through; the last death first.
 #[derive(Debug, Default)]
-pub(super) struct Past<'a> {
+pub(super) struct DeathHistory<'a> {
     hops: Vec<Hop>,
     /// What a client published with it that had it before: counting goes on from there.
     before: List<'a>,
 }
 
-impl<'a> Past<'a> {
+impl<'a> DeathHistory<'a> {
     pub(super) fn read(headers: &[Header<'_>], own: Option<Table<'a>>) -> Self {
         let hops = headers.iter().find(|header| header.name == HOPS);
         let Some(Value::Text(hops)) = hops.map(|header| header.value) else {
@@ -67,7 +67,7 @@ impl<'a> Past<'a> {
     /// Writes the headers. `expiration` is what the publisher said of the message's time.
     pub(super) fn write(&self, table: &mut TableWriter<'_>, expiration: Option<&str>) {
         let first = self.hops.len().saturating_sub(1);
-        table.tables(DEATH, self.hops.iter().enumerate(), |table, (place, hop)| {
+        table.tables(DEATH, self.hops.iter().enumerate(), |table, (index, hop)| {
             let count = i64::try_from(hop.count).unwrap_or(i64::MAX);
             let count = count.saturating_add(self.count_before(hop));
             table.add("count", Field::Int(b'l', count));
@@ -76,7 +76,7 @@ impl<'a> Past<'a> {
             table.add("time", Field::Time(hop.time / 1000));
             table.add("exchange", Field::Text(hop.exchange.as_bytes()));
             table.texts("routing-keys", &[hop.key.as_bytes()]);
-            if let Some(expiration) = expiration.filter(|_| place == first) {
+            if let Some(expiration) = expiration.filter(|_| index == first) {
                 table.add("original-expiration", Field::Text(expiration.as_bytes()));
             }
         });

@@ -38,7 +38,7 @@ const RABBITMQ: (&str, &str) = ("RabbitMQ", "3.13.7");
 const REASON_WITHIN: Duration = Duration::from_secs(2);
 
 /// What a connection that was let in begins with.
-pub(super) struct Greeted {
+pub(super) struct Connected {
     pub(super) handler: Handler,
     pub(super) reader: Reader,
     pub(super) writer: Arc<Writer>,
@@ -83,7 +83,7 @@ pub(super) async fn accept(
     stream: Stream,
     carry: &mut Vec<u8>,
     (door, (source, counted)): (&AmqpDoor, (IpAddr, &mut CountedConnection)),
-) -> Option<Greeted> {
+) -> Option<Connected> {
     let deadline = ahead(door.door.handshake_within);
     let log = &door.door.gate.log;
     let (reader, writer) = match secure(stream, deadline, &door.door).await {
@@ -105,14 +105,14 @@ pub(super) async fn accept(
         about: About::default(),
         frame_max: FIRST_FRAME_MAX,
     };
-    let greeted = within(deadline, &door.door, greeting.run()).await;
-    let parted = match greeted {
+    let connected = within(deadline, &door.door, greeting.run()).await;
+    let parted = match connected {
         Ok(Ok((session, line))) => {
             counted.set_logged_in();
             let Greeting { reader, writer, about, .. } = greeting;
             let user = about.user.unwrap_or_default();
             let handler = Handler::new(&door.door, session, line, user);
-            return Some(Greeted { handler, reader, writer });
+            return Some(Connected { handler, reader, writer });
         }
         Ok(Err(parted)) => parted,
         Err(refusal) => Problem::about(refusal, "").into(),
@@ -263,8 +263,8 @@ impl Greeting<'_> {
             let Method::TuneOk { channel_max, frame_max, heartbeat } = method else {
                 return Err(unexpected("tune-ok"));
             };
-            let refuse = |what, wanted: u32, least: u32, most: u32| {
-                let text = format!("{what} {wanted} is not from {least} to {most}");
+            let refuse = |what, wanted: u32, least: u32, max: u32| {
+                let text = format!("{what} {wanted} is not from {least} to {max}");
                 Err(Problem::connection(code::NOT_ALLOWED, text))
             };
             if channel_max == 0 || channel_max > CHANNEL_MAX {

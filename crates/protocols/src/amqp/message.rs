@@ -5,7 +5,7 @@
 //! this protocol gets just what was published, headers that would not come back the same are kept a
 //! second time, as they came ([`Extension`]).
 
-use super::death::Past;
+use super::death::DeathHistory;
 use super::problem::{Problem, code};
 use crate::publish::Describe;
 use courant::{Header, Message, Properties, Value};
@@ -39,7 +39,7 @@ const TRACE: &str = "traceparent";
 
 /// What a publisher says of a message, on its way to the broker.
 #[derive(Debug)]
-pub(super) struct Said<'a> {
+pub(super) struct PublishProperties<'a> {
     basic: Basic<'a>,
     /// Tables and lists among the headers, as JSON, in order.
     nested: Vec<String>,
@@ -49,7 +49,7 @@ pub(super) struct Said<'a> {
     deliver_at_ms: Option<u64>,
 }
 
-impl<'a> Said<'a> {
+impl<'a> PublishProperties<'a> {
     /// `reply_address` stands for the one that means the channel itself.
     pub(super) fn read(
         basic: Basic<'a>,
@@ -98,7 +98,7 @@ impl<'a> Said<'a> {
     }
 }
 
-impl Describe for Said<'_> {
+impl Describe for PublishProperties<'_> {
     fn headers<'s>(&'s self, out: &mut Vec<Header<'s>>) {
         let mut nested = self.nested.iter();
         for (name, field) in told(self.basic.headers.unwrap_or_default()) {
@@ -192,11 +192,11 @@ impl<'a> Extension<'a> {
     fn read(properties: &Properties<'a>) -> Self {
         let mut read = Self::default();
         let Some((AMQP, mut left)) = properties.extension else { return read };
-        while let Some((&[tag, l0, l1, l2, l3], behind)) = left.split_first_chunk() {
+        while let Some((&[tag, l0, l1, l2, l3], after)) = left.split_first_chunk() {
             let length = usize::try_from(u32::from_be_bytes([l0, l1, l2, l3]));
             let length = length.unwrap_or(usize::MAX);
-            let Some((bytes, behind)) = behind.split_at_checked(length) else { break };
-            left = behind;
+            let Some((bytes, after)) = after.split_at_checked(length) else { break };
+            left = after;
             match tag {
                 EXPIRATION => read.expiration = std::str::from_utf8(bytes).ok(),
                 HEADERS => read.headers = Table::new(bytes).ok(),
@@ -331,7 +331,7 @@ fn write_headers(
     out: &mut Vec<u8>,
     (message, said, own): (&Message<'_>, &Properties<'_>, &Extension<'_>),
 ) {
-    let past = Past::read(said.headers, own.headers);
+    let past = DeathHistory::read(said.headers, own.headers);
     out.clear();
     TableWriter::write(out, |table| {
         if let Some(headers) = own.headers {

@@ -84,9 +84,9 @@ impl Serve for AmqpDoor {
         Box::pin(async move {
             let mut carry = Vec::new();
             let from = (source, &mut counted);
-            let greeted = handshake::accept(stream, &mut carry, (&self, from)).await;
-            let Some(greeted) = greeted else { return };
-            let handshake::Greeted { mut handler, mut reader, writer } = greeted;
+            let connected = handshake::accept(stream, &mut carry, (&self, from)).await;
+            let Some(connected) = connected else { return };
+            let handshake::Connected { mut handler, mut reader, writer } = connected;
             let user = handler.user.clone();
             converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)).await;
             let has_quit = handler.has_quit;

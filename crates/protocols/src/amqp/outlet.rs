@@ -157,7 +157,7 @@ impl Outlet for ChannelOutlet {
     fn blocked(&mut self, alarm: Alarm) {
         if self.line.agreed.hears_blocked && !self.line.is_blocked.swap(true, Ordering::SeqCst) {
             method::write(&mut self.out, 0, id::BLOCKED, |arguments| {
-                arguments.short(format!("low on {}", alarm.word()).as_bytes())
+                arguments.short(format!("low on {}", alarm.as_str()).as_bytes())
             });
         }
     }
@@ -202,8 +202,8 @@ impl Outlet for ChannelOutlet {
         let sent = self.line.lock();
         let held = sent.sending.held_bytes();
         // What others added behind is theirs.
-        let behind = usize::try_from(sent.added - end).unwrap_or(usize::MAX);
-        self.out.len() + bytes.min(held.saturating_sub(behind))
+        let after = usize::try_from(sent.added - end).unwrap_or(usize::MAX);
+        self.out.len() + bytes.min(held.saturating_sub(after))
     }
 
     /// What was encoded goes to the line whatever the socket takes: frames of all channels keep

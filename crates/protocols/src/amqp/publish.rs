@@ -5,13 +5,13 @@
 //! frames of other channels, is collected ([`Arriving`](super::channel::Arriving)).
 
 use super::channel::Channel;
-use super::message::{PERSISTENT, Said, copies};
+use super::message::{PERSISTENT, PublishProperties, copies};
 use super::problem::{Problem, code, code_of};
 use crate::net::connection::Batch;
 use crate::publish;
 use courant::{
-    Destination, DestinationId, Level, Outbox, Outgoing, Properties, Published, Refusal, Selector,
-    Ticket, Undone, Verdict,
+    ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties, Published, Refusal,
+    Selector, Ticket, TransactionError, Verdict,
 };
 use courant_wire::amqp::method::{self, Publish, id};
 use courant_wire::amqp::{Basic, FrameKind, frame};
@@ -38,7 +38,7 @@ pub(super) struct PublishBatch<'a> {
     pub(super) channel: u16,
     messages: Batch<(Incoming<'a>, Outgoing<'a>)>,
     /// Places of messages with properties, and those.
-    said: Vec<(usize, Said<'a>)>,
+    said: Vec<(usize, PublishProperties<'a>)>,
 }
 
 impl PublishBatch<'_> {
@@ -107,12 +107,12 @@ impl Channel {
         };
         let is_durable = basic.delivery_mode == Some(PERSISTENT);
         let wants_disk = is_durable && self.confirmed.is_some();
-        let level = if wants_disk { Level::Committed } else { Level::Memory };
+        let level = if wants_disk { ConfirmLevel::Committed } else { ConfirmLevel::Memory };
         let delivery_mode = basic.delivery_mode.filter(|_| is_durable);
         if *basic != (Basic { delivery_mode, ..Basic::default() }) {
             let own =
                 |to: &str| (to == REPLY_TO).then(|| self.reply_queue.clone().unwrap_or_default());
-            let said = Said::read(*basic, own, self.session.now_ms())?;
+            let said = PublishProperties::read(*basic, own, self.session.now_ms())?;
             batch.said.push((batch.messages.len(), said));
         }
         let (properties, payload) = (&Properties::NONE, message.body);
@@ -170,7 +170,7 @@ impl Channel {
             let messages = batch.messages.iter().map(|(_, outgoing)| *outgoing);
             let committed =
                 publish::commit(&mut self.session, messages, &batch.said, verdicts).await;
-            let Err(Undone { place, refusal }) = committed else { break };
+            let Err(TransactionError { place, refusal }) = committed else { break };
             let Some((message, _)) = batch.messages.get(place) else {
                 let problem = Problem::about(refusal, "a delivery of the transaction");
                 return Err(problem);
@@ -206,8 +206,8 @@ impl Channel {
         let (outcomes, outbox) = (self.session.outcomes(), self.session.outbox());
         let (channel, out) = (self.number, &mut self.replies);
         let mut answers = Answers { outbox, channel, out, acked: None, after: None };
-        for (place, (message, _)) in batch.messages.iter().enumerate() {
-            let Some(outcome) = outcomes.get(place) else {
+        for (index, (message, _)) in batch.messages.iter().enumerate() {
+            let Some(outcome) = outcomes.get(index) else {
                 answers.send();
                 return Ok(Err(message.start));
             };
@@ -217,7 +217,7 @@ impl Channel {
                 Err(refusal) => Some(untaken(*refusal, &message.publish)),
             };
             // Where others behind it were taken, it would overtake them.
-            let is_last = || outcomes[place..].iter().all(Result::is_err);
+            let is_last = || outcomes[index..].iter().all(Result::is_err);
             if matches!(untaken, Some(Untaken::Waits)) && is_last() {
                 answers.send();
                 return Ok(Err(message.start));
@@ -263,11 +263,11 @@ struct Answers<'o> {
     /// The first and the last of messages that follow each other, taken and not told yet.
     acked: Option<(u64, u64)>,
     /// What `out` waits for.
-    after: Option<(Ticket, Level)>,
+    after: Option<(Ticket, ConfirmLevel)>,
 }
 
 impl Answers<'_> {
-    fn wait_for(&mut self, after: Option<(Ticket, Level)>) {
+    fn wait_for(&mut self, after: Option<(Ticket, ConfirmLevel)>) {
         if after != self.after {
             self.send();
             self.after = after;

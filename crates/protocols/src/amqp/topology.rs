@@ -148,7 +148,7 @@ impl Channel {
             ("x-delayed-message", Some(Field::Text(kind))) => {
                 std::str::from_utf8(kind).unwrap_or_default()
             }
-            ("x-consistent-hash", _) => ExchangeKind::Hash.word(),
+            ("x-consistent-hash", _) => ExchangeKind::Hash.as_str(),
             (kind, _) => kind,
         };
         let kind = ExchangeKind::from_word(word).ok_or_else(|| {

@@ -135,8 +135,8 @@ fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Problem> {
         return Err(problem.with(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
     let mut unpacked = Vec::new();
-    let most = JSON_BYTES_MAX as u64 + 1;
-    let read = flate2::read::MultiGzDecoder::new(&body[..]).take(most).read_to_end(&mut unpacked);
+    let max = JSON_BYTES_MAX as u64 + 1;
+    let read = flate2::read::MultiGzDecoder::new(&body[..]).take(max).read_to_end(&mut unpacked);
     if let Err(error) = read {
         return Err(Problem::bad(format!("the body is said to be gzip and is not: {error}")));
     }
@@ -156,9 +156,9 @@ pub(crate) fn duration(text: &str) -> Option<Duration> {
     }
     while !rest.is_empty() {
         let digits = rest.find(|sign: char| !sign.is_ascii_digit() && sign != '.');
-        let (number, behind) = rest.split_at(digits.unwrap_or(rest.len()));
-        let letters = behind.find(|sign: char| sign.is_ascii_digit()).unwrap_or(behind.len());
-        let (unit, left) = behind.split_at(letters);
+        let (number, after) = rest.split_at(digits.unwrap_or(rest.len()));
+        let letters = after.find(|sign: char| sign.is_ascii_digit()).unwrap_or(after.len());
+        let (unit, left) = after.split_at(letters);
         let seconds = match unit {
             "ns" => 1e-9,
             "us" | "µs" => 1e-6,

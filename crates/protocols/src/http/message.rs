@@ -31,7 +31,7 @@ const FORM: &str = "application/x-www-form-urlencoded";
 /// What a publisher says of a message beside its payload.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Said {
+pub(crate) struct PublishProperties {
     /// MIME type of the payload.
     #[schema(schema_with = schema::some_text, required = false)]
     pub(crate) content_type: Option<String>,
@@ -76,7 +76,7 @@ pub(crate) struct Said {
     pub(crate) durable: Option<bool>,
 }
 
-impl Said {
+impl PublishProperties {
     /// What the head of a request says.
     pub(crate) fn read(head: &HeaderMap) -> Result<Self, Problem> {
         let mut said = Self::default();
@@ -424,7 +424,7 @@ impl Waiting {
         };
         Self {
             id: Id::new(message.id, Lease::NONE),
-            state: message.state.word(),
+            state: message.state.as_str(),
             until,
             deliveries: message.deliveries,
             failed: message.failed,

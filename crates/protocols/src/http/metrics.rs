@@ -32,10 +32,10 @@ fn page(broker: &Broker) -> String {
         let _ = write!(page, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
         for (labels, value) in samples {
             page.push_str(&name);
-            for (place, (label, text)) in labels.iter().enumerate() {
-                let _ = write!(page, "{}{label}=\"", if place == 0 { '{' } else { ',' });
+            for (index, (label, text)) in labels.iter().enumerate() {
+                let _ = write!(page, "{}{label}=\"", if index == 0 { '{' } else { ',' });
                 escape(&mut page, text);
-                page.push_str(if place + 1 == labels.len() { "\"}" } else { "\"" });
+                page.push_str(if index + 1 == labels.len() { "\"}" } else { "\"" });
             }
             let _ = match scale.ilog10() as usize {
                 0 => writeln!(page, " {value}"),

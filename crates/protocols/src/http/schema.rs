@@ -116,23 +116,23 @@ pub(crate) fn some_id() -> Schema {
 
 /// Some of them.
 pub(crate) fn ids() -> Schema {
-    let most = Some(crate::http::schema::SETTLE_MAX);
-    ArrayBuilder::new().items(RefOr::T(id())).max_items(most).build().into()
+    let max = Some(crate::http::schema::SETTLE_MAX);
+    ArrayBuilder::new().items(RefOr::T(id())).max_items(max).build().into()
 }
 
 /// Some of them, with the leases of their deliveries.
 pub(crate) fn claims() -> Schema {
     let pattern = concat!("^", number!(14), r"\.", number!(11), "$");
     let id = text(pattern, "The id that came with the claim").build();
-    let most = Some(crate::http::schema::SETTLE_MAX);
-    ArrayBuilder::new().items(RefOr::T(id.into())).max_items(most).build().into()
+    let max = Some(crate::http::schema::SETTLE_MAX);
+    ArrayBuilder::new().items(RefOr::T(id.into())).max_items(max).build().into()
 }
 
 /// Some of them, or null.
 pub(crate) fn some_ids() -> Schema {
-    let most = Some(crate::http::schema::SETTLE_MAX);
+    let max = Some(crate::http::schema::SETTLE_MAX);
     let kinds = SchemaType::from_iter([Type::Array, Type::Null]);
-    ArrayBuilder::new().schema_type(kinds).items(RefOr::T(id())).max_items(most).build().into()
+    ArrayBuilder::new().schema_type(kinds).items(RefOr::T(id())).max_items(max).build().into()
 }
 
 const TIME: &str = "^[0-9]{1,6}(ms|s|m|h)?$";

@@ -1,6 +1,6 @@
 //! The trace context of a request goes with the messages that it publishes.
 
-use super::message::Said;
+use super::message::PublishProperties;
 use axum::extract::FromRequestParts;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
@@ -25,7 +25,7 @@ impl RequestTrace {
     }
 
     /// Gives them to a message that has none of its own.
-    pub(crate) fn give_to(&self, said: &mut Said) {
+    pub(crate) fn give_to(&self, said: &mut PublishProperties) {
         if !said.headers.keys().any(|name| name.eq_ignore_ascii_case(TRACEPARENT)) {
             for (name, value) in &self.0 {
                 said.headers.entry((*name).to_owned()).or_insert_with(|| value.as_str().into());

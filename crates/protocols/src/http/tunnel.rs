@@ -1,7 +1,8 @@
 //! Another protocol of the broker over a WebSocket, for clients in browsers: its bytes, in binary
 //! messages cut anywhere.
 //!
-//! The bytes pass through a [`Pipe`] to the listener of that protocol, which also handles the login.
+//! The bytes pass through a [`Pipe`] to the listener of that protocol, which also handles the
+//! login.
 
 use super::caller::Connection;
 use super::problem::Problem;

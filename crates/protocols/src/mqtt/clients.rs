@@ -11,7 +11,7 @@ pub(super) type Owner = (Box<str>, Box<str>);
 
 /// What a will that waits is told when its client comes again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Came {
+pub(super) enum Reconnect {
     /// The session goes on.
     Back,
     /// It begins anew.
@@ -27,7 +27,7 @@ struct Place {
     holder: Mutex<Option<(Arc<Outbox>, bool)>>,
     /// How many wait for it.
     waiting: AtomicUsize,
-    will: Mutex<Option<oneshot::Sender<Came>>>,
+    will: Mutex<Option<oneshot::Sender<Reconnect>>>,
 }
 
 /// All client ids that somebody has.
@@ -38,7 +38,7 @@ pub(super) struct Clients {
 
 /// A client id that a connection has, as long as it keeps this.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct ClientIdGuard {
     clients: Arc<Clients>,
     owner: Owner,
     place: Arc<Place>,
@@ -51,18 +51,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Clients {
     /// Waits until the connection has ended that has a client id.
-    pub(super) async fn take(self: &Arc<Self>, owner: &Owner) -> Result<Seat, Refusal> {
+    pub(super) async fn take(self: &Arc<Self>, owner: &Owner) -> Result<ClientIdGuard, Refusal> {
         let place = Arc::clone(lock(&self.places).entry(owner.clone()).or_default());
         place.waiting.fetch_add(1, Ordering::SeqCst);
         place.close_holder();
         let turn = Arc::clone(&place.turn).lock_owned().await;
         place.waiting.fetch_sub(1, Ordering::SeqCst);
         let (clients, owner) = (Arc::clone(self), owner.clone());
-        let seat = Seat { clients, owner, place, _turn: turn };
-        if seat.place.waiting.load(Ordering::SeqCst) > 0 {
+        let id_guard = ClientIdGuard { clients, owner, place, _turn: turn };
+        if id_guard.place.waiting.load(Ordering::SeqCst) > 0 {
             return Err(Refusal::TakenOver);
         }
-        Ok(seat)
+        Ok(id_guard)
     }
 
     /// How many are connected, and how many of so many kept sessions are not.
@@ -79,7 +79,7 @@ impl Clients {
     }
 
     /// Leaves a will behind: it hears when its client comes again.
-    pub(super) fn leave_will(&self, owner: &Owner) -> oneshot::Receiver<Came> {
+    pub(super) fn leave_will(&self, owner: &Owner) -> oneshot::Receiver<Reconnect> {
         let (sender, receiver) = oneshot::channel();
         let place = Arc::clone(lock(&self.places).entry(owner.clone()).or_default());
         *lock(&place.will) = Some(sender);
@@ -104,7 +104,7 @@ impl Place {
     }
 }
 
-impl Seat {
+impl ClientIdGuard {
     /// Says who is closed when somebody else comes.
     pub(super) fn hold(&self, outbox: &Arc<Outbox>, is_kept: bool) {
         *lock(&self.place.holder) = Some((Arc::clone(outbox), is_kept));
@@ -114,14 +114,14 @@ impl Seat {
     }
 
     /// Tells a will that waits that its client came.
-    pub(super) fn tell_will(&self, came: Came) {
+    pub(super) fn tell_will(&self, came: Reconnect) {
         if let Some(will) = lock(&self.place.will).take() {
             let _ = will.send(came);
         }
     }
 }
 
-impl Drop for Seat {
+impl Drop for ClientIdGuard {
     fn drop(&mut self) {
         *lock(&self.place.holder) = None;
         let mut places = lock(&self.clients.places);

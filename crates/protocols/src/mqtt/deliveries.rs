@@ -43,8 +43,8 @@ struct State {
 /// of the broker for thousands of messages, so those of the next opening are far from them.
 fn first_number(seq: u64) -> u16 {
     let (opening, nth) = (seq >> 32, seq & u64::from(u32::MAX));
-    let number = (opening % NUMBERS * APART + nth) % NUMBERS;
-    u16::try_from(number).unwrap_or(0)
+    let packet_id = (opening % NUMBERS * APART + nth) % NUMBERS;
+    u16::try_from(packet_id).unwrap_or(0)
 }
 
 /// What becomes of a message that is to be written.
@@ -113,36 +113,36 @@ impl Deliveries {
     pub(super) fn send(&self, handle: Handle) -> Sent {
         let open = &mut self.lock().open;
         let first = first_number(handle.seq);
-        let mut number = first + 1;
-        while let Some(there) = open.get_mut(&number) {
+        let mut packet_id = first + 1;
+        while let Some(there) = open.get_mut(&packet_id) {
             if there.seq == handle.seq {
                 there.handle = Some(handle);
                 return Sent::Already;
             }
-            number = number.checked_add(1).unwrap_or(1);
-            if number == first + 1 {
+            packet_id = packet_id.checked_add(1).unwrap_or(1);
+            if packet_id == first + 1 {
                 return Sent::Already;
             }
         }
         let (seq, handle) = (handle.seq, Some(handle));
-        open.insert(number, Open { handle, seq });
-        Sent::As(number)
+        open.insert(packet_id, Open { handle, seq });
+        Sent::As(packet_id)
     }
 
     /// Notes a message that the client said to have before the connection was lost.
-    pub(super) fn resume(&self, number: u16, seq: u64) {
-        self.lock().open.insert(number, Open { handle: None, seq });
+    pub(super) fn resume(&self, packet_id: u16, seq: u64) {
+        self.lock().open.insert(packet_id, Open { handle: None, seq });
     }
 
     /// The seq of a message that is on its way with that number.
-    pub(super) fn seq_of(&self, number: u16) -> Option<u64> {
-        self.lock().open.get(&number).map(|open| open.seq)
+    pub(super) fn seq_of(&self, packet_id: u16) -> Option<u64> {
+        self.lock().open.get(&packet_id).map(|open| open.seq)
     }
 
     /// A message was answered to the end.
-    pub(super) fn finish(&self, number: u16, verdict: Verdict) {
+    pub(super) fn finish(&self, packet_id: u16, verdict: Verdict) {
         let mut state = self.lock();
-        if let Some(Open { handle: Some(handle), .. }) = state.open.remove(&number) {
+        if let Some(Open { handle: Some(handle), .. }) = state.open.remove(&packet_id) {
             state.done.push((Selector::One(handle), verdict));
         }
     }

@@ -1,13 +1,13 @@
 //! Bytes to packets: what need not wait is done as it is read, everything else in its turn.
 
 use super::MqttDoor;
-use super::clients::{Owner, Seat};
+use super::clients::{ClientIdGuard, Owner};
 use super::deliveries::Deliveries;
 use super::outlet::Agreed;
 use super::problem::Problem;
 use super::publish::{NoRoomAt, PublishBatch};
 use super::retained::Space;
-use super::saved::{self, Note, state_queue};
+use super::saved::{self, SessionRecord, state_queue};
 use super::subscribe::Subscription;
 use super::sys;
 use super::will::{self, Will};
@@ -39,7 +39,7 @@ pub(super) struct Handler {
     pub(super) deliveries: Arc<Deliveries>,
     pub(super) owner: Owner,
     /// The client id, which nobody else gets meanwhile.
-    pub(super) _seat: Seat,
+    pub(super) _seat: ClientIdGuard,
     pub(super) principal: Arc<Principal>,
     pub(super) keep_alive_s: u16,
     /// Seconds for which the session outlives the connection.
@@ -94,13 +94,13 @@ impl Protocol for Handler {
             match self.take_packet((at, packet), &mut batch) {
                 Ok(Ok(Step::Done)) => at += packet.size,
                 Ok(Ok(Step::Wait)) => break Ok(Stop::Command(packet.size)),
-                Ok(Err(start)) => return self.stop(start, Stop::Room),
+                Ok(Err(start)) => return self.stop(start, Stop::Backpressure),
                 Err(problem) => break Err(problem),
             }
         };
         let done = self.publish(&mut batch);
         match (done, stop) {
-            (Ok(Err(start)), _) => self.stop(start, Stop::Room),
+            (Ok(Err(start)), _) => self.stop(start, Stop::Backpressure),
             (Err(problem), _) | (_, Err(problem)) => {
                 let end = self.tell(problem);
                 self.stop(at, Stop::Close(end))
@@ -358,7 +358,7 @@ impl Handler {
         if let Some(seq) = self.deliveries.seq_of(id)
             && !self.received.contains_key(&id)
         {
-            let note = Note::Received { number: id, seq };
+            let note = SessionRecord::Received { packet_id: id, seq };
             let written = saved::write(&mut self.session, &self.queue, &note).await?;
             self.session.published().await?;
             self.received.extend(written.id.map(|note| (id, note)));

@@ -2,7 +2,7 @@
 
 use crate::clock::ahead;
 use crate::mqtt::MqttDoor;
-use crate::mqtt::clients::{Came, Owner};
+use crate::mqtt::clients::{Owner, Reconnect};
 use crate::mqtt::deliveries::Deliveries;
 use crate::mqtt::handler::{Handler, PACKET_BYTES_MAX};
 use crate::mqtt::outlet::{Agreed, MqttOutlet};
@@ -39,7 +39,7 @@ const IN_FLIGHT: u32 = 20;
 const REASON_WITHIN: Duration = Duration::from_secs(2);
 
 /// What a connection that was let in begins with.
-pub(super) struct Greeted {
+pub(super) struct Connected {
     pub(super) handler: Handler,
     pub(super) reader: Reader,
     pub(super) writer: Arc<Writer>,
@@ -50,7 +50,7 @@ pub(super) async fn accept(
     stream: Stream,
     carry: &mut Vec<u8>,
     (door, (source, counted)): (&Arc<MqttDoor>, (IpAddr, &mut CountedConnection)),
-) -> Option<Greeted> {
+) -> Option<Connected> {
     let deadline = ahead(door.door.handshake_within);
     let log = &door.door.gate.log;
     let (mut reader, writer) = match secure(stream, deadline, &door.door).await {
@@ -63,7 +63,7 @@ pub(super) async fn accept(
         }
     };
     let writer = Arc::new(writer);
-    let greeted = within(deadline, &door.door, async {
+    let connected = within(deadline, &door.door, async {
         let Some(size) = listen(&mut reader, carry).await? else { return Ok(None) };
         let Read::Packet(packet) = packet::read(carry, CONNECT_BYTES_MAX) else {
             return Ok(None);
@@ -72,12 +72,12 @@ pub(super) async fn accept(
         let handler = open(door, &connect, (source, &writer)).await?;
         Ok(Some((handler, size)))
     });
-    let problem = match greeted.await {
+    let problem = match connected.await {
         Ok(Ok(None)) => return None,
         Ok(Ok(Some((handler, size)))) => {
             counted.set_logged_in();
             carry.drain(..size);
-            return Some(Greeted { handler, reader, writer });
+            return Some(Connected { handler, reader, writer });
         }
         Ok(Err(problem)) => problem,
         Err(refusal) => Problem::from(refusal),
@@ -139,14 +139,14 @@ async fn open(
     let principal = log_in(door, connect, (source, writer)).await?;
     let client_id = client_id(door, connect)?;
     let version = connect.version;
-    let most = connect.properties.number(id::PACKET_BYTES_MAX);
+    let max = connect.properties.number(id::PACKET_BYTES_MAX);
     let packet_bytes_max =
-        most.map_or(usize::MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        max.map_or(usize::MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
     let aliases_max = connect.properties.number(id::TOPIC_ALIAS_MAX).unwrap_or(0);
     let aliases_max = u16::try_from(aliases_max).unwrap_or(u16::MAX).min(ALIAS_MAX);
     let agreed = Agreed { version, packet_bytes_max, aliases_max };
     let owner: Owner = (NAMESPACE.into(), client_id.as_str().into());
-    let seat = door.clients.take(&owner).await?;
+    let id_guard = door.clients.take(&owner).await?;
     let deliveries = Arc::new(Deliveries::default());
     let client = Client {
         id: client_id.as_str().into(),
@@ -157,9 +157,9 @@ async fn open(
     let outlet = MqttOutlet::new(Arc::clone(writer), Arc::clone(&deliveries), client, agreed);
     let mut session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet))?;
     let queue = format!("{PREFIX}{client_id}");
-    session.give_name(&queue);
+    session.grant_prefix(&queue);
     let in_flight = match connect.properties.number(id::RECEIVE_MAX) {
-        Some(most) => most,
+        Some(max) => max,
         None if version == Version::V5 => 65_535,
         None => IN_FLIGHT,
     };
@@ -169,16 +169,16 @@ async fn open(
         Version::V31 | Version::V311 if connect.is_clean => 0,
         Version::V31 | Version::V311 => FOREVER,
     };
-    seat.hold(session.outbox(), expiry_s > 0);
+    id_guard.hold(session.outbox(), expiry_s > 0);
     let saved = resume(&mut session, &queue, (connect.is_clean, expiry_s), &principal).await?;
-    seat.tell_will(if saved.is_some() { Came::Back } else { Came::Anew });
+    id_guard.tell_will(if saved.is_some() { Reconnect::Back } else { Reconnect::Anew });
     let mut handler = Handler {
         door: Arc::clone(door),
         session,
         agreed,
         deliveries,
         owner,
-        _seat: seat,
+        _seat: id_guard,
         principal,
         keep_alive_s: connect.keep_alive,
         expiry_s,

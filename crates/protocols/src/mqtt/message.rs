@@ -38,15 +38,15 @@ pub(super) mod flag {
     pub(in super::super) const AT_MOST_ONCE: u8 = 16;
 }
 
-/// What only MQTT says of a message.
+/// MQTT-only message metadata.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Own<'a> {
+pub(super) struct MqttExtension<'a> {
     flags: u8,
     pub(super) packet_id: u16,
     pub(super) topic: &'a str,
 }
 
-impl<'a> Own<'a> {
+impl<'a> MqttExtension<'a> {
     pub(super) fn read(properties: &Properties<'a>) -> Self {
         let Some((MQTT, [flags, high, low, topic @ ..])) = properties.extension else {
             return Self::default();
@@ -71,7 +71,7 @@ impl<'a> Own<'a> {
 
 /// What a publisher says of a message, on its way to the broker.
 #[derive(Debug)]
-pub(super) struct Said<'a> {
+pub(super) struct PublishProperties<'a> {
     properties: mqtt::Properties<'a>,
     own: Vec<u8>,
     reply_to: Option<String>,
@@ -79,7 +79,7 @@ pub(super) struct Said<'a> {
     deliver_at_ms: Option<u64>,
 }
 
-impl<'a> Said<'a> {
+impl<'a> PublishProperties<'a> {
     /// `None` if it says nothing beside topic and payload. `flags` are those of [`flag`] beside
     /// what the message says itself; with a topic it is a copy for one client.
     pub(super) fn read(
@@ -126,7 +126,7 @@ fn user_property<'a>(properties: mqtt::Properties<'a>, wanted: &str) -> Option<&
     })
 }
 
-impl Describe for Said<'_> {
+impl Describe for PublishProperties<'_> {
     fn headers<'s>(&'s self, out: &mut Vec<Header<'s>>) {
         out.extend(self.properties.into_iter().filter_map(|(_, value)| match value {
             mqtt::Value::Pair(name, text) => Some(Header { name, value: Value::Text(text) }),
@@ -183,7 +183,7 @@ fn response_topic(place: &str) -> Cow<'_, str> {
 
 /// Writes what a message says as properties of version 5.
 pub(super) fn write_properties(out: &mut Vec<u8>, said: &Properties<'_>, now_ms: u64) {
-    if Own::read(said).has(flag::TEXT) {
+    if MqttExtension::read(said).has(flag::TEXT) {
         property::put(out, id::PAYLOAD_FORMAT, mqtt::Value::Number(1));
     }
     if let Some(deadline_ms) = said.deadline_ms {

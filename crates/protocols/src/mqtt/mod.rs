@@ -88,11 +88,11 @@ impl Serve for MqttDoor {
         Box::pin(async move {
             let mut carry = Vec::new();
             let from = (source, &mut counted);
-            let greeted = handshake::accept(stream, &mut carry, (&self, from));
+            let connected = handshake::accept(stream, &mut carry, (&self, from));
             // What it needs is much, and not needed any more when it is done.
-            let greeted = Box::pin(greeted).await;
-            let Some(greeted) = greeted else { return };
-            let handshake::Greeted { mut handler, mut reader, writer } = greeted;
+            let connected = Box::pin(connected).await;
+            let Some(connected) = connected else { return };
+            let handshake::Connected { mut handler, mut reader, writer } = connected;
             let user = handler.principal.name.clone();
             converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)).await;
             drop(handler);

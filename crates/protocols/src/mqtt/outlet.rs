@@ -1,7 +1,7 @@
 //! Bytes out: what queues deliver, and what live subscriptions hear.
 
 use super::deliveries::{Deliveries, Sent};
-use super::message::{Own, flag, write_properties};
+use super::message::{MqttExtension, flag, write_properties};
 use super::problem::reason_of;
 use super::sys;
 use super::topic::{QUEUE, Wanted, swap};
@@ -58,10 +58,10 @@ impl Room {
     fn alias(&mut self, aliases_max: u16) -> bool {
         let known = self.aliases.get(&self.topic[..]).copied();
         let next = u16::try_from(self.aliases.len() + 1).unwrap_or(u16::MAX);
-        let Some(number) = known.or((next <= aliases_max).then_some(next)) else { return false };
-        property::put(&mut self.properties, id::TOPIC_ALIAS, Value::Number(number.into()));
+        let Some(packet_id) = known.or((next <= aliases_max).then_some(next)) else { return false };
+        property::put(&mut self.properties, id::TOPIC_ALIAS, Value::Number(packet_id.into()));
         if known.is_none() {
-            self.aliases.insert(self.topic.as_slice().into(), number);
+            self.aliases.insert(self.topic.as_slice().into(), packet_id);
         }
         known.is_some()
     }
@@ -89,7 +89,7 @@ impl Outlet for MqttOutlet {
         let handle = Handle { seq: message.id.seq, lease: message.lease };
         let mut headers = Vec::new();
         let said = message.has_properties().then(|| message.properties(&mut headers));
-        let own = said.as_ref().map(Own::read).unwrap_or_default();
+        let own = said.as_ref().map(MqttExtension::read).unwrap_or_default();
         topic_of(message, &own, &mut room.topic);
         let topic = std::str::from_utf8(&room.topic).unwrap_or_default();
         room.ids.clear();
@@ -105,8 +105,8 @@ impl Outlet for MqttOutlet {
         let qos = if message.is_transient { 0 } else { wanted.qos.min(own.qos()) };
         room.properties.clear();
         if agreed.version == Version::V5 {
-            for number in room.ids.iter().filter(|number| **number > 0) {
-                property::put(&mut room.properties, id::SUBSCRIPTION_ID, Value::Number(*number));
+            for packet_id in room.ids.iter().filter(|packet_id| **packet_id > 0) {
+                property::put(&mut room.properties, id::SUBSCRIPTION_ID, Value::Number(*packet_id));
             }
             if let Some(said) = &said {
                 write_properties(&mut room.properties, said, clock::wall_ms());
@@ -131,7 +131,7 @@ impl Outlet for MqttOutlet {
         let id = match qos {
             0 => 0,
             _ => match deliveries.send(handle) {
-                Sent::As(number) => number,
+                Sent::As(packet_id) => packet_id,
                 Sent::Already => return,
             },
         };
@@ -179,7 +179,7 @@ impl Outlet for MqttOutlet {
 }
 
 /// The topic that a client sees.
-fn topic_of(message: &Message<'_>, own: &Own<'_>, out: &mut Vec<u8>) {
+fn topic_of(message: &Message<'_>, own: &MqttExtension<'_>, out: &mut Vec<u8>) {
     match (message.exchange, message.key) {
         _ if !own.topic.is_empty() => {
             out.clear();
@@ -243,7 +243,7 @@ impl LiveFormat for LivePublishes {
         }
         let mut is_retained = false;
         if !message.properties.is_empty() {
-            let own = Own::read(message.properties);
+            let own = MqttExtension::read(message.properties);
             is_retained = self.wanted.as_published && own.has(flag::RETAINED);
             if is_v5 {
                 write_properties(&mut properties, message.properties, clock::wall_ms());

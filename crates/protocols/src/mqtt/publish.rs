@@ -1,15 +1,15 @@
 //! Messages that clients publish: those that follow each other in a read go to the broker together.
 
 use super::handler::Handler;
-use super::message::Said;
+use super::message::PublishProperties;
 use super::problem::{Problem, reason_of};
 use super::saved::state_queue;
 use super::topic::{QUEUE, swap};
 use crate::net::connection::Batch;
 use crate::publish;
 use courant::{
-    ALL_TOPICS, Destination, DestinationId, Level, Outgoing, Properties, Published, Refusal, Retry,
-    Ticket,
+    ALL_TOPICS, ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Published, Refusal,
+    Retry, Ticket,
 };
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::{PacketKind, Publish, Version, WireError, reason, reply};
@@ -39,7 +39,7 @@ struct Incoming {
 pub(super) struct PublishBatch<'a> {
     messages: Batch<(Incoming, Outgoing<'a>)>,
     /// Places of messages with properties, and those.
-    said: Vec<(usize, Said<'a>)>,
+    said: Vec<(usize, PublishProperties<'a>)>,
     /// What has to be on disk besides before they are answered.
     after: Option<Ticket>,
 }
@@ -94,11 +94,11 @@ impl Handler {
         if qos == 2 {
             self.sent.insert(id, None);
         }
-        if let Some(said) = Said::read(&publish, (0, ""), self.session.now_ms()) {
+        if let Some(said) = PublishProperties::read(&publish, (0, ""), self.session.now_ms()) {
             batch.said.push((batch.messages.len(), said));
         }
         let (level, is_durable) =
-            if qos > 0 { (Level::Committed, true) } else { (Level::Memory, false) };
+            if qos > 0 { (ConfirmLevel::Committed, true) } else { (ConfirmLevel::Memory, false) };
         let properties = &Properties::NONE;
         let outgoing = Outgoing { to, properties, payload, level, is_durable };
         batch.messages.push((Incoming { start, qos, id }, outgoing));
@@ -153,10 +153,10 @@ impl Handler {
         let Self { session, sent, replies, agreed, .. } = self;
         let (version, outcomes, outbox) = (agreed.version, session.outcomes(), session.outbox());
         let mut last = None;
-        for (place, (message, _)) in batch.messages.iter().enumerate() {
-            let (outcome, left) = (outcomes.get(place), &batch.messages[place..]);
+        for (index, (message, _)) in batch.messages.iter().enumerate() {
+            let (outcome, left) = (outcomes.get(index), &batch.messages[index..]);
             // Where others behind it were taken, it would overtake them.
-            let is_last = || outcomes[place..].iter().all(Result::is_err);
+            let is_last = || outcomes[index..].iter().all(Result::is_err);
             let waits = match outcome {
                 None => true,
                 Some(Err(refusal)) => may_pass(*refusal) && is_last(),
@@ -185,7 +185,7 @@ impl Handler {
                 }
             };
             let after = outcome.ok().and_then(|it| Some((it.after?, it.level)));
-            let after = after.or(batch.after.map(|ticket| (ticket, Level::Committed)));
+            let after = after.or(batch.after.map(|ticket| (ticket, ConfirmLevel::Committed)));
             if after != last {
                 outbox.reply(replies, last);
                 replies.clear();

@@ -3,12 +3,12 @@
 //! They are in memory, and on disk in the queue `mqtt/retained` of their namespace, from which they
 //! are read when the first client comes.
 
-use super::message::{Kept, Own, Said, flag, write_properties};
+use super::message::{Kept, MqttExtension, PublishProperties, flag, write_properties};
 use super::topic::matches;
 use crate::publish::properties_in;
 use courant::{
-    Broker, BrowsedMessage, Destination, EmbeddedSession, Level, MessageId, Outgoing, Principal,
-    Properties, QueueOptions, QueuePolicies, Refusal,
+    Broker, BrowsedMessage, ConfirmLevel, Destination, EmbeddedSession, MessageId, Outgoing,
+    Principal, Properties, QueueOptions, QueuePolicies, Refusal,
 };
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::{Publish, Value};
@@ -41,23 +41,23 @@ pub(super) struct Space {
 
 #[derive(Debug, Default)]
 struct Topics {
-    all: BTreeMap<Box<str>, Arc<Last>>,
+    all: BTreeMap<Box<str>, Arc<RetainedMessage>>,
     bytes: usize,
 }
 
 /// The last message of a topic.
 #[derive(Debug)]
-pub(super) struct Last {
+pub(super) struct RetainedMessage {
     id: MessageId,
     pub(super) message: Kept,
     pub(super) deadline_ms: Option<u64>,
 }
 
-impl Last {
+impl RetainedMessage {
     fn read(message: &BrowsedMessage) -> Self {
         let mut headers = Vec::new();
         let said = message.properties(&mut headers);
-        let (own, mut properties) = (Own::read(&said), Vec::new());
+        let (own, mut properties) = (MqttExtension::read(&said), Vec::new());
         let deadline_ms = said.deadline_ms;
         write_properties(&mut properties, &Properties { deadline_ms: None, ..said }, 0);
         let kept = Kept {
@@ -90,14 +90,14 @@ impl Last {
 }
 
 impl Topics {
-    fn put(&mut self, last: Last) -> Option<Arc<Last>> {
+    fn put(&mut self, last: RetainedMessage) -> Option<Arc<RetainedMessage>> {
         self.bytes += last.message.size();
         let before = self.all.insert(last.message.topic.clone(), Arc::new(last));
         self.bytes -= before.as_ref().map_or(0, |before| before.message.size());
         before
     }
 
-    fn remove(&mut self, topic: &str) -> Option<Arc<Last>> {
+    fn remove(&mut self, topic: &str) -> Option<Arc<RetainedMessage>> {
         let gone = self.all.remove(topic)?;
         self.bytes -= gone.message.size();
         Some(gone)
@@ -126,7 +126,7 @@ impl Space {
             loop {
                 let (messages, has_more) = session.session().browse(QUEUE, after, PAGE).await?;
                 for message in &messages {
-                    if let Some(before) = topics.put(Last::read(message)) {
+                    if let Some(before) = topics.put(RetainedMessage::read(message)) {
                         session.session().cancel_messages(QUEUE, &[before.id]).await?;
                     }
                 }
@@ -152,7 +152,7 @@ impl Space {
             }
             let (id, deadline_ms) = Self::store(session, publish, now_ms).await?;
             let message = Kept::from(publish);
-            self.write().put(Last { id, message, deadline_ms })
+            self.write().put(RetainedMessage { id, message, deadline_ms })
         };
         if let Some(before) = before {
             // It may have expired.
@@ -171,10 +171,10 @@ impl Space {
             session.declare_queue_with(QUEUE, &policies).await?;
         }
         let flags = if publish.qos == 0 { flag::AT_MOST_ONCE } else { 0 };
-        let said = Said::read(publish, (flags | flag::EARLIER, publish.topic), now_ms);
+        let said = PublishProperties::read(publish, (flags | flag::EARLIER, publish.topic), now_ms);
         let deadline_ms = said.as_ref().and_then(|said| said.deadline_ms);
         let to = session.destination(Destination::Queue(QUEUE));
-        let (payload, level) = (publish.payload, Level::Committed);
+        let (payload, level) = (publish.payload, ConfirmLevel::Committed);
         let mut headers = Vec::new();
         let properties = &properties_in(said.as_ref(), &mut headers);
         let outgoing = Outgoing { to, properties, payload, level, is_durable: true };
@@ -194,7 +194,7 @@ impl Space {
         filter: &str,
         after: Option<&str>,
         now_ms: u64,
-    ) -> (Vec<Arc<Last>>, Option<Box<str>>) {
+    ) -> (Vec<Arc<RetainedMessage>>, Option<Box<str>>) {
         let topics = self.read();
         let Some(wildcard) = filter.find(['+', '#']) else {
             let only = topics.all.get(filter).filter(|last| last.is_there(now_ms));

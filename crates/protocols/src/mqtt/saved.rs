@@ -4,11 +4,11 @@
 //! There is one note with its subscriptions; one for each message that it has and that it was not
 //! told to forget; and a copy of each message of quality 2 that it sent and has not released.
 
-use super::message::Own;
+use super::message::MqttExtension;
 use super::topic::Wanted;
 use courant::limits::VISIBILITY_MS_MAX;
 use courant::{
-    Destination, Level, MessageId, Operation, Outgoing, Overflow, Properties, Published,
+    ConfirmLevel, Destination, MessageId, Operation, Outgoing, Overflow, Properties, Published,
     QueueOptions, QueuePolicies, Refusal, Session, Topology, Verdict,
 };
 use serde::{Deserialize, Serialize};
@@ -46,11 +46,11 @@ impl SavedFilter {
 /// One thing to remember.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Note {
+pub(super) enum SessionRecord {
     /// What a client is subscribed to, and whose it is; nobody's if there were no users.
     Client { user: String, subscriptions: Vec<SavedFilter> },
     /// It has a message, by this number.
-    Received { number: u16, seq: u64 },
+    Received { packet_id: u16, seq: u64 },
 }
 
 /// All that is remembered of a client.
@@ -132,20 +132,20 @@ pub(super) async fn recall(session: &mut Session, queue: &str) -> Result<Option<
         let (messages, has_more) = session.browse(&state, after, PAGE).await?;
         for message in &messages {
             let mut headers = Vec::new();
-            let own = Own::read(&message.properties(&mut headers));
+            let own = MqttExtension::read(&message.properties(&mut headers));
             if own.packet_id > 0 {
                 saved.sent.insert(own.packet_id, Some(message.id));
                 continue;
             }
             match serde_json::from_slice(message.payload()) {
-                Ok(Note::Client { user, subscriptions }) => {
+                Ok(SessionRecord::Client { user, subscriptions }) => {
                     (saved.user, saved.subscriptions) = (user, subscriptions);
                     if let Some(older) = saved.note.replace(message.id) {
                         session.cancel_messages(&state, &[older]).await?;
                     }
                 }
-                Ok(Note::Received { number, seq }) => {
-                    saved.received.insert(number, (seq, message.id));
+                Ok(SessionRecord::Received { packet_id, seq }) => {
+                    saved.received.insert(packet_id, (seq, message.id));
                 }
                 Err(error) => tracing::warn!(queue = state, %error, "a note cannot be read"),
             }
@@ -169,11 +169,11 @@ pub(super) async fn recall(session: &mut Session, queue: &str) -> Result<Option<
 pub(super) async fn write(
     session: &mut Session,
     queue: &str,
-    note: &Note,
+    note: &SessionRecord,
 ) -> Result<Published, Refusal> {
     let payload = serde_json::to_vec(note).unwrap_or_default();
     let to = session.destination(Destination::Queue(&state_queue(queue)));
-    let (properties, level) = (&Properties::NONE, Level::Committed);
+    let (properties, level) = (&Properties::NONE, ConfirmLevel::Committed);
     let outgoing = Outgoing { to, properties, payload: &payload, level, is_durable: true };
     session.send(outgoing).await
 }

@@ -3,17 +3,17 @@
 
 use super::deliveries::OWN;
 use super::handler::Handler;
-use super::message::{Said, flag};
+use super::message::{PublishProperties, flag};
 use super::outlet::LivePublishes;
 use super::problem::reason_of;
-use super::retained::Last;
-use super::saved::{self, Note, SavedFilter, state_queue};
+use super::retained::RetainedMessage;
+use super::saved::{self, SavedFilter, SessionRecord, state_queue};
 use super::sys;
 use super::topic::{QUEUE, Wanted, matches, pattern};
 use crate::publish::properties_in;
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
 use courant::{
-    ALL_TOPICS, BindTo, Destination, Level, Outgoing, QueueOptions, QueuePolicies, Refusal,
+    ALL_TOPICS, BindTo, ConfirmLevel, Destination, Outgoing, QueueOptions, QueuePolicies, Refusal,
     SubscribeOptions, Subscribed, Tag, Topology,
 };
 use courant_wire::mqtt::property::id;
@@ -236,7 +236,7 @@ impl Handler {
         }
         let all = self.subscriptions.iter();
         let subscriptions = all.map(|(text, it)| SavedFilter::new(text, it.wanted)).collect();
-        let note = Note::Client { user: self.principal.name.clone(), subscriptions };
+        let note = SessionRecord::Client { user: self.principal.name.clone(), subscriptions };
         let written = saved::write(&mut self.session, &self.queue, &note).await?;
         self.session.published().await?;
         if let Some(before) = std::mem::replace(&mut self.note, written.id) {
@@ -302,9 +302,13 @@ impl Handler {
         Ok(())
     }
 
-    async fn send_some(&mut self, some: &[Arc<Last>], wanted: Wanted) -> Result<(), Refusal> {
+    async fn send_some(
+        &mut self,
+        some: &[Arc<RetainedMessage>],
+        wanted: Wanted,
+    ) -> Result<(), Refusal> {
         let now_ms = self.session.now_ms();
-        let is_direct = |last: &&Arc<Last>| wanted.qos.min(last.message.qos) == 0;
+        let is_direct = |last: &&Arc<RetainedMessage>| wanted.qos.min(last.message.qos) == 0;
         for last in some.iter().filter(is_direct) {
             let message = &last.message;
             let mut properties = Vec::new();
@@ -338,15 +342,16 @@ impl Handler {
     }
 
     /// Puts a copy into the client's own queue.
-    async fn queue_retained(&mut self, last: &Last) -> Result<(), Refusal> {
+    async fn queue_retained(&mut self, last: &RetainedMessage) -> Result<(), Refusal> {
         let publish = last.message.publish();
         let now_ms = self.session.now_ms();
-        let mut said = Said::read(&publish, (flag::EARLIER, &last.message.topic), now_ms);
+        let mut said =
+            PublishProperties::read(&publish, (flag::EARLIER, &last.message.topic), now_ms);
         if let Some(said) = &mut said {
             said.deadline_ms = last.deadline_ms;
         }
         let to = self.session.destination(Destination::Queue(&self.queue));
-        let (payload, level) = (publish.payload, Level::Memory);
+        let (payload, level) = (publish.payload, ConfirmLevel::Memory);
         let mut headers = Vec::new();
         let properties = &properties_in(said.as_ref(), &mut headers);
         let outgoing = Outgoing { to, properties, payload, level, is_durable: true };

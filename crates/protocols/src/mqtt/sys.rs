@@ -8,8 +8,8 @@ use super::retained::Space;
 use crate::clock::wall_ms;
 use crate::mqtt::handshake::NAMESPACE;
 use courant::{
-    Destination, ExchangeKind, ExchangeOptions, Level, Outgoing, Principal, Properties, Refusal,
-    Session, Topology,
+    ConfirmLevel, Destination, ExchangeKind, ExchangeOptions, Outgoing, Principal, Properties,
+    Refusal, Session, Topology,
 };
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -71,7 +71,7 @@ async fn publish(door: &MqttDoor, session: &mut Session) -> Result<(), Refusal> 
         let to = session.destination(Destination::Exchange(EXCHANGE, key.as_bytes()));
         let (properties, payload) = (&Properties::NONE, value.as_bytes());
         let outgoing =
-            Outgoing { to, properties, payload, level: Level::Memory, is_durable: false };
+            Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable: false };
         let _ = session.publish(&[outgoing], false);
     }
     session.outbox().flush_news();

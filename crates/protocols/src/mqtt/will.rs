@@ -4,15 +4,15 @@
 //! clients that were lost with the broker are published after the next start.
 
 use super::MqttDoor;
-use super::clients::{Came, Owner};
+use super::clients::{Owner, Reconnect};
 use super::handler::Handler;
-use super::message::{Kept, Said};
+use super::message::{Kept, PublishProperties};
 use super::topic::swap;
 use crate::mqtt::handshake::NAMESPACE;
 use crate::publish::{Describe, properties_in};
 use courant::{
-    ALL_TOPICS, Broker, BrowsedMessage, Destination, EmbeddedSession, Header, Level, MessageId,
-    Outgoing, Principal, Properties, QueueOptions, QueuePolicies, Refusal, Value,
+    ALL_TOPICS, Broker, BrowsedMessage, ConfirmLevel, Destination, EmbeddedSession, Header,
+    MessageId, Outgoing, Principal, Properties, QueueOptions, QueuePolicies, Refusal, Value,
 };
 use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::reply::{PACKET_BYTES_MAX, Publication};
@@ -113,7 +113,7 @@ impl Wills {
             session.declare_queue_with(QUEUE, &policies).await?;
         }
         let to = session.destination(Destination::Queue(QUEUE));
-        let level = Level::Committed;
+        let level = ConfirmLevel::Committed;
         let will_headers = WillHeaders { owner, user, delay_s };
         let mut headers = Vec::new();
         let properties = &properties_in(Some(&will_headers), &mut headers);
@@ -193,7 +193,7 @@ fn leave(door: &Arc<MqttDoor>, (owner, principal): (Owner, Arc<Principal>), will
         if let Some(comes) = comes {
             let delay = tokio::time::sleep(Duration::from_secs(will.delay_s.into()));
             tokio::select! {
-                came = comes => is_wanted = came != Ok(Came::Back),
+                came = comes => is_wanted = came != Ok(Reconnect::Back),
                 () = delay => door.clients.forget_will(&owner),
             }
         }
@@ -253,12 +253,12 @@ async fn publish(
     if message.is_retained {
         door.retained.of(broker, &owner.0).await?.put(&publish, now_ms).await?;
     }
-    let said = Said::read(&publish, (0, ""), now_ms);
+    let said = PublishProperties::read(&publish, (0, ""), now_ms);
     let to = session.destination(to);
     let (payload, is_durable) = (publish.payload, publish.qos > 0);
     let mut headers = Vec::new();
     let properties = &properties_in(said.as_ref(), &mut headers);
-    let outgoing = Outgoing { to, properties, payload, level: Level::Memory, is_durable };
+    let outgoing = Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable };
     match session.send(outgoing).await {
         Ok(_) | Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic) => Ok(()),
         Err(refusal) => Err(refusal),

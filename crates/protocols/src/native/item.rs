@@ -51,7 +51,7 @@ fn queue<'o>(line: Line<'o>, queue: &ListedQueue) -> Line<'o> {
         line = line.token("owner", session_word(owner).as_bytes());
     }
     for (cause, count) in queue.counts.left.iter() {
-        let key = format!("left_{}", cause.word().replace('-', "_"));
+        let key = format!("left_{}", cause.as_str().replace('-', "_"));
         line = line.number(&key, count);
     }
     line
@@ -62,7 +62,7 @@ fn message<'o>(line: Line<'o>, message: &BrowsedMessage) -> Line<'o> {
     let id = MessageId { shard: message.id.shard, seq: message.id.seq };
     let id = Handle { id, lease: None }.to_string();
     let mut line = line.token("msg_id", id.as_bytes());
-    line = line.token("state", message.state.word().as_bytes());
+    line = line.token("state", message.state.as_str().as_bytes());
     match message.state {
         MessageState::Delayed(until_ms) => line = line.number("until", until_ms),
         MessageState::Delivered(session) => {
@@ -169,7 +169,7 @@ pub(crate) fn counts<'o>(line: Line<'o>, counts: &QueueCounts) -> Line<'o> {
 /// An exchange or topic: its kind, how many bindings lead from it, and its options.
 fn exchange<'o>(line: Line<'o>, exchange: &ListedExchange) -> Line<'o> {
     let mut line = line
-        .token("kind", exchange.spec.kind.word().as_bytes())
+        .token("kind", exchange.spec.kind.as_str().as_bytes())
         .number("bindings", exchange.bindings);
     for (key, is_set) in
         [(Key::Internal, exchange.spec.is_internal), (Key::AutoDelete, exchange.spec.auto_delete)]
@@ -287,7 +287,7 @@ fn said_of<'o>(mut line: Line<'o>, binding: &ListedBinding) -> Line<'o> {
     match binding.kind {
         ExchangeKind::Headers => match HeaderFilter::decode(&binding.key) {
             Some(filter) => {
-                line = line.token("match", filter.mode.word().as_bytes());
+                line = line.token("match", filter.mode.as_str().as_bytes());
                 option::headers(line, &filter.headers)
             }
             None => line,

@@ -78,7 +78,7 @@ pub(crate) fn report<'o>(line: Line<'o>, report: &ScheduleReport) -> Line<'o> {
         .into_iter()
         .filter(|(_, text)| !text.is_empty())
         .fold(line, |line, (name, text)| line.text(name, text.as_bytes()));
-    line = line.token("missed", report.missed.word().as_bytes());
+    line = line.token("missed", report.missed.as_str().as_bytes());
     if report.paused {
         line = line.yes_no("paused", true);
     }

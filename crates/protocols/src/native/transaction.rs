@@ -2,7 +2,7 @@
 
 use crate::native::admin::fields;
 use crate::refusal::Refused;
-use courant::{Outgoing, Selector, Session, Undone, Verdict};
+use courant::{Outgoing, Selector, Session, TransactionError, Verdict};
 use courant_wire::MessageId;
 
 /// Operations that may be done together.
@@ -18,7 +18,7 @@ pub(crate) async fn commit(
     verdicts: &[(Selector, Verdict)],
 ) -> Result<Vec<u8>, Refused> {
     let committed = session.commit(messages, verdicts).await;
-    committed.map_err(|Undone { place, refusal }| {
+    committed.map_err(|TransactionError { place, refusal }| {
         let subject =
             match (messages.get(place), verdicts.get(place.saturating_sub(messages.len()))) {
                 (Some(message), _) => session.name_of(message.to).to_owned(),

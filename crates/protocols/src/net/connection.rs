@@ -50,7 +50,7 @@ pub(crate) enum Stop {
     /// The next command, of so many bytes, may have to wait.
     Command(usize),
     /// The log, or a queue, has no room.
-    Room,
+    Backpressure,
     /// The connection closes.
     Close(End),
 }
@@ -171,7 +171,7 @@ async fn do_all(
     let mut room = None;
     let mut stop = take(protocol, carry, &mut room);
     loop {
-        look_at_memory(protocol, (stop, carry.len())).await;
+        enforce_memory_limit(protocol, (stop, carry.len())).await;
         if outbox.is_closed() {
             return closed_by(&outbox);
         }
@@ -184,7 +184,7 @@ async fn do_all(
                 stop = take(protocol, carry, &mut room);
                 continue;
             }
-            Stop::Room => {
+            Stop::Backpressure => {
                 if !backpressure::wait_for_room(protocol, reader, carry).await {
                     return closed_by(&outbox);
                 }
@@ -226,9 +226,9 @@ async fn do_all(
 }
 
 /// Sees that no more is held for a client than may be, and lets it catch up.
-async fn look_at_memory(protocol: &mut impl Protocol, (stop, carried): (Stop, usize)) {
+async fn enforce_memory_limit(protocol: &mut impl Protocol, (stop, carried): (Stop, usize)) {
     let held = carried + protocol.held_bytes();
-    protocol.session().look_at_memory(held);
+    protocol.session().enforce_memory_limit(held);
     if matches!(stop, Stop::Incomplete(_) | Stop::Command(_))
         && let Some(congested) = protocol.congested()
     {
@@ -308,8 +308,8 @@ async fn run_first<P: Protocol>(
     bytes: usize,
 ) -> Next {
     let whole = std::mem::take(carry);
-    let (command, behind) = whole.split_at(bytes);
-    carry.extend_from_slice(behind);
+    let (command, after) = whole.split_at(bytes);
+    carry.extend_from_slice(after);
     let outbox = Arc::clone(protocol.session().outbox());
     let mut answered = 0;
     let next = tokio::select! {

@@ -44,7 +44,7 @@ pub(crate) fn gather(broker: &Broker) -> Vec<Metric> {
     let mut all = vec![Metric::new("build_info", "The version that runs.", [(version, 1)])];
     all.extend(broker.stats().explained().map(counter));
     let is_on = |alarm| u64::from(broker.alarms().any(|on| on == alarm));
-    let alarms = Alarm::ALL.map(|alarm| (label("of", alarm.word()), is_on(alarm)));
+    let alarms = Alarm::ALL.map(|alarm| (label("of", alarm.as_str()), is_on(alarm)));
     let (is_up, waiting) = (!broker.is_poisoned(), broker.outboxes_bytes() as u64);
     all.extend([
         Metric::new("alarm", "1 while publishing is held back for want of this.", alarms),
@@ -102,7 +102,7 @@ fn queues(all: &mut Vec<Metric>, broker: &Broker) {
     }
     let left = queues.iter().flat_map(|(labels, counts)| {
         counts.left.iter().map(|(cause, count)| {
-            (labels.iter().cloned().chain([("cause", cause.word().to_owned())]).collect(), count)
+            (labels.iter().cloned().chain([("cause", cause.as_str().to_owned())]).collect(), count)
         })
     });
     let help = "Messages that left otherwise than by being handled.";

@@ -44,8 +44,8 @@ impl Table {
     /// Appends rows, the first time under their titles. A row has a cell for each column.
     pub(crate) fn write<R: AsRef<[String]>>(&mut self, text: &mut String, rows: &[R]) {
         for row in rows {
-            for ((.., most), cell) in self.columns.iter_mut().zip(row.as_ref()) {
-                *most = width(cell).max(*most);
+            for ((.., max), cell) in self.columns.iter_mut().zip(row.as_ref()) {
+                *max = width(cell).max(*max);
             }
         }
         if std::mem::take(&mut self.has_titles) {
@@ -60,11 +60,11 @@ impl Table {
 
     fn write_row(&self, text: &mut String, row: &[String]) {
         let start = text.len();
-        for (number, ((_, align, most), cell)) in self.columns.iter().zip(row).enumerate() {
+        for (number, ((_, align, max), cell)) in self.columns.iter().zip(row).enumerate() {
             if number > 0 {
                 text.push_str("  ");
             }
-            let pad = most.saturating_sub(width(cell));
+            let pad = max.saturating_sub(width(cell));
             if *align == Align::Right {
                 text.extend(std::iter::repeat_n(' ', pad));
             }

@@ -77,12 +77,12 @@ impl Field {
                 let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
                 *at(to) = words.map(str::to_owned).collect();
             }
-            Self::Bytes(at, least, most) => *at(to) = within(bytes(text), &least, &most)?,
-            Self::Share(at, least, most) => *at(to) = share(text, (least, most)).ok_or(Wrong)?,
-            Self::Count(at, least, most) => {
-                *at(to) = within(text.trim().parse().ok(), &least, &most)?;
+            Self::Bytes(at, least, max) => *at(to) = within(bytes(text), &least, &max)?,
+            Self::Share(at, least, max) => *at(to) = share(text, (least, max)).ok_or(Wrong)?,
+            Self::Count(at, least, max) => {
+                *at(to) = within(text.trim().parse().ok(), &least, &max)?;
             }
-            Self::Time(at, least, most) => *at(to) = within(time(text), &least, &most)?,
+            Self::Time(at, least, max) => *at(to) = within(time(text), &least, &max)?,
             Self::Level(at) => *at(to) = level(text).ok_or(Wrong)?,
             Self::Format(at) => {
                 *at(to) = match text.trim().to_ascii_lowercase().as_str() {
@@ -141,16 +141,16 @@ impl Field {
             Self::MaybeAddress(_) => "HOST:PORT, or off".to_owned(),
             Self::Url(_) => "a URL, or nothing".to_owned(),
             Self::List(_) | Self::Secrets(_) => "a list, with commas in between".to_owned(),
-            Self::Bytes(_, least, most) => {
-                format!("a size from {} to {}, as in 64 MiB", bytes_text(least), bytes_text(most))
+            Self::Bytes(_, least, max) => {
+                format!("a size from {} to {}, as in 64 MiB", bytes_text(least), bytes_text(max))
             }
-            Self::Share(_, least, most) => {
-                let (least, most) = (bytes_text(least), bytes_text(most));
-                format!("a size from {least} to {most}, or a part of the memory there is: 60%")
+            Self::Share(_, least, max) => {
+                let (least, max) = (bytes_text(least), bytes_text(max));
+                format!("a size from {least} to {max}, or a part of the memory there is: 60%")
             }
-            Self::Count(_, least, most) => format!("a number from {least} to {most}"),
-            Self::Time(_, least, most) => {
-                format!("a time from {} to {}, as in 10s", time_text(least), time_text(most))
+            Self::Count(_, least, max) => format!("a number from {least} to {max}"),
+            Self::Time(_, least, max) => {
+                format!("a time from {} to {}, as in 10s", time_text(least), time_text(max))
             }
             Self::Level(_) => one_of(LEVELS),
             Self::Format(_) => one_of(FORMATS),
@@ -181,16 +181,16 @@ fn one_of(words: &[&str]) -> String {
     }
 }
 
-fn within<T: PartialOrd>(value: Option<T>, least: &T, most: &T) -> Result<T, Wrong> {
-    value.filter(|value| least <= value && value <= most).ok_or(Wrong)
+fn within<T: PartialOrd>(value: Option<T>, least: &T, max: &T) -> Result<T, Wrong> {
+    value.filter(|value| least <= value && value <= max).ok_or(Wrong)
 }
 
-fn share(text: &str, (least, most): (u64, u64)) -> Option<Share> {
+fn share(text: &str, (least, max): (u64, u64)) -> Option<Share> {
     if let Some(percent) = text.strip_suffix('%') {
         let percent = percent.parse().ok().filter(|percent| (1..=100).contains(percent));
         return percent.map(Share::Percent);
     }
-    within(bytes(text), &least, &most).ok().map(Share::Bytes)
+    within(bytes(text), &least, &max).ok().map(Share::Bytes)
 }
 
 /// As people and formats write it.

@@ -135,10 +135,10 @@ impl Expected {
     fn origins(&self, wal: &Wal) -> Result<BTreeMap<u16, u64>, String> {
         let found: BTreeMap<u16, u64> =
             wal.origins().into_iter().map(|(lane, seq)| (lane.0, seq.0)).collect();
-        for (lane, most) in &self.asked {
+        for (lane, max) in &self.asked {
             let (least, found) = (self.origin(*lane), found.get(lane).copied().unwrap_or(0));
-            let fits = (least..=*most).contains(&found);
-            ensure!(fits, "the origin of lane {lane} is {found}, not in {least}..={most}");
+            let fits = (least..=*max).contains(&found);
+            ensure!(fits, "the origin of lane {lane} is {found}, not in {least}..={max}");
         }
         let asked = found.keys().all(|lane| self.asked.contains_key(lane));
         ensure!(asked, "an origin that nobody asked for: {found:?}");

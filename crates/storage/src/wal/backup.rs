@@ -169,8 +169,8 @@ impl Backup {
         }
         let (mut at, mut is_fresh) = (FIRST_BATCH_AT, false);
         loop {
-            if let Some((len, behind, is_end)) = good(&mut window, at, chain).map_err(reading)? {
-                (at, chain, is_fresh) = (at + len, Some(behind), false);
+            if let Some((len, after, is_end)) = good(&mut window, at, chain).map_err(reading)? {
+                (at, chain, is_fresh) = (at + len, Some(after), false);
                 if is_end {
                     break;
                 }

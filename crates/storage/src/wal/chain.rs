@@ -110,9 +110,9 @@ pub(crate) fn complete_with(
     room.copy_from_slice(&header);
     for _ in 0..frames {
         let Some(decoded) = FrameHeader::decode(rest) else { break };
-        let Some((frame, behind)) = rest.split_at_mut_checked(decoded.padded_len()) else { break };
+        let Some((frame, after)) = rest.split_at_mut_checked(decoded.padded_len()) else { break };
         chain = complete_frame(frame, &decoded, chain, bodies);
-        rest = behind;
+        rest = after;
     }
     chain
 }

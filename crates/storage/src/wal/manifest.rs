@@ -178,18 +178,18 @@ fn decode(bytes: &[u8]) -> Option<Manifest> {
         ..Manifest::default()
     };
     for _ in 0..le_u64(fixed, 40) {
-        let (id, behind) = number(rest)?;
-        let (generation, behind) = number(behind)?;
-        let (last, behind) = number(behind)?;
-        let (name, behind) = name(behind)?;
+        let (id, after) = number(rest)?;
+        let (generation, after) = number(after)?;
+        let (last, after) = number(after)?;
+        let (name, after) = name(after)?;
         manifest.segments.push(Entry { id, generation, last, name });
-        rest = behind;
+        rest = after;
     }
     for _ in 0..le_u64(fixed, 48) {
-        let (lane, behind) = number(rest)?;
-        let (origin, behind) = number(behind)?;
+        let (lane, after) = number(rest)?;
+        let (origin, after) = number(after)?;
         manifest.origins.push((LaneId(u16::try_from(lane).ok()?), Seq(origin)));
-        rest = behind;
+        rest = after;
     }
     Some(manifest)
 }

@@ -243,7 +243,7 @@ impl<'a> Walk<'a> {
                 Found::Bad(what) => return stop(Some((at, what))),
             };
             let bytes = window.bytes(at, header.len as usize).map_err(|error| reading()(error))?;
-            let (behind, rotten_bodies) = match reader::verify(bytes, &header, chain) {
+            let (after, rotten_bodies) = match reader::verify(bytes, &header, chain) {
                 Verdict::Bad { at: inside, what } => {
                     return stop(Some((at + inside as u64, what)));
                 }
@@ -252,7 +252,7 @@ impl<'a> Walk<'a> {
             if rotten_bodies && !self.is_durable(segment, at)? {
                 return stop(Some((at, "a body with a bad checksum")));
             }
-            chain = behind;
+            chain = after;
             self.durable = self.durable.max(header.durable);
             if rotten_bodies {
                 self.note_rotten(segment, at, bytes, &header);
@@ -395,8 +395,8 @@ fn drop_tail(directory: &Directory, end: &End) -> Result<Option<TornTail>, OpenE
         let zeros = vec![0; STEP_BYTES];
         let file = segment.file().map_err(failed("opening", &segment.name))?;
         let mut overwrite = |at: u64, bytes: &[u8]| {
-            let behind = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-            dropped_to = Some(at + behind as u64);
+            let after = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+            dropped_to = Some(at + after as u64);
             write_full(&*file, zeros.get(..bytes.len()).unwrap_or(&zeros), at)?;
             Ok(ControlFlow::Continue(()))
         };

@@ -106,9 +106,9 @@ pub(crate) fn decode(bytes: &[u8], seed: u32) -> Option<(SegmentIndex, u64)> {
     };
     let mut index = SegmentIndex { lanes: Vec::new(), counts };
     for _ in 0..le_u32(fixed, 20) {
-        let (lane, behind) = decode_lane(rest)?;
+        let (lane, after) = decode_lane(rest)?;
         index.lanes.push(lane);
-        rest = behind;
+        rest = after;
     }
     let end = Some(le_u64(fixed, 24)).filter(|&end| end > 0)?;
     rest.is_empty().then_some((index, end))
@@ -119,12 +119,12 @@ fn decode_lane(bytes: &[u8]) -> Option<(LaneIndex, &[u8])> {
     let lane = LaneId(u16::try_from(le_u32(fixed, 0)).ok()?);
     let mut runs = Vec::new();
     for _ in 0..le_u32(fixed, 4) {
-        let (fixed, behind) = rest.split_at_checked(16)?;
+        let (fixed, after) = rest.split_at_checked(16)?;
         let len = usize::try_from(le_u64(fixed, 8)).ok()?.checked_mul(8)?;
-        let (entries, behind) = behind.split_at_checked(len)?;
+        let (entries, after) = after.split_at_checked(len)?;
         let entries = entries.chunks(8).map(|entry| (le_u32(entry, 0), le_u32(entry, 4)));
         runs.push(Run { base: Seq(le_u64(fixed, 0)), entries: entries.collect() });
-        rest = behind;
+        rest = after;
     }
     // A full segment notes nothing more, so the place of the last entry is not needed again.
     Some((LaneIndex { lane, last: Seq(le_u64(fixed, 8)), noted_at: 0, runs }, rest))

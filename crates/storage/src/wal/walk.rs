@@ -185,20 +185,20 @@ impl<'a> Walk<'a> {
         why: &'static str,
     ) -> Result<Flow, CheckError> {
         let (at, len) = (cursor.at, header.len as usize);
-        let behind = match cursor.sector(at + u64::from(header.len))? {
+        let after = match cursor.sector(at + u64::from(header.len))? {
             Sector::Batch(next) => Some(next.prev),
             _ => None,
         };
         let bytes = cursor.bytes(at, len)?;
         let (good, bad_at) = good_front(bytes, header);
-        let resumed = behind.and_then(|proof| {
+        let resumed = after.and_then(|proof| {
             let from = salvage::resume(bytes, bad_at, proof)?;
             Some((from, count(bytes, from)))
         });
         let to = resumed.map_or(len, |(from, _)| from);
         let found = u64::from(good) + resumed.map_or(0, |(_, count)| u64::from(count));
         let lost = (bad_at, to, u64::from(header.frames).saturating_sub(found));
-        cursor.chain = resumed.and(behind);
+        cursor.chain = resumed.and(after);
         let flow = self.show_part(cursor, (BATCH_HEADER_BYTES, good), len)?;
         if !matches!(flow, Flow::On) {
             return Ok(flow);

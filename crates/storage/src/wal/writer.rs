@@ -160,8 +160,8 @@ impl Writer {
         let at = *at;
         let bytes = batch.bytes_mut();
         let chain = chain::complete(bytes, frames, self.durable, *chain, segment.seed);
-        let behind = at + bytes.len() as u64;
-        segment.claim_for_log(behind);
+        let after = at + bytes.len() as u64;
+        segment.claim_for_log(after);
         let takes_all = Defect::NoSpaceTakenAsWritten.is_in(&self.directory.options);
         let put = || match segment.file().and_then(|file| write_full(&*file, bytes, at)) {
             Err(error) if takes_all && is_full(&error) => Ok(()),
@@ -170,10 +170,10 @@ impl Writer {
         // A file system that copies on writing, or counts per user, may find no space even here.
         // What was written of it is then written once more.
         self.directory.reserve.lend(bytes.len() as u64, Need::Anything, put)?;
-        (self.end.offset, self.end.chain) = (behind, chain);
+        (self.end.offset, self.end.chain) = (after, chain);
         self.state_rest();
         if let Some(filler) = &self.filler {
-            filler.advance(&self.end.segment, behind);
+            filler.advance(&self.end.segment, after);
         }
         Ok(at)
     }

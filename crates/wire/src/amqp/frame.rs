@@ -55,7 +55,7 @@ pub enum Read<'a> {
 /// Reads the frame at the beginning of `input`, which has at most `size_max` bytes.
 #[inline]
 pub fn read(input: &[u8], size_max: usize) -> Read<'_> {
-    let Some((&[kind, c0, c1, s0, s1, s2, s3], behind)) = input.split_first_chunk::<HEAD>() else {
+    let Some((&[kind, c0, c1, s0, s1, s2, s3], after)) = input.split_first_chunk::<HEAD>() else {
         return Read::Incomplete(OVERHEAD);
     };
     let kind = match kind {
@@ -70,10 +70,10 @@ pub fn read(input: &[u8], size_max: usize) -> Read<'_> {
     if size > size_max {
         return Read::Refused(WireError::FrameTooLarge { size, most: size_max });
     }
-    let Some((payload, behind)) = behind.split_at_checked(length) else {
+    let Some((payload, after)) = after.split_at_checked(length) else {
         return Read::Incomplete(size);
     };
-    match behind.first() {
+    match after.first() {
         None => Read::Incomplete(size),
         Some(&END) => Read::Frame(Frame { kind, channel: u16::from_be_bytes([c0, c1]), payload }),
         Some(_) => Read::Refused(WireError::FrameEnd),

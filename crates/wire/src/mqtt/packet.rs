@@ -102,7 +102,7 @@ pub enum Read<'a> {
 /// Finds the first packet, which may have so many bytes.
 #[inline]
 pub fn read(input: &[u8], bytes_max: usize) -> Read<'_> {
-    let Some((first, behind)) = input.split_first() else { return Read::Incomplete(2) };
+    let Some((first, after)) = input.split_first() else { return Read::Incomplete(2) };
     let Some(kind) = PacketKind::of(*first) else {
         return Read::Refused(WireError::malformed("there is no packet of type 0"));
     };
@@ -110,10 +110,10 @@ pub fn read(input: &[u8], bytes_max: usize) -> Read<'_> {
     if kind.flags().is_some_and(|wanted| flags != wanted) {
         return Read::Refused(WireError::malformed("the flags of a packet are wrong"));
     }
-    let mut fields = Fields::new(behind);
+    let mut fields = Fields::new(after);
     let length = match fields.number() {
         Ok(length) => usize::try_from(length).unwrap_or(usize::MAX),
-        Err(_) if behind.len() < 4 => return Read::Incomplete(input.len() + 1),
+        Err(_) if after.len() < 4 => return Read::Incomplete(input.len() + 1),
         Err(error) => return Read::Refused(error),
     };
     let size = (input.len() - fields.left.len()).saturating_add(length);

@@ -176,10 +176,10 @@ impl Outbox {
     }
 
     /// The next deliveries whose bodies are to be read from disk.
-    pub(crate) fn wanted(&self, most: usize, wanted: &mut Vec<Delivery>) {
+    pub(crate) fn wanted(&self, max: usize, wanted: &mut Vec<Delivery>) {
         wanted.clear();
         let pipe = lock(&self.pipe);
-        pipe.wanted((most, self.share.allowance()), wanted);
+        pipe.wanted((max, self.share.allowance()), wanted);
     }
 
     /// Sends the deliveries that [`Self::wanted`] named, with the bodies that were read; one that

@@ -31,7 +31,7 @@ use crate::delivery::outlet::{Outlet, Tag};
 use crate::delivery::pending::{Inbox, Item, Span};
 use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX};
 use crate::memory::budget::Share;
-use crate::message::confirm::Level;
+use crate::message::confirm::ConfirmLevel;
 use courant_engine::{Cause, Refusal, SessionId};
 use courant_storage::Ticket;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -51,7 +51,8 @@ pub(crate) trait Owner: Send + Sync {
     fn count_slow_client(&self);
 }
 
-/// The longest time that publishers wait for a lagging live subscriber, and the clock to measure it.
+/// The longest time that publishers wait for a lagging live subscriber, and the clock to measure
+/// it.
 #[derive(Clone, Copy)]
 pub(crate) struct LiveWait<'a> {
     pub(crate) clock: &'a Clock,
@@ -270,13 +271,13 @@ impl Outbox {
 
     /// Adds replies in the door's own form: to go out after all replies before them, and not
     /// before the ticket has reached the level.
-    pub fn reply(&self, bytes: &[u8], after: Option<(Ticket, Level)>) {
+    pub fn reply(&self, bytes: &[u8], after: Option<(Ticket, ConfirmLevel)>) {
         if bytes.is_empty() {
             return;
         }
         let mut inbox = lock(&self.inbox);
         self.queued.fetch_add(bytes.len(), Ordering::Relaxed);
-        let (after, level) = after.unwrap_or((Ticket(0), Level::Memory));
+        let (after, level) = after.unwrap_or((Ticket(0), ConfirmLevel::Memory));
         if inbox.spans.is_empty() && inbox.reached(after, level) {
             inbox.push_bytes(bytes);
             self.mark();
@@ -443,10 +444,10 @@ impl Outbox {
         is_first
     }
 
-    pub(crate) fn note(&self, ticket: Ticket, level: Level) {
+    pub(crate) fn note(&self, ticket: Ticket, level: ConfirmLevel) {
         let mut inbox = lock(&self.inbox);
         match level {
-            Level::Committed => inbox.committed = inbox.committed.max(ticket),
+            ConfirmLevel::Committed => inbox.committed = inbox.committed.max(ticket),
             _ => inbox.written = inbox.written.max(ticket),
         }
         inbox.release_replies();
@@ -457,11 +458,11 @@ impl Outbox {
 
     /// Waits until a ticket of this session is committed.
     pub async fn committed(&self, ticket: Ticket) -> Result<(), Refusal> {
-        self.reached(ticket, Level::Committed).await
+        self.reached(ticket, ConfirmLevel::Committed).await
     }
 
     /// Waits until a ticket of this session has reached a level.
-    pub(crate) async fn reached(&self, ticket: Ticket, level: Level) -> Result<(), Refusal> {
+    pub(crate) async fn reached(&self, ticket: Ticket, level: ConfirmLevel) -> Result<(), Refusal> {
         loop {
             let news = self.news.notified();
             {

@@ -88,8 +88,8 @@ impl Handler {
                 return None;
             }
             self.begin_arriving(frame);
-            let behind = command.get(frame.size()..).unwrap_or_default();
-            let Read::Frame(next) = frame::read(behind, self.line.agreed.frame_max) else {
+            let after = command.get(frame.size()..).unwrap_or_default();
+            let Read::Frame(next) = frame::read(after, self.line.agreed.frame_max) else {
                 return Some(Ok(()));
             };
             header = next;

@@ -101,7 +101,7 @@ impl Protocol for Handler {
             None => Ok((at, stop)),
         });
         self.session.outbox().flush_news();
-        taken.unwrap_or_else(|start| (start, Stop::Room))
+        taken.unwrap_or_else(|start| (start, Stop::Backpressure))
     }
 
     async fn run(&mut self, command: &[u8]) -> Next {

@@ -4,7 +4,7 @@
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query, duration};
-use crate::http::message::{Id, Said};
+use crate::http::message::{Id, PublishProperties};
 use crate::http::problem::Problem;
 use crate::http::trace::RequestTrace;
 use crate::http::v1::claim::{Wanted, claim, list, settle, write};
@@ -14,9 +14,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use courant::{
-    AdminAnswer, AdminRequest, BindTo, Collection, Destination, ExchangeKind, ExchangeOptions,
-    Item, Level, ListRequest, Message, Outgoing, QueueOptions, Refusal, Resource, Session, Verdict,
-    subscriber_queue,
+    AdminAnswer, AdminRequest, BindTo, Collection, ConfirmLevel, Destination, ExchangeKind,
+    ExchangeOptions, Item, ListRequest, Message, Outgoing, QueueOptions, Refusal, Resource,
+    Session, Verdict, subscriber_queue,
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -261,7 +261,7 @@ async fn publish_all(
     trace: &RequestTrace,
     new: &[NewMessage],
 ) -> Answer {
-    let mut said = Said::default();
+    let mut said = PublishProperties::default();
     trace.give_to(&mut said);
     let headers = said.headers()?;
     let properties = said.properties(&headers, 0);
@@ -271,7 +271,7 @@ async fn publish_all(
         to,
         properties: &properties,
         payload: new.message.as_bytes(),
-        level: Level::Committed,
+        level: ConfirmLevel::Committed,
         is_durable: true,
     });
     let batch: Vec<_> = messages.collect();

@@ -4,7 +4,7 @@
 use crate::http::caller::Caller;
 use crate::http::input::{self, Json};
 use crate::http::mailbox::{Format, LiveFrames, Mailbox};
-use crate::http::message::{Said, payload};
+use crate::http::message::{PublishProperties, payload};
 use crate::http::problem::Problem;
 use crate::http::trace::RequestTrace;
 use crate::http::v1::claim::write;
@@ -16,8 +16,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use courant::{
-    AdminRequest, BindingRule, Destination, ExchangeKind, ExchangeOptions, Level, LiveMessage,
-    Message, Outgoing, QueueOptions, Refusal, Resource, Session, SubscribeOptions, Subscribed, Tag,
+    AdminRequest, BindingRule, ConfirmLevel, Destination, ExchangeKind, ExchangeOptions,
+    LiveMessage, Message, Outgoing, QueueOptions, Refusal, Resource, Session, SubscribeOptions,
+    Subscribed, Tag,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -98,7 +99,10 @@ async fn publish_one(
     Json(new): Json<NewMessage>,
 ) -> Result<StatusCode, Problem> {
     let is_text = new.payload.as_ref().is_some_and(|payload| payload.get().starts_with('"'));
-    let mut said = Said { content_type: (!is_text).then(|| JSON.to_owned()), ..Said::default() };
+    let mut said = PublishProperties {
+        content_type: (!is_text).then(|| JSON.to_owned()),
+        ..PublishProperties::default()
+    };
     let payload = match new.payload.as_deref() {
         Some(given) => payload(Some(given), None)?,
         None => b"null".to_vec(),
@@ -108,7 +112,7 @@ async fn publish_one(
     trace.give_to(&mut said);
     let headers = said.headers()?;
     let properties = said.properties(&headers, 0);
-    let (level, is_durable) = (Level::Committed, true);
+    let (level, is_durable) = (ConfirmLevel::Committed, true);
     let message = Outgoing { to, properties: &properties, payload: &payload, level, is_durable };
     let outcome = publish(&mut session, &[message]).await.pop().unwrap_or(Err(Refusal::Closing));
     outcome.map_err(|refusal| Problem::about(refusal, &new.exchange_name))?;

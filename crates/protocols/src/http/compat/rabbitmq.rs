@@ -141,7 +141,7 @@ fn exchange_shown(vhost: &str, name: &str, exchange: &ListedExchange) -> Value {
     json!({
         "name": name,
         "vhost": vhost,
-        "type": exchange.spec.kind.word(),
+        "type": exchange.spec.kind.as_str(),
         "durable": true,
         "auto_delete": exchange.spec.auto_delete,
         "internal": exchange.spec.is_internal,
@@ -242,7 +242,7 @@ async fn alarms(caller: Caller) -> Result<Response, Problem> {
     if broker.is_poisoned() {
         return Ok(failed("the log cannot be written any more"));
     }
-    let on: Vec<_> = broker.alarms().map(Alarm::word).collect();
+    let on: Vec<_> = broker.alarms().map(Alarm::as_str).collect();
     Ok(if on.is_empty() { ok() } else { failed(&format!("short of {}", on.join(" and "))) })
 }
 

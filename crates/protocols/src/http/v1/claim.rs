@@ -63,7 +63,7 @@ pub(crate) async fn settle(
     verdict: (Verdict, &str),
 ) -> Result<Vec<Result<(), Refusal>>, Problem> {
     let messages: Vec<_> = ids.iter().map(|id| id.parts()).collect();
-    let settled = session.settle_in_saying(queue, &messages, verdict).await;
+    let settled = session.settle_in_with_reason(queue, &messages, verdict).await;
     settled.map_err(|refusal| Problem::about(refusal, queue))
 }
 

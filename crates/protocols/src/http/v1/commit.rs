@@ -9,7 +9,7 @@ use crate::http::schema::SETTLE_MAX;
 use crate::http::trace::RequestTrace;
 use crate::http::v1::publish::{Confirmed, NewMessage, Prepared};
 use axum::Json as Answer;
-use courant::{Handle, Level, Refusal, Undone, Verdict};
+use courant::{ConfirmLevel, Handle, Refusal, TransactionError, Verdict};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -79,9 +79,9 @@ pub(crate) async fn commit(
     let said: Vec<_> = all.iter().map(|prepared| prepared.properties(now_ms)).collect();
     let pairs = all.iter().zip(&said);
     let batch: Vec<_> =
-        pairs.map(|(prepared, said)| prepared.outgoing(said, Level::Committed)).collect();
+        pairs.map(|(prepared, said)| prepared.outgoing(said, ConfirmLevel::Committed)).collect();
     let committed = session.commit_in(&batch, &queue, &verdicts).await;
-    committed.map_err(|Undone { place, refusal }| {
+    committed.map_err(|TransactionError { place, refusal }| {
         let settled = place.saturating_sub(messages.len());
         let subject = match (messages.get(place), ack.iter().chain(&reject).nth(settled)) {
             (Some(NewMessage { to, .. }), _) => {

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 /// Names of all operations in a set.
 pub(crate) fn words(operations: Operations) -> Vec<&'static str> {
     let permitted = Operation::ALL.into_iter().filter(|one| operations.has(*one));
-    permitted.map(Operation::word).collect()
+    permitted.map(Operation::as_str).collect()
 }
 
 /// Who asks.

@@ -2,7 +2,7 @@
 
 use crate::http::caller::Caller;
 use crate::http::input::{self, Json, Object, Path, Query};
-use crate::http::message::{self, Id, Said};
+use crate::http::message::{self, Id, PublishProperties};
 use crate::http::problem::Problem;
 use crate::http::schema;
 use crate::http::trace::RequestTrace;
@@ -11,8 +11,8 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use courant::{
-    Destination, DestinationId, Lease, Level, Outgoing, Properties, Published, Refusal, Session,
-    Ticket,
+    ConfirmLevel, Destination, DestinationId, Lease, Outgoing, Properties, Published, Refusal,
+    Session, Ticket,
 };
 use courant_wire::Limits;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ pub(crate) enum Confirm {
     Committed,
 }
 
-impl From<Confirm> for Level {
+impl From<Confirm> for ConfirmLevel {
     fn from(confirm: Confirm) -> Self {
         match confirm {
             Confirm::Memory => Self::Memory,
@@ -42,12 +42,12 @@ impl From<Confirm> for Level {
     }
 }
 
-impl From<Level> for Confirm {
-    fn from(level: Level) -> Self {
+impl From<ConfirmLevel> for Confirm {
+    fn from(level: ConfirmLevel) -> Self {
         match level {
-            Level::Memory => Self::Memory,
-            Level::Written => Self::Written,
-            Level::Committed => Self::Committed,
+            ConfirmLevel::Memory => Self::Memory,
+            ConfirmLevel::Written => Self::Written,
+            ConfirmLevel::Committed => Self::Committed,
         }
     }
 }
@@ -120,8 +120,8 @@ pub(crate) struct NewMessage {
     pub(crate) payload_base64: Option<String>,
     /// What else is said of it.
     #[serde(default)]
-    #[schema(value_type = Said, required = false)]
-    pub(crate) properties: Object<Said>,
+    #[schema(value_type = PublishProperties, required = false)]
+    pub(crate) properties: Object<PublishProperties>,
 }
 
 /// What became of many messages, in their order.
@@ -173,7 +173,7 @@ pub(crate) async fn publish(
         let published = outcome.as_ref().ok()?;
         Some((published.level, published.after?))
     };
-    for level in [Level::Written, Level::Committed] {
+    for level in [ConfirmLevel::Written, ConfirmLevel::Committed] {
         let of_level = outcomes.iter().filter_map(waits).filter(|(asked, _)| *asked == level);
         let last: Option<Ticket> = of_level.map(|(_, ticket)| ticket).max();
         if let Some(ticket) = last
@@ -203,7 +203,7 @@ async fn publish_body(
     request: Request,
 ) -> Result<Answer<Confirmed>, Problem> {
     let (parts, body) = request.into_parts();
-    let said = Said::read(&parts.headers)?;
+    let said = PublishProperties::read(&parts.headers)?;
     let payload = input::read(&parts.headers, body, Limits::DEFAULT.body_bytes_max).await?;
     let mut session = caller.kept_session()?;
     let headers = said.headers()?;
@@ -292,7 +292,7 @@ pub(crate) fn destination<'a>(to: &'a str, key: &'a str) -> Result<Destination<'
 /// A message that is ready to be published.
 pub(crate) struct Prepared<'a> {
     to: DestinationId,
-    said: &'a Said,
+    said: &'a PublishProperties,
     headers: Vec<courant::Header<'a>>,
     payload: Vec<u8>,
 }
@@ -311,7 +311,11 @@ impl<'a> Prepared<'a> {
         self.said.properties(&self.headers, now_ms)
     }
 
-    pub(crate) fn outgoing(&'a self, properties: &'a Properties<'a>, level: Level) -> Outgoing<'a> {
+    pub(crate) fn outgoing(
+        &'a self,
+        properties: &'a Properties<'a>,
+        level: ConfirmLevel,
+    ) -> Outgoing<'a> {
         let is_durable = self.said.durable.unwrap_or(true);
         Outgoing { to: self.to, properties, payload: &self.payload, level, is_durable }
     }

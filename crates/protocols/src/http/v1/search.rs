@@ -102,13 +102,13 @@ fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Answer<Page<Queue>>,
         skip,
         count,
     });
-    let behind = skip.saturating_add(found.len());
+    let after = skip.saturating_add(found.len());
     let items = found.into_iter().filter_map(|found| {
         // One that is gone meanwhile is left out. The counts are those that it is sorted by.
         let mut queue = session.queue(found.name.as_str()).ok()?;
         queue.counts = found.counts;
         Some(Queue::new(found.name.to_string(), &queue).seen_in(&view))
     });
-    let next = (behind < total).then(|| behind.to_string());
+    let next = (after < total).then(|| after.to_string());
     Ok(Answer(Page { items: items.collect(), next, total: Some(total) }))
 }

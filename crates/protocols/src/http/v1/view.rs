@@ -172,7 +172,7 @@ pub(crate) struct Queue {
 impl Queue {
     pub(crate) fn new(name: String, queue: &ListedQueue) -> Self {
         let counts = &queue.counts;
-        let left = counts.left.iter().map(|(cause, count)| (cause.word().to_owned(), count));
+        let left = counts.left.iter().map(|(cause, count)| (cause.as_str().to_owned(), count));
         Self {
             name,
             ready: counts.ready,
@@ -251,7 +251,7 @@ impl Exchange {
     pub(crate) fn new(name: String, exchange: &ListedExchange) -> Self {
         Self {
             name,
-            kind: exchange.spec.kind.word(),
+            kind: exchange.spec.kind.as_str(),
             internal: exchange.spec.is_internal,
             auto_delete: exchange.spec.auto_delete,
             alternate: exchange.alternate.as_ref().map(ToString::to_string),
@@ -345,7 +345,7 @@ impl Binding {
                         .headers
                         .iter()
                         .map(|header| (header.name.to_owned(), header_value(&header.value)));
-                    let mode = Some(filter.mode.word().to_owned());
+                    let mode = Some(filter.mode.as_str().to_owned());
                     Rule { headers: Some(headers.collect()), mode, ..Rule::default() }
                 }
                 None => Rule::default(),

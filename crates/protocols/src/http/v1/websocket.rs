@@ -15,8 +15,8 @@ use axum::extract::WebSocketUpgrade;
 use axum::extract::ws::{Message as Sent, WebSocket};
 use axum::response::Response;
 use courant::{
-    Alarm, Cause, Destination, Lease, Level, LiveMessage, Message, Published, Refusal, Session,
-    Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
+    Alarm, Cause, ConfirmLevel, Destination, Lease, LiveMessage, Message, Published, Refusal,
+    Session, Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -164,7 +164,7 @@ impl Format for Names {
 
     fn ended(&self, out: &mut Vec<u8>, tag: Tag, cause: Cause) {
         self.with(tag, |subscription| {
-            write(out, &Told::Ended { subscription, reason: cause.word() });
+            write(out, &Told::Ended { subscription, reason: cause.as_str() });
         });
         // The name is free again.
         self.set(tag, None);
@@ -172,7 +172,7 @@ impl Format for Names {
 
     fn blocked(&self, out: &mut Vec<u8>, alarm: Option<Alarm>) {
         match alarm {
-            Some(alarm) => write(out, &Told::Blocked { alarm: alarm.word() }),
+            Some(alarm) => write(out, &Told::Blocked { alarm: alarm.as_str() }),
             None => write(out, &Told::Unblocked),
         }
     }
@@ -287,7 +287,7 @@ impl Listener for Client {
 }
 
 impl Client {
-    fn tell(&self, what: &Told<'_>, after: Option<(Ticket, Level)>) {
+    fn tell(&self, what: &Told<'_>, after: Option<(Ticket, ConfirmLevel)>) {
         let mut out = Vec::new();
         frame(&mut out, |out| write(out, what));
         self.session.outbox().reply(&out, after);

@@ -5,7 +5,7 @@ use crate::native::binary::message::{read_headers, read_properties};
 use crate::native::binary::settle::SettleBatch;
 use crate::native::transaction::{self, OPERATIONS_MAX};
 use crate::refusal::Refused;
-use courant::{Level, Outgoing, Refusal};
+use courant::{ConfirmLevel, Outgoing, Refusal};
 use courant_wire::Limits;
 use courant_wire::binary::{Command, Decoded, Verdict, decode};
 
@@ -58,7 +58,7 @@ impl Handler {
                 to: *to,
                 properties,
                 payload: message.payload,
-                level: Level::Committed,
+                level: ConfirmLevel::Committed,
                 is_durable: *is_durable,
             })
             .collect();

@@ -33,7 +33,7 @@ impl Protocol for Handler {
         let taken = self.take_all(input, &mut batches);
         let taken = taken.and_then(|taken| self.finish(&mut batches).map(|()| taken));
         self.session.outbox().flush_news();
-        taken.unwrap_or_else(|start| (start, Stop::Room))
+        taken.unwrap_or_else(|start| (start, Stop::Backpressure))
     }
 
     async fn run(&mut self, command: &[u8]) -> Next {

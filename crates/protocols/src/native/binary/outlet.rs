@@ -81,13 +81,13 @@ impl Outlet for BinaryOutlet {
     fn cancelled(&mut self, tag: Tag, cause: Cause) {
         self.last = None;
         if let Some(subscription) = self.subscriptions.end(tag) {
-            let reason = cause.word().replace('-', "_");
+            let reason = cause.as_str().replace('-', "_");
             reply::cancel(self.out(), number_of(&subscription), &reason);
         }
     }
 
     fn blocked(&mut self, alarm: Alarm) {
-        reply::blocked(self.out(), alarm.word());
+        reply::blocked(self.out(), alarm.as_str());
     }
 
     fn unblocked(&mut self) {

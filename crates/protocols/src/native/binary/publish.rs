@@ -9,8 +9,8 @@ use crate::native::binary::refusal::write_refused;
 use crate::net::connection::Batch;
 use crate::refusal::Refused;
 use courant::{
-    Destination, DestinationId, Level, Outbox, Outgoing, Properties, Published, Refusal, Room,
-    Ticket,
+    Backpressure, ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties,
+    Published, Refusal, Ticket,
 };
 use courant_wire::binary::{self, Confirmed, OpenFrame, Publish, PublishHead, reply};
 use courant_wire::text::{Confirm, DestinationKind};
@@ -58,8 +58,8 @@ impl PublishBatch<'_> {
     }
 
     /// The frame of the message with that place in the batch, and its place in the frame.
-    fn find(&self, place: usize) -> Option<(&Frame<'_>, usize)> {
-        let mut left = place;
+    fn find(&self, index: usize) -> Option<(&Frame<'_>, usize)> {
+        let mut left = index;
         for frame in &self.frames {
             if left < frame.count {
                 return Some((frame, frame.first + left));
@@ -82,9 +82,9 @@ impl Handler {
         let to = self.find(&head.destination)?;
         let first = std::mem::take(&mut self.published);
         let level = match head.confirm {
-            Confirm::Committed => Level::Committed,
-            Confirm::Written => Level::Written,
-            Confirm::Memory => Level::Memory,
+            Confirm::Committed => ConfirmLevel::Committed,
+            Confirm::Written => ConfirmLevel::Written,
+            Confirm::Memory => ConfirmLevel::Memory,
         };
         let (properties, is_durable) = (&Properties::NONE, !head.is_transient);
         let before = batch.messages.len();
@@ -154,7 +154,11 @@ impl Handler {
     }
 
     /// Publishes a batch with properties.
-    fn publish_said(&mut self, batch: &PublishBatch<'_>, wants_ids: bool) -> Result<(), Room> {
+    fn publish_said(
+        &mut self,
+        batch: &PublishBatch<'_>,
+        wants_ids: bool,
+    ) -> Result<(), Backpressure> {
         let session = &mut self.session;
         let (mut headers, mut ends) = (Vec::new(), Vec::new());
         for (_, said) in &batch.said {
@@ -237,7 +241,7 @@ struct Answers<'o> {
     /// A CONFIRM at the end of `out` that gets more entries.
     confirm: Option<OpenFrame>,
     /// What `out` waits for.
-    after: Option<(Ticket, Level)>,
+    after: Option<(Ticket, ConfirmLevel)>,
 }
 
 impl Answers<'_> {
@@ -248,9 +252,9 @@ impl Answers<'_> {
             self.after = after;
         }
         let level = match published.level {
-            Level::Memory => Confirm::Memory,
-            Level::Written => Confirm::Written,
-            Level::Committed => Confirm::Committed,
+            ConfirmLevel::Memory => Confirm::Memory,
+            ConfirmLevel::Written => Confirm::Written,
+            ConfirmLevel::Committed => Confirm::Committed,
         };
         let id = published.id.map(|id| MessageId { shard: id.shard, seq: id.seq });
         let (index, count, queues) = (short(index), short(count), published.queues);

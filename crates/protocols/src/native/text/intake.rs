@@ -77,9 +77,9 @@ impl Protocol for Handler {
                     publishes.note_end(at);
                 }
                 Ok(false) => break Stop::Command(consumed),
-                Err(Stop::Room) => {
+                Err(Stop::Backpressure) => {
                     self.ordinal -= 1;
-                    break Stop::Room;
+                    break Stop::Backpressure;
                 }
                 Err(stop) => break stop,
             }
@@ -199,7 +199,7 @@ impl Handler {
     fn rewind(&mut self, (at, ordinal): (usize, u64)) -> (usize, Stop) {
         self.ordinal = ordinal;
         self.session.outbox().flush();
-        (at, Stop::Room)
+        (at, Stop::Backpressure)
     }
 
     fn command_of(&self, verb: &[u8]) -> Option<(Verb, u64)> {
@@ -220,9 +220,9 @@ impl Handler {
             }
             Command::Publish(publish) => match self.publish_with_options(publish, ordinal) {
                 Ok(Ok(())) => Ok(()),
-                Ok(Err(courant::Room)) => {
+                Ok(Err(courant::Backpressure)) => {
                     self.ordinal += 1;
-                    return Err(Stop::Room);
+                    return Err(Stop::Backpressure);
                 }
                 Err(refused) => Err((refused, publishes)),
             },
@@ -247,7 +247,7 @@ impl Handler {
         if let Err((refused, publishes)) = done {
             if self.publish(publishes).is_err() {
                 self.ordinal -= 1;
-                return Err(Stop::Room);
+                return Err(Stop::Backpressure);
             }
             let named = (!self.is_verbose).then_some((command.verb(), ordinal));
             self.send_refusal(&refused, command.req(), named);
@@ -263,7 +263,7 @@ impl Handler {
         &mut self,
         publishes: &mut PublishBatch<'_>,
         settles: &mut SettleBatch<'_>,
-    ) -> Result<(), courant::Room> {
+    ) -> Result<(), courant::Backpressure> {
         self.publish(publishes)?;
         self.settle(settles, false);
         Ok(())

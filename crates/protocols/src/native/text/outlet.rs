@@ -56,13 +56,13 @@ impl Outlet for TextOutlet {
     fn cancelled(&mut self, tag: Tag, cause: Cause) {
         self.last = None;
         if let Some(subscription) = self.subscriptions.end(tag) {
-            let reason = cause.word().replace('-', "_");
+            let reason = cause.as_str().replace('-', "_");
             reply::cancel(&mut self.sending.out, subscription.sub_id(), &reason);
         }
     }
 
     fn blocked(&mut self, alarm: Alarm) {
-        reply::blocked(&mut self.sending.out, alarm.word());
+        reply::blocked(&mut self.sending.out, alarm.as_str());
     }
 
     fn unblocked(&mut self) {

@@ -6,7 +6,8 @@ use crate::native::text::refusal;
 use crate::net::connection::Batch;
 use crate::refusal::Refused;
 use courant::{
-    DestinationId, Header, Level, Outgoing, Properties, Published, Refusal, Room, Ticket,
+    Backpressure, ConfirmLevel, DestinationId, Header, Outgoing, Properties, Published, Refusal,
+    Ticket,
 };
 use courant_wire::Text;
 use courant_wire::text::reply::{self, Returned};
@@ -125,7 +126,7 @@ impl Handler {
     }
 
     /// Publishes the batch and adds the replies. What found no room stays in it.
-    pub(crate) fn publish(&mut self, batch: &mut PublishBatch<'_>) -> Result<(), Room> {
+    pub(crate) fn publish(&mut self, batch: &mut PublishBatch<'_>) -> Result<(), Backpressure> {
         if batch.is_empty() {
             return Ok(());
         }
@@ -158,7 +159,7 @@ impl Handler {
         Ok(())
     }
 
-    fn send_replies(&mut self, after: Option<(Ticket, Level)>) {
+    fn send_replies(&mut self, after: Option<(Ticket, ConfirmLevel)>) {
         self.session.outbox().reply(&self.replies, after);
         self.replies.clear();
     }
@@ -211,7 +212,7 @@ impl Handler {
         &mut self,
         publish: &Publish<'_>,
         ordinal: u64,
-    ) -> Result<Result<(), Room>, Refused> {
+    ) -> Result<Result<(), Backpressure>, Refused> {
         let options = &publish.options;
         let mut buffer = Vec::new();
         let name = publish.destination.name(&mut buffer)?;
@@ -250,11 +251,11 @@ fn kind_with_key(kind: DestinationKind, key: &[u8]) -> DestinationKind {
 }
 
 /// How far a message has to have come before it is confirmed.
-fn level(options: &Options<'_>) -> Level {
+fn level(options: &Options<'_>) -> ConfirmLevel {
     match options.confirm() {
-        Some(Confirm::Memory) => Level::Memory,
-        Some(Confirm::Written) => Level::Written,
-        Some(Confirm::Committed) | None => Level::Committed,
+        Some(Confirm::Memory) => ConfirmLevel::Memory,
+        Some(Confirm::Written) => ConfirmLevel::Written,
+        Some(Confirm::Committed) | None => ConfirmLevel::Committed,
     }
 }
 
@@ -278,9 +279,9 @@ fn write_published(out: &mut Vec<u8>, req: Option<&[u8]>, published: &Published)
         return;
     };
     let level = match published.level {
-        Level::Memory => Confirm::Memory,
-        Level::Written => Confirm::Written,
-        Level::Committed => Confirm::Committed,
+        ConfirmLevel::Memory => Confirm::Memory,
+        ConfirmLevel::Written => Confirm::Written,
+        ConfirmLevel::Committed => Confirm::Committed,
     };
     let id = courant_wire::MessageId { shard: id.shard, seq: id.seq };
     let queues = published.queues;

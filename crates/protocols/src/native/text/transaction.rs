@@ -6,7 +6,7 @@ use crate::native::text::command::SettleBatch;
 use crate::native::text::handler::Handler;
 use crate::native::transaction::{self, BYTES_MAX, OPERATIONS_MAX};
 use crate::refusal::Refused;
-use courant::{Level, Outgoing, Refusal};
+use courant::{ConfirmLevel, Outgoing, Refusal};
 use courant_wire::Limits;
 use courant_wire::text::{Command, Decoded, Key, decode};
 
@@ -69,7 +69,7 @@ impl Handler {
                 to: *to,
                 properties,
                 payload: publish.body,
-                level: Level::Committed,
+                level: ConfirmLevel::Committed,
                 is_durable: publish.options.yes_no(Key::Durable).unwrap_or(true),
             })
             .collect();

@@ -50,7 +50,7 @@ fn span(span: Span) -> trace::Span {
     let id = span.message.map(|id| courant_wire::MessageId { shard: id.shard, seq: id.seq });
     let texts = [
         ("messaging.system", NAME),
-        ("messaging.operation.name", span.step.word()),
+        ("messaging.operation.name", span.step.as_str()),
         ("messaging.destination.name", &span.destination),
         ("messaging.message.id", &id.map(|id| id.to_string()).unwrap_or_default()),
         ("error.type", if span.is_failure { span.outcome } else { "" }),
@@ -76,7 +76,7 @@ fn span(span: Span) -> trace::Span {
         parent_span_id: span.parent.span_id.to_be_bytes().into(),
         trace_state: span.parent.state,
         flags: SPAN_FLAGS,
-        name: format!("{} {}", span.step.word(), span.destination).trim_end().to_owned(),
+        name: format!("{} {}", span.step.as_str(), span.destination).trim_end().to_owned(),
         kind: if is_delivery { SpanKind::Producer } else { SpanKind::Consumer }.into(),
         start_time_unix_nano: span.start_ns,
         end_time_unix_nano: span.end_ns,

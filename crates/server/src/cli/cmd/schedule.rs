@@ -108,7 +108,7 @@ struct Set {
 
     /// What becomes of runs that the broker was not there for: once for all of them, all, or
     /// skip
-    #[arg(long, value_parser = Missed::ALL.map(Missed::word))]
+    #[arg(long, value_parser = Missed::ALL.map(Missed::as_str))]
     missed: Option<String>,
 
     /// Print a line of JSON

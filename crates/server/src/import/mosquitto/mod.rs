@@ -127,8 +127,8 @@ impl Import {
             "password_file" => self.people.read_passwords(&self.find(value))?,
             "allow_anonymous" => self.is_anonymous = is_on,
             "max_connections" => match value.parse::<u64>() {
-                Ok(most @ 1..=CONNECTIONS_MAX) => {
-                    self.connections_max = self.connections_max.max(most);
+                Ok(max @ 1..=CONNECTIONS_MAX) => {
+                    self.connections_max = self.connections_max.max(max);
                 }
                 _ => self.leave(place, value, "there is always a limit"),
             },

@@ -50,8 +50,8 @@ fn one(regex: &str) -> Option<String> {
         return Some(if any_before || any_behind { "#" } else { "" }.to_owned());
     }
     let before = if any_before { "#.*" } else { "" };
-    let behind = if any_behind { "*.#" } else { "" };
-    Some(format!("{before}{text}{behind}"))
+    let after = if any_behind { "*.#" } else { "" };
+    Some(format!("{before}{text}{after}"))
 }
 
 fn strip<'a>(text: &'a str, strip: impl Fn(&'a str) -> Option<&'a str>) -> (bool, &'a str) {

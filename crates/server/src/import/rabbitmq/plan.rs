@@ -126,7 +126,7 @@ impl Plan {
             };
             self.add(vhost, (KINDS[1], format!("exchange {name}")), |out| {
                 let line = request::declare_line(out, DestinationKind::Exchange, name.as_bytes());
-                let mut line = line.token("kind", kind.word().as_bytes());
+                let mut line = line.token("kind", kind.as_str().as_bytes());
                 for (key, is_set) in
                     [("internal", exchange.internal), ("auto_delete", exchange.auto_delete)]
                 {
@@ -199,7 +199,7 @@ impl Plan {
             if is_headers {
                 let mode = arguments.get("x-match").and_then(Value::as_str);
                 let mode = mode.and_then(HeaderMode::from_word).unwrap_or(HeaderMode::All);
-                line = line.token("match", mode.word().as_bytes());
+                line = line.token("match", mode.as_str().as_bytes());
                 for (form, name, value) in filter {
                     line = line.typed_header(form, name.as_bytes(), value.as_bytes());
                 }

@@ -178,8 +178,8 @@ impl Args for AddressGiven {
     }
 }
 
-fn count(most: u64) -> ValueParser {
-    clap::value_parser!(u64).range(1..=most).into()
+fn count(max: u64) -> ValueParser {
+    clap::value_parser!(u64).range(1..=max).into()
 }
 
 fn parse_size(typed: &str) -> Result<u64, String> {

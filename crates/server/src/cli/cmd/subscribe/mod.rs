@@ -270,8 +270,8 @@ impl Run {
             if printer.is_resting() && self.wanted == 0 {
                 return self.close().await;
             }
-            let most = usize::try_from(self.wanted).unwrap_or(TURN).min(TURN);
-            let reads = most > 0 && self.page.text.len() < PAGE_BYTES_MAX;
+            let max = usize::try_from(self.wanted).unwrap_or(TURN).min(TURN);
+            let reads = max > 0 && self.page.text.len() < PAGE_BYTES_MAX;
             tokio::select! {
                 (page, written) = printer.finish() => match written {
                     Ok(()) => {
@@ -290,7 +290,7 @@ impl Run {
                     let _ = self.close().await;
                     return Ok(());
                 }
-                messages = self.subscription.next_many(most), if reads => {
+                messages = self.subscription.next_many(max), if reads => {
                     self.take(messages).await;
                     idle = self.idle();
                 }

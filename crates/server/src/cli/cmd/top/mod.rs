@@ -70,7 +70,7 @@ enum Sort {
 }
 
 impl Sort {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "ready",
             Self::Open => "open",
@@ -102,7 +102,7 @@ struct Overview {
 impl Overview {
     async fn ask(session: &Session, sort: Sort, count: usize) -> anyhow::Result<Self> {
         let write = |out: &mut Vec<u8>| {
-            let line = Line::new(out, b"LIST overview").token("sort", sort.word().as_bytes());
+            let line = Line::new(out, b"LIST overview").token("sort", sort.as_str().as_bytes());
             line.number("count", count as u64).end();
         };
         Ok(Self::of(session.ask(write).await?.items))
@@ -153,7 +153,7 @@ impl Overview {
         text.push('\n');
         let columns = ["queue", "ready", "open", "bytes", "oldest", "published/s", "delivered/s"];
         let title = |name: &str| {
-            let is_it = name.split('/').next() == Some(sort.word());
+            let is_it = name.split('/').next() == Some(sort.as_str());
             let align = if name == "queue" { Align::Left } else { Align::Right };
             (if is_it { format!("{name}*") } else { name.to_owned() }, align)
         };
@@ -343,7 +343,7 @@ mod tests {
     #[test]
     fn every_column_has_its_turn() {
         let turns = std::iter::successors(Some(Sort::Ready), |sort| Some(sort.next()));
-        let turns: Vec<_> = turns.take(8).map(Sort::word).collect();
+        let turns: Vec<_> = turns.take(8).map(Sort::as_str).collect();
         let words = ["ready", "open", "bytes", "oldest", "published", "delivered", "name", "ready"];
         assert_eq!(turns, words);
     }
