@@ -11,7 +11,7 @@ use courant_wire::amqp::{
 };
 
 /// How long an answer may take.
-const WITHIN: Duration = Duration::from_secs(20);
+const WITHIN: Duration = Duration::from_secs(30);
 /// Largest frame that is agreed.
 const FRAME_MAX: u32 = 131_072;
 

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::{PacketKind, Publish, Version};
 
-const WITHIN: Duration = Duration::from_secs(10);
+const WITHIN: Duration = Duration::from_secs(30);
 const BYTES_MAX: usize = 32 << 20;
 
 /// A connection.

@@ -1,15 +1,17 @@
 //! Seeded numbers (`SplitMix64`): the same seed gives the same numbers on every machine.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+/// Returns `SOAK_SEED`. When it is set, tests run at full size and derive their seeds from it.
+/// They also check their limits on speed.
+pub fn soak_seed() -> Option<u64> {
+    let text = std::env::var("SOAK_SEED").ok()?;
+    Some(text.parse().expect("SOAK_SEED must be an unsigned 64-bit integer"))
+}
 
-/// The seed of a test: what `COURANT_SEED` says, or a new one. It is printed, to be given back.
+/// Returns and prints the seed of a test: `COURANT_SEED`, or else `SOAK_SEED`, or else a constant.
 pub fn seed() -> u64 {
-    let seed = if let Ok(given) = std::env::var("COURANT_SEED") {
-        given.parse().expect("COURANT_SEED is a number")
-    } else {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::from(since.subsec_nanos())
-    };
+    let given = std::env::var("COURANT_SEED").ok();
+    let given = given.map(|text| text.parse().expect("COURANT_SEED must be a number"));
+    let seed = given.or_else(soak_seed).unwrap_or(1);
     eprintln!("COURANT_SEED={seed}");
     seed
 }

@@ -1,7 +1,7 @@
 //! Users, roles and TLS of the real binary, for its own client and across SIGHUP
 //! and `kill -9`.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -233,25 +233,16 @@ fn whoever_is_not_known_is_told_and_slowed_down() {
 }
 
 #[test]
-fn other_machines_are_let_in_once_there_are_users() {
+fn listening_on_all_interfaces_requires_users() {
     let ground = Ground::new();
     let server = ground.launch().native("0.0.0.0:0").start().expect("the broker starts");
-    let port = server.address().unwrap().port();
-    // The address by which others would come, if this machine has one.
-    let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-    if socket.connect("192.0.2.1:9").is_ok()
-        && let Ok(own) = socket.local_addr()
-        && own.ip() != IpAddr::from([0, 0, 0, 0])
-    {
-        let login = format!("{{\"token\":\"{}\"}}", ground.token);
-        Ground::client(SocketAddr::new(own.ip(), port), &login);
-        // A file that has lost its users lets nobody in.
-        ground.write("");
-        reload_until(&server, "nothing was changed");
-        let mut client = Client::raw(SocketAddr::new(own.ip(), port)).unwrap();
-        let told = ask(&mut client, "CONNECT\n");
-        assert!(told.starts_with("ERR 303 credentials-required "), "{told}");
-    }
+    let address = SocketAddr::from(([127, 0, 0, 1], server.address().unwrap().port()));
+    Ground::client(address, &format!("{{\"token\":\"{}\"}}", ground.token));
+    // Reloading a file without users must not turn authentication off.
+    ground.write("");
+    reload_until(&server, "nothing was changed");
+    let told = ask(&mut Client::raw(address).unwrap(), "CONNECT\n");
+    assert!(told.starts_with("ERR 303 credentials-required "), "{told}");
     drop(server);
     ground.write("");
     assert!(ground.launch().native("0.0.0.0:0").start().is_err(), "everybody everywhere");

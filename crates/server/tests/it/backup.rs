@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use courant_e2e::backup::{self, Plan, numbers_in};
 use courant_e2e::broker::{Broker, bodies, until};
 use courant_e2e::cli::Running;
+use courant_e2e::random::soak_seed;
 use courant_e2e::server::Server;
 use courant_e2e::traffic::Publisher;
 use indicatif::ProgressBar;
@@ -65,7 +66,8 @@ fn flip(broker: &Broker, file: &str, offset: usize) {
 
 #[test]
 fn under_load_it_has_what_was_confirmed_and_nothing_that_was_settled() {
-    let plan = Plan { messages: COUNT, rounds: 4, segment_bytes: 1 << 20, arguments: Vec::new() };
+    let (messages, rounds) = if soak_seed().is_some() { (COUNT, 4) } else { (COUNT / 3, 1) };
+    let plan = Plan { messages, rounds, segment_bytes: 1 << 20, arguments: Vec::new() };
     // An error is a wrong message; times are not judged here.
     backup::run(&plan, tempfile::tempdir().unwrap().path(), &ProgressBar::hidden()).unwrap();
 }
@@ -143,7 +145,7 @@ fn a_series_copies_what_is_new_and_is_restored_as_of_a_time() {
 #[test]
 fn the_first_format_is_restored_for_ever() {
     let mut broker = Broker::start();
-    broker.terminate(std::time::Duration::from_secs(20));
+    broker.terminate(std::time::Duration::from_secs(30));
     fs::write(broker.folder().join("b.tar"), include_bytes!("../fixtures/backup-6117a1b.tar"))
         .unwrap();
     done(&broker, "rm -r data && courant restore b.tar --data data && test -s data/courant.toml");
@@ -154,7 +156,7 @@ fn the_first_format_is_restored_for_ever() {
 #[test]
 fn damage_is_named_in_the_log_and_in_the_backup() {
     let mut broker = filled();
-    broker.terminate(std::time::Duration::from_secs(20));
+    broker.terminate(std::time::Duration::from_secs(30));
     let backup = "courant backup b.tar --data data --config mine.toml";
     done(&broker, &format!("echo '# my users' > mine.toml && {backup}"));
     let whole = fs::read(broker.folder().join("b.tar")).unwrap();

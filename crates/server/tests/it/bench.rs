@@ -43,29 +43,36 @@ fn left(broker: &Broker) -> String {
 }
 
 #[test]
-fn every_load_runs_in_both_protocols_and_leaves_nothing() {
+fn every_load_runs_in_the_binary_protocol_and_leaves_nothing() {
+    run_every_load("");
+}
+
+#[test]
+fn every_load_runs_in_the_text_protocol_and_leaves_nothing() {
+    run_every_load(" --text");
+}
+
+fn run_every_load(protocol: &str) {
     let broker = Broker::start();
     broker.done("declare queue bench.mine");
     let before = left(&broker);
-    for protocol in ["", " --text"] {
-        let line = format!("bench --json --rate 2000 {SHORT}{protocol}");
-        let report = report(&broker.done(&line));
-        let all = [
-            "live 1→1",
-            "live 1→100",
-            "live 100→1",
-            "live 100→100",
-            "queue",
-            "durable 2,000/s",
-            "request 2,000/s",
-            "latency 2,000/s",
-        ];
-        assert_eq!(names(&report), all);
-        assert_eq!(report["broker"]["address"], broker.address().to_string());
-        assert_eq!(report["broker"]["is_own"], false);
-        assert!(report["loads"][7]["rounds"][0]["latency_us"]["p99.9"].is_number(), "{report}");
-        assert_eq!(left(&broker), before);
-    }
+    let line = format!("bench --json --rate 2000 {SHORT}{protocol}");
+    let report = report(&broker.done(&line));
+    let all = [
+        "live 1→1",
+        "live 1→100",
+        "live 100→1",
+        "live 100→100",
+        "queue",
+        "durable 2,000/s",
+        "request 2,000/s",
+        "latency 2,000/s",
+    ];
+    assert_eq!(names(&report), all);
+    assert_eq!(report["broker"]["address"], broker.address().to_string());
+    assert_eq!(report["broker"]["is_own"], false);
+    assert!(report["loads"][7]["rounds"][0]["latency_us"]["p99.9"].is_number(), "{report}");
+    assert_eq!(left(&broker), before);
 }
 
 #[test]
@@ -152,10 +159,10 @@ fn wrong_usage_and_a_missing_broker_are_told_apart() {
     let ended = broker.run("bench live --rate 5");
     assert_eq!(ended.code(), Some(2), "{ended:?}");
     assert!(ended.stderr.contains("courant bench latency --rate"), "{ended:?}");
-    // Nobody listens there.
-    let ended = broker.run("bench live --addr 127.0.0.1:1");
+    // No server can listen on port 0.
+    let ended = broker.run("bench live --addr 127.0.0.1:0");
     assert_eq!(ended.code(), Some(1), "{ended:?}");
-    assert!(ended.stderr.contains("no broker listens on 127.0.0.1:1"), "{ended:?}");
+    assert!(ended.stderr.contains("no broker listens on 127.0.0.1:0"), "{ended:?}");
 }
 
 #[test]

@@ -12,6 +12,7 @@ use courant_client::{
     SettleError, Subscribe, Tls, Value, Verdict, WindowSize,
 };
 use courant_e2e::broker::Broker;
+use courant_e2e::random::soak_seed;
 use rustix::process::Signal;
 
 /// How long anything may take that has to come true, on a loaded machine.
@@ -482,9 +483,13 @@ async fn connected_again(events: &mut Events) {
 }
 
 #[test]
-fn a_broker_that_is_killed_every_two_seconds_loses_nothing_for_its_clients() {
+fn a_broker_that_is_killed_repeatedly_loses_nothing_for_its_clients() {
     let seconds = std::env::var("COURANT_CLIENT_SECONDS").ok();
-    let seconds: u64 = seconds.map_or(20, |text| text.parse().unwrap());
+    let seconds = seconds.map(|text| text.parse::<u64>().unwrap());
+    let (kills, pause) = match seconds.or(soak_seed().map(|_| 20)) {
+        Some(seconds) => (seconds / 2, Duration::from_secs(2)),
+        None => (5, Duration::from_millis(300)),
+    };
     let mut broker = broker_that_stays();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     let stop = Arc::new(AtomicBool::new(false));
@@ -507,9 +512,8 @@ fn a_broker_that_is_killed_every_two_seconds_loses_nothing_for_its_clients() {
         ];
         (publishers, consumers, events)
     });
-    let kills = seconds / 2;
     for _ in 0..kills {
-        std::thread::sleep(Duration::from_secs(2));
+        std::thread::sleep(pause);
         broker.kill();
         // A kill while the client is away would show nothing.
         runtime.block_on(connected_again(&mut events));

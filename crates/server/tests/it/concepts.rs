@@ -3,7 +3,7 @@
 //! A block marked `door` is what somebody types at the text door, and what comes back:
 //!
 //! - `> LINE` is typed. `> ! kill -9` kills the broker and starts it again, and all connections
-//!   with it; `> ! wait MS` lets time pass.
+//!   with it; `> ! wait MS` lets time pass, and then waits until the broker has caught up.
 //! - Any other line has to come next. Replies have their order and messages have theirs; which
 //!   comes first is not asked, since the broker does not promise it. `…` stands for what is
 //!   different every time, or not worth showing; a typed `…` is the handle of the last message.
@@ -158,6 +158,20 @@ impl Play {
         Ok(())
     }
 
+    /// Waits until the broker has run the timers that are due, moved its dead letters and synced
+    /// its log. A probe message takes the same path: it expires, is dead-lettered and is acked.
+    fn catch_up(&self) -> Result<()> {
+        let mut client = Client::connect(self.server()?.address()?)?;
+        client.line("DECLARE queue:probe.dead")?;
+        client.line("DECLARE queue:probe message_ttl:1 dead_letter:queue:probe.dead")?;
+        client.line("SUB queue:probe.dead sub_id:probe credit:1")?;
+        client.publish("queue:probe", b"probe")?;
+        let handle = client.message()?.handle.context("a handle")?;
+        client.line(&format!("ACK msg_id:{handle} confirm:synced"))?;
+        client.lines("UNSUB sub_id:probe\nDELETE queue:probe\nDELETE queue:probe.dead")?;
+        Ok(())
+    }
+
     fn step(&mut self, name: &str, line: &str) -> Result<()> {
         if line == "> ! kill -9" {
             self.clients.clear();
@@ -167,7 +181,7 @@ impl Play {
         }
         if let Some(ms) = line.strip_prefix("> ! wait ") {
             std::thread::sleep(Duration::from_millis(ms.parse()?));
-            return Ok(());
+            return self.catch_up();
         }
         if !self.clients.contains_key(name) {
             if line.starts_with("> CONNECT") {
@@ -233,9 +247,11 @@ fn the_broker_responds_as_the_transcripts_show() {
 
 fn play_all(directory: &str) {
     let mut failures = Vec::new();
-    for path in pages(directory) {
+    let spawn = |path: PathBuf| (path.clone(), std::thread::spawn(move || play(&path)));
+    let playing: Vec<_> = pages(directory).into_iter().map(spawn).collect();
+    for (path, thread) in playing {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        match play(&path) {
+        match thread.join().expect("the page does not panic") {
             Ok(count) if count > 0 || name == "README.md" => println!("{name}: {count} blocks"),
             Ok(_) => failures.push(format!("{name} shows nothing")),
             Err(error) => failures.push(format!("{name}: {error:#}")),

@@ -1,6 +1,7 @@
 //! Thousands of browsers at the HTTP door, some of which have stopped reading.
 
 use courant_e2e::curl::Broker;
+use courant_e2e::random::soak_seed;
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -11,8 +12,7 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 
-/// Of each kind: those that read, and those that do not.
-const READERS: usize = 950;
+/// The number of clients of each kind that do not read.
 const STALLED: usize = 50;
 /// What is published before anybody reads: for each of those that do not, 20 MB.
 const FLOOD: usize = 5_000;
@@ -107,12 +107,15 @@ async fn who_does_not_read_costs_no_memory_and_disturbs_nobody() {
         stalled.1.push(socket(address).await);
     }
     let before = broker.server().resident_bytes().unwrap();
-    publish(&broker, (0..FLOOD).map(|_| "x".repeat(FLOOD_BYTES)));
+    // Even the short flood would take 400 MB if the broker buffered all of it.
+    let flood = if soak_seed().is_some() { FLOOD } else { FLOOD / 5 };
+    publish(&broker, (0..flood).map(|_| "x".repeat(FLOOD_BYTES)));
     let growth = broker.server().resident_bytes().unwrap().saturating_sub(before);
     assert!(growth < GROWTH_MAX, "{growth} bytes more");
 
+    let count = if soak_seed().is_some() { 950 } else { 50 };
     let mut readers = tokio::task::JoinSet::new();
-    for _ in 0..READERS {
+    for _ in 0..count {
         readers.spawn(hear_events(events(address).await));
         readers.spawn(hear_socket(socket(address).await));
     }
@@ -121,7 +124,7 @@ async fn who_does_not_read_costs_no_memory_and_disturbs_nobody() {
     }
     let all: Vec<u64> = (0..NEWS as u64).collect();
     let heard = tokio::time::timeout(WITHIN, readers.join_all()).await.expect("all in time");
-    assert_eq!(heard.len(), 2 * READERS);
+    assert_eq!(heard.len(), 2 * count);
     assert!(heard.iter().all(|heard| *heard == all), "somebody missed something");
     drop(stalled);
 }

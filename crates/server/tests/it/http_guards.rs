@@ -1,6 +1,8 @@
 //! What the HTTP door does with clients that are slow, too long or not honest: over bare sockets.
 
+use courant_e2e::broker::until;
 use courant_e2e::curl::Broker;
+use courant_e2e::random::soak_seed;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
@@ -40,6 +42,7 @@ fn ready(broker: &Broker) -> u64 {
     broker.curl(&["/v1/queues/q"]).is(200)["ready"].as_u64().unwrap()
 }
 
+/// The HTTP timeouts are fixed at 30 s, so only a soak run waits for them.
 #[test]
 fn slow_heads_and_slow_bodies_are_given_up() {
     let broker = Broker::start();
@@ -54,17 +57,19 @@ fn slow_heads_and_slow_bodies_are_given_up() {
                 std::thread::sleep(Duration::from_millis(500));
             }
         });
-        answer(stream)
+        stream
     };
-    std::thread::scope(|scope| {
-        let head = scope.spawn(|| drip("GET /livez HTTP/1.1\r\nHost: localhost\r\nX: ".to_owned()));
-        let body = scope.spawn(|| drip(publish("Content-Length: 10000", "")));
-        let silent = scope.spawn(|| answer(connect(&broker)));
-        assert_eq!(head.join().unwrap(), "");
-        assert_eq!(silent.join().unwrap(), "");
-        let body = body.join().unwrap();
+    let head = drip("GET /livez HTTP/1.1\r\nHost: localhost\r\nX: ".to_owned());
+    let body = drip(publish("Content-Length: 10000", ""));
+    let silent = connect(&broker);
+    // Other clients are served in the meantime.
+    assert_eq!(ready(&broker), 0);
+    if soak_seed().is_some() {
+        assert_eq!(answer(head), "");
+        assert_eq!(answer(silent), "");
+        let body = answer(body);
         assert!(body.starts_with("HTTP/1.1 408 "), "{body}");
-    });
+    }
     assert_eq!(ready(&broker), 0);
 }
 
@@ -90,13 +95,12 @@ fn bodies_that_lie_about_their_length_publish_nothing() {
 
 #[test]
 fn too_many_requests_a_second_are_refused() {
-    let broker = Broker::with(&["--http-requests-per-second", "20"]);
+    let broker = Broker::with(&["--http-requests-per-second", "5"]);
     // One command of curl sends all of them over one connection.
     let many = broker.curl(&["--output", "/dev/null", "/v1/queues?count=[1-60]"]);
     assert!(many.body.contains("429") && many.body.contains("200"), "{many:?}");
     broker.curl(&["/livez"]).is(200);
-    std::thread::sleep(Duration::from_millis(1_100));
-    broker.curl(&["/v1/queues"]).is(200);
+    until("the limit resets", || broker.curl(&["/v1/queues"]).status == 200);
 }
 
 #[test]
@@ -114,8 +118,9 @@ fn too_much_is_refused_before_it_is_read() {
     assert!(long.is_empty() || long.starts_with("HTTP/1.1 431 "), "{long}");
     // Small on its way, and long when it is unpacked.
     let packed = broker.folder().join("long.gz");
-    let script = "head -c 200000000 /dev/zero | gzip -1 > \"$0\"";
-    assert!(Command::new("sh").args(["-c", script]).arg(&packed).status().unwrap().success());
+    let bytes = if soak_seed().is_some() { 200_000_000 } else { 40_000_000 };
+    let script = format!("head -c {bytes} /dev/zero | gzip -1 > \"$0\"");
+    assert!(Command::new("sh").args(["-c", &script]).arg(&packed).status().unwrap().success());
     let data = format!("@{}", packed.display());
     let gzip = ["-H", "Content-Encoding: gzip", "--data-binary", &data, "/v1/publish"];
     broker.curl(&gzip).is(413);

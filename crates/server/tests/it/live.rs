@@ -7,13 +7,22 @@ use std::thread;
 
 use courant_e2e::broker::Broker;
 use courant_e2e::client::{Client, Incoming, field};
+use courant_e2e::random::soak_seed;
 
 const PUBLISHERS: usize = 100;
-/// Messages of one write, and writes of each publisher.
+/// The number of messages in one write.
 const WRITE: usize = 1_000;
-const WRITES: usize = 10;
-const ALL: usize = PUBLISHERS * WRITES * WRITE;
 const BODY: &[u8] = b"0123456789abcdef";
+
+/// Returns the number of writes of each publisher.
+fn writes() -> usize {
+    if soak_seed().is_some() { 10 } else { 3 }
+}
+
+/// Returns the number of messages of all publishers.
+fn total() -> usize {
+    PUBLISHERS * writes() * WRITE
+}
 
 fn counter(broker: &Broker, name: &str) -> usize {
     field(&broker.client().line("STATS").unwrap(), name).unwrap().parse().unwrap()
@@ -33,7 +42,7 @@ fn publish(address: SocketAddr) {
     let mut client = Client::connect_quiet(address).unwrap();
     let one = [b"PUB topic:t 16\n", BODY, b"\n"].concat();
     let bytes = one.repeat(WRITE);
-    for _ in 0..WRITES {
+    for _ in 0..writes() {
         client.send(&bytes).unwrap();
     }
     // It ends when the broker has read everything.
@@ -68,11 +77,11 @@ fn who_reads_all_it_can_gets_everything() {
     broker.client().line("DECLARE topic:t").unwrap();
     let (client, frame_bytes) = subscriber(&broker);
     let socket = client.socket().unwrap();
-    let reader = thread::spawn(move || read(socket, ALL * frame_bytes));
+    let reader = thread::spawn(move || read(socket, total() * frame_bytes));
     publish_all(&broker);
-    assert_eq!(counter(&broker, "published"), ALL + 1);
-    assert_eq!(counter(&broker, "live_delivered"), ALL + 1);
-    assert_eq!(reader.join().unwrap(), ALL * frame_bytes);
+    assert_eq!(counter(&broker, "published"), total() + 1);
+    assert_eq!(counter(&broker, "live_delivered"), total() + 1);
+    assert_eq!(reader.join().unwrap(), total() * frame_bytes);
 }
 
 #[test]
@@ -84,7 +93,7 @@ fn nobody_waits_for_long_for_one_that_does_not_read() {
     let (delivered, dropped) =
         (counter(&broker, "live_delivered"), counter(&broker, "live_dropped_slow"));
     assert!(dropped > 0, "{delivered} are on their way");
-    assert_eq!(delivered + dropped, ALL + 1);
+    assert_eq!(delivered + dropped, total() + 1);
     for _ in 1..delivered {
         assert_eq!(frozen.message().unwrap().body, BODY);
     }

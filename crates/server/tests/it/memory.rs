@@ -1,9 +1,9 @@
 //! What queues remember, through the real binary, with a kill between cause and effect.
 
-use courant_e2e::broker::{Broker, bodies};
+use courant_e2e::broker::{Broker, bodies, until};
 use courant_e2e::client::{Client, ClientError, Message, field};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 #[test]
 fn a_message_is_published_once_also_over_a_kill() {
@@ -65,15 +65,16 @@ fn acknowledged_messages_come_again_and_go_into_a_fork() {
 const JOBS: usize = 3_000;
 
 /// Takes jobs and publishes the result of each together with its ack, until the connection ends.
-fn work(mut client: Client) -> Result<(), ClientError> {
+fn work(mut client: Client, committed: &AtomicU64) -> Result<(), ClientError> {
     client.line("SUB queue:jobs sub_id:s credit:20")?;
     loop {
-        let Message { handle, body, .. } = client.message_within(Duration::from_secs(2))?;
+        let Message { handle, body, .. } = client.message()?;
         let handle = handle.expect("a handle");
         client.line("BEGIN")?;
         client.put("queue:results", &body)?;
         client.line(&format!("ACK msg_id:{handle}"))?;
         client.line("COMMIT")?;
+        committed.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -89,11 +90,13 @@ fn a_job_is_settled_with_its_result_or_not_at_all() {
         client.put(to, number.to_string().as_bytes()).expect("published");
     }
     for run in 0..6 {
-        let worker = broker.client();
-        let worker = std::thread::spawn(move || work(worker));
-        std::thread::sleep(Duration::from_millis(100 + 53 * run));
-        broker.kill();
-        worker.join().expect("it ends").expect_err("it was killed");
+        let (worker, committed) = (broker.client(), AtomicU64::new(0));
+        std::thread::scope(|scope| {
+            let worker = scope.spawn(|| work(worker, &committed));
+            until("some jobs are done", || committed.load(Ordering::Relaxed) >= 10 + 7 * run);
+            broker.kill();
+            worker.join().expect("it ends").expect_err("it was killed");
+        });
     }
     let mut client = broker.client();
     let done = bodies(&client.drain("results").expect("results"));

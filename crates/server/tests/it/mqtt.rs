@@ -3,6 +3,7 @@
 
 use courant_e2e::broker::{Broker, until};
 use courant_e2e::mqtt::{Heard, Hello, Mqtt, packet, text};
+use courant_e2e::random::soak_seed;
 use courant_wire::mqtt::packet::Packet;
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::{PacketKind, Publish, Value, Version};
@@ -193,9 +194,11 @@ fn the_broker_says_how_it_is() {
         let expected = expected
             .map(|(name, value)| (format!("$SYS/broker/clients/{name}"), value.to_owned(), true));
         assert_eq!(heard, expected);
-        // It says it again after a while.
-        let Heard { topic, flags, .. } = monitor.message().expect("a value");
-        assert_eq!((&*topic, flags.2), ("$SYS/broker/clients/connected", false));
+        // The broker repeats the values every 10 s. Only a soak run waits for that.
+        if soak_seed().is_some() {
+            let Heard { topic, flags, .. } = monitor.message().expect("a value");
+            assert_eq!((&*topic, flags.2), ("$SYS/broker/clients/connected", false));
+        }
         assert!(other.is_quiet().expect("a timeout"), "wildcards do not find it");
     }
 }

@@ -2,6 +2,7 @@
 //! changes of summer time in three zones, a leap day, kills, and a clock that is set back.
 
 use courant_e2e::broker::{Broker, until};
+use courant_e2e::random::soak_seed;
 use std::collections::BTreeMap;
 
 const HOUR: u64 = 3_600_000;
@@ -68,7 +69,7 @@ fn each_due_time_of_a_year_has_one_run() {
     let leap = ["schedule", "set", "leap", "--cron", "0 12 29 2 *", "--to", "queue:runs"];
     broker.done(&[&leap[..], &["--body", "leap"]].concat()[..]);
     // Killed while it makes up for what was missed, each time somewhere else.
-    let steps = 8;
+    let steps = if soak_seed().is_some() { 8 } else { 2 };
     for step in 1..=steps {
         let now = BEGIN + (END - BEGIN) * step / steps;
         broker.set_clock(now);

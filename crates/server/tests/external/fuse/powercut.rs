@@ -5,7 +5,7 @@
 
 use courant_e2e::campaign::data_disk::SeededFault;
 use courant_e2e::campaign::{self, Outcome, Plan};
-use courant_e2e::random::seed;
+use courant_e2e::random::{seed, soak_seed};
 use courant_faultfs::mount::why_not;
 use indicatif::ProgressBar;
 
@@ -18,8 +18,9 @@ fn cut(plan: &Plan) -> Outcome {
 }
 
 #[test]
-fn nothing_confirmed_is_lost_in_ten_power_cuts() {
-    let plan = Plan { cycles: 10, seed: seed(), power: true, ..Plan::default() };
+fn nothing_confirmed_is_lost_in_repeated_power_cuts() {
+    let cycles = if soak_seed().is_some() { 10 } else { 5 };
+    let plan = Plan { cycles, seed: seed(), power: true, ..Plan::default() };
     let outcome = cut(&plan);
     assert!(outcome.is_good(), "{}", outcome.explain());
 }

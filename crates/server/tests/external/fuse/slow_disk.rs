@@ -45,7 +45,7 @@ impl Slow {
     fn hold(&self, publisher: &mut Client, queue: &str) {
         self.mount.set_syncs(Syncs::Held);
         publisher.send(format!("PUB queue:{queue} req:waits 4\nheld\n").as_bytes()).expect("sent");
-        let held = wait_until(Duration::from_secs(20), || self.mount.held() > 0);
+        let held = wait_until(Duration::from_secs(30), || self.mount.held() > 0);
         assert!(held.is_some(), "no sync came");
     }
 

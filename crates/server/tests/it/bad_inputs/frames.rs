@@ -156,7 +156,7 @@ pub(crate) fn announced(address: SocketAddr) -> Result<()> {
     link.socket.write_all(b"\x05\0\x10\0\0")?;
     let (refused, end) = (link.numbers()?, link.numbers()?);
     ensure!((refused, end) == ((0, 118), (0, 0)), "{refused:?} {end:?}");
-    std::thread::sleep(Duration::from_secs(10));
+    super::linger();
     Ok(())
 }
 

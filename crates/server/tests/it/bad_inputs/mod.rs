@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use cases::{Case, End};
 use courant_e2e::client::{Client, ClientError};
-use courant_e2e::server::Server;
+use courant_e2e::random::soak_seed;
+use courant_e2e::server::{Launch, Server};
 use pairs::PAIRS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -31,18 +32,21 @@ const GROWTH_BYTES_MAX: u64 = 64 << 20;
 /// that are not read.
 const PEAK_BYTES_MAX: u64 = 192 << 20;
 
-/// The promise is 10 s; a loaded machine may add to it.
-const HANDSHAKE_CLOSES_WITHIN: Duration = Duration::from_secs(18);
+const HANDSHAKE_VARIABLE: &str = "COURANT_NATIVE_HANDSHAKE_WITHIN";
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
 pub(crate) type Timed = fn(SocketAddr) -> Result<()>;
 
-const TIMED: &[(&str, Timed)] = &[
+/// Clients that never finish the handshake.
+const HANDSHAKES: &[(&str, Timed)] = &[
     ("a connection that never speaks", silent),
-    ("a handshake of a byte a second", slow_handshake),
+    ("a handshake of one byte at a time", slow_handshake),
     ("a handshake of empty lines", newlines_for_ever),
     ("half a handshake", half_handshake),
+];
+
+const TIMED: &[(&str, Timed)] = &[
     ("half a command and silence", half_command),
     ("half a body and silence", half_body),
     ("half a body and the end of the stream", half_body_then_end),
@@ -63,7 +67,9 @@ fn bad_inputs_are_refused_and_harm_nobody() {
     raise_descriptors().expect("room for a thousand connections");
     let started = Instant::now();
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let mut server = Server::start(folder.path()).expect("the broker starts");
+    // No connection may reach the handshake timeout here, however slow the machine is.
+    let launch = Launch::new(folder.path()).expect("the binary").with(HANDSHAKE_VARIABLE, &"60s");
+    let mut server = launch.start().expect("the broker starts");
     let address = server.address().expect("ready");
     prepare(address).expect("the queues are declared");
     warm_up(address).expect("a body of the largest size");
@@ -115,6 +121,43 @@ fn bad_inputs_are_refused_and_harm_nobody() {
     assert!(peak < before + PEAK_BYTES_MAX, "it grew from {before} to {peak} bytes for a while");
     assert!(table.len() + TIMED.len() + PAIRS.len() >= 30 && exchanged > 0);
     server.stop().expect("an orderly stop");
+}
+
+#[test]
+fn unfinished_handshakes_time_out_and_harm_nobody() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let mut launch = Launch::new(folder.path()).expect("the binary");
+    if soak_seed().is_none() {
+        launch = launch.with(HANDSHAKE_VARIABLE, &format!("{}s", handshake_timeout().as_secs()));
+    }
+    let server = launch.start().expect("the broker starts");
+    let address = server.address().expect("ready");
+    prepare(address).expect("the queues are declared");
+    let done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let neighbour = scope.spawn(|| neighbour(address, &done));
+        let running: Vec<_> = HANDSHAKES
+            .iter()
+            .map(|(name, run)| (name, scope.spawn(move || run(address))))
+            .collect();
+        let ended: Vec<_> = running.into_iter().map(|(name, run)| (name, run.join())).collect();
+        done.store(true, Ordering::SeqCst);
+        for (name, result) in ended {
+            result.expect(name).expect(name);
+        }
+        assert!(neighbour.join().unwrap().expect("the neighbor is served") > 0);
+    });
+    server.stop().expect("an orderly stop");
+}
+
+/// Returns the handshake timeout under test. A soak run waits for the broker's default.
+fn handshake_timeout() -> Duration {
+    Duration::from_secs(if soak_seed().is_some() { 10 } else { 2 })
+}
+
+/// Keeps connections open for a while, so that [`resident_peak`] sees their memory.
+fn linger() {
+    std::thread::sleep(Duration::from_secs(if soak_seed().is_some() { 10 } else { 1 }));
 }
 
 /// As many descriptors as may be, for this process and the broker that it starts.
@@ -212,23 +255,27 @@ fn neighbour(address: SocketAddr, done: &AtomicBool) -> Result<u64> {
 
 /// Reads to the end; the refusal has to be the last line.
 fn expect_handshake_timeout(mut client: Client, since: Instant) -> Result<()> {
-    let rest = client.rest(HANDSHAKE_CLOSES_WITHIN).context("it should be closed")?;
+    let rest = client.rest(ANSWER_WITHIN).context("it should be closed")?;
     let rest = String::from_utf8_lossy(&rest).into_owned();
     ensure!(rest.starts_with("ERR 111 handshake-timeout "), "{rest:?} came");
     let elapsed = since.elapsed();
-    ensure!(elapsed > Duration::from_secs(8), "closed too early, after {elapsed:?}");
+    ensure!(elapsed > handshake_timeout() * 4 / 5, "closed too early, after {elapsed:?}");
+    if soak_seed().is_some() {
+        ensure!(elapsed < Duration::from_secs(18), "closed too late, after {elapsed:?}");
+    }
     Ok(())
 }
 
 fn silent(address: SocketAddr) -> Result<()> {
-    let client = Client::raw(address)?;
-    expect_handshake_timeout(client, Instant::now())
+    let started = Instant::now();
+    expect_handshake_timeout(Client::raw(address)?, started)
 }
 
 fn half_handshake(address: SocketAddr) -> Result<()> {
+    let started = Instant::now();
     let mut client = Client::raw(address)?;
     client.send(b"CONNECT {\"vers")?;
-    expect_handshake_timeout(client, Instant::now())
+    expect_handshake_timeout(client, started)
 }
 
 /// Progress does not put the deadline off.
@@ -241,8 +288,8 @@ fn newlines_for_ever(address: SocketAddr) -> Result<()> {
 }
 
 fn drip(address: SocketAddr, bytes: &[u8]) -> Result<()> {
-    let client = Client::raw(address)?;
     let started = Instant::now();
+    let client = Client::raw(address)?;
     let mut socket = client.socket()?;
     let closed = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -251,7 +298,7 @@ fn drip(address: SocketAddr, bytes: &[u8]) -> Result<()> {
                 if closed.load(Ordering::SeqCst) || socket.write_all(&[*byte]).is_err() {
                     return;
                 }
-                std::thread::sleep(Duration::from_secs(1));
+                std::thread::sleep(handshake_timeout() * 2 / 9);
             }
         });
         let result = expect_handshake_timeout(client, started);
@@ -264,7 +311,8 @@ fn drip(address: SocketAddr, bytes: &[u8]) -> Result<()> {
 fn half_then(address: SocketAddr, first: &[u8], second: &[u8]) -> Result<()> {
     let mut client = Client::connect(address)?;
     client.send(first)?;
-    match client.incoming(Duration::from_secs(4)) {
+    let silence = Duration::from_millis(if soak_seed().is_some() { 4_000 } else { 300 });
+    match client.incoming(silence) {
         Err(ClientError::Late(..)) => {}
         other => bail!("nothing was due, and {other:?} came"),
     }
@@ -302,8 +350,7 @@ fn announced_bodies(address: SocketAddr) -> Result<()> {
         client.send(b"PUB queue:bad 16777216\nx")?;
         clients.push(client);
     }
-    // They stand until the slow ones are through, so that their memory is seen.
-    std::thread::sleep(Duration::from_secs(10));
+    linger();
     Ok(())
 }
 
@@ -321,8 +368,9 @@ fn subscriber_never_reads(address: SocketAddr) -> Result<()> {
     deaf.line("SUB topic:t sub_id:deaf mode:live")?;
     let mut publisher = Client::connect(address)?;
     let body = vec![b'x'; 60_000];
-    // 240 MB in all, far above any outbox and what the sockets hold.
-    for _ in 0..4000 {
+    // 24 MB fill the outbox and the sockets. A soak run sends 240 MB, more than the memory limit.
+    let count = if soak_seed().is_some() { 4000 } else { 400 };
+    for _ in 0..count {
         match publisher.publish("topic:t", &body) {
             // A message that was kept nowhere has no id.
             Ok(_) | Err(ClientError::Unexpected(..)) => {}

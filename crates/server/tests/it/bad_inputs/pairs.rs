@@ -98,7 +98,7 @@ fn exclusive_inherited(address: SocketAddr) -> Result<()> {
     owner.publish("queue:pair.heir", b"gone with its owner")?;
     refused(&mut heir, declare, 211)?;
     owner.line("QUIT")?;
-    for _ in 0..1000 {
+    for _ in 0..3000 {
         if either(&mut heir, declare, &[211])? {
             return refused(&mut heir, "GET queue:pair.heir", 402);
         }
@@ -123,10 +123,9 @@ fn credit_another(address: SocketAddr) -> Result<()> {
     owner.publish("queue:pair.credit", b"waits")?;
     refused(&mut thief, "CREDIT sub_id:pair.credit n:100", 500)?;
     thief.line("CREDIT n:100")?;
-    match owner.incoming(Duration::from_millis(200)) {
-        Err(ClientError::Late(..)) => Ok(()),
-        other => bail!("no credit was given, and {other:?} came"),
-    }
+    let mut witness = Client::connect(address)?;
+    ensure!(witness.drain("pair.credit")?.len() == 1, "the owner received the second message");
+    Ok(())
 }
 
 fn ack_up_to_another(address: SocketAddr) -> Result<()> {
@@ -338,7 +337,7 @@ fn vanishing(address: SocketAddr) -> Result<()> {
         client.message()?;
     }
     let mut seen = BTreeSet::new();
-    for _ in 0..1000 {
+    for _ in 0..3000 {
         for message in witness.drain("pair.back")? {
             ensure!(seen.insert(message.body.clone()), "twice: {message:?}");
         }

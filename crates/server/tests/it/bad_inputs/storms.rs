@@ -9,6 +9,7 @@ use courant_e2e::binary;
 use courant_e2e::broker::Broker;
 use courant_e2e::cli::{self, Running};
 use courant_e2e::client::Client;
+use courant_e2e::random::soak_seed;
 
 use super::{ANSWER_WITHIN, GROWTH_BYTES_MAX, raise_descriptors};
 
@@ -40,8 +41,10 @@ fn file(folder: &std::path::Path) -> Result<String> {
     running.feed(format!("{PASSWORD}\n").as_bytes())?;
     let hash = Running::end(running)?.success()?;
     let (hash, folder) = (hash.trim(), folder.display());
+    // Only a soak run waits for the handshake timeout.
+    let timeout = if soak_seed().is_some() { "8s" } else { "60s" };
     Ok(format!(
-        "[native]\nhandshake_within = \"8s\"\nunauthenticated_per_source_max = 300\n\
+        "[native]\nhandshake_within = \"{timeout}\"\nunauthenticated_per_source_max = 300\n\
          [tls]\ncertificate = \"{folder}/cert.pem\"\nkey = \"{folder}/key.pem\"\n\
          [[users]]\nname = \"good\"\npassword_hash = '{hash}'\nroles = [\"all\"]\n\
          [[users]]\nname = \"late\"\npassword_hash = '{hash}'\nroles = [\"all\"]\n\
@@ -130,7 +133,8 @@ fn many_users(from: Ipv4Addr, address: SocketAddr) -> Result<()> {
 
 fn at_once(from: Ipv4Addr, address: SocketAddr) -> Result<()> {
     let mut all = Vec::new();
-    for number in 0..200 {
+    let count = if soak_seed().is_some() { 200 } else { 20 };
+    for number in 0..count {
         let mut client = Client::raw_from(from, address)?;
         client.send(login(&format!("other{number}"), "guess").as_bytes())?;
         all.push(client);
@@ -162,7 +166,7 @@ fn right_among_wrong(from: Ipv4Addr, address: SocketAddr) -> Result<()> {
 /// The beginning of a hello that announces 512 bytes.
 const HELLO: &[u8] = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03";
 
-/// They count as strangers, and are closed when their time is up.
+/// Half hellos count as unauthenticated connections until they end or, in a soak run, time out.
 fn half_hellos(from: Ipv4Addr, address: SocketAddr) -> Result<()> {
     let mut all = Vec::new();
     for _ in 0..300 {
@@ -172,6 +176,9 @@ fn half_hellos(from: Ipv4Addr, address: SocketAddr) -> Result<()> {
     }
     is_one_of(&told(from, address, b"")?, &["610"]).context("one more")?;
     for mut client in all {
+        if soak_seed().is_none() {
+            client.end_output()?;
+        }
         client.rest(ANSWER_WITHIN).context("a hello that goes nowhere")?;
     }
     is_one_of(&told(from, address, b"CONNECT\n")?, &["303"]).context("afterwards")
