@@ -43,6 +43,27 @@ pub fn seed_from_environment() -> Option<u64> {
     std::env::var("COURANT_SEED").ok()?.parse().ok()
 }
 
+/// Returns `SOAK_SEED`. When it is set, tests run at full size and derive their seeds from it.
+#[must_use]
+pub fn soak_seed() -> Option<u64> {
+    let text = std::env::var("SOAK_SEED").ok()?;
+    Some(text.parse().expect("SOAK_SEED must be an unsigned 64-bit integer"))
+}
+
+/// Returns the seeds of a campaign: `short` fixed seeds, or `full` seeds derived from `SOAK_SEED`.
+/// `COURANT_RUNS` runs that many times `full` seeds, and `COURANT_SEED` selects a single seed.
+#[must_use]
+pub fn seeds(short: u64, full: u64) -> std::ops::Range<u64> {
+    if let Some(seed) = seed_from_environment() {
+        return seed..seed + 1;
+    }
+    let runs = std::env::var("COURANT_RUNS").ok().and_then(|runs| runs.parse::<u64>().ok());
+    let count = runs.or(soak_seed().map(|_| 1)).map_or(short, |runs| runs * full);
+    // Halving the seed keeps the end of the range from overflowing.
+    let first = soak_seed().unwrap_or(0) / 2;
+    first..first + count
+}
+
 /// Runs every case, each on a fresh harness; stops at the first that does not hold.
 pub fn run_all(fresh: &dyn Fn() -> Box<dyn Harness>) -> Result<(), Failure> {
     for (case, run) in cases::CASES {

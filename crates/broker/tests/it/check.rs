@@ -135,10 +135,8 @@ async fn one(seed: u64) -> &'static str {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_delivers_all_that_a_check_calls_whole() {
-    let given = std::env::var("COURANT_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seeds = given.map_or(0..24, |seed: u64| seed..seed + 1);
     let mut outcomes = BTreeMap::new();
-    for seed in seeds {
+    for seed in courant_storage::suite::seeds(4, 24) {
         *outcomes.entry(one(seed).await).or_insert(0) += 1;
     }
     println!("{outcomes:?}");

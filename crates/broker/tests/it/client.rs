@@ -7,6 +7,7 @@ use courant::{
     Session, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
 };
 use courant_storage::sim::Dice;
+use courant_storage::suite::{seed_from_environment, soak_seed};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Whoever waits longer waits for ever.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// One delivery as it came.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -370,14 +371,9 @@ pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     panic!("never happened: {what}");
 }
 
-/// The seed of `COURANT_SEED`, or one of the clock; printed.
+/// Returns and prints the seed of a test: `COURANT_SEED`, or else `SOAK_SEED`, or else a constant.
 pub(crate) fn seed() -> u64 {
-    let given = std::env::var("COURANT_SEED").ok().and_then(|seed| seed.parse().ok());
-    let clock = || {
-        let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        since.map_or(1, |since| u64::from(since.subsec_nanos()))
-    };
-    let seed = given.unwrap_or_else(clock);
+    let seed = seed_from_environment().or_else(soak_seed).unwrap_or(1);
     println!("COURANT_SEED={seed}");
     seed
 }

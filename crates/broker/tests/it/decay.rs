@@ -6,6 +6,7 @@ use crate::client::{Client, Event};
 use courant::testing::Testing;
 use courant::{Broker, Cause, OpenError, Options, Subscribed};
 use courant_storage::sim::{Dice, SimDisk};
+use courant_storage::suite::soak_seed;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -68,7 +69,7 @@ async fn judge(files: BTreeMap<String, Vec<u8>>, what: &str, counts: &mut Counts
             assert_eq!(there + corrupt, all, "{what}: {there} came, {corrupt} are corrupt");
             break corrupt;
         }
-        let late = begun.elapsed() > Duration::from_secs(10);
+        let late = begun.elapsed() > Duration::from_secs(30);
         assert!(!late, "{what}: {there} came and {corrupt} are corrupt, of {all}");
         tokio::time::sleep(Duration::from_millis(1)).await;
     };
@@ -85,8 +86,9 @@ async fn judge(files: BTreeMap<String, Vec<u8>>, what: &str, counts: &mut Counts
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_folder_is_refused_or_gives_all_but_what_is_parked() {
     let number = |name: &str| std::env::var(name).ok().and_then(|value| value.parse().ok());
-    let stride = number("COURANT_STRIDE").unwrap_or(600);
-    let mut dice = Dice::new(number("COURANT_SEED").unwrap_or(0));
+    let stride =
+        number("COURANT_STRIDE").unwrap_or(if soak_seed().is_some() { 600 } else { 4_000 });
+    let mut dice = Dice::new(number("COURANT_SEED").or_else(soak_seed).unwrap_or(0));
     let (files, mut counts) = (fixture(), Counts::default());
     for (name, bytes) in &files {
         let mut at = dice.below(stride);

@@ -1,5 +1,4 @@
-//! Seeded defects: each is caught by the suite that is clean without it (`crash.rs` runs the same
-//! seeds).
+//! Seeded defects: each is caught by a campaign that passes without it in `crash.rs`.
 
 use crate::campaign;
 use crate::campaign::{Failure, rot};

@@ -89,7 +89,8 @@ async fn a_full_disk_is_drained_and_filled_again() {
     disk.set_capacity(Some(24 * MIB));
     let mut broker = open(&disk);
     Client::new(&broker).declare("q").await;
-    for round in 0..6 {
+    let rounds = if courant_storage::suite::soak_seed().is_some() { 6 } else { 2 };
+    for round in 0..rounds {
         let mut client = Client::new(&broker);
         let confirmed = fill_for_good(&mut client).await;
         assert!(confirmed * 16 * KIB > 8 << 20, "{confirmed} in round {round}");

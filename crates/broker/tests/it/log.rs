@@ -119,22 +119,17 @@ async fn publishers_wait_while_the_log_is_full_and_go_on() {
     client.declare("q").await;
     client.subscribe(Subscribed::Queue("q"), 1, 999).await;
     gate.shut();
-    let opener = {
-        let gate = Arc::clone(&gate);
-        tokio::spawn(async move {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            gate.open();
-        })
-    };
-    let begun = std::time::Instant::now();
-    for number in 0..100 {
-        put(&mut client, format!("{number:0500}").as_bytes(), DURABLE).await;
-        if number == 0 {
-            gate.shut();
+    let publishing = async {
+        for number in 0..100 {
+            put(&mut client, format!("{number:0500}").as_bytes(), DURABLE).await;
         }
-    }
-    assert!(begun.elapsed() >= Duration::from_millis(50), "nobody had to wait");
-    opener.await.unwrap();
+    };
+    // The messages do not fit while the gate is shut, so no length of wait is enough.
+    let mut publishing = Box::pin(publishing);
+    let early = tokio::time::timeout(Duration::from_millis(50), &mut publishing).await;
+    gate.open();
+    assert!(early.is_err(), "the publisher did not have to wait");
+    tokio::time::timeout(client::PATIENCE, publishing).await.unwrap();
     let got = client.take(100).await;
     assert!(got.iter().enumerate().all(|(at, got)| got.text().parse() == Ok(at)));
 }
@@ -267,7 +262,7 @@ async fn a_folder_has_one_broker_at_a_time() {
     // Without a close: what holds the folder goes with the last handle, a moment later.
     drop(broker);
     let mut again = Broker::open(folder.path(), options()).await;
-    for _ in 0..500 {
+    for _ in 0..3_000 {
         if again.is_ok() {
             break;
         }

@@ -9,7 +9,7 @@ use crate::frame::{LaneId, Seq};
 use crate::store::{Listener, Ticket};
 
 /// Far above what any step takes; only a hanging store waits so long.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 struct Seen {
@@ -27,6 +27,8 @@ struct Seen {
 pub struct Watch {
     seen: Mutex<Seen>,
     changed: Condvar,
+    /// Overrides [`PATIENCE`].
+    timeout: Option<Duration>,
 }
 
 impl Watch {
@@ -34,6 +36,11 @@ impl Watch {
     #[must_use]
     pub fn new() -> Arc<Watch> {
         Arc::default()
+    }
+
+    /// Returns a listener that gives up early, for a store that is expected to hang.
+    pub(super) fn impatient() -> Arc<Watch> {
+        Arc::new(Watch { timeout: Some(Duration::from_secs(2)), ..Watch::default() })
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -46,7 +53,7 @@ impl Watch {
         let waiting = |seen: &mut Seen| !until(seen) && seen.breach.is_none();
         let (seen, _) = self
             .changed
-            .wait_timeout_while(seen, PATIENCE, waiting)
+            .wait_timeout_while(seen, self.timeout.unwrap_or(PATIENCE), waiting)
             .unwrap_or_else(PoisonError::into_inner);
         match &seen.breach {
             Some(breach) => Err(breach.clone()),

@@ -8,7 +8,7 @@ use crate::frame::{LaneId, Seq};
 use crate::sim::{Dice, Fault, SimDisk};
 use crate::store::{Purpose, Store, Ticket, Urgency};
 use crate::suite::history::{Event, Expected, History, Shown, Teller};
-use crate::suite::{Watch, cases, ensure};
+use crate::suite::{Watch, cases, ensure, soak_seed};
 use crate::wal::{Defect, Wal, WalOptions};
 
 /// Two lanes of messages and one of state.
@@ -174,7 +174,9 @@ impl Work {
         };
         self.history.push(Event::Opened(len));
         self.counts.openings += 1;
-        let watch = Watch::new();
+        // This defect makes a commit hang. Only a soak run waits for the full timeout.
+        let hangs = self.defect == Some(Defect::ReserveNotReleased) && soak_seed().is_none();
+        let watch = if hangs { Watch::impatient() } else { Watch::new() };
         let teller = Teller { watch: Arc::clone(&watch), history: Arc::clone(&self.history) };
         wal.start(Arc::new(teller)).map_err(|_| End::Failed)?;
         self.open = Some(Open { wal, watch });

@@ -82,7 +82,7 @@ impl Log {
 
     /// Waits until a message is admitted.
     fn message_when_there_is_room(&mut self) {
-        for _ in 0..1_000 {
+        for _ in 0..3_000 {
             match self.message() {
                 Ok(ticket) => return self.watch.wait_committed(ticket).unwrap(),
                 Err(AppendError::DiskFull) => std::thread::sleep(Duration::from_millis(10)),

@@ -120,19 +120,17 @@ fn a_folder_of_version_1_is_refused_with_what_to_do() {
 /// do.
 #[test]
 fn this_version_still_writes_the_bytes_of_the_newest_fixture() {
+    if std::env::var_os("COURANT_WRITE_FIXTURE").is_some() {
+        write_the_fixture();
+    }
     for (name, bytes) in written() {
         let kept = fs::read(fixtures().join(NEWEST).join(&name)).unwrap();
         assert!(kept == bytes, "{name} is written differently");
     }
 }
 
-/// Writes the fixture of a new version where it is asked for: once, to be committed and never
-/// written again.
-#[test]
+/// Writes the fixture of a new format version. Commit it once and never write it again.
 fn write_the_fixture() {
-    if std::env::var_os("COURANT_WRITE_FIXTURE").is_none() {
-        return;
-    }
     let folder = fixtures().join(NEWEST);
     fs::create_dir_all(&folder).unwrap();
     for (name, bytes) in written() {

@@ -5,10 +5,8 @@
 
 use courant_storage::Defect;
 use courant_storage::sim::Fault;
-use courant_storage::suite::{Failure, power, seed_from_environment};
+use courant_storage::suite::{Failure, power, seed_from_environment, soak_seed};
 
-/// States of one check.
-const STATES: u64 = 10_000;
 /// Operations of the life in which each of them fails once.
 const OPERATIONS: u64 = 2_000;
 
@@ -24,12 +22,13 @@ fn what_was_promised_is_found_in_every_state_that_a_power_loss_may_leave() {
         println!("{total:?}");
         return;
     }
-    let states = number("COURANT_STATES").unwrap_or(STATES);
-    let mut seeds = 0..;
+    let states = number("COURANT_STATES").unwrap_or(soak_seed().map_or(1_000, |_| 10_000));
+    let first = soak_seed().unwrap_or(0) / 2;
+    let mut seeds = first..;
     while total.states < states {
         total += power::run(seeds.next().unwrap(), None).unwrap_or_else(|f| panic!("{f}"));
     }
-    println!("{} lives: {total:?}", seeds.start);
+    println!("{} lives: {total:?}", seeds.start - first);
 }
 
 #[test]
@@ -37,24 +36,34 @@ fn no_error_at_any_operation_of_a_long_life_loses_what_was_promised() {
     let runs = number("COURANT_RUNS").unwrap_or(1);
     let faults = [&Fault::ALL[..], &[Fault::FailedRead]].concat();
     let mut total = power::Counts::default();
+    // The short run skips operations. Its step is a prime, so that every kind of fault occurs.
+    let is_full = soak_seed().is_some() || number("COURANT_RUNS").is_some();
+    let operations = (1..=OPERATIONS).step_by(if is_full { 1 } else { 37 });
     for run in 0..runs {
-        for operation in 1..=OPERATIONS {
+        for operation in operations.clone() {
             let fault = faults[((operation + run) % faults.len() as u64) as usize];
             // There are fewer reads than changes.
             let operation = if fault == Fault::FailedRead { operation / 3 } else { operation };
-            let seed = seed_from_environment().unwrap_or(run);
+            let seed = seed_from_environment().unwrap_or(soak_seed().unwrap_or(0) / 2 + run);
             let counts = power::run_fault(seed, operation, fault, None);
             let counts = counts.unwrap_or_else(|failure| panic!("{failure}"));
             total += counts.unwrap_or_else(|| panic!("no operation {operation} for {fault:?}"));
         }
     }
     println!("{total:?}");
-    assert!(total.faults == OPERATIONS * runs && total.failed > total.faults / 3, "{total:?}");
+    let expected = operations.count() as u64 * runs;
+    assert!(total.faults == expected && total.failed > total.faults / 3, "{total:?}");
 }
 
-/// The first failure of the first few lives, of which a check has more.
+/// Returns the first failure that one of eight seeds finds.
 fn caught(defect: Defect) -> Failure {
-    let failure = (0..8).find_map(|seed| power::run(seed, Some(defect)).err());
+    // Starting with a seed that is known to find the defect saves time.
+    let first = match defect {
+        Defect::ReserveNotReleased => 3,
+        Defect::RewriteBeforeSync => 5,
+        _ => 0,
+    };
+    let failure = (first..8).chain(0..first).find_map(|seed| power::run(seed, Some(defect)).err());
     let failure = failure.unwrap_or_else(|| panic!("{defect:?} was not caught"));
     println!("{defect:?}: {failure}");
     failure

@@ -300,8 +300,8 @@ impl Model {
 
 #[test]
 fn what_is_needed_stays_whatever_goes() {
-    let runs = std::env::var("COURANT_RUNS").ok().and_then(|runs| runs.parse().ok()).unwrap_or(1);
-    let seeds = seed_from_environment().map_or(0..150 * runs, |seed| seed..seed + 1);
+    let seeds = courant_storage::suite::seeds(30, 150);
+    let lives = seeds.end - seeds.start;
     let (mut removed, mut rewritten, mut crashes) = (0, 0, 0);
     for seed in seeds {
         println!("COURANT_SEED={seed}");
@@ -317,7 +317,7 @@ fn what_is_needed_stays_whatever_goes() {
     }
     println!("{removed} segments removed, {rewritten} rewritten, {crashes} faults in upkeep");
     if seed_from_environment().is_none() {
-        assert!(removed > 1_000 && rewritten > 300 && crashes > 100);
+        assert!(removed * 3 > lives * 20 && rewritten > lives * 2 && crashes * 3 > lives * 2);
     }
 }
 

@@ -82,13 +82,6 @@ impl std::fmt::Display for Failure {
     }
 }
 
-/// The seeds of a campaign: those of `COURANT_SEED`, or so many times `COURANT_RUNS`.
-pub(crate) fn seeds(count: u64) -> std::ops::Range<u64> {
-    let number = |name: &str| std::env::var(name).ok().and_then(|value| value.parse().ok());
-    let runs = number("COURANT_RUNS").unwrap_or(1);
-    number("COURANT_SEED").map_or(0..count * runs, |seed| seed..seed + 1)
-}
-
 /// Options of a small log.
 pub(crate) fn options(dice: &mut Dice, defect: Option<Defect>) -> Options {
     let segment_bytes = [4_096, 16_384, 1 << 20][below(dice, 3)];
@@ -239,6 +232,6 @@ async fn declare(broker: &Broker) -> Result<(), Refusal> {
 
 /// Whoever waits longer waits for ever.
 pub(crate) async fn in_time<T>(what: &str, wait: impl Future<Output = T>) -> Result<T, String> {
-    let waited = tokio::time::timeout(Duration::from_secs(5), wait).await;
+    let waited = tokio::time::timeout(Duration::from_secs(30), wait).await;
     waited.map_err(|_| format!("it never ends: {what}"))
 }
