@@ -166,7 +166,7 @@ impl Bench {
 #[test]
 fn counts_never_drift() {
     let seed = std::env::var("COURANT_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed: u64 = seed.unwrap_or(0x5eed_0001);
+    let seed: u64 = seed.or_else(crate::model::soak_seed).unwrap_or(0x5eed_0001);
     let mut engine = Engine::default();
     engine.set_quotas(QUOTAS);
     let mut bench = Bench {

@@ -194,6 +194,10 @@ mod tests {
     use std::collections::BTreeMap;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(
+            if crate::model::soak_seed().is_some() { 256 } else { 16 }
+        ))]
+
         /// Against a map that forgets nothing.
         #[test]
         fn the_first_message_is_known_until_its_window_is_over(

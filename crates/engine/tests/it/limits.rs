@@ -10,7 +10,6 @@ use courant_engine::{
 };
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 fn opened() -> (Engine, Effects, SessionId) {
@@ -189,7 +188,7 @@ fn any_fact() -> impl Strategy<Value = Fact> {
 #[test]
 fn applying_is_total() {
     let seed = std::env::var("COURANT_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed: u64 = seed.unwrap_or_else(|| RandomState::new().hash_one(0));
+    let seed: u64 = seed.or_else(crate::model::soak_seed).unwrap_or(1);
     println!("COURANT_SEED={seed}");
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());

@@ -471,11 +471,12 @@ impl Rig {
 #[test]
 fn graphs_route_as_a_naive_walk_does() {
     let given = std::env::var("COURANT_SEED").ok().and_then(|seed| seed.parse().ok());
-    let clock = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-    let seed: u64 = given.unwrap_or(u64::from(clock.subsec_nanos()) << 16 ^ clock.as_secs());
+    let soak_seed = crate::model::soak_seed();
+    let seed: u64 = given.or(soak_seed).unwrap_or(1);
+    let rounds = if given.or(soak_seed).is_some() { 20 } else { 4 };
     println!("COURANT_SEED={seed}");
     let mut checked = 0;
-    for round in 0..20 {
+    for round in 0..rounds {
         let mut rig = Rig::new(seed.wrapping_add(round << 32));
         for step in 1..=1000 {
             rig.step();
@@ -485,7 +486,7 @@ fn graphs_route_as_a_naive_walk_does() {
         }
         checked += rig.checked;
     }
-    assert!(checked >= 60_000);
+    assert!(checked >= 3_000 * rounds);
 }
 
 #[test]

@@ -134,7 +134,8 @@ mod tests {
     /// Whatever comes and goes in whatever order, the counts are what a list of it says.
     #[test]
     fn counts_never_drift() {
-        let seed = std::env::var("COURANT_SEED").ok().and_then(|seed| seed.parse().ok());
+        let seed = std::env::var("COURANT_SEED").or_else(|_| std::env::var("SOAK_SEED"));
+        let seed = seed.ok().and_then(|seed| seed.parse().ok());
         let seed: u64 = seed.unwrap_or(0x5eed_0001);
         let mut state = seed | 1;
         let mut random = move |below: usize| {

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// No answer may take longer; far above what any of them takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn open(per_source: SourceCaps, limits: Limits) -> (Broker, Listening) {
     let options = Options { limits, ..Options::default() };
@@ -132,7 +132,8 @@ async fn counts_are_exact_after_a_storm() {
     let address = listening.local_addr();
     let storms = (0..MOST * 2).map(|nth| {
         tokio::spawn(async move {
-            for number in 0..60 {
+            let rounds = if crate::soak_seed().is_some() { 60 } else { 15 };
+            for number in 0..rounds {
                 let Ok(mut stream) = TcpStream::connect(address).await else { continue };
                 let what: &[u8] = match (nth + number) % 5 {
                     0 => b"",

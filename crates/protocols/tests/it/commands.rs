@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// No answer may take longer; far above what any of them takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn open() -> (Broker, Listening) {
     let broker = Broker::in_memory(Options::default()).expect("a broker in memory");

@@ -11,3 +11,9 @@ mod ranges;
 mod silence;
 mod slow_disk;
 mod tls;
+
+/// Returns `SOAK_SEED`. When it is set, tests run at full size and derive their seeds from it.
+fn soak_seed() -> Option<u64> {
+    let text = std::env::var("SOAK_SEED").ok()?;
+    Some(text.parse().expect("SOAK_SEED must be an unsigned 64-bit integer"))
+}

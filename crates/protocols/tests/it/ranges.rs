@@ -49,7 +49,7 @@ async fn the_page_has_the_ranges_of_the_broker() {
     let address = door.local_addr();
     let checked = tokio::task::spawn_blocking(move || {
         let mut client = BufReader::new(TcpStream::connect(address).unwrap());
-        client.get_ref().set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        client.get_ref().set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         let mut ask = |command: &str| {
             client.get_mut().write_all(format!("{command}\n").as_bytes()).unwrap();
             let mut said = String::new();

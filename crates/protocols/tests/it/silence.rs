@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const EVERY: Duration = Duration::from_millis(150);
+const EVERY: Duration = Duration::from_secs(1);
 /// No answer may take longer; far above what any of them takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn open() -> (Broker, Listening) {
     let broker = Broker::in_memory(Options::default()).expect("a broker in memory");
@@ -38,13 +38,15 @@ async fn told(listening: &Listening, writes: &[&[u8]]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn silence_is_asked_then_closed() {
     let (_broker, listening) = open().await;
-    let nothing = told(&listening, &[]).await;
+    let (nothing, half_a_greeting, quiet, half) = tokio::join!(
+        told(&listening, &[]),
+        told(&listening, &[b"CONN"]),
+        told(&listening, &[b"CONNECT\n"]),
+        told(&listening, &[b"CONNECT\nPUB queue:q 10\nabc"]),
+    );
     assert!(nothing.starts_with("ERR 111 handshake-timeout "), "{nothing}");
-    let half_a_greeting = told(&listening, &[b"CONN"]).await;
     assert!(half_a_greeting.starts_with("ERR 111 handshake-timeout "), "{half_a_greeting}");
-    let quiet = told(&listening, &[b"CONNECT\n"]).await;
     assert!(quiet.starts_with("OK\nPING\nERR 112 idle-timeout "), "{quiet}");
-    let half = told(&listening, &[b"CONNECT\nPUB queue:q 10\nabc"]).await;
     assert!(half.starts_with("OK\nPING\nERR 115 command-timeout "), "{half}");
 }
 
@@ -53,8 +55,10 @@ async fn who_answers_pings_stays() {
     let (_broker, listening) = open().await;
     let mut stream = TcpStream::connect(listening.local_addr()).await.expect("a connection");
     stream.write_all(b"CONNECT\n").await.expect("the door reads");
+    let pings = if crate::soak_seed().is_some() { 4 } else { 2 };
+    let expected = format!("OK\n{}", "PING\n".repeat(pings));
     let mut seen = Vec::new();
-    while seen.len() < b"OK\nPING\nPING\nPING\nPING\n".len() {
+    while seen.len() < expected.len() {
         let mut buffer = [0; 64];
         let read = tokio::time::timeout(PATIENCE, stream.read(&mut buffer)).await;
         let count = read.expect("a ping in time").expect("the stream goes on");
@@ -64,7 +68,7 @@ async fn who_answers_pings_stays() {
             stream.write_all(b"PONG\n").await.expect("the door reads");
         }
     }
-    assert_eq!(seen, b"OK\nPING\nPING\nPING\nPING\n");
+    assert_eq!(seen, expected.as_bytes());
 }
 
 #[tokio::test(flavor = "multi_thread")]

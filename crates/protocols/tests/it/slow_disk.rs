@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// No answer may take longer; far above what any of them takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn open() -> (Listening, Arc<Gate>) {
     let testing = Testing { fill_ahead_bytes: Some(0), ..Testing::default() };

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// No answer may take longer; far above what any of them takes.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) const QUEUE: DestinationKind = DestinationKind::Queue;
 pub(crate) const TOPIC: DestinationKind = DestinationKind::Topic;

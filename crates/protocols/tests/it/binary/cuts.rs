@@ -69,7 +69,7 @@ async fn wherever_the_bytes_are_cut_the_same_is_told() {
     let whole = told(&[]).await;
     assert_eq!(whole.len(), 22, "{whole:#?}");
     let given = std::env::var("COURANT_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed: u64 = given.unwrap_or_else(|| u64::from(std::process::id()));
+    let seed: u64 = given.or_else(crate::soak_seed).unwrap_or(1);
     println!("COURANT_SEED={seed}");
     let mut state = seed;
     for round in 0..40 {
