@@ -232,7 +232,7 @@ fn stats_names_the_alarms_that_are_on() {
 /// A process that is stopped keeps its socket open and says nothing.
 #[test]
 fn a_frozen_consumer_is_noticed_and_its_deliveries_go_to_another() {
-    let every = ["--native-ping-every", "300ms"];
+    let every = ["--native-ping-every", "1s"];
     let broker = Broker::launched(|launch| launch.arguments(&every));
     broker.done("declare queue q --visibility 10m");
     let frozen = broker.begin("sub queue:q --manual-ack");

@@ -267,9 +267,9 @@ fn a_subscription_ends_when_nothing_has_come_for_a_while() {
     assert_eq!(broker.done("sub queue:q --declare --timeout 50ms"), "");
     assert_eq!(broker.done("sub topic:t --declare --live --timeout 50ms"), "");
     broker.run_with("pub queue:q --lines", "1\n2\n").success().unwrap();
-    let ended = broker.run("sub queue:q -n 3 --timeout 300ms");
+    let ended = broker.run("sub queue:q -n 3 --timeout 2s");
     assert_eq!((ended.code(), ended.stdout.as_str()), (Some(1), "1\n2\n"), "{ended:?}");
-    assert_eq!(ended.stderr, "courant: no message for 300ms: 2 of 3 have arrived\n");
+    assert_eq!(ended.stderr, "courant: no message for 2s: 2 of 3 have arrived\n");
     broker.refused("get queue:q", "402 nothing-waiting");
 }
 

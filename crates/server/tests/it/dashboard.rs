@@ -83,8 +83,10 @@ fn its_data_needs_a_login_and_no_box_of_the_browser_opens() {
 
 #[test]
 fn at_night_it_says_what_is_stuck_and_what_died_of_timeout() {
-    let broker = Broker::start();
-    let post = |path: &str, body: &Value| broker.curl(&["-d", &body.to_string(), path]).is(200);
+    let mut broker = Broker::start();
+    let post = |broker: &Broker, path: &str, body: &Value| {
+        broker.curl(&["-d", &body.to_string(), path]).is(200)
+    };
     for queue in ["orders", "mail"] {
         broker
             .curl(&["-X", "PUT", "-d", r#"{"max_attempts": 3}"#, &format!("/v1/queues/{queue}")])
@@ -92,18 +94,27 @@ fn at_night_it_says_what_is_stuck_and_what_died_of_timeout() {
     }
     let message = |number: u32| json!({"to": "queue:orders", "payload": number});
     let messages: Vec<_> = (0..4).map(message).collect();
-    post("/v1/publish", &json!({"messages": messages}));
+    post(&broker, "/v1/publish", &json!({"messages": messages}));
     let claimed = broker.curl(&["-X", "POST", "/v1/queues/orders/claim?max=3"]).is(200);
     for (message, reason) in
         claimed["messages"].as_array().unwrap().iter().zip(["timeout", "timeout", "x"])
     {
-        post("/v1/queues/orders/settle", &json!({"reject": [message["id"]], "reason": reason}));
+        post(
+            &broker,
+            "/v1/queues/orders/settle",
+            &json!({"reject": [message["id"]], "reason": reason}),
+        );
     }
     // A queue counts as stuck after two samples, which takes 20 s. Only a soak run waits for that.
     if soak_seed().is_some() {
         let overview = wait(&broker, "/v1/overview", |it| it["stuck"] != json!([]));
         assert_eq!(overview["stuck"][0]["queue"], "orders");
         assert_eq!(overview["stuck"][0]["command"], "courant sub queue:orders");
+    } else {
+        // A restart takes a new sample at once.
+        let dead = || broker.curl(&["/v1/queues/orders%2Fdead"]).json()["ready"] == 3;
+        courant_e2e::broker::until("the rejected messages are dead-lettered", dead);
+        broker = broker.kill_and_start();
     }
     let overview = wait(&broker, "/v1/overview", |it| it["dead_letters"] == 3);
     assert_eq!((&overview["dead_letters"], &overview["status"]), (&json!(3), &json!("ok")));
@@ -124,10 +135,10 @@ fn at_night_it_says_what_is_stuck_and_what_died_of_timeout() {
     let died = "/v1/queues/orders%2Fdead/messages?error=timeout&cause=rejected&from=queue:orders";
     assert_eq!(broker.curl(&[died]).is(200)["items"].as_array().map(Vec::len), Some(2));
     let wanted = |dry_run| json!({"queue": "orders/dead", "error": "timeout", "dry_run": dry_run});
-    let planned = post("/v1/dead-letters/redrive", &wanted(true));
+    let planned = post(&broker, "/v1/dead-letters/redrive", &wanted(true));
     assert_eq!(planned, json!({"messages": 2, "to": [{"to": "queue:orders", "messages": 2}]}));
-    assert!(post("/v1/dead-letters/redrive", &wanted(false))["worker"].is_number());
+    assert!(post(&broker, "/v1/dead-letters/redrive", &wanted(false))["worker"].is_number());
     wait(&broker, "/v1/queues/orders", |it| it["ready"] == 3);
-    let way = post("/v1/route", &json!({"to": "queue:orders"}));
+    let way = post(&broker, "/v1/route", &json!({"to": "queue:orders"}));
     assert_eq!(way, json!({"steps": [], "queues": ["orders"], "live": 0}));
 }

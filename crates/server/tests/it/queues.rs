@@ -205,8 +205,8 @@ fn a_deadline_passes_while_the_broker_is_away() {
 fn a_queue_that_nobody_uses_goes_and_stays_gone() {
     let mut broker = Broker::start();
     let mut client = broker.client();
-    client.line("DECLARE queue:brief expires:300").unwrap();
-    client.line("DECLARE queue:used expires:300").unwrap();
+    client.line("DECLARE queue:brief expires:2000").unwrap();
+    client.line("DECLARE queue:used expires:2000").unwrap();
     put(&mut client, "queue:brief", "held");
     broker.kill();
     let mut client = broker.client();

@@ -69,11 +69,18 @@ fn each_due_time_of_a_year_has_one_run() {
     let leap = ["schedule", "set", "leap", "--cron", "0 12 29 2 *", "--to", "queue:runs"];
     broker.done(&[&leap[..], &["--body", "leap"]].concat()[..]);
     // Killed while it makes up for what was missed, each time somewhere else.
-    let steps = if soak_seed().is_some() { 8 } else { 2 };
+    let steps = 8;
     for step in 1..=steps {
         let now = BEGIN + (END - BEGIN) * step / steps;
         broker.set_clock(now);
-        std::thread::sleep(std::time::Duration::from_millis(900 + 40 * step));
+        if soak_seed().is_some() {
+            std::thread::sleep(std::time::Duration::from_millis(900 + 40 * step));
+        } else {
+            // A running scheduler needs up to a second to notice the new time. A new one does not.
+            broker.kill();
+            let due_before = (END - BEGIN) * (step - 1) / steps / DAY * 3;
+            until("it is catching up", || ready(&broker, "runs") > due_before + 3);
+        }
         broker.kill();
         // Somebody sets it back by an hour, and right again.
         broker.set_clock(now - HOUR);

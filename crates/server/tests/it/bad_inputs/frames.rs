@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use courant_e2e::client::Client;
@@ -188,7 +187,7 @@ pub(crate) fn never_read(address: SocketAddr) -> Result<()> {
         request::handle(&mut out, Handle { id: MessageId { shard: 0, seq }, lease: Some(seq + 1) });
     }
     settle.end(&mut out);
-    link.socket.set_write_timeout(Some(Duration::from_secs(3)))?;
+    link.socket.set_write_timeout(Some(super::stall_timeout()))?;
     for _ in 0..1000 {
         if link.socket.write_all(&out).is_err() {
             // It is not read on, or it was closed.

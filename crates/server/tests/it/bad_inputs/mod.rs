@@ -83,7 +83,7 @@ fn bad_inputs_are_refused_and_harm_nobody() {
         let timed: Vec<_> = TIMED
             .iter()
             .chain(PAIRS)
-            .map(|(name, run)| (*name, scope.spawn(move || run(address))))
+            .map(|(name, run)| (*name, scope.spawn(move || timed(name, || run(address)))))
             .collect();
         let mut failures = Vec::new();
         for case in &table {
@@ -155,9 +155,22 @@ fn handshake_timeout() -> Duration {
     Duration::from_secs(if soak_seed().is_some() { 10 } else { 2 })
 }
 
+/// Returns how long a write must block before we conclude that the broker has stopped reading.
+fn stall_timeout() -> Duration {
+    Duration::from_secs(if soak_seed().is_some() { 3 } else { 1 })
+}
+
 /// Keeps connections open for a while, so that [`resident_peak`] sees their memory.
 fn linger() {
     std::thread::sleep(Duration::from_secs(if soak_seed().is_some() { 10 } else { 1 }));
+}
+
+/// Runs a case and prints how long it took.
+fn timed(name: &str, run: impl FnOnce() -> Result<()>) -> Result<()> {
+    let started = Instant::now();
+    let result = run();
+    println!("{:.1} s: {name}", started.elapsed().as_secs_f64());
+    result
 }
 
 /// As many descriptors as may be, for this process and the broker that it starts.
@@ -389,7 +402,7 @@ fn expected_pong(error: ClientError) -> Result<Vec<(String, String)>, ClientErro
 
 /// Writes until the other side takes no more, or closes, or has taken 64 MB.
 fn flood(socket: &mut TcpStream, chunk: &[u8]) -> Result<()> {
-    socket.set_write_timeout(Some(Duration::from_secs(2)))?;
+    socket.set_write_timeout(Some(stall_timeout()))?;
     let mut sent = 0;
     while sent < 64_000_000 {
         match socket.write(chunk) {
