@@ -5,7 +5,7 @@ use crate::client;
 use crate::client::{Client, Event, Lines};
 use courant::{
     Access, AccessError, AccessOptions, BindTo, Broker, Cause, Credentials, Destination,
-    ExchangeKind, ExchangeOptions, Level, Operation, Options, Principal, QueueOptions, Refusal,
+    ExchangeKind, ExchangeOptions, ConfirmLevel, Operation, Options, Principal, QueueOptions, Refusal,
     RoleOptions, Selector, Settling, SubscribeOptions, Subscribed, Topology, UserOptions, Verdict,
     access,
 };
@@ -206,7 +206,7 @@ impl Act {
 
 async fn publish(client: &mut Client, to: Destination<'_>) -> Result<(), Refusal> {
     let to = client.session.destination(to);
-    client.publish(to, &[(b"body", Level::Memory, true)]).await[0].map(|_| ())
+    client.publish(to, &[(b"body", ConfirmLevel::Memory, true)]).await[0].map(|_| ())
 }
 
 /// All that an operation does not need, on every name.
@@ -292,7 +292,7 @@ async fn more_than_a_step_is_given_back() {
     let hall = Hall::new(&[(Consume, &["q"])]).await;
     let mut host = Client::new(&hall.broker);
     let to = host.session.destination(Destination::Queue("q"));
-    let batch = vec![(&b"m"[..], Level::Memory, false); 5_000];
+    let batch = vec![(&b"m"[..], ConfirmLevel::Memory, false); 5_000];
     host.publish(to, &batch).await;
     let mut guest = hall.guest().await;
     guest.subscribe(Subscribed::Queue("q"), 1, 60_000).await;
@@ -358,7 +358,7 @@ async fn whoever_publishes_meanwhile_is_stopped_in_the_middle() {
         hall.permit(&[(Publish, &["t", "q"])]);
         let mut guest = hall.guest().await;
         let to = guest.session.destination(to);
-        let body = (&b"m"[..], Level::Memory, false);
+        let body = (&b"m"[..], ConfirmLevel::Memory, false);
         assert!(guest.publish(to, &[body]).await[0].is_ok());
         let publisher = tokio::spawn(async move {
             loop {

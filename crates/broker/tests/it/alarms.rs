@@ -3,7 +3,7 @@
 
 use crate::client::{Client, Event, PATIENCE, until};
 use courant::{
-    Alarm, Broker, Destination, Level, Limits, Options, Principal, Refusal, Subscribed, Topology,
+    Alarm, Broker, Destination, ConfirmLevel, Limits, Options, Principal, Refusal, Subscribed, Topology,
 };
 use courant_storage::sim::SimDisk;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ fn marks(memory_max_bytes: u64, disk_free_min_bytes: u64) -> Limits {
 /// What a publisher says of each message.
 async fn tries(client: &mut Client, queue: &str, bytes: usize, is_durable: bool) -> Outcome {
     let to = client.session.destination(Destination::Queue(queue));
-    let outcomes = client.publish(to, &[(&vec![b'x'; bytes], Level::Committed, is_durable)]).await;
+    let outcomes = client.publish(to, &[(&vec![b'x'; bytes], ConfirmLevel::Committed, is_durable)]).await;
     match outcomes[0] {
         Ok(published) => {
             if let Some(ticket) = published.after {
@@ -50,7 +50,7 @@ async fn short_memory_stops_publishers_and_nobody_else() {
         assert_eq!(tries(&mut late, "q", 10, false).await, Err(Refusal::MemoryAlarm));
     }
     let live = publisher.session.destination(Destination::Topic("t"));
-    let refused = publisher.publish(live, &[(b"live", Level::Memory, true)]).await;
+    let refused = publisher.publish(live, &[(b"live", ConfirmLevel::Memory, true)]).await;
     assert_eq!(refused, [Err(Refusal::MemoryAlarm)]);
     assert_eq!(late.line.wait(1).await, [Event::Blocked(Alarm::Memory)], "told once");
     consumer.subscribe(Subscribed::Queue("q"), 1, 9).await;
@@ -205,8 +205,8 @@ async fn a_connection_that_holds_too_much_is_closed_and_its_deliveries_go_back()
     assert_eq!(broker.stats().memory_closed, 1);
     broker.set_limits(limits);
     let carried = usize::try_from(2 * MIB + 1).unwrap();
-    assert!(publisher.session.look_at_memory(carried), "what the door carries counts");
-    assert!(!other.session.look_at_memory(carried - 1));
+    assert!(publisher.session.enforce_memory_limit(carried), "what the door carries counts");
+    assert!(!other.session.enforce_memory_limit(carried - 1));
 }
 
 /// What is on its way into the log counts too: the publisher waits instead of being closed.
@@ -225,14 +225,14 @@ async fn a_publisher_waits_for_what_it_has_in_flight() {
         to,
         properties: &properties,
         payload: &payload,
-        level: Level::Committed,
+        level: ConfirmLevel::Committed,
         is_durable: true,
     };
     let mut count = 0;
     while client.session.publish(&[message], true).is_ok() {
         count += 1;
         assert!(count < 100, "it never waits");
-        assert!(!client.session.look_at_memory(0));
+        assert!(!client.session.enforce_memory_limit(0));
     }
     assert_eq!(count, 5, "half of what the connection may hold");
     gate.open();

@@ -3,7 +3,7 @@
 
 use crate::client::{Client, Event, Lines, Upkeep, below, seed, texts, until};
 use courant::{
-    Broker, Cause, Destination, Level, Options, Outgoing, Properties, Refusal, Settling,
+    Broker, Cause, Destination, ConfirmLevel, Options, Outgoing, Properties, Refusal, Settling,
     SubscribeOptions, Subscribed, Topology, Verdict,
 };
 use courant_storage::sim::{Dice, SimDisk};
@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 type Case = for<'a> fn(&'a Broker) -> Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-const COMMITTED: (Level, bool) = (Level::Committed, true);
+const COMMITTED: (ConfirmLevel, bool) = (ConfirmLevel::Committed, true);
 
 /// Messages as [`Client::publish`] takes them.
-fn durable(payloads: &[String]) -> Vec<(&[u8], Level, bool)> {
+fn durable(payloads: &[String]) -> Vec<(&[u8], ConfirmLevel, bool)> {
     payloads.iter().map(|payload| (payload.as_bytes(), COMMITTED.0, COMMITTED.1)).collect()
 }
 
@@ -90,28 +90,28 @@ cases! {
         client.declare_transient("x").await;
         client.session.declare_topic("t").await.unwrap();
         let q = client.session.destination(Destination::Queue("q"));
-        for level in [Level::Memory, Level::Written, Level::Committed] {
+        for level in [ConfirmLevel::Memory, ConfirmLevel::Written, ConfirmLevel::Committed] {
             let published = client.publish(q, &[(b"a", level, true)]).await[0].unwrap();
             assert_eq!((published.level, published.queues), (level, 1));
-            assert_eq!(published.after.is_none(), level == Level::Memory);
+            assert_eq!(published.after.is_none(), level == ConfirmLevel::Memory);
             if let Some(ticket) = published.after {
                 client.committed(ticket).await.unwrap();
             }
         }
         // Whatever is asked for, what is not in the log is in memory only.
-        let kept = client.publish(q, &[(b"a", Level::Committed, false)]).await[0].unwrap();
-        assert_eq!((kept.level, kept.queues, kept.after), (Level::Memory, 1, None));
+        let kept = client.publish(q, &[(b"a", ConfirmLevel::Committed, false)]).await[0].unwrap();
+        assert_eq!((kept.level, kept.queues, kept.after), (ConfirmLevel::Memory, 1, None));
         let x = client.session.destination(Destination::Queue("x"));
-        let kept = client.publish(x, &[(b"a", Level::Committed, true)]).await[0].unwrap();
-        assert_eq!((kept.level, kept.queues, kept.after), (Level::Memory, 1, None));
+        let kept = client.publish(x, &[(b"a", ConfirmLevel::Committed, true)]).await[0].unwrap();
+        assert_eq!((kept.level, kept.queues, kept.after), (ConfirmLevel::Memory, 1, None));
         let t = client.session.destination(Destination::Topic("t"));
-        let nobody = client.publish(t, &[(b"a", Level::Committed, true)]).await[0].unwrap();
-        assert_eq!((nobody.level, nobody.queues, nobody.after), (Level::Memory, 0, None));
+        let nobody = client.publish(t, &[(b"a", ConfirmLevel::Committed, true)]).await[0].unwrap();
+        assert_eq!((nobody.level, nobody.queues, nobody.after), (ConfirmLevel::Memory, 0, None));
         client.subscribe(Subscribed::Durable("t", b"", "one"), 1, 9).await;
         client.subscribe(Subscribed::Durable("t", b"", "two"), 2, 9).await;
         client.subscribe(Subscribed::Topic("t", b""), 3, 9).await;
-        let three = client.publish(t, &[(b"a", Level::Committed, true)]).await[0].unwrap();
-        assert_eq!((three.level, three.queues), (Level::Committed, 3));
+        let three = client.publish(t, &[(b"a", ConfirmLevel::Committed, true)]).await[0].unwrap();
+        assert_eq!((three.level, three.queues), (ConfirmLevel::Committed, 3));
         client.committed(three.after.unwrap()).await.unwrap();
         let mut tags: Vec<_> = client.take(3).await.iter().map(|got| got.tag).collect();
         tags.sort_unstable();
@@ -124,7 +124,7 @@ cases! {
         let q = client.session.destination(Destination::Queue("q"));
         let outbox = Arc::clone(client.session.outbox());
         for number in 0..200u32 {
-            let level = [Level::Memory, Level::Written, Level::Committed][number as usize % 3];
+            let level = [ConfirmLevel::Memory, ConfirmLevel::Written, ConfirmLevel::Committed][number as usize % 3];
             let published = client.publish(q, &[(b"a", level, number % 7 > 0)]).await[0].unwrap();
             let after = published.after.map(|after| (after, published.level));
             outbox.reply(&number.to_le_bytes(), after);
@@ -158,7 +158,7 @@ cases! {
             rest = later;
             let batch: Vec<_> = now
                 .iter()
-                .map(|text| (text.as_bytes(), Level::Committed, dice.chance(60)))
+                .map(|text| (text.as_bytes(), ConfirmLevel::Committed, dice.chance(60)))
                 .collect();
             let outcomes = client.publish(q, &batch).await;
             if dice.chance(10)
@@ -281,7 +281,7 @@ cases! {
         ended.sort_unstable();
         assert_eq!(ended, [(1, Cause::QueueDeleted), (2, Cause::QueueDeleted)]);
         let t = client.session.destination(Destination::Topic("t"));
-        let refused = client.publish(t, &[(b"a", Level::Committed, true)]).await[0];
+        let refused = client.publish(t, &[(b"a", ConfirmLevel::Committed, true)]).await[0];
         assert_eq!(refused.unwrap_err(), Refusal::NoSuchTopic);
         assert!(broker.queues().is_empty(), "the session's queue stayed");
         assert_eq!(client.session.unsubscribe(1), Err(Refusal::NoSuchSubscription));
@@ -313,7 +313,7 @@ cases! {
         drop(subscriber);
         assert!(broker.queues().is_empty());
         let t = publisher.session.destination(Destination::Topic("t"));
-        let published = publisher.publish(t, &[(b"a", Level::Committed, true)]).await[0].unwrap();
+        let published = publisher.publish(t, &[(b"a", ConfirmLevel::Committed, true)]).await[0].unwrap();
         assert_eq!(published.queues, 0);
     }
 
@@ -359,7 +359,7 @@ cases! {
             (Destination::Exchange("x", b"k"), Refusal::NoSuchExchange),
         ] {
             let id = client.session.destination(to);
-            let outcome = client.publish(id, &[(b"a", Level::Committed, true)]).await[0];
+            let outcome = client.publish(id, &[(b"a", ConfirmLevel::Committed, true)]).await[0];
             assert_eq!(outcome.unwrap_err(), refusal);
         }
         let options = SubscribeOptions::default();
@@ -378,7 +378,7 @@ async fn send_mortal(client: &mut Client, queue: &str, body: &[u8], ttl_ms: u64)
     let to = client.session.destination(Destination::Queue(queue));
     let deadline_ms = Some(client.session.now_ms() + ttl_ms);
     let properties = Properties { deadline_ms, ..Properties::default() };
-    let (level, is_durable, payload) = (Level::Committed, true, body);
+    let (level, is_durable, payload) = (ConfirmLevel::Committed, true, body);
     let batch = [Outgoing { to, properties: &properties, payload, level, is_durable }];
     client.session.publish(&batch, true).unwrap();
     let after = client.session.outcomes()[0].unwrap().after.unwrap();

@@ -3,7 +3,7 @@
 use crate::client::{Client, below};
 use courant::inspect::{Fault, Inspection, Outcome, RecordSeen, Report};
 use courant::testing::{Testing, keep_up};
-use courant::{Broker, Destination, Level, OpenError, Options, Subscribed};
+use courant::{Broker, Destination, ConfirmLevel, OpenError, Options, Subscribed};
 use courant_storage::limits::FRAME_HEADER_BYTES;
 use courant_storage::sim::{Dice, SimDisk};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ async fn filled(dice: &mut Dice) -> (SimDisk, BTreeMap<u64, String>) {
             })
             .collect();
         let batch: Vec<_> =
-            texts.iter().map(|text| (text.as_bytes(), Level::Committed, true)).collect();
+            texts.iter().map(|text| (text.as_bytes(), ConfirmLevel::Committed, true)).collect();
         for (outcome, text) in client.publish(to, &batch).await.into_iter().zip(texts) {
             let published = outcome.unwrap();
             waiting.insert(published.id.unwrap().seq, text);
@@ -183,7 +183,7 @@ async fn with_pages(acked: usize, late: usize) -> (SimDisk, BTreeMap<u64, String
         let name = if number % 5 == 0 { "others" } else { "orders" };
         let to = client.session.destination(Destination::Queue(name));
         let text = format!("message {number} {}", "x".repeat(1200));
-        let sent = client.publish(to, &[(text.as_bytes(), Level::Committed, true)]).await;
+        let sent = client.publish(to, &[(text.as_bytes(), ConfirmLevel::Committed, true)]).await;
         let published = sent.into_iter().next().unwrap().unwrap();
         client.committed(published.after.unwrap()).await.unwrap();
         if name == "orders" {

@@ -2,7 +2,7 @@
 //! is open: what a door is, without a protocol and a socket.
 
 use courant::{
-    Alarm, Broker, Cause, Confirm, DestinationId, Flush, Handle, Level, LiveFormat, LiveMessage,
+    Alarm, Broker, Cause, Confirm, DestinationId, Flush, Handle, ConfirmLevel, LiveFormat, LiveMessage,
     Message, MessageId, Outgoing, Outlet, Principal, Properties, Published, Refusal, Selector,
     Session, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
 };
@@ -255,7 +255,7 @@ impl Client {
     pub(crate) async fn publish(
         &mut self,
         to: DestinationId,
-        batch: &[(&[u8], Level, bool)],
+        batch: &[(&[u8], ConfirmLevel, bool)],
     ) -> Vec<Result<Published, Refusal>> {
         let properties = Properties::default();
         let messages: Vec<_> = batch
@@ -274,7 +274,7 @@ impl Client {
     /// Publishes one durable message and waits until it is committed.
     pub(crate) async fn send(&mut self, queue: &str, payload: &[u8]) -> Confirm {
         let to = self.session.destination(courant::Destination::Queue(queue));
-        let published = self.publish(to, &[(payload, Level::Committed, true)]).await[0].unwrap();
+        let published = self.publish(to, &[(payload, ConfirmLevel::Committed, true)]).await[0].unwrap();
         if let Some(ticket) = published.after {
             self.committed(ticket).await.unwrap();
         }
@@ -283,7 +283,7 @@ impl Client {
     }
 
     /// Waits for a ticket, not for ever.
-    pub(crate) async fn committed(&self, ticket: Ticket) -> Result<Level, Refusal> {
+    pub(crate) async fn committed(&self, ticket: Ticket) -> Result<ConfirmLevel, Refusal> {
         let committed = tokio::time::timeout(PATIENCE, self.session.committed(ticket)).await;
         committed.expect("a publisher waits for ever")
     }
@@ -313,7 +313,7 @@ impl Client {
     }
 
     /// Waits until what was settled is on disk.
-    pub(crate) async fn sync_settles(&mut self) -> Result<Level, Refusal> {
+    pub(crate) async fn sync_settles(&mut self) -> Result<ConfirmLevel, Refusal> {
         let ticket = self.session.settles_synced()?;
         self.committed(ticket).await
     }

@@ -1,6 +1,6 @@
 //! The example, run as a test, and a program that begins again on the same folder.
 
-use courant::{Broker, Destination, Level, Options, QueueOptions, SubscribeOptions, Subscribed};
+use courant::{Broker, Destination, ConfirmLevel, Options, QueueOptions, SubscribeOptions, Subscribed};
 
 #[path = "../../examples/embedded.rs"]
 #[expect(dead_code, reason = "its `main` is not called here")]
@@ -34,7 +34,7 @@ async fn what_was_not_handled_is_there_again() {
     session.declare_queue("q", QueueOptions::default()).await.unwrap();
     for body in ["one", "two"] {
         let confirm = session.publish(Destination::Queue("q"), body.as_bytes()).await.unwrap();
-        assert_eq!((confirm.level, confirm.queues), (Level::Committed, 1));
+        assert_eq!((confirm.level, confirm.queues), (ConfirmLevel::Committed, 1));
     }
     let options = SubscribeOptions { credit: 1, ..SubscribeOptions::default() };
     let q = session.subscribe(Subscribed::Queue("q"), options).await.unwrap();

@@ -3,7 +3,7 @@
 
 use crate::client::{Client, until};
 use courant::{
-    BindTo, Broker, Destination, Level, Options, QueueOptions, Refusal, Settling, SubscribeOptions,
+    BindTo, Broker, Destination, ConfirmLevel, Options, QueueOptions, Refusal, Settling, SubscribeOptions,
     Subscribed, Topology,
 };
 use courant_storage::sim::SimDisk;
@@ -22,7 +22,7 @@ async fn fill(client: &mut Client) -> usize {
     let body = vec![b'x'; 16 * KIB];
     for confirmed in 0.. {
         assert!(confirmed < 4_000, "it is never full");
-        match client.publish(to, &[(&body, Level::Committed, true)]).await[0] {
+        match client.publish(to, &[(&body, ConfirmLevel::Committed, true)]).await[0] {
             Ok(published) => client.committed(published.after.unwrap()).await.map(drop).unwrap(),
             Err(refusal) => {
                 assert_eq!(refusal, Refusal::DiskFull);
@@ -70,7 +70,7 @@ async fn everything_else_goes_on(broker: &Broker, round: usize) {
         to,
         properties: &properties,
         payload: &body,
-        level: Level::Committed,
+        level: ConfirmLevel::Committed,
         is_durable,
     };
     // One that needs room does not keep back those that don't.
@@ -109,7 +109,7 @@ async fn a_full_disk_is_drained_and_filled_again() {
         let to = client.session.destination(Destination::Queue("q"));
         let is_roomy = || disk.used_bytes() < 10 * MIB && !broker.is_full();
         until("there is room again", is_roomy).await;
-        client.publish(to, &[(&[b'x'; 16 * KIB], Level::Committed, true)]).await[0].unwrap();
+        client.publish(to, &[(&[b'x'; 16 * KIB], ConfirmLevel::Committed, true)]).await[0].unwrap();
         until("it is ready", || client.session.inspect("q").unwrap().ready == 1).await;
         drain(&mut client, 1).await;
     }
@@ -128,7 +128,7 @@ async fn acks_one_by_one_on_a_full_disk_are_gathered_and_kept() {
     publisher.declare("q").await;
     publisher.declare("small").await;
     let to = publisher.session.destination(Destination::Queue("small"));
-    let batch = vec![(&b"x"[..], Level::Committed, true); 400];
+    let batch = vec![(&b"x"[..], ConfirmLevel::Committed, true); 400];
     for _ in 0..COUNT / batch.len() {
         let last = publisher.publish(to, &batch).await.pop().unwrap().unwrap();
         publisher.committed(last.after.unwrap()).await.unwrap();
@@ -163,7 +163,7 @@ async fn a_snapshot_that_does_not_fit_leaves_room_for_settling() {
         client.session.change(bind).await.unwrap();
     }
     let to = client.session.destination(Destination::Topic("t"));
-    let batch = vec![(&b"x"[..], Level::Committed, true); 400];
+    let batch = vec![(&b"x"[..], ConfirmLevel::Committed, true); 400];
     let mut is_full = false;
     while !is_full {
         for outcome in client.publish(to, &batch).await {

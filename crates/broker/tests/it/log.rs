@@ -4,7 +4,7 @@ use crate::client;
 use crate::client::{Client, Event, texts, until};
 use courant::testing::{Gate, Testing};
 use courant::{
-    BindTo, Broker, Destination, Level, OpenError, Options, QueueOptions, Refusal, Subscribed,
+    BindTo, Broker, Destination, ConfirmLevel, OpenError, Options, QueueOptions, Refusal, Subscribed,
     Topology, Verdict,
 };
 use courant_storage::sim::{Fault, SimDisk};
@@ -25,11 +25,11 @@ fn gated(options: Options) -> (Broker, Arc<Gate>) {
     tokio::task::block_in_place(|| courant::testing::gated(options)).unwrap()
 }
 
-const DURABLE: (Level, bool) = (Level::Committed, true);
+const DURABLE: (ConfirmLevel, bool) = (ConfirmLevel::Committed, true);
 /// Nobody waits for it: it is in the log all the same.
-const HURRIED: (Level, bool) = (Level::Memory, false);
+const HURRIED: (ConfirmLevel, bool) = (ConfirmLevel::Memory, false);
 
-async fn put(client: &mut Client, body: &[u8], (level, is_durable): (Level, bool)) {
+async fn put(client: &mut Client, body: &[u8], (level, is_durable): (ConfirmLevel, bool)) {
     let to = client.session.destination(Destination::Queue("q"));
     client.publish(to, &[(body, level, is_durable)]).await[0].unwrap();
 }
@@ -45,21 +45,21 @@ async fn nothing_is_seen_before_its_sync_and_confirmed_before_its_level() {
     client.subscribe(Subscribed::Queue("q"), 1, 9).await;
     let to = client.session.destination(Destination::Queue("q"));
     let outbox = Arc::clone(client.session.outbox());
-    for level in [Level::Memory, Level::Written, Level::Committed] {
+    for level in [ConfirmLevel::Memory, ConfirmLevel::Written, ConfirmLevel::Committed] {
         gate.shut();
         let published = client.publish(to, &[(b"body", level, true)]).await[0].unwrap();
-        outbox.reply(level.word().as_bytes(), published.after.map(|after| (after, level)));
+        outbox.reply(level.as_str().as_bytes(), published.after.map(|after| (after, level)));
         outbox.flush();
-        let confirm = Event::Bytes(level.word().into());
-        if level < Level::Committed {
+        let confirm = Event::Bytes(level.as_str().into());
+        if level < ConfirmLevel::Committed {
             assert_eq!(client.line.wait(1).await, std::slice::from_ref(&confirm));
         }
         tokio::time::sleep(Duration::from_millis(80)).await;
         assert_eq!(client.line.events(), [], "something came before its sync");
         gate.open();
-        let events = client.line.wait(if level < Level::Committed { 1 } else { 2 }).await;
+        let events = client.line.wait(if level < ConfirmLevel::Committed { 1 } else { 2 }).await;
         assert!(events.iter().any(|event| matches!(event, Event::Got(_))), "{events:?}");
-        assert_eq!(events.contains(&confirm), level == Level::Committed);
+        assert_eq!(events.contains(&confirm), level == ConfirmLevel::Committed);
     }
 }
 
@@ -105,7 +105,7 @@ async fn a_transient_queue_waits_for_no_sync() {
     client.subscribe(Subscribed::Queue("t"), 2, 9).await;
     gate.shut();
     let to = client.session.destination(Destination::Topic("both"));
-    client.publish(to, &[(b"a", Level::Committed, true)]).await[0].unwrap();
+    client.publish(to, &[(b"a", ConfirmLevel::Committed, true)]).await[0].unwrap();
     let first = client.take(1).await;
     assert_eq!((first[0].tag, first[0].text()), (2, "a"));
     gate.open();
@@ -164,14 +164,14 @@ async fn a_failed_sync_ends_all_confirms() {
     waiting.send("q", b"safe").await;
     let to = waiting.session.destination(Destination::Queue("q"));
     disk.fail_at(1, Fault::FailedSync);
-    let published = waiting.publish(to, &[(b"lost", Level::Committed, true)]).await[0].unwrap();
+    let published = waiting.publish(to, &[(b"lost", ConfirmLevel::Committed, true)]).await[0].unwrap();
     let ticket = published.after.unwrap();
     assert_eq!(waiting.committed(ticket).await, Err(Refusal::LogPoisoned));
     assert!(waiting.line.committed() < ticket, "a failed sync was confirmed");
     assert_eq!(waiting.line.wait(1).await, [Event::Refused(Refusal::LogPoisoned)]);
     until("the broker knows", || broker.is_poisoned()).await;
     let to = later.session.destination(Destination::Queue("q"));
-    let outcome = later.publish(to, &[(b"late", Level::Committed, true)]).await[0];
+    let outcome = later.publish(to, &[(b"late", ConfirmLevel::Committed, true)]).await[0];
     assert_eq!(outcome.unwrap_err(), Refusal::LogPoisoned);
     assert_eq!(later.sync_settles().await, Err(Refusal::LogPoisoned));
     let declared = later.session.declare_queue("new", QueueOptions::default()).await;
@@ -195,7 +195,7 @@ async fn what_was_closed_is_there_again() {
     }
     put(&mut client, b"hurried", HURRIED).await;
     let to = client.session.destination(Destination::Topic("t"));
-    client.publish(to, &[(b"topical", Level::Memory, true)]).await[0].unwrap();
+    client.publish(to, &[(b"topical", ConfirmLevel::Memory, true)]).await[0].unwrap();
     client.subscribe(Subscribed::Queue("q"), 1, 2).await;
     let got = client.take(2).await;
     client.ack(&got[0]);
@@ -242,7 +242,7 @@ async fn every_message_of_every_opening_is_read_back() {
     client.sync_settles().await.unwrap();
     let (mut fresh, wait) = (Client::new(&broker), client::PATIENCE);
     let synced = tokio::time::timeout(wait, fresh.sync_settles()).await;
-    assert_eq!(synced, Ok(Ok(Level::Committed)), "what is committed already is waited for");
+    assert_eq!(synced, Ok(Ok(ConfirmLevel::Committed)), "what is committed already is waited for");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -285,7 +285,7 @@ async fn a_closed_broker_refuses() {
     broker.close().await.unwrap();
     assert_eq!(client.line.wait(1).await, [Event::Refused(Refusal::Closing)]);
     let to = client.session.destination(Destination::Queue("q"));
-    let outcome = client.publish(to, &[(b"a", Level::Committed, true)]).await[0];
+    let outcome = client.publish(to, &[(b"a", ConfirmLevel::Committed, true)]).await[0];
     assert_eq!(outcome.unwrap_err(), Refusal::Closing);
     assert_eq!(client.sync_settles().await, Err(Refusal::Closing));
 }

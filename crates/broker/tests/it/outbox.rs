@@ -5,7 +5,7 @@ use crate::client::{Client, Event, Line, Lines, PATIENCE, until};
 use courant::limits::{OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
 use courant::testing::Testing;
 use courant::{
-    Broker, Cause, Destination, Level, Options, Outgoing, Properties, Refusal, Settling,
+    Broker, Cause, Destination, ConfirmLevel, Options, Outgoing, Properties, Refusal, Settling,
     SubscribeOptions, Subscribed, Topology,
 };
 use courant_storage::sim::SimDisk;
@@ -40,7 +40,7 @@ async fn fill(client: &mut Client, count: usize, size: usize) {
     for part in numbers.chunks(16) {
         let payloads: Vec<_> = part.iter().map(|number| payload(*number, size)).collect();
         let batch: Vec<_> =
-            payloads.iter().map(|payload| (&payload[..], Level::Committed, true)).collect();
+            payloads.iter().map(|payload| (&payload[..], ConfirmLevel::Committed, true)).collect();
         let outcomes = client.publish(to, &batch).await;
         client.committed(outcomes[0].unwrap().after.unwrap()).await.unwrap();
     }
@@ -80,7 +80,7 @@ async fn bodies_from_disk_and_from_memory_come_in_order() {
     for at in 800..1_000 {
         // Every third is in memory only: it waits behind those that are read from disk.
         let is_durable = at % 3 > 0;
-        publisher.publish(to, &[(&payload(at, 100), Level::Committed, is_durable)]).await;
+        publisher.publish(to, &[(&payload(at, 100), ConfirmLevel::Committed, is_durable)]).await;
     }
     let events = reader.line.wait(1_000).await;
     assert_eq!(numbers(&events), (0..1_000).collect::<Vec<_>>());
@@ -262,7 +262,7 @@ async fn a_live_subscriber_that_is_slow_loses_messages_and_they_are_counted() {
     }
     let to = publisher.session.destination(Destination::Topic("t"));
     for at in 0..640 {
-        publisher.publish(to, &[(&payload(at, 16 * KIB), Level::Memory, false)]).await;
+        publisher.publish(to, &[(&payload(at, 16 * KIB), ConfirmLevel::Memory, false)]).await;
     }
     let stats = broker.stats();
     assert_eq!(stats.live_delivered + stats.live_dropped_slow, 2 * 640);
@@ -279,7 +279,7 @@ async fn a_live_subscriber_that_is_slow_loses_messages_and_they_are_counted() {
         }
     }
     until("it gets frames again", || slow.session.outbox().pressure() == 0).await;
-    publisher.publish(to, &[(b"again", Level::Memory, false)]).await;
+    publisher.publish(to, &[(b"again", ConfirmLevel::Memory, false)]).await;
     assert_eq!(slow.line.wait(1).await, [Event::Bytes(b"again\n".to_vec())]);
 }
 
@@ -297,7 +297,7 @@ async fn lagging(broker: &Broker) -> (Client, Client, usize) {
 fn has_room(publisher: &mut Client) -> bool {
     let to = publisher.session.destination(Destination::Topic("t"));
     let (properties, payload) = (&Properties::NONE, &[b'x'; 16 * KIB - 1][..]);
-    let message = Outgoing { to, properties, payload, level: Level::Memory, is_durable: false };
+    let message = Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable: false };
     publisher.session.publish(&[message], false).is_ok()
 }
 
@@ -441,7 +441,7 @@ async fn transient_messages_that_nobody_reads_are_bounded() {
     let to = publisher.session.destination(Destination::Topic("t"));
     let mut published = 0;
     let refusal = loop {
-        match publisher.publish(to, &[(b"small", Level::Memory, false)]).await[0] {
+        match publisher.publish(to, &[(b"small", ConfirmLevel::Memory, false)]).await[0] {
             Ok(_) => published += 1,
             Err(refusal) => break refusal,
         }
@@ -450,5 +450,5 @@ async fn transient_messages_that_nobody_reads_are_bounded() {
     assert_eq!(refusal, Refusal::MemoryFull);
     assert!(published > 500, "{published} fill a MiB");
     drop(readers);
-    publisher.publish(to, &[(b"small", Level::Memory, false)]).await[0].unwrap();
+    publisher.publish(to, &[(b"small", ConfirmLevel::Memory, false)]).await[0].unwrap();
 }

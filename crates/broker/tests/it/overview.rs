@@ -165,7 +165,7 @@ async fn die(client: &mut Client, queue: &str, errors: &[&str]) {
     client.subscribe(Subscribed::Queue(queue), 1, 100).await;
     for (got, error) in client.take(errors.len()).await.iter().zip(errors) {
         let selector = courant::Selector::One(got.handle);
-        client.session.settle_saying(&[(selector, Verdict::Reject, error)], &mut Vec::new());
+        client.session.settle_with_reason(&[(selector, Verdict::Reject, error)], &mut Vec::new());
     }
     client.session.unsubscribe(1).unwrap();
 }

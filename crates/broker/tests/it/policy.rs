@@ -3,8 +3,8 @@
 
 use crate::client::{Client, Event, texts, until};
 use courant::{
-    Broker, Cause, Destination, Level, Options, Outgoing, Overflow, Properties, QueueOptions,
-    Refusal, Room, Settling, SubscribeOptions, Subscribed, Topology, Verdict,
+    Broker, Cause, Destination, ConfirmLevel, Options, Outgoing, Overflow, Properties, QueueOptions,
+    Refusal, Backpressure, Settling, SubscribeOptions, Subscribed, Topology, Verdict,
 };
 use courant_storage::sim::SimDisk;
 
@@ -22,9 +22,9 @@ async fn declare(client: &mut Client, name: &str, options: QueueOptions) {
 }
 
 /// Publishes one message; says whether it was refused or has to wait.
-async fn send(client: &mut Client, queue: &str, text: &str) -> Result<Result<(), Refusal>, Room> {
+async fn send(client: &mut Client, queue: &str, text: &str) -> Result<Result<(), Refusal>, Backpressure> {
     let to = client.session.destination(Destination::Queue(queue));
-    let (properties, level) = (&Properties::default(), Level::Committed);
+    let (properties, level) = (&Properties::default(), ConfirmLevel::Committed);
     let message = Outgoing { to, properties, payload: text.as_bytes(), level, is_durable: true };
     client.session.publish(&[message], true)?;
     let outcome = client.session.outcomes()[0];
@@ -76,11 +76,11 @@ async fn a_publisher_waits_for_room_and_keeps_its_order() {
                 to,
                 properties,
                 payload: text.as_bytes(),
-                level: Level::Committed,
+                level: ConfirmLevel::Committed,
                 is_durable: true,
             })
             .collect();
-        assert_eq!(client.session.publish(&batch, true), Err(Room));
+        assert_eq!(client.session.publish(&batch, true), Err(Backpressure));
         assert_eq!(client.session.outcomes().len(), 2, "the first found room");
         let publisher = async {
             let mut left = &batch[2..];
@@ -213,7 +213,7 @@ async fn a_purge_goes_on_after_a_crash() {
     let mut client = Client::new(&broker);
     declare(&mut client, "q", QueueOptions::default()).await;
     let to = client.session.destination(Destination::Queue("q"));
-    let batch = vec![(&b"x"[..], Level::Committed, true); 1_000];
+    let batch = vec![(&b"x"[..], ConfirmLevel::Committed, true); 1_000];
     for _ in 0..20 {
         let outcomes = client.publish(to, &batch).await;
         client.committed(outcomes.last().unwrap().unwrap().after.unwrap()).await.unwrap();

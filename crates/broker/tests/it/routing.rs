@@ -5,7 +5,7 @@ use crate::client;
 use crate::client::{Client, Event, texts};
 use courant::{
     ALL_TOPICS, BindTo, Broker, Destination, ExchangeKind, ExchangeOptions, Grant, Header,
-    HeaderFilter, HeaderMode, Level, LiveFormat, LiveMessage, Operation, Operations, Options,
+    HeaderFilter, HeaderMode, ConfirmLevel, LiveFormat, LiveMessage, Operation, Operations, Options,
     Outgoing, Pattern, Principal, Properties, Published, Refusal, Session, SubscribeOptions,
     Subscribed, Topology, Value,
 };
@@ -47,7 +47,7 @@ fn publish(
 ) -> Result<Published, Refusal> {
     let to = session.destination(Destination::Exchange(exchange, key.as_bytes()));
     let properties = &Properties { headers, ..Properties::default() };
-    let (payload, level) = (payload.as_bytes(), Level::Committed);
+    let (payload, level) = (payload.as_bytes(), ConfirmLevel::Committed);
     let message = Outgoing { to, properties, payload, level, is_durable: true };
     session.publish(&[message], true).unwrap();
     session.outcomes()[0]
@@ -159,7 +159,7 @@ async fn alternates_internal_exchanges_and_those_that_go() {
 
 fn publish_topic(session: &mut Session, topic: &str) -> Result<Published, Refusal> {
     let to = session.destination(Destination::Topic(topic));
-    let (properties, payload, level) = (&Properties::NONE, topic.as_bytes(), Level::Committed);
+    let (properties, payload, level) = (&Properties::NONE, topic.as_bytes(), ConfirmLevel::Committed);
     session
         .publish(&[Outgoing { to, properties, payload, level, is_durable: true }], true)
         .unwrap();

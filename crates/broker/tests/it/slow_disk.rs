@@ -3,11 +3,11 @@
 
 use crate::client::{Client, Event, Lines, texts, until};
 use courant::testing::{Gate, Testing};
-use courant::{Broker, Destination, Level, Options, Subscribed};
+use courant::{Broker, Destination, ConfirmLevel, Options, Subscribed};
 use std::sync::Arc;
 
-const DURABLE: (Level, bool) = (Level::Committed, true);
-const TRANSIENT: (Level, bool) = (Level::Memory, false);
+const DURABLE: (ConfirmLevel, bool) = (ConfirmLevel::Committed, true);
+const TRANSIENT: (ConfirmLevel, bool) = (ConfirmLevel::Memory, false);
 
 /// A broker whose syncs wait while the gate is shut.
 fn gated() -> (Broker, Arc<Gate>) {
@@ -16,7 +16,7 @@ fn gated() -> (Broker, Arc<Gate>) {
     tokio::task::block_in_place(|| courant::testing::gated(options)).unwrap()
 }
 
-async fn put(client: &mut Client, to: Destination<'_>, body: &str, kind: (Level, bool)) {
+async fn put(client: &mut Client, to: Destination<'_>, body: &str, kind: (ConfirmLevel, bool)) {
     let to = client.session.destination(to);
     client.publish(to, &[(body.as_bytes(), kind.0, kind.1)]).await[0].unwrap();
 }

@@ -3,7 +3,7 @@
 use crate::client::{Client, Got, below, seed, until};
 use courant::testing::{Testing, keep_up, replayed_hash};
 use courant::{
-    BindTo, Broker, Destination, Level, Options, Settling, Subscribed, Topology, Verdict,
+    BindTo, Broker, Destination, ConfirmLevel, Options, Settling, Subscribed, Topology, Verdict,
 };
 use courant_storage::sim::{Dice, SimDisk};
 use std::path::Path;
@@ -37,7 +37,7 @@ async fn fill(
     for part in numbers.chunks(256) {
         let payloads: Vec<_> = part.iter().map(|number| format!("{number:0size$}")).collect();
         let batch: Vec<_> =
-            payloads.iter().map(|text| (text.as_bytes(), Level::Committed, true)).collect();
+            payloads.iter().map(|text| (text.as_bytes(), ConfirmLevel::Committed, true)).collect();
         let outcomes = client.publish(to, &batch).await;
         client.committed(outcomes[0].unwrap().after.unwrap()).await.unwrap();
     }
@@ -75,7 +75,7 @@ async fn do_something(client: &mut Client, dice: &mut Dice) {
             let to = if dice.chance(30) { topic } else { queue };
             let bodies: Vec<_> = (0..below(dice, 400)).map(|n| vec![b'x'; n % 300]).collect();
             let batch: Vec<_> =
-                bodies.iter().map(|body| (&body[..], Level::Committed, true)).collect();
+                bodies.iter().map(|body| (&body[..], ConfirmLevel::Committed, true)).collect();
             client.publish(to, &batch).await;
         }
         _ => {

@@ -89,7 +89,7 @@ impl Scene {
         }
         for cancelled in &effects.cancelled {
             let name = self.name_of(cancelled.subscription);
-            self.say(&format!("cancel {name}: {}", cancelled.cause.word()));
+            self.say(&format!("cancel {name}: {}", cancelled.cause.as_str()));
         }
         for seq in &effects.freed {
             self.say(&format!("free {}", shown_seq(*seq)));
@@ -316,7 +316,7 @@ fn shown(record: &Record<'_>) -> String {
                 .iter()
                 .map(|(first, last)| format!("{}..={}", shown_seq(*first), shown_seq(*last)))
                 .collect();
-            format!("Settled {} {}: {}", queue.0, cause.word(), ranges.join(" "))
+            format!("Settled {} {}: {}", queue.0, cause.as_str(), ranges.join(" "))
         }
         Record::Returned { queue, cause, messages, .. } => {
             let attempts: Vec<String> = messages
@@ -325,7 +325,7 @@ fn shown(record: &Record<'_>) -> String {
                     format!("{} after {deliveries}, {failed} failed", shown_seq(*seq))
                 })
                 .collect();
-            let cause = cause.map_or("", ReturnCause::word);
+            let cause = cause.map_or("", ReturnCause::as_str);
             format!("Returned {} {cause}: {}", queue.0, attempts.join(" "))
         }
         other => format!("{other:?}"),

@@ -74,7 +74,7 @@ impl Bench {
             self.engine.apply(&record, &mut self.effects);
         }
         while self.engine.dispatch(0, &mut self.effects) {}
-        while self.engine.shed(0, &mut self.effects) {}
+        while self.engine.drop_overflow(0, &mut self.effects) {}
     }
 
     fn send(&mut self, name: &str, size: u32) -> Result<u64, NoRoom> {
@@ -362,12 +362,12 @@ fn a_queue_that_a_snapshot_finds_too_long_drops_its_oldest() {
     assert_eq!(engine.counts(queue).unwrap().ready, 5);
     let mut effects = Effects::default();
     engine.apply(&engine.opening(), &mut effects);
-    while engine.shed(0, &mut effects) {}
+    while engine.drop_overflow(0, &mut effects) {}
     if let [page] = effects.wanted[..] {
         let mut bytes = Vec::new();
         bench.engine.snapshot(&mut { page }).pages[0].encode(&mut bytes);
         engine.install_page(page, &bytes, &mut effects).unwrap();
-        while engine.shed(0, &mut effects) {}
+        while engine.drop_overflow(0, &mut effects) {}
     }
     assert_eq!(engine.counts(queue).unwrap().ready, 2);
 }
@@ -387,7 +387,7 @@ fn drop_oldest_drops_nothing_while_overdue_messages_make_room() {
             Record::Published { seq, size: 1, conditions, exchange, targets, origin: None };
         bench.engine.apply(&record, &mut bench.effects);
     }
-    while bench.engine.shed(20, &mut bench.effects) {}
+    while bench.engine.drop_overflow(20, &mut bench.effects) {}
     assert_eq!(bench.ready(queue), 2);
     let causes: Vec<_> = bench.write().into_iter().map(|(cause, _)| cause).collect();
     assert_eq!(causes, [Some(Cause::Expired)]);

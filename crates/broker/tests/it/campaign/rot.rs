@@ -4,7 +4,7 @@
 use super::{Failure, Run, ensure};
 use crate::client::{Client, Event, below};
 use courant::testing::Defect;
-use courant::{Broker, Level, Subscribed};
+use courant::{Broker, ConfirmLevel, Subscribed};
 use courant_storage::sim::{Dice, SimDisk};
 use std::collections::BTreeMap;
 
@@ -67,7 +67,7 @@ async fn fill(
     let to = client.session.destination(courant::Destination::Queue("q"));
     for _ in 0..=below(dice, 12) {
         let body = format!("{} ", bodies.len()).repeat(below(dice, 200) + 1).into_bytes();
-        let published = client.publish(to, &[(&body, Level::Committed, true)]).await[0];
+        let published = client.publish(to, &[(&body, ConfirmLevel::Committed, true)]).await[0];
         let published = published.map_err(|refusal| refusal.to_string())?;
         let (Some(id), Some(ticket)) = (published.id, published.after) else {
             return Err(format!("{published:?}"));

@@ -4,7 +4,7 @@ use super::oracle::{Ack, Sent};
 use super::{DURABLE, Run, TRANSIENT, ensure, in_time};
 use crate::client::{Client, Event, Got, below};
 use courant::{
-    Broker, Destination, Level, MessageId, Refusal, Settling, SubscribeOptions, Subscribed, Tag,
+    Broker, Destination, ConfirmLevel, MessageId, Refusal, Settling, SubscribeOptions, Subscribed, Tag,
     Verdict,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,7 +115,7 @@ impl Run {
         let batch: Vec<_> = (0..=below(&mut self.dice, 4)).map(|_| self.body(worker)).collect();
         let messages: Vec<_> = batch
             .iter()
-            .map(|(body, is_durable)| (&body[..], Level::Committed, *is_durable))
+            .map(|(body, is_durable)| (&body[..], ConfirmLevel::Committed, *is_durable))
             .collect();
         let id = worker.client.session.destination(to[which]);
         let outcomes = in_time("room", worker.client.publish(id, &messages)).await?;

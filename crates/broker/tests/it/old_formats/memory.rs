@@ -56,7 +56,7 @@ pub(crate) async fn write(broker: &Broker, when: &str) {
             to,
             properties: &properties,
             payload: b"",
-            level: courant::Level::Committed,
+            level: courant::ConfirmLevel::Committed,
             is_durable: true,
         };
         while client.session.publish(&[message], true).is_err() {

@@ -10,7 +10,7 @@ use crate::client::{Client, Got, texts, until};
 use courant::inspect::Inspection;
 use courant::testing::{Testing, keep_up, record_kinds};
 use courant::{
-    AdminRequest, BindTo, Broker, Destination, ExchangeKind, ExchangeOptions, Handle, Level,
+    AdminRequest, BindTo, Broker, Destination, ExchangeKind, ExchangeOptions, Handle, ConfirmLevel,
     OpenError, Options, Policy, PolicyValue, Properties, QueueOptions, QueuePolicies, Selector,
     Settling, Subscribed, Topology, Verdict,
 };
@@ -142,7 +142,7 @@ async fn everything(broker: &Broker) {
         client.send("q", body.as_bytes()).await;
     }
     let topic = client.session.destination(Destination::Topic("t"));
-    client.publish(topic, &[(b"topical", Level::Committed, true)]).await[0].unwrap();
+    client.publish(topic, &[(b"topical", ConfirmLevel::Committed, true)]).await[0].unwrap();
     client.subscribe(Subscribed::Queue("q"), 1, 2).await;
     let got = client.take(2).await;
     // Nothing is handed over again, which would count.
@@ -217,7 +217,7 @@ async fn queues(broker: &Broker) {
         until("it is there", || client.session.inspect("dying").unwrap().ready == 1).await;
         let got = claim(&mut client, "dying", None).await;
         let said = [(Selector::One(got.handle), verdict, "no such customer")];
-        client.session.settle_saying(&said, &mut Vec::new());
+        client.session.settle_with_reason(&said, &mut Vec::new());
         client.sync_settles().await.unwrap();
     }
     until("it is moved", || {

@@ -4,7 +4,7 @@
 use crate::client::{Client, texts};
 use courant::{
     BindTo, Broker, Destination, DestinationId, ExchangeKind, ExchangeOptions, Header,
-    HeaderFilter, HeaderMode, Level, Outgoing, Overflow, Properties, QueueOptions, Subscribed,
+    HeaderFilter, HeaderMode, ConfirmLevel, Outgoing, Overflow, Properties, QueueOptions, Subscribed,
     Topology, Value, Verdict,
 };
 
@@ -58,7 +58,7 @@ pub(crate) async fn publish(
     bodies: &[&[u8]],
 ) -> u32 {
     let message =
-        |payload| Outgoing { to, properties, payload, level: Level::Committed, is_durable: true };
+        |payload| Outgoing { to, properties, payload, level: ConfirmLevel::Committed, is_durable: true };
     let batch: Vec<_> = bodies.iter().copied().map(message).collect();
     client.session.publish(&batch, true).unwrap();
     let last = client.session.outcomes().last().unwrap().unwrap();

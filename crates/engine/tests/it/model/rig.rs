@@ -83,7 +83,7 @@ impl Rig {
             Op::Detach { session, mixed } => self.detach(session, mixed),
             Op::Dispatch => {
                 while self.dispatch() {}
-                self.shed();
+                self.drop_overflow();
             }
             Op::Look { session, name, variant } => self.look(session, name, variant),
             Op::Listen { session, exchange, key } => self.listen(session, exchange, key),
@@ -384,7 +384,7 @@ impl Rig {
                 Fact::Returned { queue, cause, time_ms, messages, .. } => {
                     let cause = cause.expect("it is said");
                     assert!(*time_ms <= self.now_ms);
-                    self.count(cause.word(), messages.len() as u64);
+                    self.count(cause.as_str(), messages.len() as u64);
                     returned.extend(messages.iter().map(|back| (*queue, cause, *back)));
                 }
                 Fact::WorkerEnded { id } => self.note_ended(*id),
@@ -428,7 +428,7 @@ impl Rig {
         }
         left.retain(|_, count| *count > 0);
         for (cause, count) in &left {
-            *self.seen.entry(cause.word()).or_default() += count;
+            *self.seen.entry(cause.as_str()).or_default() += count;
         }
         assert_eq!(left, expected.left, "messages that left unhandled");
         assert_eq!(cancelled, expected.cancelled, "subscriptions cancelled");

@@ -165,10 +165,10 @@ impl Rig {
     }
 
     /// Queues that hold too many and drop the oldest do so.
-    pub(crate) fn shed(&mut self) {
+    pub(crate) fn drop_overflow(&mut self) {
         let ids = self.oracle.queues.keys();
         let absent: BTreeSet<_> = ids.copied().filter(|id| self.shelf.has_absent(*id)).collect();
-        while self.engine.shed(self.now_ms, &mut self.effects) || self.bring_at_once() {}
+        while self.engine.drop_overflow(self.now_ms, &mut self.effects) || self.bring_at_once() {}
         let looks = |queue: &&Queue| queue.has_arrivals || absent.contains(&queue.id);
         let all: Vec<_> = self.oracle.queues.values().filter(looks).map(|q| q.id).collect();
         for id in all {
