@@ -1,6 +1,6 @@
 //! The real binary from outside: what its tests and campaigns need, and nothing of its insides.
 //!
-//! Only `courant_wire` is shared with it; [`outages`] tests the client library, too. Every wait has
+//! Only `courant_wire` is shared with it; [`scenario::outages`] tests the client library, too. Every wait has
 //! a deadline, every random choice comes from a seed that is printed, and a missing binary is an
 //! error.
 //!
@@ -10,10 +10,7 @@
 //! prove what they are, [`oracle`] judges what came out, [`counts`] are its numbers, and
 //! [`campaign`] kills a broker under load again and again and asks the oracle.
 
-pub mod abuse;
 pub mod amqp;
-pub mod backlog;
-pub mod backup;
 pub mod binary;
 pub mod broker;
 pub mod browser;
@@ -24,18 +21,14 @@ pub mod client;
 pub mod counts;
 pub mod curl;
 pub mod figures;
-pub mod fulldisk;
 pub mod markdown;
-pub mod memory_group;
 pub mod mqtt;
 pub mod oracle;
-pub mod outages;
 pub mod progress;
 pub mod random;
-pub mod scale;
+pub mod scenario;
 pub mod server;
 pub mod stamp;
 pub mod traffic;
 pub mod transcript;
-pub mod volume;
 pub mod watch;

@@ -10,9 +10,10 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Parser;
+use courant_e2e::campaign;
 use courant_e2e::figures::Figures;
 use courant_e2e::progress::bar;
-use courant_e2e::{abuse, backlog, backup, campaign, fulldisk, outages, scale, volume};
+use courant_e2e::scenario::{abuse, backlog, backup, fulldisk, outages, scale, volume};
 
 #[derive(Parser)]
 enum Campaign {

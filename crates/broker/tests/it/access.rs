@@ -4,10 +4,10 @@
 use crate::client;
 use crate::client::{Client, Event, Lines};
 use courant::{
-    Access, AccessError, AccessOptions, BindTo, Broker, Cause, Credentials, Destination,
-    ExchangeKind, ExchangeOptions, ConfirmLevel, Operation, Options, Principal, QueueOptions, Refusal,
-    RoleOptions, Selector, Settling, SubscribeOptions, Subscribed, Topology, UserOptions, Verdict,
-    access,
+    Access, AccessError, AccessOptions, BindTo, Broker, Cause, ConfirmLevel, Credentials,
+    Destination, ExchangeKind, ExchangeOptions, Operation, Options, Principal, QueueOptions,
+    Refusal, RoleOptions, Selector, Settling, SubscribeOptions, Subscribed, Topology, UserOptions,
+    Verdict, access,
 };
 use std::net::IpAddr;
 use std::sync::Arc;

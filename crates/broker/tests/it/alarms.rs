@@ -3,7 +3,8 @@
 
 use crate::client::{Client, Event, PATIENCE, until};
 use courant::{
-    Alarm, Broker, Destination, ConfirmLevel, Limits, Options, Principal, Refusal, Subscribed, Topology,
+    Alarm, Broker, ConfirmLevel, Destination, Limits, Options, Principal, Refusal, Subscribed,
+    Topology,
 };
 use courant_storage::sim::SimDisk;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ fn marks(memory_max_bytes: u64, disk_free_min_bytes: u64) -> Limits {
 /// What a publisher says of each message.
 async fn tries(client: &mut Client, queue: &str, bytes: usize, is_durable: bool) -> Outcome {
     let to = client.session.destination(Destination::Queue(queue));
-    let outcomes = client.publish(to, &[(&vec![b'x'; bytes], ConfirmLevel::Committed, is_durable)]).await;
+    let outcomes =
+        client.publish(to, &[(&vec![b'x'; bytes], ConfirmLevel::Committed, is_durable)]).await;
     match outcomes[0] {
         Ok(published) => {
             if let Some(ticket) = published.after {

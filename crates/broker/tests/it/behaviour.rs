@@ -3,7 +3,7 @@
 
 use crate::client::{Client, Event, Lines, Upkeep, below, seed, texts, until};
 use courant::{
-    Broker, Cause, Destination, ConfirmLevel, Options, Outgoing, Properties, Refusal, Settling,
+    Broker, Cause, ConfirmLevel, Destination, Options, Outgoing, Properties, Refusal, Settling,
     SubscribeOptions, Subscribed, Topology, Verdict,
 };
 use courant_storage::sim::{Dice, SimDisk};

@@ -3,7 +3,7 @@
 use crate::client::{Client, below};
 use courant::inspect::{Fault, Inspection, Outcome, RecordSeen, Report};
 use courant::testing::{Testing, keep_up};
-use courant::{Broker, Destination, ConfirmLevel, OpenError, Options, Subscribed};
+use courant::{Broker, ConfirmLevel, Destination, OpenError, Options, Subscribed};
 use courant_storage::limits::FRAME_HEADER_BYTES;
 use courant_storage::sim::{Dice, SimDisk};
 use std::collections::BTreeMap;

@@ -2,9 +2,9 @@
 //! is open: what a door is, without a protocol and a socket.
 
 use courant::{
-    Alarm, Broker, Cause, Confirm, DestinationId, Flush, Handle, ConfirmLevel, LiveFormat, LiveMessage,
-    Message, MessageId, Outgoing, Outlet, Principal, Properties, Published, Refusal, Selector,
-    Session, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
+    Alarm, Broker, Cause, Confirm, ConfirmLevel, DestinationId, Flush, Handle, LiveFormat,
+    LiveMessage, Message, MessageId, Outgoing, Outlet, Principal, Properties, Published, Refusal,
+    Selector, Session, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
 };
 use courant_storage::sim::Dice;
 use courant_storage::suite::{seed_from_environment, soak_seed};
@@ -274,7 +274,8 @@ impl Client {
     /// Publishes one durable message and waits until it is committed.
     pub(crate) async fn send(&mut self, queue: &str, payload: &[u8]) -> Confirm {
         let to = self.session.destination(courant::Destination::Queue(queue));
-        let published = self.publish(to, &[(payload, ConfirmLevel::Committed, true)]).await[0].unwrap();
+        let published =
+            self.publish(to, &[(payload, ConfirmLevel::Committed, true)]).await[0].unwrap();
         if let Some(ticket) = published.after {
             self.committed(ticket).await.unwrap();
         }

@@ -1,6 +1,8 @@
 //! The example, run as a test, and a program that begins again on the same folder.
 
-use courant::{Broker, Destination, ConfirmLevel, Options, QueueOptions, SubscribeOptions, Subscribed};
+use courant::{
+    Broker, ConfirmLevel, Destination, Options, QueueOptions, SubscribeOptions, Subscribed,
+};
 
 #[path = "../../examples/embedded.rs"]
 #[expect(dead_code, reason = "its `main` is not called here")]

@@ -3,8 +3,8 @@
 
 use crate::client::{Client, until};
 use courant::{
-    BindTo, Broker, Destination, ConfirmLevel, Options, QueueOptions, Refusal, Settling, SubscribeOptions,
-    Subscribed, Topology,
+    BindTo, Broker, ConfirmLevel, Destination, Options, QueueOptions, Refusal, Settling,
+    SubscribeOptions, Subscribed, Topology,
 };
 use courant_storage::sim::SimDisk;
 

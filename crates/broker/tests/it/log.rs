@@ -4,8 +4,8 @@ use crate::client;
 use crate::client::{Client, Event, texts, until};
 use courant::testing::{Gate, Testing};
 use courant::{
-    BindTo, Broker, Destination, ConfirmLevel, OpenError, Options, QueueOptions, Refusal, Subscribed,
-    Topology, Verdict,
+    BindTo, Broker, ConfirmLevel, Destination, OpenError, Options, QueueOptions, Refusal,
+    Subscribed, Topology, Verdict,
 };
 use courant_storage::sim::{Fault, SimDisk};
 use std::sync::Arc;
@@ -164,7 +164,8 @@ async fn a_failed_sync_ends_all_confirms() {
     waiting.send("q", b"safe").await;
     let to = waiting.session.destination(Destination::Queue("q"));
     disk.fail_at(1, Fault::FailedSync);
-    let published = waiting.publish(to, &[(b"lost", ConfirmLevel::Committed, true)]).await[0].unwrap();
+    let published =
+        waiting.publish(to, &[(b"lost", ConfirmLevel::Committed, true)]).await[0].unwrap();
     let ticket = published.after.unwrap();
     assert_eq!(waiting.committed(ticket).await, Err(Refusal::LogPoisoned));
     assert!(waiting.line.committed() < ticket, "a failed sync was confirmed");

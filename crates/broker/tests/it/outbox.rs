@@ -5,7 +5,7 @@ use crate::client::{Client, Event, Line, Lines, PATIENCE, until};
 use courant::limits::{OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
 use courant::testing::Testing;
 use courant::{
-    Broker, Cause, Destination, ConfirmLevel, Options, Outgoing, Properties, Refusal, Settling,
+    Broker, Cause, ConfirmLevel, Destination, Options, Outgoing, Properties, Refusal, Settling,
     SubscribeOptions, Subscribed, Topology,
 };
 use courant_storage::sim::SimDisk;
@@ -297,7 +297,8 @@ async fn lagging(broker: &Broker) -> (Client, Client, usize) {
 fn has_room(publisher: &mut Client) -> bool {
     let to = publisher.session.destination(Destination::Topic("t"));
     let (properties, payload) = (&Properties::NONE, &[b'x'; 16 * KIB - 1][..]);
-    let message = Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable: false };
+    let message =
+        Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable: false };
     publisher.session.publish(&[message], false).is_ok()
 }
 

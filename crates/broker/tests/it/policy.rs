@@ -3,8 +3,8 @@
 
 use crate::client::{Client, Event, texts, until};
 use courant::{
-    Broker, Cause, Destination, ConfirmLevel, Options, Outgoing, Overflow, Properties, QueueOptions,
-    Refusal, Backpressure, Settling, SubscribeOptions, Subscribed, Topology, Verdict,
+    Backpressure, Broker, Cause, ConfirmLevel, Destination, Options, Outgoing, Overflow,
+    Properties, QueueOptions, Refusal, Settling, SubscribeOptions, Subscribed, Topology, Verdict,
 };
 use courant_storage::sim::SimDisk;
 
@@ -22,7 +22,11 @@ async fn declare(client: &mut Client, name: &str, options: QueueOptions) {
 }
 
 /// Publishes one message; says whether it was refused or has to wait.
-async fn send(client: &mut Client, queue: &str, text: &str) -> Result<Result<(), Refusal>, Backpressure> {
+async fn send(
+    client: &mut Client,
+    queue: &str,
+    text: &str,
+) -> Result<Result<(), Refusal>, Backpressure> {
     let to = client.session.destination(Destination::Queue(queue));
     let (properties, level) = (&Properties::default(), ConfirmLevel::Committed);
     let message = Outgoing { to, properties, payload: text.as_bytes(), level, is_durable: true };

@@ -4,8 +4,8 @@
 use crate::client;
 use crate::client::{Client, Event, texts};
 use courant::{
-    ALL_TOPICS, BindTo, Broker, Destination, ExchangeKind, ExchangeOptions, Grant, Header,
-    HeaderFilter, HeaderMode, ConfirmLevel, LiveFormat, LiveMessage, Operation, Operations, Options,
+    ALL_TOPICS, BindTo, Broker, ConfirmLevel, Destination, ExchangeKind, ExchangeOptions, Grant,
+    Header, HeaderFilter, HeaderMode, LiveFormat, LiveMessage, Operation, Operations, Options,
     Outgoing, Pattern, Principal, Properties, Published, Refusal, Session, SubscribeOptions,
     Subscribed, Topology, Value,
 };
@@ -159,7 +159,8 @@ async fn alternates_internal_exchanges_and_those_that_go() {
 
 fn publish_topic(session: &mut Session, topic: &str) -> Result<Published, Refusal> {
     let to = session.destination(Destination::Topic(topic));
-    let (properties, payload, level) = (&Properties::NONE, topic.as_bytes(), ConfirmLevel::Committed);
+    let (properties, payload, level) =
+        (&Properties::NONE, topic.as_bytes(), ConfirmLevel::Committed);
     session
         .publish(&[Outgoing { to, properties, payload, level, is_durable: true }], true)
         .unwrap();

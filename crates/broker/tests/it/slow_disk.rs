@@ -3,7 +3,7 @@
 
 use crate::client::{Client, Event, Lines, texts, until};
 use courant::testing::{Gate, Testing};
-use courant::{Broker, Destination, ConfirmLevel, Options, Subscribed};
+use courant::{Broker, ConfirmLevel, Destination, Options, Subscribed};
 use std::sync::Arc;
 
 const DURABLE: (ConfirmLevel, bool) = (ConfirmLevel::Committed, true);

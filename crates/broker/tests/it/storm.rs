@@ -4,7 +4,7 @@
 
 use crate::client::{Client, Event, PATIENCE, Upkeep, below, seed, until};
 use courant::testing::Testing;
-use courant::{Broker, Destination, ConfirmLevel, Options, Subscribed, Verdict};
+use courant::{Broker, ConfirmLevel, Destination, Options, Subscribed, Verdict};
 use courant_storage::sim::{Dice, SimDisk};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,8 +30,10 @@ async fn publish(broker: Broker, publisher: usize, seed: u64) {
                 format!("{publisher} {number} {:padding$}", "").into_bytes()
             })
             .collect();
-        let batch: Vec<_> =
-            bodies.iter().map(|body| (&body[..], ConfirmLevel::Committed, dice.chance(70))).collect();
+        let batch: Vec<_> = bodies
+            .iter()
+            .map(|body| (&body[..], ConfirmLevel::Committed, dice.chance(70)))
+            .collect();
         let outcomes = client.publish(to, &batch).await;
         number += count;
         if dice.chance(30)

@@ -3,7 +3,7 @@
 use crate::client::{Client, Got, below, seed, until};
 use courant::testing::{Testing, keep_up, replayed_hash};
 use courant::{
-    BindTo, Broker, Destination, ConfirmLevel, Options, Settling, Subscribed, Topology, Verdict,
+    BindTo, Broker, ConfirmLevel, Destination, Options, Settling, Subscribed, Topology, Verdict,
 };
 use courant_storage::sim::{Dice, SimDisk};
 use std::path::Path;

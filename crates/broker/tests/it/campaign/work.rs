@@ -4,8 +4,8 @@ use super::oracle::{Ack, Sent};
 use super::{DURABLE, Run, TRANSIENT, ensure, in_time};
 use crate::client::{Client, Event, Got, below};
 use courant::{
-    Broker, Destination, ConfirmLevel, MessageId, Refusal, Settling, SubscribeOptions, Subscribed, Tag,
-    Verdict,
+    Broker, ConfirmLevel, Destination, MessageId, Refusal, Settling, SubscribeOptions, Subscribed,
+    Tag, Verdict,
 };
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,7 +10,7 @@ use crate::client::{Client, Got, texts, until};
 use courant::inspect::Inspection;
 use courant::testing::{Testing, keep_up, record_kinds};
 use courant::{
-    AdminRequest, BindTo, Broker, Destination, ExchangeKind, ExchangeOptions, Handle, ConfirmLevel,
+    AdminRequest, BindTo, Broker, ConfirmLevel, Destination, ExchangeKind, ExchangeOptions, Handle,
     OpenError, Options, Policy, PolicyValue, Properties, QueueOptions, QueuePolicies, Selector,
     Settling, Subscribed, Topology, Verdict,
 };

@@ -3,8 +3,8 @@
 
 use crate::client::{Client, texts};
 use courant::{
-    BindTo, Broker, Destination, DestinationId, ExchangeKind, ExchangeOptions, Header,
-    HeaderFilter, HeaderMode, ConfirmLevel, Outgoing, Overflow, Properties, QueueOptions, Subscribed,
+    BindTo, Broker, ConfirmLevel, Destination, DestinationId, ExchangeKind, ExchangeOptions,
+    Header, HeaderFilter, HeaderMode, Outgoing, Overflow, Properties, QueueOptions, Subscribed,
     Topology, Value, Verdict,
 };
 
@@ -57,8 +57,13 @@ pub(crate) async fn publish(
     properties: &Properties<'_>,
     bodies: &[&[u8]],
 ) -> u32 {
-    let message =
-        |payload| Outgoing { to, properties, payload, level: ConfirmLevel::Committed, is_durable: true };
+    let message = |payload| Outgoing {
+        to,
+        properties,
+        payload,
+        level: ConfirmLevel::Committed,
+        is_durable: true,
+    };
     let batch: Vec<_> = bodies.iter().copied().map(message).collect();
     client.session.publish(&batch, true).unwrap();
     let last = client.session.outcomes().last().unwrap().unwrap();

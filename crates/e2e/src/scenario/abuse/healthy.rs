@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{HEALTHY, HEALTHY_LIVE};
 use crate::client::{Client, Message};
+use crate::scenario::abuse::{HEALTHY, HEALTHY_LIVE};
 use crate::traffic::{Consumer, Publisher, number_of};
 
 const PAUSE: Duration = Duration::from_millis(4);

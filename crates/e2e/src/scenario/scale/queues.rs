@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use indicatif::ProgressBar;
 
-use super::{Cost, Plan, growth, measure, share_out};
 use crate::figures::Figures;
+use crate::scenario::scale::{Cost, Plan, growth, measure, share_out};
 use crate::server::{Launch, Server};
 use crate::watch::memory;
 

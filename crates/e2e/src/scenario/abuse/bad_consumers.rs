@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::Result;
 
-use super::{BACKLOG, FLOOD};
 use crate::client::{Client, ClientError};
+use crate::scenario::abuse::{BACKLOG, FLOOD};
 
 /// Messages that one who never acks may have open.
 const CREDIT: u32 = 100;

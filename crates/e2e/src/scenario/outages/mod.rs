@@ -34,10 +34,10 @@ use tokio::task::JoinHandle;
 
 use crate::figures::Figures;
 use crate::random::Random;
+use crate::scenario::outages::oracle::Oracle;
+use crate::scenario::outages::proxy::{Proxy, ProxyFault};
 use crate::server::{Launch, Server};
 use crate::watch::{Watch, wait_until};
-use oracle::Oracle;
-use proxy::{Proxy, ProxyFault};
 
 const TOPIC: &str = "numbers";
 const QUEUE: &str = "work";

@@ -9,9 +9,9 @@ use anyhow::{Context, Result};
 use courant_client::{Client, Destination, PublisherOptions, WindowSize};
 use tokio::task::JoinHandle;
 
-use super::oracle::Number;
-use super::{Plan, QUEUE, TOPIC};
 use crate::random::Random;
+use crate::scenario::outages::oracle::Number;
+use crate::scenario::outages::{Plan, QUEUE, TOPIC};
 use crate::traffic::{BODY_BYTES_MIN, append_body};
 
 /// Messages that may be unconfirmed, for each destination. So many may be there twice after a

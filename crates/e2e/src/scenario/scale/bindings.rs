@@ -9,9 +9,9 @@ use std::path::Path;
 use anyhow::Result;
 use indicatif::ProgressBar;
 
-use super::{AT_ONCE, Cost, Plan, measure, share_out};
 use crate::client::Client;
 use crate::figures::Figures;
+use crate::scenario::scale::{AT_ONCE, Cost, Plan, measure, share_out};
 use crate::server::{Launch, Server};
 
 /// What a message through all bindings costs, as a multiple of one through one.
@@ -87,5 +87,5 @@ fn publish(server: &Server, exchange: &str, keys: usize, messages: usize) -> Res
             format!("PUB exchange:{exchange} key:wanted.{key}.here durable:no 4\nbody\n")
         })
         .collect();
-    measure(server, || super::call_all(&mut client, &commands))
+    measure(server, || crate::scenario::scale::call_all(&mut client, &commands))
 }

@@ -26,12 +26,12 @@ use indicatif::ProgressBar;
 
 use crate::client::{Client, field};
 use crate::figures::Figures;
-use crate::memory_group::{self, MemoryGroup};
+use crate::scenario::abuse::bad_consumers::BadConsumers;
+use crate::scenario::abuse::healthy::{Latencies, Way};
+use crate::scenario::memory_group::{self, MemoryGroup};
 use crate::server::{Launch, Server};
 use crate::traffic::{Consumer, Publisher, number_of};
 use crate::watch::Watch;
-use bad_consumers::BadConsumers;
-use healthy::{Latencies, Way};
 
 const BACKLOG: &str = "queue:backlog";
 const FLOOD: &str = "topic:flood";

@@ -9,9 +9,9 @@ use courant_client::{
 };
 use tokio::task::JoinHandle;
 
-use super::oracle::{Arrival, Number, Oracle};
-use super::{Connected, QUEUE, TOPIC};
 use crate::random::Random;
+use crate::scenario::outages::oracle::{Arrival, Number, Oracle};
+use crate::scenario::outages::{Connected, QUEUE, TOPIC};
 use crate::traffic::number_of;
 
 const CREDIT: u32 = 200;

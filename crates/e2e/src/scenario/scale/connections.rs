@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use indicatif::ProgressBar;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::Plan;
 use crate::client::ANSWER_WITHIN;
 use crate::figures::Figures;
+use crate::scenario::scale::Plan;
 use crate::server::Launch;
 use crate::watch::memory;
 

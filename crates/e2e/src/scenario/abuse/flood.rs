@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail};
 
-use super::FLOOD;
+use crate::scenario::abuse::FLOOD;
 use crate::traffic::{Consumer, Publisher};
 
 const BODY_BYTES: usize = 256;

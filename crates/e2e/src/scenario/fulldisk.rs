@@ -14,9 +14,9 @@ use indicatif::ProgressBar;
 use crate::client::{Client, ClientError, Refused};
 use crate::figures::Figures;
 use crate::random::Random;
+use crate::scenario::volume::{Kind, Volume};
 use crate::server::{Launch, Server};
 use crate::traffic::{Consumer, Publisher, number_of};
-use crate::volume::{Kind, Volume};
 use crate::watch::wait_until;
 
 const QUEUE: &str = "queue:full";

@@ -22,10 +22,10 @@ use courant_wire::Limits;
 use courant_wire::text::{DecodedReply, Reply, decode_reply};
 use indicatif::ProgressBar;
 
-use super::connections::raise_descriptors;
-use super::{Plan, call_all, measure, share_out};
 use crate::client::{ANSWER_WITHIN, Client, ClientError};
 use crate::figures::Figures;
+use crate::scenario::scale::connections::raise_descriptors;
+use crate::scenario::scale::{Plan, call_all, measure, share_out};
 use crate::server::{Launch, Server};
 use crate::traffic::Consumer;
 

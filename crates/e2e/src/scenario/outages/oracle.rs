@@ -9,8 +9,8 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::publisher::WINDOW;
 use crate::figures::Figures;
+use crate::scenario::outages::publisher::WINDOW;
 
 /// Faults that are told.
 const TOLD_MAX: usize = 10;

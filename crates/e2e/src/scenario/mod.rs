@@ -1,0 +1,10 @@
+//! Long-running scenarios that `cargo xtask soak` runs, and the machine setup that they need.
+
+pub mod abuse;
+pub mod backlog;
+pub mod backup;
+pub mod fulldisk;
+pub mod memory_group;
+pub mod outages;
+pub mod scale;
+pub mod volume;
