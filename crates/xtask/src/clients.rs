@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::packages;
 use crate::process::{self, Outcome};
 use crate::tools::once;
 
@@ -48,7 +49,8 @@ impl Drop for Broker {
 }
 
 pub(crate) fn check(root: &Path) -> Result<Outcome> {
-    let binary = process::shipped_binary(root)?;
+    packages::install()?;
+    let binary = process::dev_binary(root)?;
     let (clients, target) = (root.join("tests/clients"), root.join("target/clients"));
     let place = Place { clients, target, binary };
     place.install()?;

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
 use crate::process::{self, Outcome};
-use crate::workspace;
+use crate::{packages, workspace};
 
 const FILE: &str = "crates/bench/counts.toml";
 const TOLERANCE: f64 = 0.05;
@@ -168,16 +168,17 @@ fn render(arch: &str, counts: &Counts) -> String {
 }
 
 fn measure_all(root: &Path) -> Result<BTreeMap<String, f64>> {
-    ensure!(
-        process::is_installed("valgrind"),
-        "valgrind is missing: `cargo xtask test` installs it, or apt-get install valgrind"
-    );
+    packages::install_these(&[("valgrind", "valgrind", "counts instructions")])?;
     let program = program(root)?;
     let listed = process::output(Command::new(&program).arg("--list"))?;
     let mut measured = BTreeMap::new();
     for path in listed.lines().filter_map(|line| line.split_whitespace().next()) {
-        let once = instructions(&program, path, MESSAGES)?;
-        let twice = instructions(&program, path, 2 * MESSAGES)?;
+        let (once, twice) = std::thread::scope(|scope| {
+            let once = scope.spawn(|| instructions(&program, path, MESSAGES));
+            let twice = instructions(&program, path, 2 * MESSAGES);
+            (once.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), twice)
+        });
+        let (once, twice) = (once?, twice?);
         let difference = twice.checked_sub(once);
         let difference =
             difference.with_context(|| format!("{path}: more messages took fewer instructions"))?;
@@ -190,7 +191,7 @@ fn measure_all(root: &Path) -> Result<BTreeMap<String, f64>> {
 }
 
 fn program(root: &Path) -> Result<PathBuf> {
-    process::release_binary(root, "counts").context(
+    process::release_binary(root, "courant-bench", "counts").context(
         "the program that runs the hot paths (package courant-bench, binary `counts`) is not there",
     )
 }

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::packages;
 use crate::process::{self, Outcome};
 
 /// What `node build.js` writes, and `cargo build` takes in.
@@ -16,6 +17,7 @@ const BUILT: &[&str] = &["index.html", "app.js", "app.css", "icon.svg"];
 const PACKAGES: &str = "package-lock.json";
 
 pub(crate) fn check(root: &Path) -> Result<Outcome> {
+    packages::install()?;
     let work = copy(root)?;
     let npm = |arguments: &[&str]| {
         let mut command = Command::new("npm");
@@ -37,7 +39,7 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
             committed.display()
         );
     }
-    let binary = process::shipped_binary(root)?;
+    let binary = process::dev_binary(root)?;
     process::run(npm(&["run", "--silent", "test"]).env("COURANT_BIN", binary))?;
     Ok(Outcome::Passed)
 }

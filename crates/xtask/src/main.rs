@@ -1,9 +1,7 @@
-//! The project's own tool: one command that checks (`ci`, read-only) and one that writes (`fix`).
-//!
-//! Everything else is a part of those two that can be run alone. Nothing here is shipped.
+//! The project's checks and chores. `CONTRIBUTING.md` explains when to use which. Not shipped.
 
 mod campaigns;
-mod ci;
+mod checks;
 mod clients;
 mod containers;
 mod counts;
@@ -19,7 +17,7 @@ mod process;
 mod rivals;
 mod side_build;
 mod source;
-mod test_programs;
+mod steps;
 mod tidy;
 mod tools;
 mod workspace;
@@ -29,6 +27,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use process::Outcome;
+use steps::Selection;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Checks and chores of the Courant workspace")]
@@ -39,16 +38,14 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Check everything; changes no file of the tree
-    Ci(ci::CiOptions),
-    /// Write what can be written: format, and what clippy can repair
+    /// Check formatting, STYLE.md, shell scripts, dependencies and Rust lints
+    Lint(Selection),
+    /// Run the checks that need tools besides Rust, and install those tools
+    External(Selection),
+    /// Run the slow checks against the release build: campaigns, fuzzing, packages, containers
+    Soak(Selection),
+    /// Apply clippy's fixes, regenerate the generated pages, and format the code
     Fix,
-    /// Install what the tests need, build the binary, run all tests
-    Test {
-        /// Handed to `cargo test`, such as `-p courant-storage` or a test's name
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
     /// Check the house rules (STYLE.md)
     Tidy,
     /// Count the code lines of the shipped crates, without blank lines, comments and tests
@@ -75,9 +72,10 @@ enum Command {
 
 fn main() -> ExitCode {
     let result = match Arguments::parse().command {
-        Command::Ci(options) => ci::check(&options),
-        Command::Fix => ci::fix(),
-        Command::Test { arguments } => ci::test(&arguments).map(drop),
+        Command::Lint(selection) => steps::run(checks::lint::STEPS, &selection),
+        Command::External(selection) => steps::run(checks::external::STEPS, &selection),
+        Command::Soak(selection) => steps::run(checks::soak::STEPS, &selection),
+        Command::Fix => checks::lint::fix(),
         Command::Tidy => tidy::run(),
         Command::Lines { folder } => {
             folder.map_or_else(workspace::root, Ok).and_then(|root| tidy::count(&root))

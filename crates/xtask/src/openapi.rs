@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
+use crate::packages;
 use crate::process::{self, Outcome};
 
 const PACKAGE: &str = "schemathesis==4.32.5";
@@ -28,6 +29,7 @@ impl Drop for Broker {
 }
 
 pub(crate) fn check(root: &Path) -> Result<Outcome> {
+    packages::install()?;
     let environment = root.join("target/schemathesis");
     let program = environment.join("bin/schemathesis");
     if !program.is_file() {
@@ -35,7 +37,7 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
         let mut pip = Command::new(environment.join("bin/pip"));
         process::run(pip.args(["install", "--quiet", PACKAGE]))?;
     }
-    let binary = process::shipped_binary(root)?;
+    let binary = process::dev_binary(root)?;
     let data = environment.join("data");
     let _ = std::fs::remove_dir_all(&data);
     let any = "127.0.0.1:0";

@@ -4,28 +4,27 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::process::{self, Outcome};
+use crate::process;
 
 /// (program, Debian package, what needs it)
 pub(crate) type Package = (&'static str, &'static str, &'static str);
 
 const PACKAGES: &[Package] = &[
-    ("chromium", "chromium", "the pages of the HTTP door are opened in it"),
-    ("curl", "curl", "the HTTP door is used by hand"),
-    ("git", "git", "tidy lists the files of the tree"),
-    ("mosquitto_sub", "mosquitto-clients", "a client of the MQTT door"),
-    ("npm", "npm", "client libraries come from its registry"),
-    ("nc", "netcat-openbsd", "the README's transcript is typed through it"),
-    ("pip3", "python3-pip", "brings the schema of OpenTelemetry"),
-    ("promtool", "prometheus", "judges the metrics"),
-    ("python3", "python3", "a client that shares no code with ours, and a terminal"),
-    ("valgrind", "valgrind", "instruction counts of the hot paths"),
+    ("chromium", "chromium", "opens the dashboard and the API reference"),
+    ("curl", "curl", "calls the HTTP API"),
+    ("git", "git", "lists the files of the tree"),
+    ("ip", "iproute2", "sets up a network namespace"),
+    ("mosquitto_sub", "mosquitto-clients", "is an MQTT client"),
+    ("npm", "npm", "installs client libraries"),
+    ("nc", "netcat-openbsd", "is a client of the text protocol"),
+    ("pip3", "python3-pip", "installs client libraries and the OpenTelemetry schema"),
+    ("promtool", "prometheus", "checks the metrics and alert rules"),
+    ("python3", "python3", "runs independent clients"),
 ];
 
-/// Installs what the tests need.
-pub(crate) fn install() -> Result<Outcome> {
-    install_these(PACKAGES)?;
-    Ok(Outcome::Passed)
+/// Installs the programs that the external checks need.
+pub(crate) fn install() -> Result<()> {
+    install_these(PACKAGES)
 }
 
 /// Installs what is missing through apt-get, as root or through sudo without a question.

@@ -11,8 +11,7 @@ use serde_json::Value;
 
 /// What makes `cargo build` share the build of the tests. With `--examples` dependencies have the
 /// features that development dependencies turn on; without, most of our crates are built twice.
-pub(crate) const AS_THE_TESTS: &[&str] =
-    &["--locked", "--workspace", "--all-features", "--examples"];
+pub(crate) const AS_THE_TESTS: &[&str] = &["--locked", "--workspace", "--examples"];
 
 /// How a step ended, when it did not fail.
 pub(crate) enum Outcome {
@@ -38,6 +37,11 @@ impl Outcome {
             Self::PassedWith(note) => bail!("{note}"),
         }
     }
+}
+
+/// Converts a plain success into an outcome.
+pub(crate) fn passed((): ()) -> Outcome {
+    Outcome::Passed
 }
 
 /// The cargo that runs us, in the folder of the workspace.
@@ -93,11 +97,9 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     String::from_utf8(output.stdout).with_context(|| format!("`{shown}` did not write UTF-8"))
 }
 
-/// Builds a program in the release profile and says where it is. Both packages are named for each,
-/// so that they have the same features of their dependencies, which are built once.
-pub(crate) fn release_binary(root: &Path, binary: &str) -> Result<PathBuf> {
-    let packages = ["-p", "courant-server", "-p", "courant-bench"];
-    built(cargo(root).args(["build", "--release", "--locked"]).args(packages), binary)
+/// Builds a program of a package in the release profile, and returns its path.
+pub(crate) fn release_binary(root: &Path, package: &str, binary: &str) -> Result<PathBuf> {
+    built(cargo(root).args(["build", "--release", "--locked", "-p", package]), binary)
 }
 
 /// Builds a program of the workspace with the features that the tests have, so that it shares their
@@ -106,12 +108,18 @@ pub(crate) fn test_binary(root: &Path, binary: &str) -> Result<PathBuf> {
     built(cargo(root).arg("build").args(AS_THE_TESTS), binary)
 }
 
-/// The broker that `COURANT_BIN` names, or else the release binary.
+/// Returns the broker that `COURANT_BIN` names, or else builds the release binary.
 pub(crate) fn shipped_binary(root: &Path) -> Result<PathBuf> {
-    match std::env::var_os("COURANT_BIN") {
-        Some(named) => Ok(named.into()),
-        None => release_binary(root, "courant"),
-    }
+    named_binary().map_or_else(|| release_binary(root, "courant-server", "courant"), Ok)
+}
+
+/// Returns the broker that `COURANT_BIN` names, or else builds the one that the tests use.
+pub(crate) fn dev_binary(root: &Path) -> Result<PathBuf> {
+    named_binary().map_or_else(|| test_binary(root, "courant"), Ok)
+}
+
+fn named_binary() -> Option<PathBuf> {
+    std::env::var_os("COURANT_BIN").map(PathBuf::from)
 }
 
 /// Runs a build of cargo for this program and says where it is.

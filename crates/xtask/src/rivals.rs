@@ -42,7 +42,7 @@ pub(crate) fn run(options: &RivalsOptions) -> Result<()> {
             }
         }
     }
-    let program = process::release_binary(&root, "rivals")?;
+    let program = process::release_binary(&root, "courant-bench", "rivals")?;
     let mut command = Command::new(program);
     campaigns::binary(&root, &mut command)?;
     let path = std::env::var_os("PATH").unwrap_or_default();

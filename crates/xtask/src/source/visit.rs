@@ -89,6 +89,8 @@ impl<'ast> Visit<'ast> for Walk<'_> {
     fn visit_item_mod(&mut self, item: &'ast syn::ItemMod) {
         if item.content.is_none() {
             self.module(item);
+        } else {
+            self.file.inline_modules.push((item.span().start().line, item.span().end().line));
         }
         self.within.push(item.ident.to_string());
         visit::visit_item_mod(self, item);

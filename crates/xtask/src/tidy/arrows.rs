@@ -24,6 +24,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
+/// The crates that only the tests of a crate may use in addition.
+const DEV_ARROWS: &[(&str, &[&str])] =
+    &[("server", &["e2e", "faultfs"]), ("doors", &["broker", "client"])];
+
 /// Pure leaf → the only packages it may ship with: no runtime, file, clock or chance among them.
 const PURE: &[(&str, &[&str])] = &[
     ("engine", &["hashbrown", "foldhash", "thiserror"]),
@@ -47,6 +51,9 @@ pub(super) fn check(manifests: &[Manifest]) -> Vec<Finding> {
         };
         for dependency in &manifest.dependencies {
             let message = match folders.get(dependency.package.as_str()) {
+                Some(target) if dependency.is_dev && may_test_with(&manifest.folder, target) => {
+                    None
+                }
                 Some(target) => ours(&manifest.folder, target, allowed),
                 None => theirs(&manifest.folder, dependency),
             };
@@ -55,6 +62,11 @@ pub(super) fn check(manifests: &[Manifest]) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// A crate depends on itself to enable its `testing` feature.
+fn may_test_with(from: &str, target: &str) -> bool {
+    from == target || row(DEV_ARROWS, from).is_some_and(|allowed| allowed.contains(&target))
 }
 
 fn ours(from: &str, target: &str, allowed: &[&str]) -> Option<String> {
@@ -106,6 +118,16 @@ mod tests {
             assert_eq!(lines(&two("engine", &bad)), [4], "{section}");
             assert!(lines(&two("broker", &bad)).is_empty(), "{section}");
         }
+    }
+
+    #[test]
+    fn only_tests_may_use_the_harness() {
+        let server = |section: &str| {
+            let rest = format!("[{section}]\ncourant-e2e.workspace = true\n");
+            [manifest("e2e", "courant-e2e", ""), manifest("server", "courant-server", &rest)]
+        };
+        assert_eq!(lines(&server("dependencies")), [4]);
+        assert!(lines(&server("dev-dependencies")).is_empty());
     }
 
     #[test]

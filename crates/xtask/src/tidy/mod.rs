@@ -4,6 +4,8 @@
 
 mod arrows;
 mod documents;
+mod imports;
+mod layers;
 mod lines;
 mod modules;
 mod panics;
@@ -64,6 +66,7 @@ fn check(root: &Path) -> Result<(Vec<Finding>, Vec<String>)> {
     let (mut tree, mut findings) = Tree::read(root)?;
     findings.extend(modules::check(&mut tree.sources, &tree.manifests));
     findings.extend(arrows::check(&tree.manifests));
+    findings.extend(layers::check(&tree.files, &tree.sources));
     findings.extend(sizes::check(&tree.files, &tree.sources));
     findings.extend(panics::check(&tree.sources));
     findings.extend(documents::check(&tree.files, &tree.documents));

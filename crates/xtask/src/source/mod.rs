@@ -46,6 +46,8 @@ pub(crate) struct SourceFile {
     /// The whole file is test code: by its place, or because a test module declares it.
     pub(crate) is_test: bool,
     test_lines: Vec<(usize, usize)>,
+    /// The first and last line of every `mod x { ... }`.
+    inline_modules: Vec<(usize, usize)>,
 }
 
 impl SourceFile {
@@ -67,6 +69,7 @@ impl SourceFile {
                 .iter()
                 .any(|folder| path.split('/').any(|part| part == *folder)),
             test_lines: Vec::new(),
+            inline_modules: Vec::new(),
         };
         visit::visit(&mut file, &syntax);
         Ok(file)
@@ -80,6 +83,11 @@ impl SourceFile {
     /// Returns true if the line is test code.
     pub(crate) fn in_test(&self, line: usize) -> bool {
         self.is_test || self.test_lines.iter().any(|&(first, last)| (first..=last).contains(&line))
+    }
+
+    /// Returns the number of inline modules around a line.
+    pub(crate) fn depth(&self, line: usize) -> usize {
+        self.inline_modules.iter().filter(|(first, last)| (*first..=*last).contains(&line)).count()
     }
 
     /// Lines that hold code: not blank, not a comment, and outside test modules.

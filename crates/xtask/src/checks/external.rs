@@ -1,0 +1,41 @@
+//! `cargo xtask external`: the checks that need tools besides Rust. Each installs what it needs.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::process::{self, Outcome};
+use crate::steps::Step;
+use crate::{clients, counts, dashboard, openapi, packages, tools};
+
+pub(crate) const STEPS: &[Step] = &[
+    Step {
+        name: "tests",
+        about: "the tests in tests/external",
+        run: |root| tests(root, &mut process::cargo(root)),
+    },
+    Step { name: "openapi", about: "the HTTP API against its specification", run: openapi::check },
+    Step { name: "clients", about: "third-party AMQP and MQTT clients", run: clients::check },
+    Step {
+        name: "dashboard",
+        about: "its lints, and every page in Chromium",
+        run: dashboard::check,
+    },
+    Step { name: "counts", about: "instructions per message", run: |_| counts::check() },
+];
+
+/// Runs the `external` test targets with the given Cargo command.
+pub(super) fn tests(root: &Path, cargo: &mut Command) -> Result<Outcome> {
+    packages::install()?;
+    tools::otlp(root)?;
+    cargo.args(["test", "--locked", "--workspace", "--no-fail-fast", "--test", "external"]);
+    let has_fuse = std::fs::File::options().read(true).write(true).open("/dev/fuse").is_ok();
+    if has_fuse && process::may_unshare() {
+        return process::run(cargo).map(process::passed);
+    }
+    process::run(cargo.args(["--", "--skip", "fuse::", "--skip", "namespace::"]))?;
+    Ok(Outcome::PassedWith(
+        "the FUSE and network namespace tests were NOT run: they need root and /dev/fuse".into(),
+    ))
+}

@@ -1,0 +1,8 @@
+//! The three groups of checks besides `cargo test --workspace`. None of them changes the tree.
+//!
+//! `.ci/run` runs the lints, then the tests, then the external checks. The soak runs before a
+//! release.
+
+pub(crate) mod external;
+pub(crate) mod lint;
+pub(crate) mod soak;

@@ -1,0 +1,92 @@
+//! `cargo xtask soak`: the slow checks. They test the release binary, or the one in `COURANT_BIN`.
+
+use std::hash::{BuildHasher, RandomState};
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+
+use super::external;
+use crate::process::{self, Outcome, passed};
+use crate::steps::Step;
+use crate::{campaigns, containers, debian, fuzz, package};
+
+pub(crate) const STEPS: &[Step] = &[
+    Step {
+        name: "release",
+        about: "the release build",
+        run: |root| process::shipped_binary(root).map(|_| Outcome::Passed),
+    },
+    Step { name: "tests", about: "all tests at full size, with a new seed", run: tests },
+    Step {
+        name: "external",
+        about: "the external tests at full size, with a new seed",
+        run: |root| external::tests(root, &mut cargo_at_full_size(root)?),
+    },
+    Step {
+        name: "fulldisk",
+        about: "a small disk that is filled and drained",
+        run: |_| campaign("fulldisk --cycles 3"),
+    },
+    Step {
+        name: "backlog",
+        about: "memory, disk and recovery time of a long backlog",
+        run: |_| campaign("backlog --messages 500000"),
+    },
+    Step {
+        name: "abuse",
+        about: "stalled consumers under a memory limit",
+        run: |_| {
+            campaign(
+                "abuse --seconds 3 --any-latency --backlog-mib 256 --stalled 50 --never-acking 50",
+            )
+        },
+    },
+    Step {
+        name: "outages",
+        about: "the client library while the broker fails",
+        run: |_| campaign("outages --seconds 15"),
+    },
+    Step {
+        name: "scale",
+        about: "many queues, bindings, topics and connections",
+        run: |_| {
+            campaign(
+                "scale --any-time --queues 10000 --bindings 10000 --messages 50000 \
+                 --connections 2000 --busy-queues 5000 --topics 20000",
+            )
+        },
+    },
+    Step { name: "fuzz", about: "every fuzz target, for a few seconds", run: |_| fuzz::check() },
+    Step { name: "doc", about: "rustdoc, without warnings", run: doc },
+    Step { name: "package", about: "cargo package and cargo install", run: package::check },
+    Step { name: "debian", about: "the Debian package on a fresh system", run: debian::check },
+    Step { name: "containers", about: "the image, Compose file and chart", run: containers::check },
+];
+
+/// Returns a Cargo command whose tests run at full size against the release binary.
+fn cargo_at_full_size(root: &Path) -> Result<Command> {
+    let new_seed = || (RandomState::new().hash_one(0) >> 16).to_string();
+    let seed = std::env::var("SOAK_SEED").unwrap_or_else(|_| new_seed());
+    eprintln!("SOAK_SEED={seed}");
+    let mut cargo = process::cargo(root);
+    cargo.env("SOAK_SEED", &seed).env("PROPTEST_RNG_SEED", &seed);
+    cargo.env("COURANT_BIN", process::shipped_binary(root)?);
+    Ok(cargo)
+}
+
+fn tests(root: &Path) -> Result<Outcome> {
+    let mut cargo = cargo_at_full_size(root)?;
+    process::run(cargo.args(["test", "--locked", "--workspace", "--no-fail-fast"])).map(passed)
+}
+
+fn campaign(line: &str) -> Result<Outcome> {
+    campaigns::run(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+}
+
+fn doc(root: &Path) -> Result<Outcome> {
+    let mut command = process::cargo(root);
+    command.env("RUSTDOCFLAGS", "-D warnings");
+    command.args(["doc", "--locked", "--workspace", "--no-deps", "--all-features"]);
+    process::run(&mut command).map(passed)
+}
