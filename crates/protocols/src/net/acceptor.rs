@@ -13,7 +13,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
 const NO_CERTIFICATE: &str = "TLS is required, and there is no certificate";
@@ -108,8 +107,9 @@ impl std::fmt::Debug for Listening {
 
 impl Listening {
     /// Opens a door.
+    #[expect(clippy::unused_async, reason = "its callers are public async functions")]
     pub(crate) async fn begin(door: Arc<dyn Serve>, address: SocketAddr) -> io::Result<Self> {
-        let listener = TcpListener::bind(address).await?;
+        let listener = listener::bind(address)?;
         let address = listener.local_addr()?;
         listener::start(listener, Arc::clone(&door));
         Ok(Self { door, address })
@@ -129,8 +129,9 @@ impl Listening {
     ///
     /// # Errors
     /// If the address is taken, or is none of this machine.
+    #[expect(clippy::unused_async, reason = "existing programs await it")]
     pub async fn listen_also(&self, address: SocketAddr) -> io::Result<()> {
-        listener::start(TcpListener::bind(address).await?, Arc::clone(&self.door));
+        listener::start(listener::bind(address)?, Arc::clone(&self.door));
         Ok(())
     }
 

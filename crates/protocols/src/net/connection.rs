@@ -210,7 +210,8 @@ async fn do_all(
                 None => return End::Disconnected,
             },
             () = quiet.as_mut() => {
-                let asked = keepalive::ask(protocol, &mut activity, carry, quiet.as_mut(), ping_every);
+                let asked =
+                    keepalive::ask(protocol, &mut activity, carry, quiet.as_mut(), ping_every);
                 if let Err(refusal) = asked {
                     return End::Refused(refusal);
                 }

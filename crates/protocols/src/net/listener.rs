@@ -6,13 +6,26 @@ use crate::net::socket::Stream;
 use crate::refusal::Refused;
 use courant::Refusal;
 use courant::access::Source;
-use std::net::IpAddr;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// How long accepting waits after an error such as "too many open files", instead of spinning.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The most connections that wait to be accepted. With the default of 128, the kernel drops part of
+/// a burst of reconnects, and those clients stall for a second or more.
+const BACKLOG: u32 = 4096;
+
+/// Binds a listening socket.
+pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
 
 /// Accepts connections until the door stops.
 pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
