@@ -434,7 +434,7 @@ impl Broker {
 
     /// Counts spans that were taken and could not be passed on.
     pub fn note_spans_dropped(&self, count: u64) {
-        crate::Stats::add(&self.inner.shard.stats.spans_dropped, count);
+        crate::stats::Stats::add(&self.inner.shard.stats.spans_dropped, count);
     }
 
     /// Hands out no more messages of queues, and waits until consumers have settled what they hold,

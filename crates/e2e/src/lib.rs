@@ -1,8 +1,8 @@
 //! The real binary from outside: what its tests and campaigns need, and nothing of its insides.
 //!
-//! Only `courant_wire` is shared with it; [`scenario::outages`] tests the client library, too. Every wait has
-//! a deadline, every random choice comes from a seed that is printed, and a missing binary is an
-//! error.
+//! Only `courant_wire` is shared with it; [`scenario::outages`] tests the client library, too.
+//! Every wait has a deadline, every random choice comes from a seed that is printed, and a missing
+//! binary is an error.
 //!
 //! Reading order: [`server`] starts and ends a broker, [`client`] speaks to it over a raw socket,
 //! [`cli`] runs its command line; [`broker`] has all three for a test. [`curl`] and [`browser`] are

@@ -99,6 +99,15 @@ pub(crate) struct PublishBuffers {
     pub(crate) lagging: Option<Arc<Outbox>>,
 }
 
+impl PublishBuffers {
+    /// Gives every message of the batch the same error, which ends the batch.
+    #[expect(clippy::unnecessary_wraps, reason = "callers return this as the batch's result")]
+    fn reject_all(&mut self, batch: &[Outgoing<'_>], refusal: Refusal) -> Result<(), Backpressure> {
+        self.outcomes.extend(batch.iter().map(|_| Err(refusal)));
+        Ok(())
+    }
+}
+
 impl Session {
     /// Publishes one message, waiting while the broker applies backpressure.
     ///
@@ -127,8 +136,7 @@ impl Session {
         let done = if let Some(refusal) = self.shard.alarms.refusal() {
             self.hold = None;
             Stats::add(&self.shard.stats.alarm_refused, batch.len() as u64);
-            buffers.outcomes.extend(batch.iter().map(|_| Err(refusal)));
-            Ok(())
+            buffers.reject_all(batch, refusal)
         } else if !wants_ids && buffers.with.is_none() && self.is_all_live(batch) {
             self.admit_live(batch, &mut buffers)
         } else {
@@ -235,15 +243,11 @@ impl Session {
         buffers: &mut PublishBuffers,
     ) -> Result<(), Backpressure> {
         let shard = Arc::clone(&self.shard);
-        let Ok(mut guard) = shard.lock_intact() else {
-            buffers.outcomes.extend(batch.iter().map(|_| Err(Refusal::LogPoisoned)));
-            return Ok(());
+        let mut guard = match shard.lock_for_publish() {
+            Ok(guard) => guard,
+            Err(refusal) => return buffers.reject_all(batch, refusal),
         };
         let state = &mut *guard;
-        if state.is_closing {
-            buffers.outcomes.extend(batch.iter().map(|_| Err(Refusal::Closing)));
-            return Ok(());
-        }
         let bytes = self.find_routes(&state.engine, batch, buffers);
         self.find_live(batch, buffers)?;
         self.flight.land(state.applied);
@@ -282,10 +286,7 @@ impl Session {
                     admit(None);
                     None
                 }
-                Err(refusal) => {
-                    buffers.outcomes.extend(batch.iter().map(|_| Err(refusal)));
-                    return Ok(());
-                }
+                Err(refusal) => return buffers.reject_all(batch, refusal),
             }
         } else {
             admit(None);

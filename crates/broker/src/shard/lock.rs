@@ -59,6 +59,13 @@ impl Shard {
         if self.has_panicked() { Err(Refusal::LogPoisoned) } else { Ok(locked) }
     }
 
+    /// Takes the lock, unless the shard accepts no more messages.
+    #[inline]
+    pub(crate) fn lock_for_publish(&self) -> Result<Locked<'_>, Refusal> {
+        let locked = self.lock_intact()?;
+        if locked.is_closing { Err(Refusal::Closing) } else { Ok(locked) }
+    }
+
     /// Changes the state under the lock, dispatches the resulting deliveries, and flushes them to
     /// the clients after releasing the lock. Fails only if a panic has stopped the shard.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> Result<T, Refusal> {

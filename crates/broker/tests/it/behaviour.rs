@@ -124,7 +124,8 @@ cases! {
         let q = client.session.destination(Destination::Queue("q"));
         let outbox = Arc::clone(client.session.outbox());
         for number in 0..200u32 {
-            let level = [ConfirmLevel::Memory, ConfirmLevel::Written, ConfirmLevel::Committed][number as usize % 3];
+            let levels = [ConfirmLevel::Memory, ConfirmLevel::Written, ConfirmLevel::Committed];
+            let level = levels[number as usize % 3];
             let published = client.publish(q, &[(b"a", level, number % 7 > 0)]).await[0].unwrap();
             let after = published.after.map(|after| (after, published.level));
             outbox.reply(&number.to_le_bytes(), after);
@@ -313,7 +314,8 @@ cases! {
         drop(subscriber);
         assert!(broker.queues().is_empty());
         let t = publisher.session.destination(Destination::Topic("t"));
-        let published = publisher.publish(t, &[(b"a", ConfirmLevel::Committed, true)]).await[0].unwrap();
+        let published =
+            publisher.publish(t, &[(b"a", ConfirmLevel::Committed, true)]).await[0].unwrap();
         assert_eq!(published.queues, 0);
     }
 

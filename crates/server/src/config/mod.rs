@@ -134,7 +134,7 @@ impl Sources {
 
 /// Reads one file alone, over the defaults.
 #[cfg(test)]
-fn check(path: &Path, environment: &Environment) -> Result<Config, Faults> {
+pub(crate) fn check(path: &Path, environment: &Environment) -> Result<Config, Faults> {
     let (flags, environment) = (Flags::of_file(path.to_owned()), environment.clone());
     Sources { flags, environment }.load()
 }

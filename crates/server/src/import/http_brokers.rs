@@ -139,15 +139,15 @@ impl Page {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Environment, check};
     use super::*;
+    use crate::config::{Environment, check};
 
     /// What a text becomes, and that we can read it.
     fn imported(
         name: &str,
         text: &str,
         import: fn(&Path) -> Result<String, ImportError>,
-    ) -> (String, super::super::Config) {
+    ) -> (String, crate::config::Config) {
         let folder = tempfile::tempdir().unwrap();
         let (path, ours) = (folder.path().join(name), folder.path().join("courant.toml"));
         std::fs::write(&path, text).unwrap();

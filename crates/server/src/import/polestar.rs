@@ -299,8 +299,8 @@ pub(super) fn shown(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Environment, OPTIONS, check};
     use super::*;
+    use crate::config::{Environment, OPTIONS, check};
 
     fn imported(json: &str) -> Result<String, String> {
         let folder = tempfile::tempdir().unwrap();

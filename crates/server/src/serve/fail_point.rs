@@ -9,6 +9,8 @@
 //! | step | `create`, `write`, `sync`, `set-len`, `rename`, `remove`, `sync-folder` |
 //! | what | `segment`, `manifest`, `checkpoint`, `index`, `reserve`, `folder`, `any` |
 //! | n | the how manieth of these steps, from 1; `skip` leaves out that one and all later ones |
+//!
+//! With `COURANT_FAIL_POINT=panic`, a thread panics under the shard lock after the first ack.
 
 use std::io;
 use std::path::Path;
@@ -56,7 +58,12 @@ pub(crate) async fn open(data: &Path, mut options: Options) -> Result<Broker, Op
     let data = data.to_owned();
     options.testing.clocks = crate::serve::test_clock::clocks();
     let open = move || {
-        let point = std::env::var(VARIABLE).ok().map(|text| text.parse::<FailPoint>());
+        let text = std::env::var(VARIABLE).ok();
+        if text.as_deref() == Some("panic") {
+            let disk = RealDisk::new(data).map_err(OpenError::Folder)?;
+            return Broker::open_disk(Arc::new(disk), options).inspect(panic_after_first_ack);
+        }
+        let point = text.map(|text| text.parse::<FailPoint>());
         let point = point.transpose().map_err(OpenError::Folder)?;
         let disk = RealDisk::new(data).map_err(OpenError::Folder)?;
         match point {
@@ -68,6 +75,16 @@ pub(crate) async fn open(data: &Path, mut options: Options) -> Result<Broker, Op
     };
     let opened = tokio::task::spawn_blocking(open).await;
     opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+}
+
+fn panic_after_first_ack(broker: &Broker) {
+    let broker = broker.clone();
+    std::thread::spawn(move || {
+        while broker.stats().settled == 0 {
+            std::thread::sleep(std::time::Duration::from_millis(5));
+        }
+        courant::testing::panic_under_lock(&broker);
+    });
 }
 
 #[derive(Debug)]

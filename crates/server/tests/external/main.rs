@@ -1,6 +1,6 @@
 //! End-to-end tests that need other tools: Python, Chromium, netcat, promtool or FUSE.
 //!
-//! `cargo xtask ci --only external` installs the tools and runs these tests. A test fails if its
+//! `cargo xtask external tests` installs the tools and runs these tests. A test fails if its
 //! tool is missing.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests panic and print their seed")]
@@ -9,6 +9,7 @@ mod binary;
 mod browser;
 mod certificates;
 mod fuse;
+mod namespace;
 mod netcat;
 mod otel;
 mod promtool;

@@ -23,10 +23,8 @@ impl Collector {
         command.arg(root.join("crates/server/tests/external/collector.py")).args(arguments);
         command.env("PYTHONPATH", root.join("target/otlp-python"));
         let process = cli::start_command(command).unwrap();
-        let port = process
-            .line()
-            .unwrap()
-            .expect("its schema: `cargo xtask ci --only external` installs it");
+        let port =
+            process.line().unwrap().expect("its schema: `cargo xtask external tests` installs it");
         Self { process, port: port.trim().to_owned() }
     }
 

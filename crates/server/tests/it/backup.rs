@@ -4,10 +4,10 @@ use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
-use courant_e2e::backup::{self, Plan, numbers_in};
 use courant_e2e::broker::{Broker, bodies, until};
 use courant_e2e::cli::Running;
 use courant_e2e::random::soak_seed;
+use courant_e2e::scenario::backup::{self, Plan, numbers_in};
 use courant_e2e::server::Server;
 use courant_e2e::traffic::Publisher;
 use indicatif::ProgressBar;

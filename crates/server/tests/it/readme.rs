@@ -1,9 +1,6 @@
-//! The README's commands, run. Whatever stands in its blocks marked `sh` is what a newcomer types,
-//! so it has to work as written.
+//! Runs the commands and the Rust program in the README exactly as they are written there.
 //!
-//! A line that sets up (`cargo …`, or one that starts a broker) is not run here, but there have to
-//! be exactly two of them; each other line runs in a shell, against a broker of the test's own.
-//! The program in Rust is [`program`], and has to stand there word for word.
+//! The lines that install and start the broker are only compared, because the test starts its own.
 
 use std::path::Path;
 use std::process::Command;
@@ -37,8 +34,7 @@ fn the_readme_says_what_works() {
         markdown::fenced(&page, "sh").iter().flat_map(|block| commands_of(block)).collect();
     let (set_up, typed): (Vec<_>, Vec<_>) = commands.iter().partition(|line| sets_up(line));
     println!("set-up, not run here: {set_up:#?}");
-    assert_eq!(set_up.len(), 2, "one starts the broker, one runs all tests: {set_up:#?}");
-    assert!(set_up.iter().any(|line| line.contains("courant serve")), "{set_up:#?}");
+    assert_eq!(set_up, ["cargo install --locked --path crates/server", "courant serve"]);
     assert!(typed.iter().any(|line| line.contains("courant pub")), "{typed:#?}");
 
     let folder = tempfile::tempdir().unwrap();
@@ -50,7 +46,7 @@ fn the_readme_says_what_works() {
         output += &run(&server, folder.path(), line);
     }
     print!("{output}");
-    assert!(output.contains("one\ntwo\nthree\n"), "{output}");
+    assert_eq!(output, "hello\n");
     server.stop().unwrap();
 }
 
@@ -136,5 +132,5 @@ fn link_binary(folder: &Path) {
 fn continued_lines_comments_and_prompts() {
     let block = "# a comment\n$ courant pub queue:a \\\n  body\n\ncourant serve\n";
     assert_eq!(commands_of(block), ["courant pub queue:a    body", "courant serve"]);
-    assert!(sets_up("courant serve") && sets_up("cargo xtask ci") && !sets_up("courant sub x"));
+    assert!(sets_up("courant serve") && sets_up("cargo test") && !sets_up("courant sub x"));
 }

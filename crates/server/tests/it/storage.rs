@@ -112,3 +112,24 @@ fn a_log_that_finds_no_open_file_waits_and_goes_on() {
     publisher.join().unwrap();
     fill_segments(&mut broker.client());
 }
+
+#[test]
+fn a_panic_under_the_shard_lock_ends_the_process_and_loses_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let launch = Launch::testing(directory.path()).unwrap();
+    let mut server = launch.clone().with("COURANT_FAIL_POINT", &"panic").start().unwrap();
+    let mut client = Client::connect(server.address().unwrap()).unwrap();
+    client.lines("DECLARE queue:kept\nDECLARE queue:trigger").unwrap();
+    client.publish("queue:kept", b"confirmed").unwrap();
+    client.publish("queue:trigger", b"x").unwrap();
+    client.line("SUB queue:trigger").unwrap();
+    let handle = client.message().unwrap().handle.unwrap();
+    client.send(format!("ACK msg_id:{handle}\n").as_bytes()).unwrap();
+    until("the broker exits", || !server.is_alive());
+    until("it names the cause", || server.stderr().contains("courant: could not end cleanly"));
+    assert!(server.stderr().contains("a panic under the shard lock"), "{}", server.stderr());
+
+    let server = launch.start().unwrap();
+    let received = cli::run(server.address().unwrap(), &["get", "queue:kept"]).unwrap();
+    assert_eq!(received.success().unwrap(), "confirmed\n");
+}

@@ -172,3 +172,28 @@ async fn amqp_over_a_socket() {
     let method = courant_wire::amqp::Method::id(&said[7..]);
     assert_eq!(method, courant_wire::amqp::method::id::START, "{said:?}");
 }
+
+/// More than the pipe between the WebSocket and the adapter holds, in both directions.
+#[tokio::test]
+async fn mqtt_over_a_socket_carries_a_large_message_and_closes_cleanly() {
+    use courant_e2e::mqtt::{packet, text};
+    let broker = courant_e2e::broker::Broker::launched(|launch| launch.http().mqtt());
+    let address = format!("ws://{}/mqtt", broker.server().http_address().unwrap());
+    let mut socket = connect_async(address).await.unwrap().0;
+    let publish = packet(0x30, &[&text("t"), &vec![7; 500_000]]);
+    let connect = packet(0x10, &[&text("MQTT"), &[4, 2, 0, 0], &text("c")]);
+    let subscribe = packet(0x82, &[&[0, 1], &text("t"), &[0]]);
+    for part in [connect, subscribe, publish.clone()].concat().chunks(7_001) {
+        socket.send(Message::binary(part.to_vec())).await.unwrap();
+    }
+    let expected = [&[0x20, 2, 0, 0, 0x90, 3, 0, 1, 0][..], &publish].concat();
+    let (mut received, deadline) = (Vec::new(), Instant::now() + WITHIN);
+    while received.len() < expected.len() {
+        let message = timeout_at(deadline, socket.next()).await.unwrap().unwrap().unwrap();
+        received.extend_from_slice(&message.into_data());
+    }
+    assert!(received == expected);
+    socket.close(None).await.unwrap();
+    let reply = timeout_at(deadline, socket.next()).await.unwrap();
+    assert!(matches!(reply, Some(Ok(Message::Close(_)))), "{reply:?}");
+}

@@ -1,5 +1,6 @@
 //! Every record comes back as it was written, and what is not known is refused.
 
+use crate::error::CodecError;
 use crate::log::codec::*;
 use courant_engine::record::{Acked, Targets};
 use courant_engine::worker::{WorkerId, WorkerKind};

@@ -340,8 +340,8 @@ fn included(folder: &Path) -> Result<Vec<PathBuf>, Fault> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Environment, Settings, check};
     use super::*;
+    use crate::config::{Environment, Settings, check};
     use courant::AccessOptions;
 
     /// As `mosquitto_passwd` of Mosquitto 2 writes it, and that of version 1.
