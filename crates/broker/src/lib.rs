@@ -1,19 +1,16 @@
-//! Courant, embeddable: the shell around the engine, and all that a door can see.
+//! Courant as a library: a message broker that runs inside your program.
 //!
-//! [`Broker::open`] opens a folder (or [`Broker::in_memory`] none), [`Broker::session`] begins a
-//! session in this process, [`Broker::attach`] begins one for a door that brings its own
-//! [`Outlet`]. Everything runs on the caller's tokio runtime, apart from the log's own thread and
-//! one thread that reads bodies back from disk.
+//! [`Broker::open`] opens a data directory, and [`Broker::in_memory`] runs without one.
+//! [`Broker::session`] starts a session in this process. [`Broker::attach`] starts one for a
+//! protocol adapter, which supplies its own [`Outlet`]. Sessions run on the caller's tokio runtime,
+//! and the broker starts a few threads for disk I/O and background work.
 //!
-//! What is promised: a publish that was confirmed as [`ConfirmLevel::Committed`] is on disk; no
-//! consumer of a queue ever sees a message that a crash can take back. Live subscriptions see
-//! messages at once and at most once. What a slow one misses, and what consumers reject, is counted
-//! ([`StatsSnapshot`]).
+//! A message that is confirmed as [`ConfirmLevel::Committed`] is on disk, and consumers of a
+//! durable queue never see a message that a crash could undo. Live subscriptions receive messages
+//! at once and at most once. [`StatsSnapshot`] counts the messages that they miss and that
+//! consumers reject.
 //!
-//! Enums that are returned may gain variants in later releases: match them with a `_` arm.
-//!
-//! Reading order: `broker.rs`, `session.rs`, `subscribe.rs`, `shard.rs`, `outbox.rs`,
-//! `local_log.rs`, `recovery.rs`.
+//! Enums that are returned may gain variants in later releases, so match them with a `_` arm.
 
 pub mod access;
 mod admin;

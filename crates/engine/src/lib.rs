@@ -1,14 +1,11 @@
 //! Courant's engine: a deterministic state machine for exchanges, queues and deliveries.
 //!
-//! It takes requests and the time, and gives records and effects. It has no clock, no I/O, no
-//! threads and no randomness, so that the same records always lead to the same state: after a
-//! restart, on a follower, and in a newer version.
+//! It takes requests and the time, and returns records and effects. It has no clock, I/O, threads
+//! or randomness, so the same records lead to the same state after a restart, on a follower, and in
+//! a newer version.
 //!
-//! Reading order: [`name`] and [`message`] (the nouns), [`record`] (the facts that are logged),
-//! [`queue`] (what a queue is), `ledger.rs` (what follows from records alone, beside the messages),
-//! [`floor`] (what belongs to this process: sessions, subscriptions, credit, leases), [`engine`]
-//! (where requests are admitted and records applied), [`delivery`] (the life of one delivery),
-//! [`snapshot`] (what records left behind, in writing).
+//! Start with [`record`] (the facts that are logged), [`queue`], [`delivery`] (the life of one
+//! delivery) and [`engine`] (which admits requests and applies records).
 
 pub mod access;
 mod admin;

@@ -1,17 +1,8 @@
-//! The doors: one folder per protocol. Each translates and nothing more.
+//! Courant's protocol adapters: [`native`] (text and binary), [`amqp`], [`mqtt`] and [`http`].
 //!
-//! Reading order: `gate.rs` (what all doors have in common), `listener.rs` (who is let in),
-//! `source.rs` (connections by where they come from), `log.rs` (what the log says of them),
-//! `refusal.rs` (what can be wrong). Then `http/`, which has an order of its own, or the native
-//! port: [`native`], `socket.rs` and [`tls`] (what bytes go through), `handshake.rs` (TLS, CONNECT
-//! and the login), `connection.rs` (bytes in, whatever the protocol), `hold.rs` and `ping.rs` (what
-//! is done while something waits), `sending.rs` (what goes out). Its protocols share `consumer.rs`
-//! (subscriptions, GET, settling) and `admin.rs` (DECLARE, LIST and the like). Then `text/` and
-//! `binary/`: `handler.rs` (the state of a connection), `intake.rs` (bytes to commands),
-//! `publish.rs` and `command.rs` (what each command asks of the broker), `message.rs` and
-//! `outlet.rs` (bytes out).
-//!
-//! [`otlp`] leads out: it sends spans and `metrics.rs` to an OpenTelemetry collector.
+//! Each module has a `listen` function that serves a [`courant::Broker`] on one port. An adapter
+//! only translates between its protocol and a [`courant::Session`]. [`tls`] loads certificates, and
+//! [`otlp`] exports spans and metrics to an OpenTelemetry collector.
 
 pub mod amqp;
 mod clock;

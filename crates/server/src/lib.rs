@@ -1,9 +1,7 @@
-//! `courant`: the broker and its command line, in one binary.
+//! The `courant` program: the broker and its command line. This library has no stable API.
 //!
-//! This file parses, runs and turns the outcome into an exit code. `cmd` has one file per command,
-//! `config` is the one table of options, `assemble` builds the broker with its doors, `session`
-//! is how the commands use the client library, `item` and `table` are how they show what the broker
-//! says.
+//! `config/` reads the configuration, `serve/` runs the broker, `cli/` has the commands, and
+//! `import/` translates the files of other brokers.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Lists of what there is, a page at a time: see `crates/engine/src/list.rs`. Who is there is
+//! Lists of what there is, a page at a time: see `crates/engine/src/admin/list.rs`. Who is there is
 //! listed by `roster.rs`.
 
 use crate::jobs::report::WorkerReport;

@@ -1,4 +1,5 @@
-//! Who is there: sessions and subscriptions, a page at a time: see `crates/engine/src/roster.rs`.
+//! Who is there: sessions and subscriptions, a page at a time: see
+//! `crates/engine/src/admin/connections.rs`.
 //!
 //! Subscriptions to queues come first, in the order of their slots, then live ones, in the order in
 //! which they began. What only a door knows is asked for once the shard's lock is free.

@@ -1,4 +1,4 @@
-//! How much memory there is, and how much this process takes.
+//! Measures the memory of the machine and of this process.
 
 pub(crate) mod account;
 pub(crate) mod budget;

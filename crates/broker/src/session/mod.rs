@@ -1,7 +1,7 @@
-//! A session: all that a door can ask of the broker.
+//! A session: everything that a protocol adapter can request from the broker.
 //!
-//! A session belongs to one connection and is used by one task at a time. What it holds
-//! (subscriptions, open deliveries, queues of its own) is given back when it is closed or dropped.
+//! A session belongs to one connection and is used by one task at a time. Closing or dropping it
+//! releases its subscriptions, unacked deliveries and exclusive queues.
 
 pub(crate) mod backpressure;
 pub(crate) mod claim;

@@ -1,12 +1,11 @@
 //! One shard: an engine behind a lock, not a task.
 //!
-//! Whoever brings a batch takes the lock once, admits or applies, moves what follows into
-//! outboxes, lets go, and then gives the outboxes' bytes to their sockets. The lock is never held
-//! across an await or any I/O.
+//! A caller takes the lock once per batch, admits or applies it, moves the resulting deliveries
+//! into outboxes, releases the lock, and then flushes those outboxes to their sockets. The lock is
+//! never held across an await or any I/O. `lock.rs` has this sequence as [`Shard::update`].
 //!
-//! A durable message: [`State::admit_batch`] numbers it and encodes it into the log's open batch;
-//! the log thread writes and syncs, then calls [`Shard::apply`] with the same bytes: one code path
-//! for live traffic and for recovery.
+//! `Session::publish` numbers a durable message and encodes it into the log's open batch. The log
+//! thread writes and syncs the batch, and then calls [`Shard::apply`] with the same bytes.
 
 pub(crate) mod ack_batch;
 pub(crate) mod apply;

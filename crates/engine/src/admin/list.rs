@@ -1,5 +1,5 @@
 //! Lists of what there is in a session's namespace, in order of names, a page at a time; and one
-//! of it alone. Who is there is listed by `roster.rs`.
+//! of it alone. Who is there is listed by `connections.rs`.
 //!
 //! A page begins behind a name and looks at no more than [`LOOKED_AT_MAX`] names or bindings,
 //! whatever the session may see of them: a list costs a step its share, however much there is.

@@ -1,8 +1,8 @@
 //! AMQP 0-9-1 as `RabbitMQ` speaks it, as described in `docs/reference/protocols/amqp.md`.
 //!
-//! Reading order: `greeting.rs` (from the first byte to an open connection), `handler.rs` (bytes to
-//! methods), `channel.rs` (what each channel has), `publish.rs` and `consume.rs` (messages in and
-//! out), `topology.rs` with `arguments.rs` (queues, exchanges, bindings), `message.rs` and
+//! Reading order: `handshake.rs` (from the first byte to an open connection), `handler.rs` (bytes
+//! to methods), `channel.rs` (what each channel has), `publish.rs` and `consume.rs` (messages in
+//! and out), `topology.rs` with `arguments.rs` (queues, exchanges, bindings), `message.rs` and
 //! `death.rs` (what a message says, both ways), `unsettled.rs` (delivery tags), `outlet.rs` (bytes
 //! out), `problem.rs` (reply codes).
 //!

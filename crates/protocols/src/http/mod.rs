@@ -1,15 +1,9 @@
-//! The HTTP door: whatever speaks HTTP can use the broker.
+//! The HTTP listener: the REST API, WebSockets, server-sent events, metrics and the dashboard.
 //!
-//! Reading order: `serve.rs` (connections, TLS, limits, the end), `guard.rs` (who may call from
-//! where), `rate.rs` (how often), `caller.rs` (who it is, and its session), `problem.rs` (every
-//! refusal as a status). Then what can be asked under `/v1`: `resources.rs` and `view.rs` (queues,
-//! exchanges, bindings, lists), `search.rs`, `overview.rs` (how all is doing), `browse.rs`,
-//! `dead_letters.rs`, `publish.rs`, `claim.rs` (long-polls and settling), `stream.rs` and
-//! `socket.rs` (events and sockets), all with messages as `message.rs` writes them and `mailbox.rs`
-//! keeps them; `tunnel.rs` (other protocols over a socket); `schema.rs` and `openapi.rs` describe
-//! it. `dashboard.rs`, `health.rs` and `metrics.rs` are for whoever runs the broker.
-//! `blockqueue.rs`, `pubsub.rs` and `rabbitmq.rs` are routes of other brokers, for their clients.
-//! `trace.rs` gives messages the trace context of their request.
+//! A request passes through `serve.rs` (the connection), `guard.rs` (host and origin checks),
+//! `rate.rs` and `caller.rs` (authentication) to its route. `problem.rs` maps errors to statuses.
+//! `v1/` has Courant's routes, which `openapi.rs` describes, and `compat/` has those of other
+//! brokers. `tunnel.rs` carries AMQP and MQTT over a WebSocket.
 
 mod caller;
 pub(crate) mod compat;

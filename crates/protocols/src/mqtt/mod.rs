@@ -1,6 +1,6 @@
 //! MQTT 3.1, 3.1.1 and 5, as described in `docs/reference/protocols/mqtt.md`.
 //!
-//! Reading order: `greeting.rs` (from the first byte to a session), `handler.rs` (bytes to
+//! Reading order: `handshake.rs` (from the first byte to a session), `handler.rs` (bytes to
 //! packets), `publish.rs`, `subscribe.rs` and `topic.rs` (messages in, and who wants them),
 //! `message.rs` (what a message says, both ways), `deliveries.rs` and `outlet.rs` (messages out),
 //! `saved.rs` (sessions that outlive their connections), `retained.rs`, `will.rs`, `sys.rs` (how

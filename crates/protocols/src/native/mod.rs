@@ -1,4 +1,8 @@
-//! The native port: text and binary, told apart by the first byte.
+//! The native listener. The first byte of a connection selects the text or the binary protocol.
+//!
+//! `handshake.rs` reads CONNECT and logs the client in, and `admin.rs` handles the commands that
+//! both protocols share. In `text/` and `binary/`, `intake.rs` decodes commands, `publish.rs` and
+//! `command.rs` run them, and `outlet.rs` encodes deliveries.
 
 pub(crate) mod admin;
 pub(crate) mod binary;

@@ -8,7 +8,7 @@
 //! 4. What is wrong is gathered, not stopped at: each fault names the place, the key, the value and
 //!    what is allowed (`fault.rs`). With one fault there is no configuration.
 //! 5. What a start needs beside values is made from it in one place, for `serve`, SIGHUP and
-//!    `config check` (`crates/server/src/prepared.rs`).
+//!    `config check` (`crates/server/src/serve/prepared.rs`).
 //!
 //! A file is read only if it is named. It is at most [`FILE_BYTES_MAX`] long.
 

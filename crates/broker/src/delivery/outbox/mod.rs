@@ -1,7 +1,7 @@
 //! One per session: what is on its way to a client.
 //!
-//! Two locks. The *inbox* (`inbox.rs`) is pushed to by anybody with news, often with the shard's
-//! lock held; only descriptors and bytes move there. The *pipe* (`pipe.rs`) is held by whoever
+//! Two locks. The *inbox* (`pending.rs`) is pushed to by anybody with news, often with the shard's
+//! lock held; only descriptors and bytes move there. The *pipe* (`encoder.rs`) is held by whoever
 //! flushes: it encodes through the door's [`Outlet`] and gives bytes to the socket, with no other
 //! lock held. Who finds the pipe taken leaves: its holder looks at the inbox again before it goes.
 //!
