@@ -12,10 +12,12 @@
 mod arguments;
 mod channel;
 mod consume;
+mod content;
 mod death;
 mod handler;
 pub(crate) mod handshake;
 mod message;
+mod methods;
 mod outlet;
 mod problem;
 mod publish;

@@ -1,7 +1,7 @@
 //! Methods that are done in their turn: those of the connection, and those of a channel.
 
-use super::{Handler, Slot};
 use crate::amqp::channel::Channel;
+use crate::amqp::handler::{Handler, Slot};
 use crate::amqp::problem::{Problem, code};
 use crate::amqp::transaction::Transaction;
 use crate::net::connection::{Next, Protocol};

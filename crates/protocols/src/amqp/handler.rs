@@ -1,8 +1,5 @@
 //! Bytes to methods: what need not wait is done as it is read, everything else in its turn.
 
-mod content;
-mod methods;
-
 use super::channel::Channel;
 use super::outlet::{Line, write_close};
 use super::problem::{Ends, Problem, code};
@@ -23,7 +20,7 @@ use std::time::Duration;
 const NEVER: Duration = Duration::from_hours(87600);
 
 /// A channel of the connection.
-enum Slot {
+pub(super) enum Slot {
     Open(Box<Channel>),
     /// The client was told that it closes, and has not answered.
     Closing,
@@ -31,34 +28,34 @@ enum Slot {
 
 /// The state of one connection.
 pub(super) struct Handler {
-    broker: Broker,
+    pub(super) broker: Broker,
     /// The connection's own, which exclusive queues go with.
-    session: Session,
-    line: Arc<Line>,
+    pub(super) session: Session,
+    pub(super) line: Arc<Line>,
     /// By their numbers; 0 is never one.
-    channels: Vec<Option<Slot>>,
+    pub(super) channels: Vec<Option<Slot>>,
     /// The channel whose message waits for room.
-    waiting: Option<u16>,
+    pub(super) waiting: Option<u16>,
     pub(super) user: String,
     /// Memory for large messages, all connections together.
-    large: LargeCommands,
+    pub(super) large: LargeCommands,
     /// Bytes of messages that come in parts.
-    arriving_bytes: usize,
+    pub(super) arriving_bytes: usize,
     /// Whether the client closed the connection, and was answered.
     pub(super) has_quit: bool,
 }
 
 /// What was read and is not done yet, in order: at most one of the two holds anything.
 #[derive(Default)]
-struct Batches<'a> {
-    publishes: PublishBatch<'a>,
+pub(super) struct Batches<'a> {
+    pub(super) publishes: PublishBatch<'a>,
     /// The channel whose deliveries are settled.
     settling: u16,
-    verdicts: Verdicts,
+    pub(super) verdicts: Verdicts,
 }
 
 /// What came of a frame.
-enum Step {
+pub(super) enum Step {
     /// It was done, with what followed it: so many bytes.
     Done(usize),
     /// It may have to wait, with what followed it: so many bytes.
@@ -78,7 +75,7 @@ impl From<Problem> for Step {
 }
 
 /// Where the frame begins that found no room.
-type NoRoomAt = usize;
+pub(super) type NoRoomAt = usize;
 
 impl Protocol for Handler {
     const PINGS_MAX: u32 = 3;
@@ -212,18 +209,18 @@ impl Handler {
         Self { broker, session, line, channels, waiting, user, large, arriving_bytes, has_quit }
     }
 
-    fn open_channels(&self) -> impl Iterator<Item = &Channel> {
+    pub(super) fn open_channels(&self) -> impl Iterator<Item = &Channel> {
         self.channels.iter().filter_map(|slot| match slot {
             Some(Slot::Open(channel)) => Some(&**channel),
             _ => None,
         })
     }
 
-    fn slot(&mut self, number: u16) -> Option<&mut Slot> {
+    pub(super) fn slot(&mut self, number: u16) -> Option<&mut Slot> {
         self.channels.get_mut(usize::from(number))?.as_mut()
     }
 
-    fn channel(&mut self, number: u16) -> Option<&mut Channel> {
+    pub(super) fn channel(&mut self, number: u16) -> Option<&mut Channel> {
         match self.slot(number)? {
             Slot::Open(channel) => Some(channel),
             Slot::Closing => None,
@@ -330,7 +327,7 @@ impl Handler {
     }
 
     /// Does what was batched. Returns why the connection ends, if it does.
-    fn finish(&mut self, batches: &mut Batches<'_>) -> Result<Option<End>, NoRoomAt> {
+    pub(super) fn finish(&mut self, batches: &mut Batches<'_>) -> Result<Option<End>, NoRoomAt> {
         let settling = batches.settling;
         if !batches.verdicts.all.is_empty()
             && let Some(channel) = self.channel(settling)
@@ -411,6 +408,6 @@ fn is_close(id: MethodId) -> bool {
     matches!(id, id::CHANNEL_CLOSE | id::CHANNEL_CLOSE_OK)
 }
 
-fn unexpected(what: &str) -> Problem {
+pub(super) fn unexpected(what: &str) -> Problem {
     Problem::connection(code::UNEXPECTED_FRAME, what)
 }

@@ -1,7 +1,7 @@
 //! The frames of a published message: taken as a whole, or gathered part by part.
 
-use super::{Batches, Handler, NoRoomAt, Step, unexpected};
 use crate::amqp::channel::{Arriving, Channel};
+use crate::amqp::handler::{Batches, Handler, NoRoomAt, Step, unexpected};
 use crate::amqp::problem::{Problem, code};
 use crate::amqp::publish::{Incoming, PublishBatch};
 use courant::limits::MESSAGE_BYTES_MAX;
