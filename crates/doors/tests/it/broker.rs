@@ -1,72 +1,51 @@
 //! The released public names of `courant`.
 
-#[test]
-fn courant_access_keeps_its_names() {
+mod courant_access_names {
     use courant::access::{
         Access, AccessError, AccessOptions, Credentials, HashError, NewToken, Revoked, RoleOptions,
         Source, UserOptions, hash_password, new_token,
     };
     members!(Access: is_empty new with_certificates);
-    {
-        use AccessError::{
-            Namespace, NoCredential, NoSuchRole, PasswordHash, Pattern, RoleTwice, TokenHash,
-            TokenTwice, UserName, UserTwice,
-        };
-    }
+    variants!(
+        AccessError: Namespace NoCredential NoSuchRole PasswordHash Pattern RoleTwice TokenHash
+        TokenTwice UserName UserTwice
+    );
     fields!(AccessOptions: users roles);
-    {
-        use Credentials::{Certificate, None, Password, Token};
-    }
-    {
-        use HashError::{Algorithm, Costs, Password, Randomness, Syntax};
-    }
+    variants!(Credentials: Certificate None Password Token);
+    variants!(HashError: Algorithm Costs Password Randomness Syntax);
     fields!(NewToken: token hash);
     fields!(Revoked: changed closed);
     fields!(RoleOptions: name namespace publish consume configure inspect);
-    {
-        use Source::{V4, V6};
-    }
+    variants!(Source: V4 V6);
     fields!(UserOptions: name password_hash token_hashes roles);
 }
 
-#[test]
-fn courant_backup_keeps_its_names() {
+mod courant_backup_names {
     use courant::backup::{
         Archive, Backup, BackupError, Progress, Restored, Series, Written, restore, restore_from,
     };
     members!(Archive: created_ms disk is_incremental path);
     members!(Backup: after with_config write);
-    {
-        use BackupError::{
-            CutOff, DamagedConfig, Folder, Foreign, Incomplete, Io, Newer, NotEmpty,
-        };
-    }
+    variants!(BackupError: CutOff DamagedConfig Folder Foreign Incomplete Io Newer NotEmpty);
     fields!(Progress: done of);
     fields!(Restored: created_ms config ..);
     fields!(Series: archives unusable ..);
     fields!(Written: segments bytes earlier damaged ..);
 }
 
-#[test]
-fn courant_inspect_keeps_its_names() {
+mod courant_inspect_names {
     use courant::inspect::{
         Checked, Damage, Damaged, Fault, FolderError, Gap, Inspection, Outcome, QueueSeen,
         RecordSeen, Report, SegmentSeen, SetAside, SnapshotSeen, Span,
     };
     fields!(Checked: segments faults clean torn stopped origins);
-    {
-        use Damage::{Batch, Body, Checkpoint, Head, Index, Manifest, Missing, Segment};
-    }
+    variants!(Damage: Batch Body Checkpoint Head Index Manifest Missing Segment);
     fields!(Damaged: file offset bytes what);
     fields!(Fault: at why frames gaps outcome);
-    {
-        use FolderError::{Foreign, Io, Locked, Newer, Outdated};
-    }
+    variants!(FolderError: Foreign Io Locked Newer Outdated);
     fields!(Gap: lane above below);
     members!(Inspection: begin_on bytes records run set_aside set_aside_on);
-    {
-        use Outcome::{Mended, Refused, Reported, Unseen};
-    }
+    variants!(Outcome: Mended Refused Reported Unseen);
     fields!(QueueSeen: name options policies ready bytes oldest lost lost_count unread);
     fields!(RecordSeen: file offset kind lane seq term fields body_bytes body_is_intact);
     fields!(Report: log records messages live_bytes queues snapshot unknown);
@@ -77,8 +56,7 @@ fn courant_inspect_keeps_its_names() {
     fields!(Span: lane first last frames);
 }
 
-#[test]
-fn courant_limits_keeps_its_names() {
+mod courant_limits_names {
     use courant::limits::{
         BINDINGS_PER_NAMESPACE_MAX, CHUNK_BYTES_MAX, CREDIT_DEFAULT, CREDIT_MAX, LAGGING_BYTES_MAX,
         LIVE_WAIT_MS, MEMORY_PER_CONNECTION_MAX_BYTES, MEMORY_PER_NAMESPACE_MAX_BYTES,
@@ -88,29 +66,24 @@ fn courant_limits_keeps_its_names() {
     };
 }
 
-#[test]
-fn courant_memory_keeps_its_names() {
+mod courant_memory_names {
     use courant::memory::{
         SHARE_PERCENT, available_bytes, default_or_part, percent_bytes, resident_bytes,
     };
 }
 
-#[test]
-fn courant_span_keeps_its_names() {
+mod courant_span_names {
     use courant::span::{Span, Step, TRACEPARENT, TRACESTATE, TraceContext};
     fields!(
         Span: parent id step start_ns end_ns destination namespace message payload_bytes attempt
         door client_id source outcome is_failure reason ..
     );
-    {
-        use Step::{Deliver, Publish};
-    }
+    variants!(Step: Deliver Publish);
     members!(Step: word);
     fields!(TraceContext: trace_id span_id state ..);
 }
 
-#[test]
-fn courant_keeps_its_names() {
+mod courant_names {
     use courant::{
         ALL_TOPICS, Access, AccessError, AccessOptions, AdminAnswer, AdminRequest, Alarm, Backoff,
         BadValue, BindTo, BindingPlace, BindingRule, Broker, BrowsedMessage, Calendar, Cause,
@@ -130,42 +103,26 @@ fn courant_keeps_its_names() {
         Volume, WorkerReport, dead_letter_queue, has_wildcard, subscriber_queue,
     };
     members!(Access: is_empty new with_certificates);
-    {
-        use AccessError::{
-            Namespace, NoCredential, NoSuchRole, PasswordHash, Pattern, RoleTwice, TokenHash,
-            TokenTwice, UserName, UserTwice,
-        };
-    }
+    variants!(
+        AccessError: Namespace NoCredential NoSuchRole PasswordHash Pattern RoleTwice TokenHash
+        TokenTwice UserName UserTwice
+    );
     fields!(AccessOptions: users roles);
-    {
-        use AdminAnswer::{
-            Counts, Done, Explained, Listed, Messages, Moved, Named, Overview, Purged, Shown, Stats,
-        };
-    }
-    {
-        use AdminRequest::{
-            Bind, Cancel, ChangeQueue, Check, DeclareExchange, DeclareNamespace, DeclareQueue,
-            DeclareSubscriber, Delete, EndSchedule, Explain, ExplainPublishing, Fork, List, Move,
-            Overview, Purge, Rewind, RunSchedule, SetSchedule, Show, Stats, Unbind,
-        };
-    }
-    {
-        use Alarm::{Disk, Memory};
-    }
+    variants!(
+        AdminAnswer: Counts Done Explained Listed Messages Moved Named Overview Purged Shown Stats
+    );
+    variants!(
+        AdminRequest: Bind Cancel ChangeQueue Check DeclareExchange DeclareNamespace DeclareQueue
+        DeclareSubscriber Delete EndSchedule Explain ExplainPublishing Fork List Move Overview Purge
+        Rewind RunSchedule SetSchedule Show Stats Unbind
+    );
+    variants!(Alarm: Disk Memory);
     members!(Alarm: ALL word);
-    {
-        use Backoff::{Exponential, Fixed};
-    }
-    {
-        use BadValue::{Form, Range};
-    }
-    {
-        use BindTo::{Exchange, Queue};
-    }
+    variants!(Backoff: Exponential Fixed);
+    variants!(BadValue: Form Range);
+    variants!(BindTo: Exchange Queue);
     fields!(BindingPlace: exchange at);
-    {
-        use BindingRule::{Headers, Key, Weight};
-    }
+    variants!(BindingRule: Headers Key Weight);
     members!(
         Broker: alarms all_queues attach attach_beside close drain end_sessions failed
         finish_deliveries has_credentials in_memory is_closing is_full is_poisoned ledger_hash
@@ -175,79 +132,53 @@ fn courant_keeps_its_names() {
     fields!(BrowsedMessage: id state deliveries failed reason ..);
     members!(BrowsedMessage: exchange key payload properties publisher);
     members!(Calendar: describe last local new next upcoming zone);
-    {
-        use Cause::{
-            Acked, Corrupt, Expired, Forgotten, MaxAttempts, Moved, NotAllowed, Overflow, Purged,
-            QueueDeleted, Rejected, Retained, SessionEnded, Unused,
-        };
-    }
+    variants!(
+        Cause: Acked Corrupt Expired Forgotten MaxAttempts Moved NotAllowed Overflow Purged
+        QueueDeleted Rejected Retained SessionEnded Unused
+    );
     members!(Cause: COUNT from_number word);
     fields!(Chosen: messages to);
     fields!(Claimed: id ..);
     members!(Claimed: message);
     fields!(Client: id door source names);
-    {
-        use CloseError::Log;
-    }
-    {
-        use Closes::{Connection, Nothing, Session};
-    }
-    {
-        use Collection::{
-            Bindings, Exchanges, Messages, Namespaces, Queues, Schedules, Sessions, Subscriptions,
-            Workers,
-        };
-    }
+    variants!(CloseError: Log);
+    variants!(Closes: Connection Nothing Session);
+    variants!(
+        Collection: Bindings Exchanges Messages Namespaces Queues Schedules Sessions Subscriptions
+        Workers
+    );
     members!(Collection: name);
     fields!(Confirm: id level queues);
-    {
-        use Credentials::{Certificate, None, Password, Token};
-    }
+    variants!(Credentials: Certificate None Password Token);
     fields!(DeadGroup: queue from cause error messages oldest_ms newest_ms);
-    {
-        use DeadLetters::{None, Own, To};
-    }
+    variants!(DeadLetters: None Own To);
     fields!(Delivered: id handle attempt key payload);
-    {
-        use Destination::{Exchange, Queue, Topic};
-    }
+    variants!(Destination: Exchange Queue Topic);
     fields!(Died: queue cause error);
     members!(
         EmbeddedSession: ack declare_queue declare_topic next publish session settle subscribe
         sync_settles
     );
     members!(ExchangeId: DEFAULT);
-    {
-        use ExchangeKind::{Direct, Fanout, Hash, Headers, Topic};
-    }
+    variants!(ExchangeKind: Direct Fanout Hash Headers Topic);
     members!(ExchangeKind: from_number from_word word);
     fields!(ExchangeOptions: kind is_internal auto_delete alternate);
     members!(ExchangeOptions: of);
     fields!(Find: search sort descending skip count);
     fields!(Finding: sentence command);
-    {
-        use Flush::{Blocked, Done, Gone};
-    }
+    variants!(Flush: Blocked Done Gone);
     fields!(FoundQueue: name counts rates oldest_ms);
     fields!(Grant: namespace pattern operations);
     fields!(Handle: seq lease);
     fields!(Header: name value);
     fields!(HeaderFilter: mode headers);
     members!(HeaderFilter: decode encode matches);
-    {
-        use HeaderMode::{All, AllWithX, Any, AnyWithX};
-    }
+    variants!(HeaderMode: All AllWithX Any AnyWithX);
     members!(HeaderMode: from_word word);
     fields!(History: step_ms end_ms points);
-    {
-        use Item::{
-            Binding, Exchange, Message, Namespace, Queue, Schedule, Session, Subscription, Worker,
-        };
-    }
+    variants!(Item: Binding Exchange Message Namespace Queue Schedule Session Subscription Worker);
     members!(Lease: NONE);
-    {
-        use Level::{Committed, Memory, Written};
-    }
+    variants!(Level: Committed Memory Written);
     members!(Level: word);
     fields!(
         Limits: sessions_per_namespace_max sessions_per_user_max queues_per_namespace_max
@@ -264,33 +195,23 @@ fn courant_keeps_its_names() {
         ListedSubscription: id session queue source settling credit credit_bytes open open_bytes
         open_since_ms settled
     );
-    {
-        use Listening::{Live, Queue};
-    }
+    variants!(Listening: Live Queue);
     fields!(LiveMessage: exchange key properties payload);
     fields!(Memory: used_bytes max_bytes);
     fields!(Message: id lease attempt is_suspect exchange key payload is_transient ..);
     members!(Message: has_properties properties publisher);
     fields!(MessageId: shard seq);
-    {
-        use MessageState::{Blocked, Delayed, Delivered, Leaving, Ready, Retained};
-    }
+    variants!(MessageState: Blocked Delayed Delivered Leaving Ready Retained);
     members!(MessageState: word);
-    {
-        use Missed::{All, Once, Skip};
-    }
+    variants!(Missed: All Once Skip);
     members!(Missed: ALL from_word word);
     members!(Name: as_str check new);
-    {
-        use OpenError::{
-            Begin, Folder, Log, NoRuntime, Numbers, Outdated, Randomness, Record, Restore, Root,
-            Scan, Snapshot, Start, Thread,
-        };
-    }
+    variants!(
+        OpenError: Begin Folder Log NoRuntime Numbers Outdated Randomness Record Restore Root Scan
+        Snapshot Start Thread
+    );
     fields!(Opened: records messages ready has_snapshot ms term log);
-    {
-        use Operation::{Configure, Consume, Inspect, Publish};
-    }
+    variants!(Operation: Configure Consume Inspect Publish);
     members!(Operation: ALL word);
     members!(Operations: ALL NONE has with);
     fields!(
@@ -302,9 +223,7 @@ fn courant_keeps_its_names() {
         is_congested notice pressure refusal reply
     );
     fields!(Outgoing: to properties payload level is_durable);
-    {
-        use Overflow::{Block, DropOldest, Reject};
-    }
+    variants!(Overflow: Block DropOldest Reject);
     members!(Overflow: from_number word);
     fields!(
         Overview: started_ms now_ms problems queues connections consumers ready delayed open bytes
@@ -315,12 +234,8 @@ fn courant_keeps_its_names() {
     fields!(Point: published delivered settled waiting bytes);
     fields!(Policy: name form range takes about ..);
     members!(Policy: find get parse reset set text usual);
-    {
-        use PolicyForm::{Bytes, Count, Milliseconds, Text, Word, YesNo};
-    }
-    {
-        use PolicyValue::{Number, Text};
-    }
+    variants!(PolicyForm: Bytes Count Milliseconds Text Word YesNo);
+    variants!(PolicyValue: Number Text);
     fields!(Principal: name grants origin);
     members!(
         Principal: may may_enter may_everywhere may_hear may_make may_with_all may_with_any
@@ -349,43 +264,33 @@ fn courant_keeps_its_names() {
         is_old is_valid old_tags retains tags
     );
     fields!(Rates: published delivered settled);
-    {
-        use Refusal::{
-            AccessRevoked, AlreadyConnected, Ambiguous, BadBinding, BadCredentials,
-            BadDeliveryTime, BadFrame, BadHandle, BadJson, BadName, BadOption, BadPolicy,
-            BadSchedule, BadSize, BodyNotEnded, BodyUnreadable, Closing, CommandTimeout,
-            ConnectionMemory, CredentialsRequired, DeclaredOtherwise, DiskFull, ExchangeInUse,
-            ExchangeInternal, FrameTooLarge, HandshakeTimeout, HeadersTooLarge, HostNotAllowed,
-            IdleTimeout, LineTooLong, LockedOut, LogPoisoned, MemoryAlarm, MemoryFull,
-            MessageTooLarge, MessageTooLargeForQueue, MissingField, NamespaceQuota, NoSuchBinding,
-            NoSuchExchange, NoSuchMessage, NoSuchNamespace, NoSuchQueue, NoSuchSchedule,
-            NoSuchSubscriber, NoSuchSubscription, NoSuchTopic, NotAllowed, NotConnected,
-            NotDeadLetter, NotOpen, NotSupported, NotUtf8, NothingRetained, NothingWaiting,
-            OriginNotAllowed, PolicyConflict, QueueExclusive, QueueExists, QueueFull, QueueInUse,
-            QueueNotEmpty, ReservedName, SlowReader, SubscriptionExists, TakenOver, TlsRequired,
-            TooManyBindings, TooManyConnections, TooManyDeliveries, TooManyExchanges,
-            TooManyInFlight, TooManyQueues, TooManyRequests, TooManySessions, TooManySubscriptions,
-            TooManyTargets, TooManyUnauthenticated, UnknownVerb, UnknownVersion,
-        };
-    }
+    variants!(
+        Refusal: AccessRevoked AlreadyConnected Ambiguous BadBinding BadCredentials BadDeliveryTime
+        BadFrame BadHandle BadJson BadName BadOption BadPolicy BadSchedule BadSize BodyNotEnded
+        BodyUnreadable Closing CommandTimeout ConnectionMemory CredentialsRequired DeclaredOtherwise
+        DiskFull ExchangeInUse ExchangeInternal FrameTooLarge HandshakeTimeout HeadersTooLarge
+        HostNotAllowed IdleTimeout LineTooLong LockedOut LogPoisoned MemoryAlarm MemoryFull
+        MessageTooLarge MessageTooLargeForQueue MissingField NamespaceQuota NoSuchBinding
+        NoSuchExchange NoSuchMessage NoSuchNamespace NoSuchQueue NoSuchSchedule NoSuchSubscriber
+        NoSuchSubscription NoSuchTopic NotAllowed NotConnected NotDeadLetter NotOpen NotSupported
+        NotUtf8 NothingRetained NothingWaiting OriginNotAllowed PolicyConflict QueueExclusive
+        QueueExists QueueFull QueueInUse QueueNotEmpty ReservedName SlowReader SubscriptionExists
+        TakenOver TlsRequired TooManyBindings TooManyConnections TooManyDeliveries TooManyExchanges
+        TooManyInFlight TooManyQueues TooManyRequests TooManySessions TooManySubscriptions
+        TooManyTargets TooManyUnauthenticated UnknownVerb UnknownVersion
+    );
     members!(Refusal: ALL closes explain name number remedy retry sentence);
     fields!(Refused: refusal sentence);
     members!(Refused: about at);
-    {
-        use Resource::{Exchange, Queue, Subscriber, Topic};
-    }
+    variants!(Resource: Exchange Queue Subscriber Topic);
     members!(Resource: name);
-    {
-        use Retry::{Changed, Later, Never};
-    }
+    variants!(Retry: Changed Later Never);
     fields!(RoleOptions: name namespace publish consume configure inspect);
     fields!(ScheduleChange: cron zone missed paused to ttl_ms message ..);
     fields!(
         ScheduleReport: name cron about zone missed paused to key ttl_ms next_ms ran_ms problem ..
     );
-    {
-        use Selector::{Message, One, UpTo};
-    }
+    variants!(Selector: Message One UpTo);
     members!(
         Session: acknowledge_up_to admin begin_deliveries bindings browse cancel_messages change
         choose_dead_letters claim close close_lost commit commit_in committed consume_alone credit
@@ -405,15 +310,9 @@ fn courant_keeps_its_names() {
         SessionReport: listed client since_ms lives bytes is_stalled dropped published settled
     );
     members!(SessionReport: is_slow);
-    {
-        use Settling::{Auto, Manual};
-    }
-    {
-        use Since::{Beginning, Message, Time};
-    }
-    {
-        use SortBy::{Bytes, Delivered, Name, Oldest, Open, Published, Ready};
-    }
+    variants!(Settling: Auto Manual);
+    variants!(Since: Beginning Message Time);
+    variants!(SortBy: Bytes Delivered Name Oldest Open Published Ready);
     members!(SortBy: ALL);
     members!(Stats: snapshot);
     fields!(
@@ -429,33 +328,21 @@ fn courant_keeps_its_names() {
     fields!(Stuck: queue finding);
     fields!(SubscribeOptions: credit credit_bytes settling visibility_ms);
     members!(SubscribeOptions: is_valid);
-    {
-        use Subscribed::{Claim, Copies, Durable, Live, Queue, Topic};
-    }
-    {
-        use SubscriptionPlace::{Live, Lives, Queue};
-    }
+    variants!(Subscribed: Claim Copies Durable Live Queue Topic);
+    variants!(SubscriptionPlace: Live Lives Queue);
     fields!(SubscriptionReport: name session client_id door listening is_stalled);
     members!(SubscriptionReport: is_slow);
-    {
-        use Target::{Exchange, Queue};
-    }
-    {
-        use Topology::{
-            Bind, ChangeQueue, DeclareExchange, DeclareNamespace, DeclareQueue, DeclareQueueWith,
-            DeleteExchange, DeleteQueue, Unbind,
-        };
-    }
+    variants!(Target: Exchange Queue);
+    variants!(
+        Topology: Bind ChangeQueue DeclareExchange DeclareNamespace DeclareQueue DeclareQueueWith
+        DeleteExchange DeleteQueue Unbind
+    );
     fields!(Trace: steps queues lives);
     fields!(Undone: place refusal);
     fields!(UserOptions: name password_hash token_hashes roles);
     fields!(UserReport: name roles connections);
-    {
-        use Value::{Bool, Bytes, Float, Int, Null, Text, Time};
-    }
-    {
-        use Verdict::{Ack, Extend, Nack, NackFor, Reject, Snooze};
-    }
+    variants!(Value: Bool Bytes Float Int Null Text Time);
+    variants!(Verdict: Ack Extend Nack NackFor Reject Snooze);
     members!(View: allow_everywhere find operations operations_on_any queue);
     fields!(Volume: log_bytes free_bytes capacity_bytes);
     fields!(WorkerReport: id kind namespace queue done ready);

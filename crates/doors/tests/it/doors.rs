@@ -1,13 +1,11 @@
 //! The released public names of `courant_doors`.
 
-#[test]
-fn courant_doors_amqp_keeps_its_names() {
+mod courant_doors_amqp_names {
     use courant_doors::amqp::{AmqpOptions, STAND_IN, is_argument, listen, queue_policies};
     fields!(AmqpOptions: address common says_courant);
 }
 
-#[test]
-fn courant_doors_http_keeps_its_names() {
+mod courant_doors_http_names {
     use courant_doors::http::{HttpOptions, listen, listen_beside};
     fields!(
         HttpOptions: address connections_max per_source certificate tls_required hosts origins
@@ -15,14 +13,12 @@ fn courant_doors_http_keeps_its_names() {
     );
 }
 
-#[test]
-fn courant_doors_mqtt_keeps_its_names() {
+mod courant_doors_mqtt_names {
     use courant_doors::mqtt::{MqttOptions, listen};
     fields!(MqttOptions: address common);
 }
 
-#[test]
-fn courant_doors_native_keeps_its_names() {
+mod courant_doors_native_names {
     use courant_doors::native::{Listening, NativeOptions, listen};
     members!(Listening: listen_also local_addr set_source_caps set_tls stop);
     fields!(
@@ -31,32 +27,25 @@ fn courant_doors_native_keeps_its_names() {
     );
 }
 
-#[test]
-fn courant_doors_otlp_keeps_its_names() {
+mod courant_doors_otlp_names {
     use courant_doors::otlp::{Collector, CollectorError, Exporter, OtlpOptions};
     members!(Collector: new);
-    {
-        use CollectorError::{Authorities, Endpoint, Header};
-    }
+    variants!(CollectorError: Authorities Endpoint Header);
     members!(Exporter: start stop);
     fields!(OtlpOptions: has_traces metrics_every attributes ..);
 }
 
-#[test]
-fn courant_doors_tls_keeps_its_names() {
+mod courant_doors_tls_names {
     use courant_doors::tls::{Authorities, Certificate, CertificateError, install_provider};
     members!(Authorities: load);
     members!(Certificate: load load_asking);
-    {
-        use CertificateError::{
-            Authorities, Damaged, NoCertificate, NoKey, Order, OtherKey, Read, Signature, TooLong,
-            Unusable,
-        };
-    }
+    variants!(
+        CertificateError: Authorities Damaged NoCertificate NoKey Order OtherKey Read Signature
+        TooLong Unusable
+    );
 }
 
-#[test]
-fn courant_doors_keeps_its_names() {
+mod courant_doors_names {
     use courant_doors::{
         AmqpOptions, Authorities, Certificate, CertificateError, HttpOptions, Listening,
         MqttOptions, NativeOptions, SourceCaps,
@@ -64,12 +53,10 @@ fn courant_doors_keeps_its_names() {
     fields!(AmqpOptions: address common says_courant);
     members!(Authorities: load);
     members!(Certificate: load load_asking);
-    {
-        use CertificateError::{
-            Authorities, Damaged, NoCertificate, NoKey, Order, OtherKey, Read, Signature, TooLong,
-            Unusable,
-        };
-    }
+    variants!(
+        CertificateError: Authorities Damaged NoCertificate NoKey Order OtherKey Read Signature
+        TooLong Unusable
+    );
     fields!(
         HttpOptions: address connections_max per_source certificate tls_required hosts origins
         requests_per_second

@@ -5,26 +5,44 @@
 //! name from them: give a renamed item an alias instead.
 
 #![allow(deprecated, unused_imports, reason = "naming the items is the test")]
-#![allow(clippy::too_many_lines, clippy::items_after_statements, reason = "lists of names")]
 
 /// Requires that a struct has these fields. Without `..` it must have no others, because users
 /// build it with a literal. (`courant::Options` has one more field with the `testing` feature.)
 macro_rules! fields {
     ($name:ident: $($field:ident)+ ..) => {
-        let _ = |$name { $($field: _,)+ .. }| ();
+        const _: fn($name) = |$name { $($field: _,)+ .. }| ();
     };
     ($name:ident: $($field:ident)+) => {
-        let _ = |$name { $($field: _,)+ }| ();
+        const _: fn($name) = |$name { $($field: _,)+ }| ();
     };
 }
 
 /// Requires that a type has these methods and constants.
 macro_rules! members {
     ($name:ident: $($member:ident)+) => {
-        $(let _ = $name::$member;)+
+        const _: fn() = || {
+            $(let _ = $name::$member;)+
+        };
+    };
+}
+
+/// Requires that an enum has these variants.
+macro_rules! variants {
+    ($name:ident: $($variant:ident)+) => {
+        const _: () = {
+            use $name::{$($variant),+};
+        };
     };
 }
 
 mod broker;
 mod client;
 mod doors;
+
+#[test]
+fn the_former_names_are_the_same_items() {
+    let level: courant::Level = courant::ConfirmLevel::Committed;
+    assert_eq!(level.word(), "committed");
+    assert_eq!(courant::Room, courant::Backpressure);
+    assert_eq!(courant_doors::NativeOptions::default().address.port(), 7530);
+}
