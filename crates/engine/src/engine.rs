@@ -128,6 +128,13 @@ impl Engine {
         }
     }
 
+    /// Lets a session do anything with the queues that have exactly these names.
+    pub fn grant_queues(&mut self, session: SessionId, names: &[&str]) {
+        if let Some(who) = self.volatile.sessions.get_mut(session.0) {
+            who.own_queues = names.iter().map(|name| Box::from(*name)).collect();
+        }
+    }
+
     /// The name of a session's user, and its namespace.
     pub fn owner_of(&self, session: SessionId) -> Option<(String, Name)> {
         let who = self.volatile.sessions.get(session.0)?;

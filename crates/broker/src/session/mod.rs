@@ -133,6 +133,12 @@ impl Session {
         self.shard.lock().engine.grant_prefix(self.id, name);
     }
 
+    /// Lets the session do anything with the queues that have exactly these names, regardless of
+    /// its user's permissions. This replaces the names of an earlier call.
+    pub fn grant_queues(&mut self, names: &[&str]) {
+        self.shard.lock().engine.grant_queues(self.id, names);
+    }
+
     /// The name of the queue, topic or exchange that a destination is.
     pub fn name_of(&self, to: DestinationId) -> &str {
         self.known.get(to.0 as usize).map_or("", CachedRoute::name)

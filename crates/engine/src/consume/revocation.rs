@@ -58,7 +58,7 @@ impl Engine {
     fn may_consume(&self, id: SessionId, queue: QueueId) -> bool {
         let Some(who) = self.volatile.sessions.get(id.0) else { return false };
         let Some(there) = self.queues.get(queue) else { return true };
-        if there.source.is_none() && who.own_name.as_deref() != Some(there.name.as_str()) {
+        if there.source.is_none() && !who.was_granted(there.name.as_str()) {
             return who.allow_queue(id.0, Operation::Consume, there).is_ok();
         }
         let both = [&self.durable.bindings, &self.volatile.bindings];

@@ -33,6 +33,8 @@ pub(crate) struct Session {
     pub(crate) is_stalled: bool,
     /// It may do anything with what has this name, or begins with it and `/`.
     pub(crate) own_name: Option<Box<str>>,
+    /// The session may do anything with the queues that have exactly these names.
+    pub(crate) own_queues: Box<[Box<str>]>,
     /// Queues that it shares with a group, each with the binding key of what the group hears.
     pub(crate) groups: Vec<(Box<str>, Box<str>)>,
 }
@@ -56,6 +58,7 @@ impl Session {
             owned: Vec::new(),
             is_stalled: false,
             own_name: None,
+            own_queues: Box::default(),
             groups: Vec::new(),
         }
     }
@@ -174,7 +177,12 @@ impl Session {
 
     fn has_own(&self, name: &str) -> bool {
         let rest = self.own_name.as_ref().and_then(|own| name.strip_prefix(&**own));
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        self.was_granted(name) || rest.is_some_and(|rest| rest.starts_with('/'))
+    }
+
+    /// Returns true if exactly this name was granted to the session.
+    pub(crate) fn was_granted(&self, name: &str) -> bool {
+        self.own_name.iter().chain(&self.own_queues).any(|own| **own == *name)
     }
 
     /// Returns true if it shares that queue with a group, and may still hear what the group hears.

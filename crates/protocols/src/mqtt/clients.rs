@@ -23,11 +23,19 @@ pub(super) enum Reconnect {
 struct Place {
     /// Who has it.
     turn: Arc<Turn<()>>,
-    /// Its connection, and whether its session is kept.
-    holder: Mutex<Option<(Arc<Outbox>, bool)>>,
+    holder: Mutex<Option<Holder>>,
     /// How many wait for it.
     waiting: AtomicUsize,
     will: Mutex<Option<oneshot::Sender<Reconnect>>>,
+}
+
+/// The connection that uses a client ID.
+#[derive(Debug)]
+struct Holder {
+    outbox: Arc<Outbox>,
+    /// Empty if the broker had no users when the client connected.
+    user: String,
+    is_persistent: bool,
 }
 
 /// All client ids that somebody has.
@@ -50,9 +58,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Clients {
-    /// Waits until the connection has ended that has a client id.
-    pub(super) async fn take(self: &Arc<Self>, owner: &Owner) -> Result<ClientIdGuard, Refusal> {
-        let place = Arc::clone(lock(&self.places).entry(owner.clone()).or_default());
+    /// Takes a client ID, and waits until the connection that used it has ended. Fails without
+    /// disturbing that connection if it belongs to another user.
+    pub(super) async fn take(
+        self: &Arc<Self>,
+        owner: &Owner,
+        user: &str,
+    ) -> Result<ClientIdGuard, Refusal> {
+        let place = {
+            let mut places = lock(&self.places);
+            let place = places.entry(owner.clone()).or_default();
+            if lock(&place.holder).as_ref().is_some_and(|it| !it.user.is_empty() && it.user != user)
+            {
+                return Err(Refusal::NotAllowed);
+            }
+            Arc::clone(place)
+        };
         place.waiting.fetch_add(1, Ordering::SeqCst);
         place.close_holder();
         let turn = Arc::clone(&place.turn).lock_owned().await;
@@ -70,7 +91,7 @@ impl Clients {
         let places = lock(&self.places);
         let (mut connected, mut kept_here) = (0, 0);
         for place in places.values() {
-            if let Some(is_kept) = lock(&place.holder).as_ref().map(|(_, is_kept)| *is_kept) {
+            if let Some(is_kept) = lock(&place.holder).as_ref().map(|it| it.is_persistent) {
                 connected += 1;
                 kept_here += u64::from(is_kept);
             }
@@ -97,17 +118,18 @@ impl Clients {
 
 impl Place {
     fn close_holder(&self) {
-        if let Some((holder, _)) = &*lock(&self.holder) {
-            holder.close(Refusal::TakenOver);
-            holder.flush();
+        if let Some(Holder { outbox, .. }) = &*lock(&self.holder) {
+            outbox.close(Refusal::TakenOver);
+            outbox.flush();
         }
     }
 }
 
 impl ClientIdGuard {
     /// Says who is closed when somebody else comes.
-    pub(super) fn hold(&self, outbox: &Arc<Outbox>, is_kept: bool) {
-        *lock(&self.place.holder) = Some((Arc::clone(outbox), is_kept));
+    pub(super) fn hold(&self, outbox: &Arc<Outbox>, user: &str, is_persistent: bool) {
+        let holder = Holder { outbox: Arc::clone(outbox), user: user.to_owned(), is_persistent };
+        *lock(&self.place.holder) = Some(holder);
         if self.place.waiting.load(Ordering::SeqCst) > 0 {
             self.place.close_holder();
         }

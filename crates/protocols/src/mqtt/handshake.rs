@@ -8,7 +8,7 @@ use crate::mqtt::handler::{Handler, PACKET_BYTES_MAX};
 use crate::mqtt::outlet::{Agreed, MqttOutlet};
 use crate::mqtt::problem::{Problem, connect_code};
 use crate::mqtt::publish::ALIAS_MAX;
-use crate::mqtt::saved::{self, FOREVER, Saved};
+use crate::mqtt::saved::{self, FOREVER, PREFIX, Saved};
 use crate::net::connection::read_more;
 use crate::net::handshake::{Insecure, secure, within};
 use crate::net::log::Stranger;
@@ -28,8 +28,6 @@ use std::time::Duration;
 const CONNECT_BYTES_MAX: usize = 256 << 10;
 /// The namespace of clients.
 pub(super) const NAMESPACE: &str = "/";
-/// What the queue of a client begins with.
-const PREFIX: &str = "mqtt/";
 /// What may stand behind the name of that queue.
 const SUFFIX_BYTES_MAX: usize = 16;
 /// Messages that may be on their way to a client that does not say how many: small devices have
@@ -146,7 +144,7 @@ async fn open(
     let aliases_max = u16::try_from(aliases_max).unwrap_or(u16::MAX).min(ALIAS_MAX);
     let agreed = Agreed { version, packet_bytes_max, aliases_max };
     let owner: Owner = (NAMESPACE.into(), client_id.as_str().into());
-    let id_guard = door.clients.take(&owner).await?;
+    let id_guard = door.clients.take(&owner, &principal.name).await?;
     let deliveries = Arc::new(Deliveries::default());
     let client = Client {
         id: client_id.as_str().into(),
@@ -156,8 +154,7 @@ async fn open(
     };
     let outlet = MqttOutlet::new(Arc::clone(writer), Arc::clone(&deliveries), client, agreed);
     let mut session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet))?;
-    let queue = format!("{PREFIX}{client_id}");
-    session.grant_prefix(&queue);
+    let queue = saved::grant_queues(&mut session, &client_id);
     let in_flight = match connect.properties.number(id::RECEIVE_MAX) {
         Some(max) => max,
         None if version == Version::V5 => 65_535,
@@ -169,8 +166,8 @@ async fn open(
         Version::V31 | Version::V311 if connect.is_clean => 0,
         Version::V31 | Version::V311 => FOREVER,
     };
-    id_guard.hold(session.outbox(), expiry_s > 0);
     let saved = resume(&mut session, &queue, (connect.is_clean, expiry_s), &principal).await?;
+    id_guard.hold(session.outbox(), &principal.name, expiry_s > 0);
     id_guard.tell_will(if saved.is_some() { Reconnect::Back } else { Reconnect::Anew });
     let mut handler = Handler {
         door: Arc::clone(door),

@@ -17,7 +17,7 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use tokio::sync::{Mutex as Turn, OnceCell};
 
-const QUEUE: &str = "mqtt/retained";
+pub(super) const QUEUE: &str = "mqtt/retained";
 /// What all those of a namespace may take in memory.
 const BYTES_MAX: usize = 256 << 20;
 /// Messages that are read at a time.

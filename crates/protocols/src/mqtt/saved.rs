@@ -6,6 +6,7 @@
 
 use super::message::MqttExtension;
 use super::topic::Wanted;
+use super::{retained, will};
 use courant::limits::VISIBILITY_MS_MAX;
 use courant::{
     ConfirmLevel, Destination, MessageId, Operation, Outgoing, Overflow, Properties, Published,
@@ -18,6 +19,9 @@ use std::collections::HashMap;
 const LENGTH_MAX: u64 = 100_000;
 /// Notes that are read at a time.
 const PAGE: usize = 1000;
+/// The prefix of a client's queues, and of the broker's own queues for MQTT.
+pub(super) const PREFIX: &str = "mqtt/";
+const STATE_SUFFIX: &str = "/state";
 /// A session that never ends.
 pub(super) const FOREVER: u32 = u32::MAX;
 
@@ -82,7 +86,32 @@ pub(super) fn policies(expiry_s: u32) -> QueuePolicies {
 }
 
 pub(super) fn state_queue(queue: &str) -> String {
-    format!("{queue}/state")
+    format!("{queue}{STATE_SUFFIX}")
+}
+
+pub(super) fn is_state_queue(name: &str) -> bool {
+    (name.starts_with(PREFIX) || name.starts_with("mqtt:")) && name.ends_with(STATE_SUFFIX)
+}
+
+/// Grants the session its two queues, and returns the name of the one for messages.
+///
+/// That name is `mqtt/ID`, unless the broker or another client could own it. In that case it is
+/// `mqtt:ID:`, which no other ID produces for either queue.
+pub(super) fn grant_queues(session: &mut Session, client_id: &str) -> String {
+    let plain = format!("{PREFIX}{client_id}");
+    let is_available = match plain.strip_suffix(STATE_SUFFIX) {
+        None => plain != retained::QUEUE && plain != will::QUEUE,
+        // Earlier releases stored such a session under the plain name. It is this client's if it
+        // has a state queue and is not itself the state queue of another client.
+        Some(other) => {
+            let state = state_queue(&plain);
+            session.grant_queues(&[other, &state]);
+            session.inspect(&state).is_ok() && session.inspect(other) == Err(Refusal::NoSuchQueue)
+        }
+    };
+    let queue = if is_available { plain } else { format!("mqtt:{client_id}:") };
+    session.grant_queues(&[&queue, &state_queue(&queue)]);
+    queue
 }
 
 /// Makes the queues of a client, or changes how long they stay. Other policies stay as somebody

@@ -5,6 +5,7 @@
 
 use super::MqttDoor;
 use super::retained::Space;
+use super::saved::is_state_queue;
 use crate::clock::wall_ms;
 use crate::mqtt::handshake::NAMESPACE;
 use courant::{
@@ -83,7 +84,7 @@ pub(super) fn values(door: &MqttDoor, space: &Space) -> Vec<(&'static str, Strin
     let broker = &door.door.gate.broker;
     let (stats, mut kept, mut messages, mut bytes) = (broker.stats(), 0, 0, 0);
     for (name, counts) in broker.queues() {
-        kept += u64::from(name.starts_with("mqtt/") && name.ends_with("/state"));
+        kept += u64::from(is_state_queue(&name));
         messages += counts.ready + counts.delayed + counts.leased;
         bytes += counts.bytes;
     }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex as Turn, OnceCell, Semaphore};
 
-const QUEUE: &str = "mqtt/wills";
+pub(super) const QUEUE: &str = "mqtt/wills";
 /// Wills that are read at a time.
 const PAGE: usize = 1000;
 /// When it is tried again to publish what was refused for now, and how often.

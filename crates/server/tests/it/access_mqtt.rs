@@ -4,7 +4,7 @@
 use courant_e2e::binary;
 use courant_e2e::broker::until;
 use courant_e2e::client::Client;
-use courant_e2e::mqtt::{Mqtt, packet, text};
+use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
 use courant_e2e::server::{Launch, Server};
 use courant_wire::mqtt::{PacketKind, Version, reason};
 use rustix::process::Signal;
@@ -232,4 +232,75 @@ fn patterns_have_the_names_of_user_and_client() {
     ann.publish(("home/j.doe/phone", "from ann"), 1, 1).unwrap();
     let heard = [doe.hear().unwrap().kind, doe.hear().unwrap().kind];
     assert!(heard.contains(&PacketKind::Publish), "{heard:?}");
+}
+
+/// Two users who may use only the topics below `public`.
+const NEIGHBORS: &str = "\
+[[users]]\nname = 'ann'\npassword_hash = 'HASH'\nroles = ['public']
+[[users]]\nname = 'bob'\npassword_hash = 'HASH'\nroles = ['public']
+[[roles]]\nname = 'public'\npublish = ['public.#']\nconsume = ['public.#']
+";
+
+/// Publishes at `QoS` 1, and waits for the acknowledgment.
+fn publish_acked(client: &mut Mqtt, topic: &str, payload: &str, is_retained: bool) {
+    let first = 0x32 | u8::from(is_retained);
+    client.send(&packet(first, &[&text(topic), &[0, 9, 0], payload.as_bytes()])).unwrap();
+    client.expect(PacketKind::PubAck).unwrap();
+}
+
+#[test]
+fn no_client_id_reaches_the_queues_of_the_broker_or_of_another_client() {
+    let ground = Ground::new(NEIGHBORS);
+    let (server, address) = ground.start();
+    for id in ["pump", "plant/7"] {
+        assert_eq!(log_in(address, ("ann", id), 600).unwrap().subscribe("public/a", 1).unwrap(), 1);
+    }
+    publish_acked(&mut log_in(address, ("ann", "p"), 0).unwrap(), "public/a", "kept", true);
+    for (id, queue) in [
+        ("retained", "mqtt/retained"),
+        ("wills", "mqtt/wills"),
+        ("pump/state", "mqtt/pump/state"),
+        ("plant", "mqtt/plant/7"),
+    ] {
+        for expiry_s in [0, 600] {
+            let mut client = log_in(address, ("bob", id), expiry_s).unwrap();
+            let reason = client.subscribe(&format!("$queue/{queue}"), 1).unwrap();
+            assert_eq!(reason, reason::NOT_AUTHORIZED, "{id}");
+            assert_eq!(client.subscribe("public/b", 1).unwrap(), 1, "{id}");
+        }
+    }
+    publish_acked(&mut log_in(address, ("ann", "p"), 0).unwrap(), "public/b", "for bob", false);
+    server.kill().unwrap();
+
+    let (_server, address) = ground.start();
+    let mut late = log_in(address, ("ann", "late"), 0).unwrap();
+    late.subscribe("public/a", 0).unwrap();
+    assert_eq!(late.message().unwrap().payload, "kept");
+    assert_eq!(log_in(address, ("ann", "pump"), 600).unwrap().message().unwrap().payload, "kept");
+    for id in ["retained", "wills", "pump/state"] {
+        let mut resumed = log_in(address, ("bob", id), 600).unwrap();
+        assert_eq!(resumed.message().unwrap().payload, "for bob", "{id}");
+    }
+}
+
+#[test]
+fn another_user_cannot_disconnect_a_client_by_using_its_id() {
+    let ground = Ground::new(NEIGHBORS);
+    let (_server, address) = ground.start();
+    for (id, expiry_s) in [("clean", 0), ("persistent", 600)] {
+        let mut owner = log_in(address, ("ann", id), expiry_s).unwrap();
+        assert_eq!(log_in(address, ("bob", id), 0).err(), Some(reason::NOT_AUTHORIZED), "{id}");
+        assert_eq!(owner.subscribe("public/a", 1).unwrap(), 1, "{id}");
+    }
+}
+
+#[test]
+fn a_session_that_an_earlier_release_stored_under_a_plain_name_continues() {
+    let broker = courant_e2e::broker::Broker::launched(Launch::mqtt);
+    for queue in ["mqtt/door/state", "mqtt/door/state/state"] {
+        broker.done(&format!("declare queue:{queue}"));
+    }
+    let hello = Hello { id: "door/state", is_clean: false, will: None, expiry_s: 600 };
+    let address = broker.server().mqtt_address().unwrap();
+    assert!(Mqtt::open(address, Version::V5, &hello).unwrap().1);
 }

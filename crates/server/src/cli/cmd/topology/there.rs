@@ -13,7 +13,7 @@ use crate::cli::item::Item;
 use crate::cli::session::Session;
 
 /// What begins so belongs to a protocol.
-const OWN: &[&str] = &["amq.", "mqtt/"];
+const OWN: &[&str] = &["amq.", "mqtt/", "mqtt:"];
 /// What a dead-letter queue that the broker made is called behind the name of its queue.
 const DEAD: &str = "/dead";
 
