@@ -140,7 +140,7 @@ impl CachedRoute {
         self.live_version = u64::MAX;
     }
 
-    /// The queues of all keys; one that leads nowhere is left out.
+    /// The queues of all keys; one that leads nowhere is left out. A denied key denies them all.
     fn join(
         &self,
         first: Result<Route, Refusal>,
@@ -150,6 +150,9 @@ impl CachedRoute {
         self.others.iter().fold(first, |joined, (kind, key)| {
             match (joined, engine.resolve(session, self.publish_with(*kind, key))) {
                 (Ok(joined), Ok(route)) => joined.and(&route).ok_or(Refusal::TooManyTargets),
+                (Err(Refusal::NotAllowed), _) | (_, Err(Refusal::NotAllowed)) => {
+                    Err(Refusal::NotAllowed)
+                }
                 (Err(_), Ok(route)) => Ok(route),
                 (joined, Err(_)) => joined,
             }

@@ -560,3 +560,35 @@ fn what_is_wrong_with_users_and_roles_is_said() {
     let bad = RoleOptions { namespace: Some(String::new()), ..r[0].clone() };
     assert!(matches!(refused(&[], &[bad]), AccessError::Namespace { .. }));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_through_the_default_exchange_need_permission_on_their_queue() {
+    let broker = Broker::in_memory(Options::default()).unwrap();
+    broker.set_access(access_of(TOKEN_HASH, role(&[(Operation::Configure, &["*"])])));
+    let mut session = broker.session_as("/", &broker.principal("u").unwrap()).unwrap();
+    for (key, is_allowed) in [(Some("bank.refunds"), false), (None, false), (Some("own"), true)] {
+        let mut policies = courant::QueuePolicies::default();
+        policies.dead_letter = Some("exchange:".into());
+        policies.dead_letter_key = key.map(Into::into);
+        let declared = session.session().declare_queue_with("jobs", &policies).await;
+        assert_eq!(declared.err(), (!is_allowed).then_some(Refusal::NotAllowed), "{key:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_denied_routing_key_denies_the_message() {
+    let broker = Broker::in_memory(Options::default()).unwrap();
+    let mut host = Client::new(&broker);
+    for queue in ["allowed", "denied"] {
+        host.declare(queue).await;
+    }
+    broker.set_access(access_of(TOKEN_HASH, role(&[(Operation::Publish, &["allowed"])])));
+    let mut session = broker.session_as("/", &broker.principal("u").unwrap()).unwrap();
+    let session = session.session();
+    for keys in [[&b"allowed"[..], b"denied"], [b"denied", b"allowed"]] {
+        let to = session.destination_with_keys("", &keys);
+        let (properties, level) = (&courant::Properties::NONE, ConfirmLevel::Memory);
+        let message = courant::Outgoing { to, properties, payload: b"x", level, is_durable: true };
+        assert_eq!(session.send(message).await.err(), Some(Refusal::NotAllowed));
+    }
+}

@@ -111,8 +111,7 @@ impl Session {
             Topology::DeclareQueueWith(name, policies) | Topology::ChangeQueue(name, policies) => {
                 if let DeadLetters::To(to) = policies.dead_letters() {
                     // What comes to the one goes to the other.
-                    let place = to.split_once(':').map_or(to, |(_, name)| name);
-                    self.allow_one(&[Operation::Publish, Operation::Configure], place)?;
+                    self.allow_dead_letters(to, policies.dead_letter_key.as_deref())?;
                 }
                 let is_given = policies.exclusive && name.starts_with(GIVEN);
                 if is_given || is_own(name) {
@@ -136,6 +135,20 @@ impl Session {
                 all.or_else(|_| self.allow_hearing(exchange, key))?;
                 if is_own(to) { Ok(()) } else { self.allow(Operation::Configure, to) }
             }
+        }
+    }
+
+    /// Checks the permission for the destination that dead letters finally reach.
+    fn allow_dead_letters(&self, to: &str, key: Option<&str>) -> Result<(), Refusal> {
+        let either = [Operation::Publish, Operation::Configure];
+        match (to.split_once(':').unwrap_or(("queue", to)), key) {
+            // The default exchange leads to the queue that the routing key names.
+            (("exchange", ""), Some(queue)) => self.allow_one(&either, queue),
+            // Each message's own key decides, so it can be any queue.
+            (("exchange", ""), None) => {
+                self.allow_all(either[0]).or_else(|_| self.allow_all(either[1]))
+            }
+            ((_, name), _) => self.allow_one(&either, name),
         }
     }
 

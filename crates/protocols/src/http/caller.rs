@@ -109,6 +109,11 @@ impl Caller {
         &self.principal.name
     }
 
+    /// Returns true if the user may inspect everything in a namespace.
+    pub(crate) fn may_inspect_all(&self, namespace: &str) -> bool {
+        self.principal.may_with_all(courant::Operation::Inspect, namespace)
+    }
+
     /// The namespace that the request is about.
     pub(crate) fn namespace(&self) -> &str {
         &self.namespace

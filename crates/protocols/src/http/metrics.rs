@@ -7,7 +7,7 @@ use axum::Router;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::response::IntoResponse;
 use axum::routing::get;
-use courant::{Broker, Refusal};
+use courant::Refusal;
 use std::fmt::Write as _;
 
 pub(crate) fn routes() -> Router {
@@ -15,18 +15,17 @@ pub(crate) fn routes() -> Router {
 }
 
 async fn metrics(caller: Caller) -> Result<impl IntoResponse, Problem> {
-    let broker = caller.connection.gate.broker.clone();
     // Whoever may see how the broker is doing may see this.
     caller.session()?.stats().map_err(|refusal| Problem::about(refusal, "metrics"))?;
-    let page = tokio::task::spawn_blocking(move || page(&broker)).await;
+    let page = tokio::task::spawn_blocking(move || page(&caller)).await;
     let page = page.map_err(|_| Problem::from(Refusal::Closing))?;
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     Ok(([(CONTENT_TYPE, kind)], page))
 }
 
-fn page(broker: &Broker) -> String {
+fn page(caller: &Caller) -> String {
     let mut page = String::new();
-    for metric in gather(broker) {
+    for metric in gather(&caller.connection.gate.broker, |it| caller.may_inspect_all(it)) {
         let kind = if metric.is_counter() { "counter" } else { "gauge" };
         let Metric { name, help, scale, samples } = metric;
         let _ = write!(page, "# HELP {name} {help}\n# TYPE {name} {kind}\n");

@@ -213,8 +213,10 @@ impl Handler {
         let mut key = Vec::new();
         swap(topic.as_bytes(), &mut key);
         let mut after = None;
-        // Otherwise it is refused below, as any other.
-        if self.session.may_publish(Destination::Exchange(ALL_TOPICS, &key)).is_ok() {
+        // A denied message is rejected below, like any other. Queues have no retained message.
+        if !topic.starts_with(QUEUE)
+            && self.session.may_publish(Destination::Exchange(ALL_TOPICS, &key)).is_ok()
+        {
             let kept = Publish { topic, ..publish };
             while let Err(refusal) = self.space().await?.put(&kept, self.session.now_ms()).await {
                 if !may_pass(refusal) {

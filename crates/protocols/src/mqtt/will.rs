@@ -7,7 +7,7 @@ use super::MqttDoor;
 use super::clients::{Owner, Reconnect};
 use super::handler::Handler;
 use super::message::{Kept, PublishProperties};
-use super::topic::swap;
+use super::topic::{self, swap};
 use crate::mqtt::handshake::NAMESPACE;
 use crate::publish::{Describe, properties_in};
 use courant::{
@@ -247,10 +247,11 @@ async fn publish(
     let session = session.session();
     let (publish, mut key) = (message.publish(), Vec::new());
     swap(message.topic.as_bytes(), &mut key);
-    let to = Destination::Exchange(ALL_TOPICS, &key);
+    let queue = message.topic.strip_prefix(topic::QUEUE);
+    let to = queue.map_or(Destination::Exchange(ALL_TOPICS, &key), Destination::Queue);
     session.may_publish(to)?;
     let now_ms = session.now_ms();
-    if message.is_retained {
+    if message.is_retained && queue.is_none() {
         door.retained.of(broker, &owner.0).await?.put(&publish, now_ms).await?;
     }
     let said = PublishProperties::read(&publish, (0, ""), now_ms);

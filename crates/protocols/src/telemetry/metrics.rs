@@ -3,7 +3,7 @@
 //! Labels are bounded: a queue has one sample a metric, and of more than [`QUEUES_MAX`] queues only
 //! those with the most messages have samples of their own.
 
-use courant::{Alarm, Broker, QueueCounts};
+use courant::{Alarm, Broker, Name, QueueCounts};
 use std::rc::Rc;
 
 /// Queues that have samples of their own.
@@ -37,8 +37,9 @@ impl Metric {
     }
 }
 
-/// Reads all of them. With many queues that takes a while.
-pub(crate) fn gather(broker: &Broker) -> Vec<Metric> {
+/// Reads all metrics, with the queues of the namespaces for which `is_visible` returns true. This is
+/// slow if there are many queues.
+pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<Metric> {
     let label = |name, value: &str| Labels::from([(name, value.to_owned())]);
     let version = label("version", env!("CARGO_PKG_VERSION"));
     let mut all = vec![Metric::new("build_info", "The version that runs.", [(version, 1)])];
@@ -54,7 +55,9 @@ pub(crate) fn gather(broker: &Broker) -> Vec<Metric> {
     if let Some(bytes) = courant::memory::resident_bytes() {
         all.push(Metric::single("resident_bytes", "Memory that the process takes.", bytes));
     }
-    queues(&mut all, broker);
+    let mut visible = broker.all_queues();
+    visible.retain(|(namespace, ..)| is_visible(namespace.as_str()));
+    queues(&mut all, visible);
     all
 }
 
@@ -84,8 +87,7 @@ const QUEUE_GAUGES: [QueueGauge; 4] = [
     ("queue_subscriptions", "Consumers of the queue.", |counts| counts.subscriptions.into()),
 ];
 
-fn queues(all: &mut Vec<Metric>, broker: &Broker) {
-    let mut queues = broker.all_queues();
+fn queues(all: &mut Vec<Metric>, mut queues: Vec<(Name, Name, QueueCounts)>) {
     all.push(Metric::single("queues", "Queues.", queues.len() as u64));
     if queues.len() > QUEUES_MAX {
         queues

@@ -304,3 +304,39 @@ fn a_session_that_an_earlier_release_stored_under_a_plain_name_continues() {
     let address = broker.server().mqtt_address().unwrap();
     assert!(Mqtt::open(address, Version::V5, &hello).unwrap().1);
 }
+
+#[test]
+fn metrics_show_only_the_namespaces_that_the_user_may_inspect() {
+    let ground = Ground::new(
+        "[[users]]\nname = 'root'\npassword_hash = 'HASH'\nroles = ['root', 'shop']
+        [[users]]\nname = 'shop'\npassword_hash = 'HASH'\nroles = ['shop']
+        [[roles]]\nname = 'root'\nnamespace = '/'\nconfigure = ['#']\ninspect = ['#']
+        [[roles]]\nname = 'shop'\nnamespace = 'shop'\nconfigure = ['#']\ninspect = ['#']",
+    );
+    let broker = courant_e2e::broker::Broker::launched(|launch| {
+        launch.http().arguments(&["--config", ground.path().to_str().unwrap()])
+    });
+    for what in ["namespace shop", "queue:payroll", "queue:orders --namespace shop"] {
+        broker.done(&format!("declare {what} --user root --password secret"));
+    }
+    let http = broker.server().http_address().unwrap();
+    for (user, sees_payroll) in [("shop", false), ("root", true)] {
+        let line = format!("curl -sSf -u {user}:secret 'http://{http}/metrics?namespace=shop'");
+        let page = broker.shell(&line).success().unwrap();
+        assert_eq!((page.contains("orders"), page.contains("payroll")), (true, sees_payroll));
+    }
+}
+
+#[test]
+fn a_will_can_go_to_a_queue_and_nothing_is_retained_for_a_queue() {
+    let broker = courant_e2e::broker::Broker::launched(Launch::mqtt);
+    broker.done("declare queue:jobs");
+    let will = Some(("$queue/jobs", "lost"));
+    let hello = Hello { id: "c", is_clean: true, will, expiry_s: 0 };
+    let address = broker.server().mqtt_address().unwrap();
+    let mut client = Mqtt::open(address, Version::V5, &hello).unwrap().0;
+    publish_acked(&mut client, "$queue/jobs", "first", true);
+    broker.refused("show queue:mqtt/retained", "201 ");
+    drop(client);
+    assert_eq!(broker.done("sub queue:jobs -n 2"), "first\nlost\n");
+}

@@ -135,7 +135,7 @@ impl Export {
             is_stopped = self.pause(every).await;
             let (broker, resource) = (self.broker.clone(), self.resource.clone());
             let body = spawn_blocking(move || {
-                let all = metrics::gather(&broker);
+                let all = metrics::gather(&broker, |_| true);
                 pack(&translate::metrics(resource, all, (start_ms, clock::wall_ms())))
             });
             let Ok(body) = body.await else { return };
