@@ -1,7 +1,9 @@
 //! Messages that are sent again: which one was the first with a deduplication key.
 
+use crate::session::route_cache::RouteKey;
 use crate::shard::Shard;
 use crate::shard::state::State;
+use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{Engine, Properties, Record, Route, UsedKey};
 use courant_storage::OpenBatch;
 use sha2::{Digest, Sha256};
@@ -18,12 +20,13 @@ pub(crate) enum Sent {
 /// it.
 pub(crate) fn look_up(
     engine: &Engine,
-    (exchange, route): (&[u8], &Route),
+    destination: &RouteKey,
+    route: &Route,
     said: &Properties<'_>,
     now_ms: u64,
 ) -> Option<Sent> {
     let key = said.dedup_key.filter(|key| !key.is_empty())?;
-    let key = used_key(engine, (exchange, route), key, now_ms)?;
+    let key = used_key(engine, destination, route, key, now_ms)?;
     let first = engine.first_with(key.hash, now_ms);
     Some(first.map_or(Sent::First(key), Sent::Again))
 }
@@ -33,7 +36,8 @@ pub(crate) fn look_up(
 #[cold]
 fn used_key(
     engine: &Engine,
-    (exchange, route): (&[u8], &Route),
+    destination: &RouteKey,
+    route: &Route,
     key: &[u8],
     now_ms: u64,
 ) -> Option<UsedKey> {
@@ -48,8 +52,14 @@ fn used_key(
         hasher.update(&route.durable);
         route.transient.iter().for_each(|queue| hasher.update(queue.0.to_le_bytes()));
     }
+    let exchange = destination.exchange();
     hasher.update(exchange.len().to_le_bytes());
     hasher.update(exchange);
+    if exchange == ALL_TOPICS.as_bytes() {
+        // The routing key names the topic.
+        hasher.update(destination.key().len().to_le_bytes());
+        hasher.update(destination.key());
+    }
     hasher.update(key);
     let digest = hasher.finalize();
     let hash = u128::from_le_bytes(*digest.first_chunk()?);

@@ -438,10 +438,8 @@ fn admit_one(
         conditions_of(stamp, message.properties).map_err(NoRoom::Refused)?
     };
     let (is_logged, is_placed) = (!route.durable.is_empty(), !route.transient.is_empty());
-    let sent = (!is_plain).then(|| {
-        let exchange = known.text.exchange();
-        dedup::look_up(&state.engine, (exchange, route), message.properties, stamp)
-    });
+    let sent = (!is_plain)
+        .then(|| dedup::look_up(&state.engine, &known.text, route, message.properties, stamp));
     let key = match sent.flatten() {
         Some(Sent::First(key)) => Some(key),
         Some(Sent::Again(seq)) => {

@@ -130,3 +130,14 @@ fn one_refusal_and_nothing_of_it_is_done() {
     assert!(client.drain("q").expect("nothing").is_empty());
     client.refused("COMMIT").expect("there is nothing to commit");
 }
+
+#[test]
+fn one_deduplication_key_on_two_topics_is_two_messages() {
+    let broker = Broker::start();
+    broker.done("declare queue:all");
+    broker.done("bind exchange:amq.topic queue:all -k #");
+    for topic in ["a", "b", "a"] {
+        broker.done(&format!("pub exchange:amq.topic {topic} -k {topic} --dedup-key m1"));
+    }
+    assert_eq!(broker.done("get queue:all -n 9"), "a\nb\n");
+}
