@@ -95,7 +95,7 @@ catalogue! {
     202 NoSuchTopic "no-such-topic" Nothing Changed "topic {} does not exist" "declare it first: DECLARE topic:{}";
     203 NoSuchExchange "no-such-exchange" Nothing Changed "exchange {} does not exist" "declare it first: DECLARE exchange:{}";
     204 NoSuchNamespace "no-such-namespace" Connection Changed "namespace {} does not exist" "use namespace / or declare it";
-    205 DeclaredOtherwise "declared-otherwise" Nothing Changed "{} exists with other options" "declare it with the same options, or delete it first";
+    205 DeclaredOtherwise "declared-otherwise" Nothing Changed "{} exists with other options" "declare it with the same options, or change a queue's settings with courant set";
     206 QueueNotEmpty "queue-not-empty" Nothing Later "queue {} holds messages" "drain it, or delete it without if_empty";
     207 QueueInUse "queue-in-use" Nothing Later "queue {} has subscriptions" "end them, or delete it without if_unused";
     208 BadPolicy "bad-policy" Nothing Changed "a limit of {} is out of range" "see `docs/reference/protocols/text.md` for the ranges";

@@ -27,13 +27,22 @@ impl Finding {
     }
 }
 
-/// A name as it is typed behind a kind and a colon, for a shell.
-fn typed(kind: &str, name: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:".contains(c);
-    if name.chars().all(is_plain) {
-        return format!("{kind}:{name}");
+/// Returns `kind:name` as a shell argument, with the namespace unless that is the default.
+fn typed(kind: &str, name: &str, namespace: &str) -> String {
+    let argument = quoted(&format!("{kind}:{name}"));
+    if namespace == "/" {
+        argument
+    } else {
+        format!("{argument} --namespace={}", quoted(namespace))
     }
-    format!("'{kind}:{}'", name.replace('%', "%25").replace('\'', "%27"))
+}
+
+/// Quotes a name for a shell, with the percent escapes that the CLI reads.
+fn quoted(name: &str) -> String {
+    if name.chars().all(|c| c.is_alphanumeric() || "-_./:".contains(c)) {
+        return name.to_owned();
+    }
+    format!("'{}'", name.replace('%', "%25").replace('\'', "%27"))
 }
 
 /// A number with its noun.
@@ -53,6 +62,17 @@ fn until(then_ms: u64, now_ms: u64) -> String {
 }
 
 impl Session {
+    /// Returns the arguments that name a resource of this session's namespace in a command.
+    fn typed(&self, kind: &str, name: &str) -> String {
+        let owner = self.shard.lock().engine.owner_of(self.id);
+        typed(kind, name, owner.as_ref().map_or("/", |(_, namespace)| namespace.as_str()))
+    }
+
+    /// Returns a finding if the queue is full.
+    pub(crate) fn explain_full(&self, name: &str, queue: &ListedQueue) -> Option<Finding> {
+        full(name, &self.typed("queue", name), queue)
+    }
+
     /// Says how a queue is doing, and what its messages, consumers and publishers wait for.
     pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
         let queue = self.queue(name)?;
@@ -67,8 +87,8 @@ impl Session {
         let mut findings = vec![Finding::new(sentence, "")];
         findings.extend(self.explain_deliveries(name, &queue).await);
         findings.extend(self.explain_alarms());
-        findings.extend(full(name, &queue));
-        findings.extend(explain_retained(name, &queue.counts));
+        findings.extend(self.explain_full(name, &queue));
+        findings.extend(explain_retained(&queue.counts));
         Ok(findings)
     }
 
@@ -78,7 +98,7 @@ impl Session {
         name: &str,
         queue: &ListedQueue,
     ) -> Option<Finding> {
-        let (counts, place) = (&queue.counts, typed("queue", name));
+        let (counts, place) = (&queue.counts, self.typed("queue", name));
         let messages = format!("courant ls messages {place}");
         if queue.policies.paused {
             let command = format!("courant resume {place}");
@@ -100,7 +120,7 @@ impl Session {
         }
         if counts.subscriptions == 0 {
             let sentence = "Nobody gets them: no consumer is subscribed.";
-            return Some(Finding::new(sentence, format!("courant sub {place}")));
+            return Some(Finding::new(sentence, messages));
         }
         let (consumers, _) =
             self.subscriptions(Some(BindTo::Queue(name)), None, LOOKED_AT_MAX).ok()?;
@@ -147,7 +167,7 @@ impl Session {
     ) -> Result<Vec<Finding>, Refusal> {
         let before = MessageId { seq: id.seq.saturating_sub(1), ..id };
         let (found, _) = self.browse_more(queue, Some(before), 1, true).await?;
-        let place = typed("queue", queue);
+        let place = self.typed("queue", queue);
         let message = found.into_iter().find(|message| message.id == id);
         let message = message.ok_or(Refusal::NoSuchMessage)?;
         let mut findings: Vec<_> = published_by(message.publisher()).into_iter().collect();
@@ -170,10 +190,7 @@ impl Session {
                 let sentence = format!("It {}.", held_up(&self.queue(queue)?));
                 Finding::new(sentence, format!("courant ls messages {place}"))
             }
-            MessageState::Retained => {
-                let again = format!("courant rewind {place} --all");
-                Finding::new("It was handled, and the queue keeps it.", again)
-            }
+            MessageState::Retained => Finding::new("It was handled, and the queue keeps it.", ""),
             MessageState::Delivered(session) => {
                 let of = Some(BindTo::Queue(queue));
                 let consumers = self.subscriptions(of, None, LOOKED_AT_MAX)?.0;
@@ -207,7 +224,7 @@ impl Session {
                 ("exchange", name, key, Publish::Exchange(name, key))
             }
         };
-        let place = typed(kind, name);
+        let place = self.typed(kind, name);
         let names = {
             let state = self.shard.lock();
             let route = match state.engine.resolve(self.id, publish) {
@@ -233,7 +250,8 @@ impl Session {
         findings.push(Finding::new(format!("It goes into {count}: {some}."), ""));
         for name in names.iter().take(LOOKED_AT_MAX) {
             // Those that it may not look at are left out.
-            findings.extend(self.queue(name).ok().and_then(|queue| full(name, &queue)));
+            findings
+                .extend(self.queue(name).ok().and_then(|queue| self.explain_full(name, &queue)));
         }
         Ok(findings)
     }
@@ -263,7 +281,7 @@ fn held_up(queue: &ListedQueue) -> &'static str {
 }
 
 /// What a queue keeps of what was handled.
-fn explain_retained(name: &str, counts: &QueueCounts) -> Option<Finding> {
+fn explain_retained(counts: &QueueCounts) -> Option<Finding> {
     let QueueCounts { retained, retained_bytes, .. } = *counts;
     let messages = plural(retained, "message is", "messages are");
     let sentence = || {
@@ -271,8 +289,7 @@ fn explain_retained(name: &str, counts: &QueueCounts) -> Option<Finding> {
             "{messages} kept that were handled, with {retained_bytes} bytes: they can come again."
         )
     };
-    let again = || format!("courant rewind {} --all", typed("queue", name));
-    (retained > 0).then(|| Finding::new(sentence(), again()))
+    (retained > 0).then(|| Finding::new(sentence(), ""))
 }
 
 /// Who published a message, if anybody said so.
@@ -303,7 +320,7 @@ fn explain_dead(place: &str, queue: &ListedQueue) -> Option<Finding> {
 }
 
 /// Says so if a queue has no room.
-pub(crate) fn full(name: &str, queue: &ListedQueue) -> Option<Finding> {
+fn full(name: &str, place: &str, queue: &ListedQueue) -> Option<Finding> {
     let (counts, policies) = (&queue.counts, &queue.policies);
     let count = counts.ready + counts.delayed + counts.leased;
     let (policy, held, most) = match (policies.max_length, policies.max_bytes) {
@@ -317,8 +334,7 @@ pub(crate) fn full(name: &str, queue: &ListedQueue) -> Option<Finding> {
         Overflow::Reject => "new messages are refused",
     };
     let sentence = format!("Queue {name} is full, with {held} of {most} ({policy}): {then}.");
-    let command =
-        format!("courant set {} {policy}={}", typed("queue", name), most.saturating_mul(2));
+    let command = format!("courant set {place} {policy}={}", most.saturating_mul(2));
     Some(Finding::new(sentence, command))
 }
 
@@ -328,8 +344,9 @@ mod tests {
 
     #[test]
     fn names_stay_names_in_commands() {
-        assert_eq!(typed("queue", "orders/dead"), "queue:orders/dead");
-        assert_eq!(typed("queue", "a b"), "'queue:a b'");
-        assert_eq!(typed("queue", "$(x)'%"), "'queue:$(x)%27%25'");
+        assert_eq!(typed("queue", "orders/dead", "/"), "queue:orders/dead");
+        assert_eq!(typed("queue", "a b", "/"), "'queue:a b'");
+        assert_eq!(typed("queue", "$(x)'%", "/"), "'queue:$(x)%27%25'");
+        assert_eq!(typed("queue", "a", "my shop"), "queue:a --namespace='my shop'");
     }
 }

@@ -163,7 +163,8 @@ impl Refused {
         let refused = Self::about(Refusal::DeclaredOtherwise, name);
         let Some(option) = option else { return refused };
         let sentence = format!(
-            "{name} exists with another {option}; declare it with the same, or delete it first"
+            "{name} exists with another {option}; declare it with the same value, or change a \
+             queue's setting with courant set"
         );
         Self { sentence, ..refused }
     }

@@ -1,7 +1,7 @@
 //! How the broker is doing at a glance, and its queues, searched and sorted: from the last round
 //! ([`crate::jobs::sample`]), and only what the session may look at.
 
-use crate::admin::explain::{Finding, full};
+use crate::admin::explain::Finding;
 use crate::alarm::Alarm;
 use crate::jobs::history::Point;
 use crate::jobs::sample::{self, Rates, Row, Sample};
@@ -380,7 +380,7 @@ impl Session {
             let Ok(queue) = self.queue(name) else { continue };
             let finding = match self.explain_deliveries(name, &queue).await {
                 Some(finding) if queue.counts.ready > 0 => Some(finding),
-                _ => full(name, &queue),
+                _ => self.explain_full(name, &queue),
             };
             stuck.extend(finding.map(|finding| Stuck { queue: name.to_owned(), finding }));
         }

@@ -34,12 +34,21 @@ impl Refused {
         let (kind, name) = command.split_once(':')?;
         let command = match self.refusal.name.as_str() {
             "no-such-subscriber" => "courant declare subscriber TOPIC NAME".to_owned(),
-            _ if KINDS.contains(&kind) => format!("courant declare {kind}:{}", Escaped(name)),
+            _ if KINDS.contains(&kind) => format!("courant declare {}", argument(kind, name)),
             _ => return None,
         };
         let flag = if self.has_declare && kind != "exchange" { ", or add --declare" } else { "" };
         Some((wrong, format!("{command}{flag}")))
     }
+}
+
+/// Returns `kind:name` as one shell argument.
+fn argument(kind: &str, name: &str) -> String {
+    let text = format!("{kind}:{}", Escaped(name));
+    if text.chars().all(|c| c.is_alphanumeric() || "-_./:%".contains(c)) {
+        return text;
+    }
+    format!("'{}'", text.replace('\'', "%27"))
 }
 
 impl fmt::Display for Refused {
@@ -75,6 +84,11 @@ mod tests {
         assert_eq!(Refused::of(missing.clone()).to_string(), shown);
         let with_flag = format!("{shown}, or add --declare");
         assert_eq!(Refused::with_declare(missing).to_string(), with_flag);
+    }
+
+    #[test]
+    fn a_suggested_name_is_quoted_for_the_shell() {
+        assert_eq!(argument("queue", "$(x)'"), "'queue:$(x)%27'");
     }
 
     #[test]

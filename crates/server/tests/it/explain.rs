@@ -50,7 +50,7 @@ fn what_a_queue_waits_for_is_named() {
         client.message().expect("one of each");
     }
     for (what, cause, command) in [
-        ("queue:alone", "no consumer is subscribed", "courant sub queue:alone"),
+        ("queue:alone", "no consumer is subscribed", "courant ls messages queue:alone"),
         ("queue:busy", "as their credit allows", "courant ls subscriptions queue:busy"),
         ("queue:paused", "the queue is paused", "courant resume queue:paused"),
         ("queue:late", "for its time; the first in ", "courant ls messages queue:late"),
@@ -131,4 +131,15 @@ fn a_message_knows_who_published_it_also_as_a_dead_letter() {
     let id = dead["msg_id"].as_str().expect("an id");
     let said = done(&broker, &format!("explain queue:dead {id}"));
     assert!(said.starts_with("It was published by user anna, client courant pub.\n"), "{said}");
+}
+
+#[test]
+fn the_suggested_command_names_the_namespace_and_removes_nothing() {
+    let broker = Broker::start();
+    broker.done("declare namespace shop");
+    broker.done("pub queue:orders kept --declare --namespace shop");
+    let explained = broker.done("explain queue:orders --namespace shop");
+    let command = explained.lines().find_map(|line| line.find("courant ").map(|at| &line[at..]));
+    assert!(broker.shell(command.unwrap()).success().unwrap().contains("kept"), "{explained}");
+    assert_eq!(broker.done("get queue:orders --namespace shop"), "kept\n");
 }

@@ -70,3 +70,28 @@ fn a_broker_becomes_what_a_file_says() {
     assert_eq!(broker.done("export"), "[queues.orders]\nmax_length = 5\n");
     assert_eq!(broker.done("get queue:orders"), "hello\n", "messages stay");
 }
+
+#[test]
+fn an_empty_file_deletes_nothing_unless_that_is_allowed() {
+    let broker = Broker::start();
+    broker.done("pub queue:orders kept --declare");
+    let file = write(broker.folder(), "# nothing\n");
+    broker.refused(&format!("apply {file} --delete"), "--allow-empty");
+    broker.done("show queue:orders");
+    broker.done(&format!("apply {file} --delete --allow-empty"));
+    broker.refused("show queue:orders", "201 ");
+}
+
+#[test]
+fn an_export_needs_no_change_whatever_the_names_are() {
+    let broker = Broker::start();
+    broker.done("declare exchange:x --kind fanout");
+    for queue in ["a%2541", "100%25%20done", "orders.created"] {
+        broker.done(&format!("declare queue:{queue}"));
+        broker.done(&format!("bind exchange:x queue:{queue}"));
+    }
+    let file = write(broker.folder(), &broker.done("export"));
+    assert_eq!(broker.json(&format!("apply {file} --delete --json"))[0]["changes"], 0);
+    let file = write(broker.folder(), "[queues.orders.created]\n");
+    broker.refused(&format!("plan {file}"), "[queues.\"orders.created\"]");
+}

@@ -100,6 +100,9 @@ impl Topology {
         let file: File = toml::from_str(text)?;
         let mut read = Self { exchanges: file.exchanges, ..Self::default() };
         for (name, policies) in file.queues {
+            if let Some((rest, _)) = policies.iter().find(|(_, value)| value.is_table()) {
+                bail!("a name with a dot needs quotes: write [queues.\"{name}.{rest}\"]");
+            }
             let policies = policies_of(&policies).with_context(|| format!("queue {name}"))?;
             read.queues.insert(name, policies);
         }
@@ -196,7 +199,7 @@ impl Binding {
     fn filed(&self) -> FiledBinding {
         let (is_queue, name) = &self.to;
         let kind = if *is_queue { "queue" } else { "exchange" };
-        let to = format!("{kind}:{name}");
+        let to = format!("{kind}:{}", Escaped(name));
         let mut filed = FiledBinding { from: self.from.clone(), to, ..FiledBinding::default() };
         for (key, value) in &self.rule {
             let (name, text) = value.split_once('=').unwrap_or((value, ""));

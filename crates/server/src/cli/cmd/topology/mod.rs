@@ -83,6 +83,10 @@ struct Wanted {
     #[arg(long)]
     delete: bool,
 
+    /// Let --delete delete everything if the file defines nothing
+    #[arg(long, requires = "delete")]
+    allow_empty: bool,
+
     /// Print a JSON object
     #[arg(long)]
     json: bool,
@@ -111,7 +115,11 @@ impl Compare {
         if !plan.steps.is_empty() {
             let (file, id) = (self.wanted.file.display(), plan.id());
             let delete = if self.wanted.delete { " --delete" } else { "" };
-            let _ = write!(text, "\nto do just this: courant apply {file}{delete} --plan {id}\n");
+            let empty = if self.wanted.allow_empty { " --allow-empty" } else { "" };
+            let _ = writeln!(
+                text,
+                "\nto do just this: courant apply {file}{delete}{empty} --plan {id}"
+            );
         }
         print(&text)
     }
@@ -158,6 +166,12 @@ impl Wanted {
         };
         let text = encoding::text(&bytes).with_context(|| format!("cannot read {file}"))?;
         let wanted = Topology::read(text).with_context(|| format!("in {file}"))?;
+        if self.delete && !self.allow_empty && wanted == Topology::default() {
+            bail!(
+                "{file} defines nothing, so --delete would delete every queue and exchange. Check \
+                 the file, or add --allow-empty if that is what you want"
+            );
+        }
         Plan::new(&There::read(session).await?, &wanted, self.delete)
     }
 }
