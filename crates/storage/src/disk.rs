@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::fs;
 use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -201,7 +202,7 @@ impl RealDisk {
     pub fn new(path: impl AsRef<Path>) -> io::Result<RealDisk> {
         let folder = std::path::absolute(path)?;
         let missing: Vec<&Path> = folder.ancestors().take_while(|above| !above.is_dir()).collect();
-        fs::create_dir_all(&folder)?;
+        fs::DirBuilder::new().recursive(true).mode(0o750).create(&folder)?;
         for made in missing {
             if let Some(parent) = made.parent() {
                 fs::File::open(parent)?.sync_all()?;
@@ -223,7 +224,7 @@ impl RealDisk {
 impl RealDisk {
     fn open_with(&self, name: &str, flags: OFlags) -> io::Result<fs::File> {
         let flags = flags | self.access | OFlags::CLOEXEC;
-        let open = || rustix::fs::openat(&self.handle, name, flags, Mode::from_raw_mode(0o666));
+        let open = || rustix::fs::openat(&self.handle, name, flags, Mode::from_raw_mode(0o640));
         Ok(rustix::io::retry_on_intr(open)?.into())
     }
 

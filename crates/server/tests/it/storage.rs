@@ -133,3 +133,19 @@ fn a_panic_under_the_shard_lock_ends_the_process_and_loses_nothing() {
     let received = cli::run(server.address().unwrap(), &["get", "queue:kept"]).unwrap();
     assert_eq!(received.success().unwrap(), "confirmed\n");
 }
+
+#[test]
+fn a_new_volume_is_accepted_and_its_data_is_private() {
+    use std::os::unix::fs::MetadataExt as _;
+    let volume = tempfile::tempdir().unwrap();
+    fs::create_dir(volume.path().join("lost+found")).unwrap();
+    Server::start(volume.path()).unwrap().stop().unwrap();
+
+    let broker = Broker::start();
+    let files = fs::read_dir(broker.data()).unwrap().map(|entry| entry.unwrap().path());
+    for path in files.chain([broker.data()]) {
+        // A temporary file may be gone by now.
+        let mode = path.metadata().map_or(0, |metadata| metadata.mode());
+        assert_eq!(mode & 0o027, 0, "{} has mode {mode:o}", path.display());
+    }
+}

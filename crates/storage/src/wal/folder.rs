@@ -36,7 +36,9 @@ pub(crate) fn rotten(file: &str, offset: u64, what: &'static str) -> OpenError {
 pub(crate) fn refuse_foreign(names: &[String]) -> Result<(), OpenError> {
     let ours = [LOCK_NAME, checkpoint::NAME, manifest::NEW_NAME, reserve::NAME, clock_file::NAME];
     let is_ours = |name: &&String| {
-        ours.contains(&name.as_str())
+        // A new volume has this directory.
+        *name == "lost+found"
+            || ours.contains(&name.as_str())
             || name.ends_with(FILE_SUFFIX)
             || name.ends_with(summary::SUFFIX)
     };
