@@ -406,3 +406,20 @@ fn tools_of_rabbitmq_find_what_they_ask_for() {
     ask("/api/health/checks/port-listener/1").is(503);
     ask("/api/queues/%2F/none").is(404);
 }
+
+#[test]
+fn parsing_stops_at_the_first_message_past_the_limit() {
+    let broker = Broker::start();
+    broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/q"]).is(204);
+    let file = broker.folder().join("many.json");
+    let post = |count: usize, end: &str, path: &str| {
+        let messages = vec![r#"{"to":"queue:q"}"#; count].join(",");
+        std::fs::write(&file, format!(r#"{{"messages":[{messages}{end}"#)).unwrap();
+        broker.curl(&["--data-binary", &format!("@{}", file.display()), path])
+    };
+    post(10_000, "]}", "/v1/publish").is(200);
+    for path in ["/v1/publish", "/v1/queues/q/commit"] {
+        let problem = post(10_001, ", this is never read", path).is(400);
+        assert!(problem["detail"].as_str().unwrap().contains("at most 10000"), "{problem}");
+    }
+}

@@ -26,7 +26,7 @@ pub(crate) struct Transaction {
     #[schema(schema_with = schema::claims, required = false)]
     reject: Vec<Id>,
     /// Messages to publish.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "super::publish::limited_messages")]
     #[schema(max_items = 10_000, required = false)]
     messages: Vec<NewMessage>,
 }

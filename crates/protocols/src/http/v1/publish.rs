@@ -15,6 +15,7 @@ use courant::{
     Session, Ticket,
 };
 use courant_wire::Limits;
+use serde::de::{self, Deserializer};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
@@ -96,8 +97,41 @@ pub(crate) struct Confirmed {
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewMessages {
     /// The messages.
+    #[serde(deserialize_with = "limited_messages")]
     #[schema(max_items = 10_000)]
     messages: Vec<NewMessage>,
+}
+
+/// Reads a list of messages, and stops at the first one past the limit.
+pub(crate) fn limited_messages<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<NewMessage>, D::Error> {
+    const MESSAGES_MAX: usize = 10_000;
+
+    struct Limited;
+
+    impl<'de> de::Visitor<'de> for Limited {
+        type Value = Vec<NewMessage>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a list of messages")
+        }
+
+        fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+            let mut messages = Vec::new();
+            while let Some(message) = list.next_element()? {
+                if messages.len() == MESSAGES_MAX {
+                    return Err(de::Error::custom(format!(
+                        "a request has at most {MESSAGES_MAX} messages; split it into several"
+                    )));
+                }
+                messages.push(message);
+            }
+            Ok(messages)
+        }
+    }
+
+    deserializer.deserialize_seq(Limited)
 }
 
 /// A message, and where it goes.
