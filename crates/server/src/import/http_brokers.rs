@@ -18,16 +18,16 @@ pub(crate) fn import_blockqueue(path: &Path) -> Result<String, ImportError> {
     let mut page = Page::new(path, "blockqueue");
     for (key, value) in keys {
         match (key.to_ascii_lowercase().as_str(), value.as_str()) {
-            ("http.port", port) => page.port(port),
+            ("http.port", port) => page.port("http.port", port)?,
             ("logging.level", level) => page.log.push(("level", level.to_ascii_lowercase())),
             ("logging.type", "json") => page.log.push(("format", "json".to_owned())),
-            ("logging.type", _) => page.leave(&key, &value, "the usual format is for reading"),
-            ("http.shutdown", _) => page.leave(&key, &value, "it ends within ten seconds"),
-            ("http.driver", _) => page.leave(&key, &value, DATABASE),
+            ("logging.type", _) => page.leave(&key, "the usual format is for reading"),
+            ("http.shutdown", _) => page.leave(&key, "it ends within ten seconds"),
+            ("http.driver", _) => page.leave(&key, DATABASE),
             (other, _) => {
                 let of_storage = ["sqlite.", "turso.", "pgsql.", "etcd.", "metric."];
                 let is_known = of_storage.iter().any(|section| other.starts_with(section));
-                page.leave(&key, &value, if is_known { DATABASE } else { "no key of BlockQueue" });
+                page.leave(&key, if is_known { DATABASE } else { "no key of BlockQueue" });
             }
         }
     }
@@ -36,7 +36,7 @@ pub(crate) fn import_blockqueue(path: &Path) -> Result<String, ImportError> {
 
 /// The environment of a pub-sub, as the text of a file in TOML.
 pub(crate) fn import_pub_sub(path: &Path) -> Result<String, ImportError> {
-    let text = file::text(path)?;
+    let text = file::text(path)?.replace("\r\n", "\n").replace('\r', "\n");
     let mut page = Page::new(path, "pub-sub");
     for (number, line) in text.lines().enumerate() {
         let line = line.trim();
@@ -50,18 +50,18 @@ pub(crate) fn import_pub_sub(path: &Path) -> Result<String, ImportError> {
         };
         let (key, value) = (key.trim(), unquoted(value));
         match key.to_ascii_uppercase().as_str() {
-            "HTTP_PORT" => page.port(value),
+            "HTTP_PORT" => page.port("HTTP_PORT", value)?,
             "ALLOWED_HOSTS" => {
                 page.http.push(("hosts", value.to_owned()));
                 page.http.push(("origins", value.to_owned()));
             }
-            "DATABASE_NAME" | "DO_MIGRATIONS" => page.leave(key, value, DATABASE),
+            "DATABASE_NAME" | "DO_MIGRATIONS" => page.leave(key, DATABASE),
             "CHECKPOINT_IN_SECONDS" => {
-                page.leave(key, value, "a message is on disk before it is confirmed");
+                page.leave(key, "a message is on disk before it is confirmed");
             }
             "MAX_WORKERS_ALLOWED_CONCURRENTLY_FOR_REAL_TIME_UPDATES"
-            | "WORKERS_ALLOWED_FOR_SYNC" => page.leave(key, value, ENGINE),
-            _ => page.leave(key, value, "no variable of pub-sub"),
+            | "WORKERS_ALLOWED_FOR_SYNC" => page.leave(key, ENGINE),
+            _ => page.leave(key, "no variable of pub-sub"),
         }
     }
     Ok(page.finish())
@@ -105,12 +105,16 @@ impl Page {
         Self { text, http: Vec::new(), log: Vec::new(), left: String::new() }
     }
 
-    fn port(&mut self, port: &str) {
+    fn port(&mut self, key: &'static str, port: &str) -> Result<(), ImportError> {
+        let invalid = |_| ImportError::Value { key, what: "other text", expected: "a port number" };
+        let port: u16 = port.trim().parse().map_err(invalid)?;
         self.http.push(("address", format!("127.0.0.1:{port}")));
+        Ok(())
     }
 
-    fn leave(&mut self, key: &str, value: &str, reason: &str) {
-        let _ = writeln!(self.left, "#   {} = {}: {reason}", shown(key), shown(value));
+    /// Notes a key that is not imported. Its value is left out, because it may be a secret.
+    fn leave(&mut self, key: &str, reason: &str) {
+        let _ = writeln!(self.left, "#   {}: {reason}", shown(key));
     }
 
     fn finish(self) -> String {
@@ -165,9 +169,25 @@ mod tests {
         let address = config.settings.http_address.map(|address| address.to_string());
         assert_eq!(address.as_deref(), Some("127.0.0.1:8080"));
         assert_eq!(config.settings.log_level.to_string(), "debug");
-        for part in ["http.shutdown = 30s: it ends", "sqlite.db_name = blockqueue: messages are"] {
+        for part in ["http.shutdown: it ends", "sqlite.db_name: messages are"] {
             assert!(text.contains(part), "{text}");
         }
+    }
+
+    #[test]
+    fn secrets_are_not_copied() {
+        let (text, _) =
+            imported("c.yaml", "turso:\n  url: x?authToken=s3cret\n", import_blockqueue);
+        assert!(text.contains("turso.url") && !text.contains("s3cret"), "{text}");
+    }
+
+    #[test]
+    fn carriage_returns_end_lines_and_a_port_is_a_number() {
+        let (text, _) = imported(".env", "HTTP_PORT=8060\rALLOWED_HOSTS=a\r", import_pub_sub);
+        assert!(text.contains("\"127.0.0.1:8060\"") && text.contains("hosts = \"a\""), "{text}");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "HTTP_PORT=http").unwrap();
+        assert!(import_pub_sub(file.path()).unwrap_err().to_string().contains("a port number"));
     }
 
     #[test]
@@ -181,7 +201,7 @@ mod tests {
             (config.settings.http_hosts, config.settings.http_origins),
             (vec!["*".to_owned()], vec!["*".to_owned()])
         );
-        for part in ["DO_MIGRATIONS = true: messages are", "OTHER = : no variable"] {
+        for part in ["DO_MIGRATIONS: messages are", "OTHER: no variable"] {
             assert!(text.contains(part), "{text}");
         }
     }
