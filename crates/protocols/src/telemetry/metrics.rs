@@ -37,8 +37,8 @@ impl Metric {
     }
 }
 
-/// Reads all metrics, with the queues of the namespaces for which `is_visible` returns true. This is
-/// slow if there are many queues.
+/// Reads all metrics, with the queues of the namespaces for which `is_visible` returns true. This
+/// is slow if there are many queues.
 pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<Metric> {
     let label = |name, value: &str| Labels::from([(name, value.to_owned())]);
     let version = label("version", env!("CARGO_PKG_VERSION"));

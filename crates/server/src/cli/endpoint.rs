@@ -55,6 +55,10 @@ impl std::fmt::Debug for Endpoint {
 }
 
 impl Endpoint {
+    pub(crate) fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
     /// How to connect to `address`, and as whom.
     pub(crate) fn options(&self, address: &str, client_id: &str) -> anyhow::Result<Options> {
         let mut options = Options::new(address).client_id(client_id).namespace(&self.namespace);

@@ -28,6 +28,7 @@ mod dead_letters;
 mod explain;
 mod http;
 mod http_guards;
+mod import;
 mod kill9;
 mod live;
 mod logins;

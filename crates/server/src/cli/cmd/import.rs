@@ -98,7 +98,8 @@ impl Import {
 
 impl Rabbitmq {
     async fn run(self) -> anyhow::Result<()> {
-        let definitions = self.read()?;
+        let mut definitions = self.read()?;
+        definitions.default_to(self.endpoint.namespace());
         let mut plan = Plan::new(&definitions);
         let (configuration, without) = users::configuration(&definitions);
         plan.left_out.extend(without);
@@ -113,7 +114,12 @@ impl Rabbitmq {
         if !self.dry_run {
             self.carry_out(&mut plan).await?;
         }
-        self.report(&plan)
+        self.report(&plan)?;
+        match plan.refused.len() {
+            0 => Ok(()),
+            1 => bail!("1 definition was refused"),
+            count => bail!("{count} definitions were refused"),
+        }
     }
 
     fn read(&self) -> anyhow::Result<Definitions> {
@@ -144,7 +150,7 @@ impl Rabbitmq {
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
         let mut session: Option<(String, Session)> = None;
         let mut refused = Vec::new();
-        for step in &plan.steps {
+        for step in std::mem::take(&mut plan.steps) {
             bar.inc(1);
             let open = if let Some((_, open)) =
                 session.take_if(|(namespace, _)| *namespace == step.namespace)
@@ -158,12 +164,15 @@ impl Rabbitmq {
                 .await?
             };
             let asked = open.ask(|out| out.extend_from_slice(&step.line)).await;
+            session = Some((step.namespace.clone(), open));
             if let Err(error) = asked {
                 // Without a connection nothing goes on.
                 let Some(refusal) = error.downcast_ref::<Refused>() else { return Err(error) };
                 refused.push(format!("{}: {refusal}", step.what));
+            } else {
+                // The report counts only the steps that succeeded.
+                plan.steps.push(step);
             }
-            session = Some((step.namespace.clone(), open));
         }
         bar.finish_and_clear();
         plan.refused = refused;
@@ -177,6 +186,7 @@ impl Rabbitmq {
             for (what, count) in counts {
                 object.insert(what.to_owned(), count.into());
             }
+            object.insert("policies".to_owned(), plan.policies.clone().into());
             object.insert("left_out".to_owned(), plan.left_out.clone().into());
             object.insert("refused".to_owned(), plan.refused.clone().into());
             return print(&format!("{}\n", serde_json::Value::Object(object)));
@@ -184,20 +194,21 @@ impl Rabbitmq {
         let verb = if self.dry_run { "would import" } else { "imported" };
         let counts: Vec<_> = counts.iter().map(|(what, count)| format!("{count} {what}")).collect();
         let mut text = format!("{verb} {}\n", counts.join(", "));
-        for (title, lines) in [("left out", &plan.left_out), ("refused", &plan.refused)] {
+        let sections = [
+            ("policies", &plan.policies),
+            ("left out", &plan.left_out),
+            ("refused", &plan.refused),
+        ];
+        for (title, lines) in sections {
             if !lines.is_empty() {
                 text.push_str(title);
                 text.push_str(":\n");
                 for line in lines {
-                    let _ = writeln!(text, "  {line}");
+                    let _ = writeln!(text, "  {}", line.replace(char::is_control, " "));
                 }
             }
         }
-        print(&text)?;
-        if !plan.refused.is_empty() {
-            bail!("{} definitions were refused", plan.refused.len());
-        }
-        Ok(())
+        print(&text)
     }
 }
 

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Definitions {
+    pub(crate) rabbit_version: Option<String>,
     pub(crate) users: Vec<User>,
     pub(crate) vhosts: Vec<Vhost>,
     pub(crate) permissions: Vec<Permission>,
@@ -20,6 +21,22 @@ pub(crate) struct Definitions {
 }
 
 impl Definitions {
+    /// Puts everything that names no virtual host into `namespace`.
+    pub(crate) fn default_to(&mut self, namespace: &str) {
+        let vhosts = (self.permissions.iter_mut().map(|it| &mut it.vhost))
+            .chain(self.parameters.iter_mut().map(|it| &mut it.vhost))
+            .chain(self.policies.iter_mut().map(|it| &mut it.vhost))
+            .chain(self.queues.iter_mut().map(|it| &mut it.vhost))
+            .chain(self.exchanges.iter_mut().map(|it| &mut it.vhost))
+            .chain(self.bindings.iter_mut().map(|it| &mut it.vhost));
+        vhosts.filter(|vhost| vhost.is_empty()).for_each(|vhost| namespace.clone_into(vhost));
+    }
+
+    /// Returns the major version of the `RabbitMQ` that wrote the file, if the file states it.
+    pub(crate) fn major_version(&self) -> Option<u32> {
+        self.rabbit_version.as_deref()?.split('.').next()?.parse().ok()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.users.is_empty()
             && self.vhosts.is_empty()
@@ -29,18 +46,13 @@ impl Definitions {
     }
 }
 
-/// Where a file does not say which one it is.
-fn root() -> String {
-    "/".to_owned()
-}
-
 #[derive(Debug, Deserialize)]
 pub(crate) struct User {
     pub(crate) name: String,
-    #[serde(default)]
-    pub(crate) password_hash: String,
-    #[serde(default)]
-    pub(crate) hashing_algorithm: String,
+    /// Hand-written files may have the password itself.
+    pub(crate) password: Option<String>,
+    pub(crate) password_hash: Option<String>,
+    pub(crate) hashing_algorithm: Option<String>,
     /// A list, or words between commas in old versions.
     #[serde(default)]
     pub(crate) tags: Value,
@@ -54,26 +66,31 @@ pub(crate) struct Vhost {
 #[derive(Debug, Deserialize)]
 pub(crate) struct Permission {
     pub(crate) user: String,
-    #[serde(default = "root")]
+    #[serde(default)]
     pub(crate) vhost: String,
     pub(crate) configure: String,
     pub(crate) write: String,
     pub(crate) read: String,
 }
 
-/// Settings of plug-ins.
+/// A setting of a plugin, an operator policy, or the limits of a virtual host.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Parameter {
     #[serde(default)]
     pub(crate) component: String,
     #[serde(default)]
+    pub(crate) vhost: String,
+    #[serde(default)]
+    pub(crate) value: Value,
+    #[serde(default)]
     pub(crate) name: String,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Policy {
-    #[serde(default = "root")]
+    #[serde(default)]
     pub(crate) vhost: String,
+    #[serde(default)]
     pub(crate) name: String,
     pub(crate) pattern: String,
     #[serde(default, rename = "apply-to")]
@@ -87,8 +104,10 @@ pub(crate) struct Policy {
 #[derive(Debug, Deserialize)]
 pub(crate) struct Queue {
     pub(crate) name: String,
-    #[serde(default = "root")]
+    #[serde(default)]
     pub(crate) vhost: String,
+    #[serde(rename = "type")]
+    pub(crate) kind: Option<String>,
     #[serde(default)]
     pub(crate) durable: bool,
     #[serde(default)]
@@ -97,10 +116,18 @@ pub(crate) struct Queue {
     pub(crate) arguments: Map<String, Value>,
 }
 
+impl Queue {
+    /// Returns `classic`, `quorum` or `stream`.
+    pub(crate) fn kind(&self) -> &str {
+        let argument = self.arguments.get("x-queue-type").and_then(Value::as_str);
+        argument.or(self.kind.as_deref()).unwrap_or("classic")
+    }
+}
+
 #[derive(Debug, Deserialize)]
 pub(crate) struct Exchange {
     pub(crate) name: String,
-    #[serde(default = "root")]
+    #[serde(default)]
     pub(crate) vhost: String,
     #[serde(rename = "type")]
     pub(crate) kind: String,
@@ -116,7 +143,7 @@ pub(crate) struct Exchange {
 pub(crate) struct Binding {
     #[serde(default)]
     pub(crate) source: String,
-    #[serde(default = "root")]
+    #[serde(default)]
     pub(crate) vhost: String,
     pub(crate) destination: String,
     #[serde(default)]

@@ -3,4 +3,5 @@
 pub(crate) mod definitions;
 pub(crate) mod pattern;
 pub(crate) mod plan;
+mod policy;
 pub(crate) mod users;

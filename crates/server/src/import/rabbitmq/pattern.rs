@@ -1,11 +1,17 @@
-//! Regular expressions, as `RabbitMQ`'s permissions and policies have them, as the patterns of this
-//! broker: words between dots, `*` for any text without a dot, `#` for any words.
+//! Converts the regular expression of a `RabbitMQ` permission to name patterns.
 //!
-//! What people mostly write has an equal: everything, nothing, a name, a beginning, an end, a part,
-//! and several of these side by side. Anything else has none, and is named.
+//! Names, prefixes, suffixes, substrings and alternatives of these are supported. The patterns
+//! never match a name that the expression does not match.
 
 /// The patterns that match the same names; none match nothing. `None` if there are none.
 pub(super) fn patterns(regex: &str) -> Option<Vec<String>> {
+    // In a permission, RabbitMQ treats the empty expression as `^$`.
+    if regex.is_empty() {
+        return Some(Vec::new());
+    }
+    if [r"\(", r"\)", r"\|", r"\\"].iter().any(|escape| regex.contains(escape)) {
+        return None;
+    }
     let mut found = Vec::new();
     for part in alternatives(regex)? {
         found.extend(Some(one(&part)?).filter(|pattern| !pattern.is_empty()));
@@ -19,6 +25,9 @@ fn alternatives(regex: &str) -> Option<Vec<String>> {
         return Some(regex.split('|').map(str::to_owned).collect());
     };
     let (inner, after) = behind.split_once(')')?;
+    if after.starts_with(['*', '+', '?', '{']) {
+        return None;
+    }
     if before.contains('|') || after.contains(['|', '(']) || inner.contains('(') {
         return None;
     }
@@ -38,11 +47,17 @@ fn one(regex: &str) -> Option<String> {
     let mut letters = rest.chars();
     while let Some(letter) = letters.next() {
         match letter {
-            '\\' => text.push(letters.next().filter(|next| !next.is_alphanumeric())?),
-            // These mean something, here or there.
-            '.' | '*' | '+' | '?' | '[' | ']' | '{' | '}' | '^' | '$' | '#' => return None,
+            '\\' => {
+                text.push(letters.next().filter(|it| !it.is_alphanumeric() && !"*#".contains(*it))?)
+            }
+            // These have a special meaning in an expression or in a pattern. An unescaped dot
+            // matches any character, but it is nearly always meant literally, and that grants less.
+            '*' | '+' | '?' | '[' | ']' | '{' | '}' | '^' | '$' | '#' => return None,
             other => text.push(other),
         }
+    }
+    if text.contains("%u") || text.contains("%c") {
+        return None;
     }
     let (any_before, any_behind) = (any_before || !has_begin, any_behind || !has_end);
     if text.is_empty() {
@@ -66,7 +81,8 @@ mod tests {
     fn what_people_write_has_an_equal() {
         for (regex, same) in [
             (".*", &["#"][..]),
-            ("", &["#"]),
+            ("", &[]),
+            ("^my.app.*", &["my.app*.#"]),
             ("^$", &[]),
             ("^orders$", &["orders"]),
             ("^orders", &["orders*.#"]),
@@ -78,7 +94,7 @@ mod tests {
         ] {
             assert_eq!(patterns(regex).expect(regex), same, "{regex}");
         }
-        for regex in ["^a[0-9]+$", "^(a(b|c))$", r"\d", "^a.b$"] {
+        for regex in ["^a[0-9]+$", "^(a(b|c))$", r"\d", r"^a\*$", r"^\#$", "^%u$", "^(a.)*$"] {
             assert_eq!(patterns(regex), None, "{regex}");
         }
     }

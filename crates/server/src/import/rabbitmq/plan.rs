@@ -7,8 +7,8 @@ use courant_protocols::amqp::{STAND_IN, queue_policies};
 use courant_wire::text::{DestinationKind, HeaderForm, Line, request};
 use serde_json::{Map, Value};
 
-use crate::import::rabbitmq::definitions::{Binding, Definitions, Exchange, Policy, Queue};
-use crate::import::rabbitmq::pattern::patterns;
+use crate::import::rabbitmq::definitions::{Binding, Definitions, Exchange, Queue};
+use crate::import::rabbitmq::policy::{OPERATOR_POLICY, Policies};
 
 /// Kinds of what is made, in the order in which it is.
 const KINDS: [&str; 4] = ["namespaces", "exchanges", "queues", "bindings"];
@@ -31,6 +31,10 @@ pub(crate) struct Plan {
     pub(crate) left_out: Vec<String>,
     /// What the broker refused.
     pub(crate) refused: Vec<String>,
+    /// The policies that were applied to each queue.
+    pub(crate) policies: Vec<String>,
+    /// The queues and exchanges that are not imported, by type, namespace and name.
+    skipped: BTreeSet<(&'static str, String, String)>,
 }
 
 impl Plan {
@@ -45,9 +49,10 @@ impl Plan {
             };
             plan.add("/", (KINDS[0], format!("virtual host {name}")), line);
         }
-        plan.exchanges(definitions);
+        let policies = Policies::new(definitions, &mut plan.left_out);
+        plan.exchanges(definitions, &policies);
         for queue in &definitions.queues {
-            plan.queue(queue, &definitions.policies);
+            plan.queue(queue, &policies);
         }
         let kinds: BTreeMap<_, _> = definitions
             .exchanges
@@ -62,12 +67,14 @@ impl Plan {
             };
             plan.binding(binding, is_headers);
         }
-        for policy in &definitions.policies {
-            plan.look_at(policy);
-        }
-        for parameter in &definitions.parameters {
+        for parameter in definitions.parameters.iter().filter(|it| it.component != OPERATOR_POLICY)
+        {
             let (component, name) = (&parameter.component, &parameter.name);
-            plan.left_out.push(format!("{component} {name}: there is no such plug-in"));
+            plan.left_out.push(if component == "vhost-limits" {
+                format!("the limits of virtual host {}: they are not enforced", parameter.vhost)
+            } else {
+                format!("{component} {name}: this plugin is not supported")
+            });
         }
         // A session is kept as long as the namespace stays the same.
         plan.steps.sort_by_key(|step| {
@@ -96,12 +103,10 @@ impl Plan {
         })
     }
 
-    fn exchanges(&mut self, definitions: &Definitions) {
+    fn exchanges(&mut self, definitions: &Definitions, policies: &Policies) {
         let own = |exchange: &&Exchange| !exchange.name.starts_with("amq.");
         let all: Vec<_> = definitions.exchanges.iter().filter(own).collect();
-        let alternate = |exchange: &Exchange| {
-            exchange.arguments.get("alternate-exchange")?.as_str().map(str::to_owned)
-        };
+        let alternate = |exchange: &Exchange| policies.alternate(exchange).map(str::to_owned);
         let alternates: BTreeSet<_> =
             all.iter().filter_map(|it| Some((it.vhost.clone(), alternate(it)?))).collect();
         for (vhost, name) in &alternates {
@@ -122,6 +127,7 @@ impl Plan {
             };
             let Some(kind) = ExchangeKind::from_word(word) else {
                 self.left_out.push(format!("exchange {name}: there is no type {kind}"));
+                self.skipped.insert(("exchange", vhost.clone(), name.clone()));
                 continue;
             };
             self.add(vhost, (KINDS[1], format!("exchange {name}")), |out| {
@@ -153,22 +159,20 @@ impl Plan {
         }
     }
 
-    fn queue(&mut self, queue: &Queue, policies: &[Policy]) {
-        let Queue { name, vhost, durable, auto_delete, arguments } = queue;
-        let mut arguments = arguments.clone();
-        if let Some(policy) = policy_of(queue, policies) {
-            for (key, value) in &policy.definition {
-                // What the queue says itself counts.
-                arguments.entry(format!("x-{key}")).or_insert_with(|| value.clone());
-            }
-        }
-        let read = match queue_policies((*durable, false, *auto_delete), &arguments) {
+    fn queue(&mut self, queue: &Queue, policies: &Policies) {
+        let Queue { name, vhost, durable, auto_delete, .. } = queue;
+        let applied = policies.apply(queue, &mut self.left_out);
+        let read = match queue_policies((*durable, false, *auto_delete), &applied.arguments) {
             Ok(read) => read,
             Err(why) => {
                 self.left_out.push(format!("queue {name}: {why}"));
+                self.skipped.insert(("queue", vhost.clone(), name.clone()));
                 return;
             }
         };
+        if !applied.policies.is_empty() {
+            self.policies.push(format!("queue {name} in {vhost}: {}", applied.policies.join(", ")));
+        }
         self.add(vhost, (KINDS[2], format!("queue {name}")), |out| {
             let line = request::declare_line(out, DestinationKind::Queue, name.as_bytes());
             let chosen = read.chosen();
@@ -187,6 +191,13 @@ impl Plan {
             _ => DestinationKind::Queue,
         };
         let what = format!("the binding from {source} to {destination}");
+        let kind = if to == DestinationKind::Queue { "queue" } else { "exchange" };
+        for (kind, name) in [("exchange", source), (kind, destination)] {
+            if self.skipped.contains(&(kind, vhost.clone(), name.clone())) {
+                self.left_out.push(format!("{what}: {kind} {name} is not imported"));
+                return;
+            }
+        }
         let filter = if is_headers { filter(arguments) } else { Some(Vec::new()) };
         let Some(filter) = filter else {
             self.left_out.push(format!("{what}: a header with such a value cannot be matched"));
@@ -209,37 +220,6 @@ impl Plan {
             line.end();
         });
     }
-
-    /// Names what a policy says that means nothing here.
-    fn look_at(&mut self, policy: &Policy) {
-        let Policy { name, pattern, apply_to, definition, .. } = policy;
-        if patterns(pattern).is_none() {
-            self.left_out.push(format!("policy {name}: the pattern '{pattern}' has no equal"));
-        }
-        if apply_to == "exchanges" {
-            self.left_out.push(format!("policy {name}: exchanges have none"));
-        }
-        let known = |key: &str| courant_protocols::amqp::is_argument(&format!("x-{key}"));
-        let unknown: Vec<_> = definition.keys().filter(|key| !known(key)).cloned().collect();
-        if !unknown.is_empty() {
-            self.left_out.push(format!(
-                "policy {name}: it has no effect what it says of {}",
-                unknown.join(", ")
-            ));
-        }
-    }
-}
-
-/// The one policy that counts for a queue: the most important that matches its name.
-fn policy_of<'a>(queue: &Queue, policies: &'a [Policy]) -> Option<&'a Policy> {
-    let matches = |policy: &&Policy| {
-        let patterns = patterns(&policy.pattern).unwrap_or_default();
-        let mut patterns = patterns.iter().filter_map(|it| courant::Pattern::new(it).ok());
-        policy.vhost == queue.vhost
-            && policy.apply_to != "exchanges"
-            && patterns.any(|pattern| pattern.matches(&queue.name))
-    };
-    policies.iter().filter(matches).max_by_key(|policy| policy.priority)
 }
 
 /// The headers that a binding wants, as commands have them.

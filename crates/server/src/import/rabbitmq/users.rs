@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use fancy_regex::Regex;
+
 use crate::import::rabbitmq::definitions::{Definitions, Permission, User};
 use crate::import::rabbitmq::pattern::patterns;
 
@@ -46,7 +48,9 @@ pub(crate) fn configuration(definitions: &Definitions) -> (String, Vec<String>) 
         without.push(format!("the tags of user {}: roles say what somebody may do", user.name));
     }
     if !definitions.topic_permissions.is_empty() {
-        without.push("topic permissions: a role names exchanges and queues, not keys".to_owned());
+        let note = "topic permissions: they are not enforced, so a user who may use a topic \
+                    exchange may use it with any routing key";
+        without.push(note.to_owned());
     }
     text.push_str(&roles);
     (text, without)
@@ -77,6 +81,7 @@ fn role(permission: &Permission, out: &mut String, without: &mut Vec<String>) {
     let configure = list("configure", &permission.configure);
     let publish = list("publish", &permission.write);
     let consume = list("consume", &permission.read);
+    without.extend(default_exchange_note(&name, &permission.write));
     let _ = writeln!(
         out,
         "[[roles]]\nname = {}\nnamespace = {}\nconfigure = [{configure}]\npublish = [{publish}]\n\
@@ -86,6 +91,26 @@ fn role(permission: &Permission, out: &mut String, without: &mut Vec<String>) {
     );
 }
 
+/// `RabbitMQ` permits publishing to a queue by name with `amq.default`, and Courant by the queue's
+/// own name. Returns the difference that this makes for a role.
+fn default_exchange_note(role: &str, write: &str) -> Option<String> {
+    let granted = patterns(write)?;
+    if granted.is_empty() || granted.iter().any(|pattern| pattern == "#") {
+        return None;
+    }
+    Some(if Regex::new(write).ok()?.is_match("amq.default").ok()? {
+        format!(
+            "amq.default in role {role}: the role cannot publish through the default exchange \
+             until you add the names of those queues to its publish patterns"
+        )
+    } else {
+        format!(
+            "role {role} can also publish directly to queues that match '{write}', which RabbitMQ \
+             denies without amq.default"
+        )
+    })
+}
+
 /// A text in TOML.
 fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
@@ -93,10 +118,13 @@ fn quoted(text: &str) -> String {
 
 /// The hash as the configuration takes it.
 fn hash_of(user: &User) -> Option<String> {
-    if user.hashing_algorithm != SHA256 && !user.hashing_algorithm.is_empty() {
+    if let Some(password) = user.password.as_deref().filter(|it| !it.is_empty()) {
+        return courant::access::hash_password(password).ok();
+    }
+    if ![SHA256, ""].contains(&user.hashing_algorithm.as_deref().unwrap_or_default()) {
         return None;
     }
-    let bytes = crate::base64::decode(user.password_hash.as_bytes())?;
+    let bytes = crate::base64::decode(user.password_hash.as_deref()?.as_bytes())?;
     let mut hash = "rabbitmq-sha256:".to_owned();
     for byte in &bytes {
         let _ = write!(hash, "{byte:02x}");
