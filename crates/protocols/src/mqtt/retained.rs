@@ -20,6 +20,8 @@ use tokio::sync::{Mutex as Turn, OnceCell};
 pub(super) const QUEUE: &str = "mqtt/retained";
 /// What all those of a namespace may take in memory.
 const BYTES_MAX: usize = 256 << 20;
+/// The most replaced messages that may wait for their removal.
+const REPLACED_MAX: usize = 1000;
 /// Messages that are read at a time.
 const PAGE: usize = 1000;
 
@@ -35,8 +37,16 @@ type Opening = Arc<OnceCell<Arc<Space>>>;
 /// The retained messages of a namespace.
 #[derive(Debug)]
 pub(super) struct Space {
-    session: Turn<EmbeddedSession>,
+    writer: Turn<Writer>,
     topics: RwLock<Topics>,
+}
+
+#[derive(Debug)]
+struct Writer {
+    session: EmbeddedSession,
+    /// Replaced messages that could not be removed from the queue, because they were not on disk
+    /// yet. A restart ignores them as long as their topic has a newer message.
+    replaced: Vec<MessageId>,
 }
 
 #[derive(Debug, Default)]
@@ -136,14 +146,15 @@ impl Space {
                 }
             }
         }
-        Ok(Arc::new(Self { session: Turn::new(session), topics: RwLock::new(topics) }))
+        let writer = Turn::new(Writer { session, replaced: Vec::new() });
+        Ok(Arc::new(Self { writer, topics: RwLock::new(topics) }))
     }
 
     /// Puts a message in the place of the last one of its topic; an empty one ends that. It is on
     /// disk with whatever the caller settles next.
     pub(super) async fn put(&self, publish: &Publish<'_>, now_ms: u64) -> Result<(), Refusal> {
-        let mut turn = self.session.lock().await;
-        let session = turn.session();
+        let Writer { session, replaced } = &mut *self.writer.lock().await;
+        let session = session.session();
         let before = if publish.payload.is_empty() {
             self.write().remove(publish.topic)
         } else {
@@ -154,9 +165,17 @@ impl Space {
             let message = Kept::from(publish);
             self.write().put(RetainedMessage { id, message, deadline_ms })
         };
-        if let Some(before) = before {
-            // It may have expired.
-            session.cancel_messages(QUEUE, &[before.id]).await?;
+        if let Some(before) = before
+            && session.cancel_messages(QUEUE, &[before.id]).await?.iter().any(Result::is_err)
+        {
+            replaced.push(before.id);
+        }
+        // After a deletion, no newer message would hide the replaced ones.
+        if !replaced.is_empty() && (publish.payload.is_empty() || replaced.len() >= REPLACED_MAX) {
+            session.published().await?;
+            // Some of them may have expired.
+            session.cancel_messages(QUEUE, replaced).await?;
+            replaced.clear();
         }
         Ok(())
     }

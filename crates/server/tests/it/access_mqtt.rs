@@ -340,3 +340,24 @@ fn a_will_can_go_to_a_queue_and_nothing_is_retained_for_a_queue() {
     drop(client);
     assert_eq!(broker.done("sub queue:jobs -n 2"), "first\nlost\n");
 }
+
+#[test]
+fn a_retained_message_that_is_deleted_at_once_stays_deleted() {
+    let mut broker = courant_e2e::broker::Broker::launched(Launch::mqtt);
+    let hello = Hello { id: "c", is_clean: true, will: None, expiry_s: 0 };
+    let address = broker.server().mqtt_address().unwrap();
+    let mut client = Mqtt::open(address, Version::V5, &hello).unwrap().0;
+    let retain = |topic: u8, payload: &str| {
+        packet(0x31, &[&text(&format!("t/{topic}")), &[0], payload.as_bytes()])
+    };
+    let burst = (0..20).flat_map(|topic| ["a", "b", ""].map(|payload| retain(topic, payload)));
+    client.send(&burst.collect::<Vec<_>>().concat()).unwrap();
+    publish_acked(&mut client, "t/last", "kept", true);
+    broker.kill();
+
+    let address = broker.server().mqtt_address().unwrap();
+    let mut client = Mqtt::open(address, Version::V5, &hello).unwrap().0;
+    client.subscribe("t/#", 0).unwrap();
+    // Retained messages arrive in the order of their topics.
+    assert_eq!(client.message().unwrap().topic, "t/last");
+}
