@@ -6,33 +6,33 @@ use courant::testing::Defect;
 
 const SEEDS: u64 = 150;
 
-/// The first failure of a campaign with a defect.
-fn caught(defect: Defect) -> Failure {
-    let failure = (0..SEEDS).find_map(|seed| campaign::run(seed, Some(defect)).err());
-    let failure = failure.unwrap_or_else(|| panic!("{defect:?} was not caught"));
-    println!("{defect:?}: {failure}");
-    failure
+/// Runs campaigns with a defect until one fails with one of these symptoms. The symptom that a seed
+/// shows first depends on thread timing, so other failures are passed over.
+fn caught(defect: Defect, symptoms: &[&str]) {
+    let failures = (0..SEEDS).filter_map(|seed| campaign::run(seed, Some(defect)).err());
+    let mut failures = failures.inspect(|failure| println!("{defect:?}: {failure}"));
+    let is_expected = |failure: Failure| symptoms.iter().any(|it| failure.what.contains(it));
+    assert!(failures.any(is_expected), "{defect:?} was not caught");
 }
 
 #[test]
 fn a_confirm_before_the_sync_is_caught() {
-    let failure = caught(Defect::Log(courant_storage::Defect::ConfirmBeforeSync));
     // A snapshot that counts may be what was not there.
-    let is_it = ["confirmed and not found", "after its ack was synced", "Snapshot(NotFound)"];
-    assert!(is_it.iter().any(|why| failure.what.contains(why)), "{failure}");
+    let symptoms = ["confirmed and not found", "after its ack was synced", "Snapshot(NotFound)"];
+    caught(Defect::Log(courant_storage::Defect::ConfirmBeforeSync), &symptoms);
 }
 
 #[test]
 fn a_skipped_sync_of_the_folder_is_caught() {
-    caught(Defect::Log(courant_storage::Defect::SkippedDirectorySync));
+    // Any failure counts.
+    caught(Defect::Log(courant_storage::Defect::SkippedDirectorySync), &[""]);
 }
 
 #[test]
 fn an_id_that_is_used_twice_is_caught() {
-    let failure = caught(Defect::ReusedBlock);
     // The second message of a number goes nowhere, if nobody sees both.
-    let is_it = ["was given to two messages", "it never ends"];
-    assert!(is_it.iter().any(|why| failure.what.contains(why)), "{failure}");
+    let symptoms = ["was given to two messages", "it never ends"];
+    caught(Defect::ReusedBlock, &symptoms);
 }
 
 #[test]
@@ -46,13 +46,11 @@ fn a_cut_at_a_bad_checksum_is_caught() {
 
 #[test]
 fn a_lost_bit_of_a_chunk_is_caught() {
-    let failure = caught(Defect::ChunkBitLost);
-    let is_it = ["not found", "a replay differs", "was found in some"];
-    assert!(is_it.iter().any(|why| failure.what.contains(why)), "{failure}");
+    let symptoms = ["not found", "a replay differs", "was found in some"];
+    caught(Defect::ChunkBitLost, &symptoms);
 }
 
 #[test]
 fn a_lost_count_of_attempts_is_caught() {
-    let failure = caught(Defect::AttemptLost);
-    assert!(failure.what.contains(" is at "), "{failure}");
+    caught(Defect::AttemptLost, &[" is at "]);
 }

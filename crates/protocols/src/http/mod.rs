@@ -1,4 +1,4 @@
-//! The HTTP listener: the REST API, WebSockets, server-sent events, metrics and the dashboard.
+//! The HTTP listener: the REST API, WebSocket, server-sent events, metrics and the dashboard.
 //!
 //! A request passes through `serve.rs` (the connection), `guard.rs` (host and origin checks),
 //! `rate.rs` and `caller.rs` (authentication) to its route. `problem.rs` maps errors to statuses.

@@ -48,7 +48,9 @@ fn one(regex: &str) -> Option<String> {
     while let Some(letter) = letters.next() {
         match letter {
             '\\' => {
-                text.push(letters.next().filter(|it| !it.is_alphanumeric() && !"*#".contains(*it))?)
+                text.push(
+                    letters.next().filter(|it| !it.is_alphanumeric() && !"*#".contains(*it))?,
+                );
             }
             // These have a special meaning in an expression or in a pattern. An unescaped dot
             // matches any character, but it is nearly always meant literally, and that grants less.
