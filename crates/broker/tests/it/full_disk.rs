@@ -107,8 +107,10 @@ async fn a_full_disk_is_drained_and_filled_again() {
         drain(&mut client, confirmed).await;
         disk.set_capacity(Some(24 * MIB));
         let to = client.session.destination(Destination::Queue("q"));
-        let is_roomy = || disk.used_bytes() < 10 * MIB && !broker.is_full();
-        until("there is room again", is_roomy).await;
+        until("the disk is no longer full", || !broker.is_full()).await;
+        // From here on, the broker would reclaim the rest only after 20 seconds.
+        let reclaim = || tokio::task::block_in_place(|| courant::testing::keep_up(&broker));
+        until("the space is reclaimed", || reclaim() && disk.used_bytes() < 10 * MIB).await;
         client.publish(to, &[(&[b'x'; 16 * KIB], ConfirmLevel::Committed, true)]).await[0].unwrap();
         until("it is ready", || client.session.inspect("q").unwrap().ready == 1).await;
         drain(&mut client, 1).await;

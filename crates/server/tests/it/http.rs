@@ -345,29 +345,24 @@ fn a_port_that_was_asked_for_has_to_be_free() {
     let refused = start(&["--http", &address]).wait_with_output().expect("its end");
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && said.contains("see --http"), "{said}");
-    // The usual one need not be. A broker of another test may have it, and leave any moment.
-    let usual = (0..300).find_map(|_| {
-        let bound = std::net::TcpListener::bind("127.0.0.1:7531").ok();
-        if bound.is_none() {
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        bound
+    // The default port may be in use. If another process holds it and then exits, try again.
+    courant_e2e::broker::until("the broker starts without its default HTTP port", || {
+        let _held = std::net::TcpListener::bind("127.0.0.1:7531");
+        let mut broker = start(&[]);
+        let (stdout, stderr) = (broker.stdout.take(), broker.stderr.take());
+        let first = |pipe: Box<dyn std::io::Read>| {
+            let mut line = String::new();
+            let mut lines = std::io::BufReader::new(pipe);
+            std::io::BufRead::read_line(&mut lines, &mut line).expect("a line");
+            line
+        };
+        let ready = first(Box::new(stdout.expect("a pipe")));
+        let logged = first(Box::new(stderr.expect("a pipe")));
+        let _ = broker.kill();
+        let _ = broker.wait();
+        assert!(ready.starts_with("native door ready"), "{logged}");
+        logged.contains("no HTTP door")
     });
-    assert!(usual.is_some(), "somebody else keeps port 7531");
-    let mut broker = start(&[]);
-    let (stdout, stderr) = (broker.stdout.take(), broker.stderr.take());
-    let first = |pipe: Box<dyn std::io::Read>| {
-        let mut line = String::new();
-        let mut lines = std::io::BufReader::new(pipe);
-        std::io::BufRead::read_line(&mut lines, &mut line).expect("a line");
-        line
-    };
-    let ready = first(Box::new(stdout.expect("a pipe")));
-    // The log is written by a thread of its own: it may say so a moment later.
-    let said = first(Box::new(stderr.expect("a pipe")));
-    let _ = broker.kill();
-    let _ = broker.wait();
-    assert!(ready.starts_with("native door ready") && said.contains("no HTTP door"), "{said}");
 }
 
 #[test]
