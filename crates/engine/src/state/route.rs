@@ -39,7 +39,7 @@ pub struct Route {
     pub transient: Arc<[QueueId]>,
     /// Whether one of them has limits for what comes in.
     pub is_limited: bool,
-    /// Where they go depends on their headers too: [`Engine::resolve_with`] says it of each.
+    /// Where they go depends on their headers too: [`crate::Engine::resolve_with`] decides.
     pub needs_headers: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Long work in small steps: emptying a queue.
 //!
-//! A worker begins with a record and ends with one ([`Record::WorkerBegun`], `WorkerEnded`), so one
+//! A worker begins with a record and ends with one (`WorkerBegun`, `WorkerEnded`), so one
 //! that a crash cut short goes on at the next opening, with what is left. Between these it takes
 //! ready messages with a number below its own, oldest first, at most a step's worth at a time; what
 //! is handed over meanwhile stays. A worker for a transient queue has no records: it goes with it.

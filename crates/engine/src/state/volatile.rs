@@ -168,7 +168,7 @@ impl VolatileState {
 pub struct Closed {
     /// The delivery.
     pub lease: Lease,
-    /// The word of its [`Cause`] or [`ReturnCause`](crate::ReturnCause).
+    /// The word of its [`Cause`](crate::Cause) or [`ReturnCause`](crate::ReturnCause).
     pub outcome: &'static str,
     /// Whether its consumer could not handle the message.
     pub is_failure: bool,
