@@ -13,6 +13,8 @@ pub struct Gate {
     is_reader_shut: Mutex<bool>,
     /// So many reads of bodies fail.
     failing_reads: AtomicU32,
+    /// The number of syncs that have reached the gate and not yet passed it.
+    waiting_syncs: AtomicU32,
     changed: Condvar,
 }
 
@@ -26,6 +28,12 @@ impl Gate {
     pub fn open(&self) {
         *self.is_shut.lock().unwrap_or_else(PoisonError::into_inner) = false;
         self.changed.notify_all();
+    }
+
+    /// Returns whether a sync is waiting at the gate.
+    #[must_use]
+    pub fn is_holding_a_sync(&self) -> bool {
+        self.waiting_syncs.load(Ordering::SeqCst) > 0
     }
 
     /// Bodies are not read back from now on.
@@ -47,6 +55,12 @@ impl Gate {
     fn fails_read(&self) -> bool {
         let one_less = |count: u32| count.checked_sub(1);
         self.failing_reads.fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less).is_ok()
+    }
+
+    fn pass_sync(&self) {
+        self.waiting_syncs.fetch_add(1, Ordering::SeqCst);
+        self.pass(&self.is_shut);
+        self.waiting_syncs.fetch_sub(1, Ordering::SeqCst);
     }
 
     fn pass(&self, is_shut: &Mutex<bool>) {
@@ -123,12 +137,12 @@ impl File for GatedFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.gate.pass(&self.gate.is_shut);
+        self.gate.pass_sync();
         self.file.sync_data()
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.gate.pass(&self.gate.is_shut);
+        self.gate.pass_sync();
         self.file.sync_all()
     }
 

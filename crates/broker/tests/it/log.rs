@@ -54,7 +54,7 @@ async fn nothing_is_seen_before_its_sync_and_confirmed_before_its_level() {
         if level < ConfirmLevel::Committed {
             assert_eq!(client.line.wait(1).await, std::slice::from_ref(&confirm));
         }
-        tokio::time::sleep(Duration::from_millis(80)).await;
+        until("the sync waits at the gate", || gate.is_holding_a_sync()).await;
         assert_eq!(client.line.events(), [], "something came before its sync");
         gate.open();
         let events = client.line.wait(if level < ConfirmLevel::Committed { 1 } else { 2 }).await;
