@@ -105,17 +105,24 @@ impl Line {
         std::mem::take(&mut self.wire().taken)
     }
 
-    /// Waits for that many events, and takes all that there are.
+    /// Waits without a time limit for at least one event, and takes all that there are.
+    pub(crate) async fn next_events(&self) -> Vec<Event> {
+        loop {
+            let news = self.news.notified();
+            let events = self.events();
+            if !events.is_empty() {
+                return events;
+            }
+            news.await;
+        }
+    }
+
+    /// Waits for that many events, and takes all that there are. Panics after [`PATIENCE`].
     pub(crate) async fn wait(&self, count: usize) -> Vec<Event> {
-        let mut events = Vec::new();
+        let mut events = self.events();
         let all = async {
-            loop {
-                let news = self.news.notified();
-                events.append(&mut self.events());
-                if events.len() >= count {
-                    return;
-                }
-                news.await;
+            while events.len() < count {
+                events.append(&mut self.next_events().await);
             }
         };
         let in_time = tokio::time::timeout(PATIENCE, all).await.is_ok();

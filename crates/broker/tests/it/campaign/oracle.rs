@@ -199,7 +199,7 @@ async fn take(client: &Client, queue: &str, count: usize) -> Result<Vec<Got>, St
     let mut all = Vec::new();
     while all.len() < count {
         let what = format!("{} of {count} of {queue}", all.len());
-        for event in in_time(&what, client.line.wait(1)).await? {
+        for event in in_time(&what, client.line.next_events()).await? {
             let Event::Got(got) = event else { return Err(format!("{queue}: {event:?}")) };
             all.push(got);
         }

@@ -1,7 +1,7 @@
 //! Rot under a broker: a folder that was closed in order is changed in one place. Either it is
 //! refused, or everything comes out but bodies that the opening reported, and none of it altered.
 
-use super::{Failure, Run, ensure};
+use super::{Failure, Run, ensure, in_time};
 use crate::client::{Client, Event, below};
 use courant::testing::Defect;
 use courant::{Broker, ConfirmLevel, Subscribed};
@@ -112,7 +112,7 @@ async fn judge(broker: &Broker, bodies: &BTreeMap<u64, Vec<u8>>) -> Result<usize
     ensure!(expected.len() + rotten == all, "{rotten} rotten bodies are not ours");
     let mut came = Vec::new();
     while came.len() < expected.len() {
-        for event in client.line.wait(1).await {
+        for event in in_time("a delivery", client.line.next_events()).await? {
             let Event::Got(got) = event else { return Err(format!("{event:?}")) };
             came.push((got.id.seq, got.payload));
         }
