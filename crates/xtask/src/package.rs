@@ -33,7 +33,9 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
 /// Every file that the compiler read for the binary is packed, in the crate that reads it.
 fn complete(root: &Path, shipped: &[Manifest]) -> Result<()> {
     let rule = process::test_binary(root, "courant")?.with_extension("d");
-    let read = prerequisites(&std::fs::read_to_string(rule)?);
+    let mut read = prerequisites(&std::fs::read_to_string(rule)?);
+    // The binary does not use `courant-doors`, which is a single file of re-exports.
+    read.push(root.join("crates/doors/src/lib.rs"));
     let unpacked = root.join("target/package/unpacked");
     workspace::empty_folder(&unpacked)?;
     for one in shipped {
