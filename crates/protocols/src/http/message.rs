@@ -31,6 +31,8 @@ const FORM: &str = "application/x-www-form-urlencoded";
 /// What a publisher says of a message beside its payload.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
+// Clients generated from the OpenAPI document use this name.
+#[schema(as = Said)]
 pub(crate) struct PublishProperties {
     /// MIME type of the payload.
     #[schema(schema_with = schema::some_text, required = false)]

@@ -191,3 +191,15 @@ pub(crate) fn routes() -> Router {
         .route("/openapi.json", get(async move || (kind, json)))
         .route("/docs", get(async move || (page, PAGE)))
 }
+
+#[cfg(test)]
+mod tests {
+    use utoipa::ToSchema as _;
+
+    use crate::http::message::PublishProperties;
+
+    #[test]
+    fn the_schema_of_publish_properties_keeps_its_released_name() {
+        assert_eq!(PublishProperties::name(), "Said");
+    }
+}
