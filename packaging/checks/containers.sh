@@ -1,6 +1,7 @@
 #!/bin/bash
 # containers.sh BINARY PART...: builds the last stage of the Containerfile around this binary and
-# checks the parts: image, compose, chart. Nothing is pulled.
+# checks the parts: image, compose, chart. Nothing is pulled. chart.sh has the chart tests that need
+# only Helm.
 # shellcheck source=packaging/checks/assertions.sh
 . "$(dirname "$0")/assertions.sh"
 
@@ -104,11 +105,14 @@ chart() {
     grep -qx "appVersion: $(sed -n 's/^version = //p' Cargo.toml)" $chart/Chart.yaml
     refuses "no default password" helm template $chart --set image.repository=localhost/courant
     refuses "without a unit" helm template $chart -f packaging/checks/values.yaml --set drainSeconds=9s
+    packaging/checks/chart.sh
     mkdir "$work/config" "$work/tls"
     # As a new disk is after fsGroup.
     install -d -g 65532 -m 2775 "$work/claim" "$work/claim/lost+found"
     start_pod --set image.repository=localhost/courant,auth.existingSecret=courant
     as admin pub queue:orders kept --declare
+    # The default addresses accept IPv6 as well as IPv4.
+    if [[ -e /proc/net/if_inet6 ]]; then get "http://[::1]:7531/livez"; fi
     stop
 
     "$binary" user token >"$work/token"

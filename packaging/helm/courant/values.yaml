@@ -14,11 +14,17 @@ auth:
   existingSecret: ""
 
 tls:
-  # A Secret of the type kubernetes.io/tls. Clients can then use TLS on the same ports.
+  # A Secret of type kubernetes.io/tls. Clients can then use TLS on every port, and the Service also
+  # has the ports 5671 (AMQP) and 8883 (MQTT). A renewed certificate needs no restart.
   existingSecret: ""
 
-# Options of docs/reference/config.md. Users and roles are added to those of the chart. The chart itself
-# sets data, drain and the addresses.
+# The host of every listener that has no address in config. The default accepts IPv4 and IPv6.
+# Use 0.0.0.0 if the kernel of your nodes has no IPv6 support.
+listenHost: "[::]"
+
+# Broker options (docs/reference/config.md). Users and roles are added to those of the chart, and the
+# chart sets data and drain itself. Container ports, Service ports and probes follow the listener
+# addresses, for example http: {address: "[::]:8080"} or mqtt: {address: "off"}.
 config:
   log:
     format: json

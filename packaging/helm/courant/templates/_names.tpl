@@ -14,10 +14,3 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
-
-{{- define "courant.ports" -}}
-native: 7530
-http: 7531
-amqp: 5672
-mqtt: 1883
-{{- end -}}

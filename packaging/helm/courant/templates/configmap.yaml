@@ -5,8 +5,8 @@
   {{- fail "drainSeconds is a number without a unit" }}
 {{- end }}
 {{- $_ = set $config "drain" (printf "%ds" (int .Values.drainSeconds)) }}
-{{- range $door, $port := include "courant.ports" . | fromYaml }}
-  {{- $_ = mergeOverwrite $config (dict $door (dict "address" (printf "0.0.0.0:%v" $port))) }}
+{{- range $listener, $address := include "courant.addresses" . | fromJson }}
+  {{- $_ = set $config $listener (set (get $config $listener | default dict) "address" $address) }}
 {{- end }}
 {{- if .Values.tls.existingSecret }}
   {{- $tls := dict "certificate" "/etc/courant-tls/tls.crt" "key" "/etc/courant-tls/tls.key" }}

@@ -1,4 +1,7 @@
 {{- if .Values.serviceMonitor.enabled -}}
+{{- if not (include "courant.ports" . | fromJson).http }}
+  {{- fail "serviceMonitor.enabled needs the HTTP listener, but config.http.address is off or a loopback address" }}
+{{- end -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:

@@ -39,22 +39,22 @@ spec:
             - name: COURANT_CONFIG
               value: /etc/courant/courant.json
           ports:
-            {{- range $door, $port := include "courant.ports" . | fromYaml }}
-            - name: {{ $door }}
+            {{- range $listener, $port := include "courant.ports" . | fromJson }}
+            - name: {{ $listener }}
               containerPort: {{ $port }}
             {{- end }}
           # A long log takes its time to open: ten minutes.
           startupProbe:
-            httpGet: {path: /livez, port: http}
+            {{- include "courant.probe" . | nindent 12 }}
             periodSeconds: 2
             failureThreshold: 300
           livenessProbe:
-            httpGet: {path: /livez, port: http}
+            {{- include "courant.probe" . | nindent 12 }}
             timeoutSeconds: 5
             failureThreshold: 6
           # Not /readyz: a full broker would leave the Service, and no consumer could make room.
           readinessProbe:
-            httpGet: {path: /livez, port: http}
+            {{- include "courant.probe" . | nindent 12 }}
             timeoutSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
@@ -67,6 +67,7 @@ spec:
             - {name: config, mountPath: /etc/courant, readOnly: true}
             - {name: secrets, mountPath: /etc/courant-secrets, readOnly: true}
             {{- if .Values.tls.existingSecret }}
+            # Mount the whole volume, so that Kubernetes updates the files after a renewal.
             - {name: tls, mountPath: /etc/courant-tls, readOnly: true}
             {{- end }}
       volumes:

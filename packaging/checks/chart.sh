@@ -1,0 +1,91 @@
+#!/bin/bash
+# chart.sh [TEST...]: checks the manifests that the Helm chart renders. It needs only Helm.
+# shellcheck source=packaging/checks/assertions.sh
+. "$(dirname "$0")/assertions.sh"
+cd "$(dirname "$0")/../.."
+
+# render TEMPLATE VALUES: renders one template with these values, which are YAML.
+render() {
+    helm template packaging/helm/courant -s "templates/$1.yaml" -f - \
+        --set image.repository=localhost/courant,auth.existingSecret=courant <<<"$2"
+}
+# The listeners are in alphabetical order: amqp, http, mqtt, native.
+addresses() { render configmap "$1" | grep -oP '"address": "?\K[^",]*' | paste -sd ' '; }
+container_ports() { render statefulset "$1" | grep -oP 'containerPort: \K.*' | paste -sd ' '; }
+service_ports() {
+    render service "$1" | grep -oP ' (port|targetPort): \K.*' | paste -d : - - | paste -sd ' '
+}
+probes() { render statefulset "$1" | grep -A1 'Probe:$' | grep -oP '^ +\K\w+: \{.*' | uniq; }
+
+default_addresses() {
+    prints '[::]:5672 [::]:7531 [::]:1883 [::]:7530' addresses '{}'
+    prints '[::]:5672 [::]:7531 [::]:1883 [::]:7530' addresses '{config: null, listenHost: null}'
+    prints '0.0.0.0:5672 0.0.0.0:7531 0.0.0.0:1883 0.0.0.0:7530' addresses 'listenHost: 0.0.0.0'
+    prints '5672:amqp 7531:http 1883:mqtt 7530:native' service_ports '{}'
+    prints 'httpGet: {path: /livez, port: http}' probes '{}'
+}
+
+custom_addresses() {
+    local values='config: {http: {address: "[::]:8080"}, native: {address: "0.0.0.0:9000"}}'
+    prints '[::]:5672 [::]:8080 [::]:1883 0.0.0.0:9000' addresses "$values"
+    prints '5672 8080 1883 9000' container_ports "$values"
+    prints '5672:amqp 8080:http 1883:mqtt 9000:native' service_ports "$values"
+}
+
+disabled_listeners() {
+    # YAML reads an unquoted off as false.
+    local values='config: {http: {address: "off"}, mqtt: {address: off}}'
+    prints '[::]:5672 off off [::]:7530' addresses "$values"
+    prints '5672 7530' container_ports "$values"
+    prints '5672:amqp 7530:native' service_ports "$values"
+    prints 'tcpSocket: {port: native}' probes "$values"
+}
+
+loopback_listeners() {
+    local host values
+    for host in 127.0.0.1 '[::1]' localhost; do
+        values="config: {http: {address: '$host:7531'}}"
+        prints '5672:amqp 1883:mqtt 7530:native' service_ports "$values"
+        prints 'exec: {command: [courant, health, --live]}' probes "$values"
+    done
+    values='config: {http: {address: off}, native: {address: "127.0.0.1:7530"}}'
+    prints 'tcpSocket: {port: amqp}' probes "$values"
+}
+
+tls_ports() {
+    local tls='tls: {existingSecret: certificate}'
+    local all='5672:amqp 5671:amqp 7531:http 1883:mqtt 8883:mqtt 7530:native'
+    prints "$all" service_ports "$tls"
+    prints "$all" service_ports 'config: {tls: {certificate: /a.crt, key: /a.key}}'
+    prints '5671:amqp 7531:http 7530:native' \
+        service_ports "{$tls, config: {amqp: {address: '[::]:5671'}, mqtt: {address: off}}}"
+}
+
+# Kubernetes updates a mounted Secret only if the whole volume is mounted, without a subPath.
+tls_renewal() {
+    local pod
+    pod=$(render statefulset 'tls: {existingSecret: certificate}')
+    [[ $pod == *'mountPath: /etc/courant-tls,'* ]] || fail "the certificate is not mounted"
+    [[ $pod != *subPath* ]] || fail "a volume is mounted with a subPath"
+}
+
+invalid_addresses() {
+    local address
+    for address in 7531 '"[::]"' '"[::]:0"' '"[::]:65536"' '"::1:7531"'; do
+        refuses 'config.http.address' render service "config: {http: {address: $address}}"
+    done
+    refuses 'config.native.address' render service 'config: {native: {address: off}}'
+    refuses 'listenHost' render service 'listenHost: "::"'
+    refuses 'no listener' render service 'listenHost: 127.0.0.1'
+    refuses 'serviceMonitor.enabled' \
+        render service '{serviceMonitor: {enabled: true}, config: {http: {address: off}}}'
+}
+
+if (($# == 0)); then
+    set -- default_addresses custom_addresses disabled_listeners loopback_listeners tls_ports \
+        tls_renewal invalid_addresses
+fi
+for name in "$@"; do
+    step "$name"
+    "$name"
+done
