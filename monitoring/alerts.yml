@@ -1,49 +1,132 @@
-# Alerts for Prometheus. docs/operations/monitoring.md says how to load them, and what to do about each.
+# Prometheus alert rules. docs/operations/monitoring.md explains how to load them and how to respond.
+#
+# increase() ignores the value that a series has in its first sample. That hides the first event of
+# a labeled counter, and all events before a broker's first scrape. The rules therefore add
+# `X > 0 unless last_over_time(X[10m] offset WINDOW)`, which matches a series that is newer than the
+# window. The 10 minutes keep a few failed scrapes from making an old series look new.
 groups:
   - name: courant
     rules:
+      # The last line matches if there is no target at all, as with a pod that cannot be scheduled.
       - alert: CourantDown
-        expr: courant_up == 0 or up{job="courant"} == 0
+        expr: |
+          courant_up == 0
+          or up{job="courant"} == 0
+          or (absent(up{job="courant"}) and on () absent(courant_up))
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The broker {{ $labels.instance }} does not answer, or takes no messages"
+          summary: >-
+            {{ with $labels.instance }}Broker {{ . }} is unreachable or cannot write to disk
+            {{- else }}Prometheus finds no Courant broker to scrape{{ end }}
+      # An alarm that keeps clearing and returning might never be active for a whole minute.
       - alert: CourantRefusesMessages
-        expr: courant_alarm == 1
+        expr: courant_alarm == 1 or changes(courant_alarm[10m]) >= 5
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The broker {{ $labels.instance }} is short of {{ $labels.of }} and refuses messages"
+          summary: >-
+            Broker {{ $labels.instance }} is blocking publishers because
+            {{ if eq $labels.of "transient" }}a non-durable queue has reached its share of memory
+            {{- else }}of a {{ $labels.of }} alarm{{ end }}
+      # The broker reports 0 if the free space is unknown. A full disk raises the disk alarm.
       - alert: CourantDiskFillsUp
-        expr: predict_linear(courant_disk_free_bytes[6h], 86400) < 0
+        expr: predict_linear(courant_disk_free_bytes[6h], 86400) < 0 and courant_disk_free_bytes > 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full within a day, if it goes on like this"
+          summary: "At the current rate, the disk of {{ $labels.instance }} will be full within a day"
+      # Recovery counts corruption before the first scrape, so these counters may never increase.
       - alert: CourantDamagedLog
-        expr: increase(courant_damaged_total[1h]) > 0 or increase(courant_corrupt_total[1h]) > 0
+        expr: courant_damaged_total > 0 or courant_corrupt_total > 0
         labels: { severity: critical }
         annotations:
-          summary: "Stored messages of {{ $labels.instance }} are damaged"
+          summary: "Broker {{ $labels.instance }} found corruption in its stored data"
+      # A dead-letter queue normally has no consumers.
       - alert: CourantQueueWithoutConsumer
-        expr: courant_queue_ready > 0 and courant_queue_subscriptions == 0
+        expr: courant_queue_ready{queue!~".+/dead"} > 0 and courant_queue_consumers == 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "Nobody consumes from {{ $labels.queue }}, where {{ $value }} messages wait"
+          summary: >-
+            Queue {{ $labels.queue }} in namespace {{ $labels.namespace }} has no consumers
+            (ready messages: {{ $value | printf "%.0f" }})
       - alert: CourantQueueGrows
         expr: courant_queue_ready > 10000 and deriv(courant_queue_ready[30m]) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "Consumers of {{ $labels.queue }} do not keep up: {{ $value }} messages wait"
-      - alert: CourantDeadLetters
-        expr: increase(courant_dead_lettered_total[15m]) > 0
+          summary: >-
+            Queue {{ $labels.queue }} in namespace {{ $labels.namespace }} keeps growing
+            (ready messages: {{ $value | printf "%.0f" }})
+      # CourantQueueWithoutConsumer covers the other queues. The range includes workers that poll
+      # less often than once a minute.
+      - alert: CourantOldMessages
+        expr: |
+          courant_queue_oldest_message_age_seconds{queue!~".+/dead"} > 3600
+          and max_over_time(courant_queue_consumers[30m]) > 0
+        for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Messages of {{ $labels.instance }} became dead letters"
+          summary: >-
+            The oldest ready message of queue {{ $labels.queue }} in namespace
+            {{ $labels.namespace }} is {{ $value | humanizeDuration }} old
+      - alert: CourantDeadLetters
+        expr: |
+          increase(courant_dead_lettered_total[15m]) > 0
+          or (
+            courant_dead_lettered_total > 0
+            unless last_over_time(courant_dead_lettered_total[10m] offset 15m)
+          )
+        labels: { severity: warning }
+        annotations:
+          summary: "Broker {{ $labels.instance }} dead-lettered messages"
       - alert: CourantDeadLettersLost
-        expr: increase(courant_dead_letters_lost_total[1h]) > 0
+        expr: |
+          increase(courant_dead_letters_lost_total[1h]) > 0
+          or (
+            courant_dead_letters_lost_total > 0
+            unless last_over_time(courant_dead_letters_lost_total[10m] offset 1h)
+          )
         labels: { severity: critical }
         annotations:
-          summary: "Dead letters of {{ $labels.instance }} had nowhere to go and are gone"
+          summary: "Broker {{ $labels.instance }} discarded dead letters that it could not route"
+      # The excluded reasons are normal in a healthy system.
+      - alert: CourantDroppedMessages
+        expr: |
+          increase(courant_dropped_messages_total{reason!~"expired|unroutable|duplicate"}[15m]) > 0
+          or (
+            courant_dropped_messages_total{reason!~"expired|unroutable|duplicate"} > 0
+            unless last_over_time(courant_dropped_messages_total[10m] offset 15m)
+          )
+        labels: { severity: warning }
+        annotations:
+          summary: "Broker {{ $labels.instance }} dropped messages (reason: {{ $labels.reason }})"
+      # `for` is longer than the window, so one mistaken command does not raise the alert.
+      - alert: CourantDenials
+        expr: |
+          increase(courant_denials_total[15m]) > 0
+          or (courant_denials_total > 0 unless last_over_time(courant_denials_total[10m] offset 15m))
+        for: 20m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            Broker {{ $labels.instance }} keeps denying {{ $labels.protocol }} requests that lack
+            the {{ $labels.permission }} permission
+      - alert: CourantSlowConfirms
+        expr: histogram_quantile(0.99, rate(courant_confirm_latency_seconds_bucket[5m])) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Broker {{ $labels.instance }} takes over a second to confirm more than 1% of messages"
+      - alert: CourantCertificateExpiresSoon
+        expr: (courant_tls_certificate_expiry_timestamp_seconds - time() > 0) < 7 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+      - alert: CourantCertificateExpired
+        expr: courant_tls_certificate_expiry_timestamp_seconds <= time()
+        labels: { severity: critical }
+        annotations:
+          summary: "The TLS certificate of {{ $labels.instance }} has expired"
