@@ -10,7 +10,6 @@ export class Refused extends Error {
   }
 }
 
-const LOGIN = "courant-login";
 let onLogin: () => void = () => undefined;
 let onAnswer: (isThere: boolean) => void = () => undefined;
 let namespace = "/";
@@ -30,26 +29,46 @@ export function setNamespace(name: string): void {
   namespace = name;
 }
 
+/** The storage key of the login. Brokers behind one proxy share an origin, but not passwords. */
+function loginKey(): string {
+  return `courant-login:${location.pathname}`;
+}
+
 /** Keeps a user and a password until the tab is closed. */
 export function logIn(user: string, password: string): void {
   const bytes = new TextEncoder().encode(`${user}:${password}`);
-  sessionStorage.setItem(LOGIN, btoa(String.fromCharCode(...bytes)));
+  sessionStorage.setItem(loginKey(), btoa(String.fromCharCode(...bytes)));
 }
 
 export function logOut(): void {
-  sessionStorage.removeItem(LOGIN);
+  sessionStorage.removeItem(loginKey());
 }
 
-/** A path below /v1 with its values escaped: at`queues/${name}/messages`. */
-export function at(parts: TemplateStringsArray, ...values: string[]): string {
-  return String.raw({ raw: parts }, ...values.map(encodeURIComponent));
+/**
+ * Builds a path below /v1 and escapes the names in it: at`queues/${name}/messages`.
+ *
+ * Browsers resolve `.` and `..` even when they are percent-encoded, and proxies decode slashes and
+ * backslashes. If a path has such a name, all of its names are encoded twice, and `escaped=twice`
+ * tells the broker to decode them twice.
+ */
+export function at(parts: TemplateStringsArray, ...names: string[]): string {
+  const isDots = (name: string) => name === "." || name === "..";
+  const once = (name: string) =>
+    isDots(name) ? name.replaceAll(".", "%2E") : encodeURIComponent(name);
+  const escaped = names.map(once);
+  if (!names.some((name) => isDots(name) || /[/\\]/.test(name))) {
+    return String.raw({ raw: parts }, ...escaped);
+  }
+  const path = String.raw({ raw: parts }, ...escaped.map(encodeURIComponent));
+  return withQuery(path, { escaped: "twice" });
 }
 
-/** A path with the parameters that have a value. */
+/** Adds the parameters that have a value to a path, which may already have a query. */
 export function withQuery(path: string, query: Record<string, string | number | null>): string {
   const said = Object.entries(query).filter(([, value]) => value !== null && value !== "");
   if (said.length === 0) return path;
-  return `${path}?${new URLSearchParams(said.map(([name, value]) => [name, String(value)]))}`;
+  const parameters = new URLSearchParams(said.map(([name, value]) => [name, String(value)]));
+  return `${path}${path.includes("?") ? "&" : "?"}${parameters}`;
 }
 
 /** Sends a request, and gives what the answer holds; throws `Refused`. */
@@ -60,7 +79,7 @@ export async function ask<T>(
   signal?: AbortSignal,
 ): Promise<T> {
   const headers: Record<string, string> = { "X-Requested-With": "XMLHttpRequest" };
-  const login = sessionStorage.getItem(LOGIN);
+  const login = sessionStorage.getItem(loginKey());
   if (login) headers.Authorization = `Basic ${login}`;
   if (body !== undefined) headers["Content-Type"] = "application/json";
   const joint = path.includes("?") ? "&" : "?";

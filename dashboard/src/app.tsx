@@ -7,6 +7,7 @@ import type { Me } from "./answers.ts";
 import {
   ask, logOut, reason, Refused, setNamespace, whenAnswered, whenLoginIsNeeded,
 } from "./api.ts";
+import { showControls } from "./controls.ts";
 import { Notes } from "./dialog.tsx";
 import { Login } from "./login.tsx";
 import { Reader } from "./me.ts";
@@ -152,7 +153,7 @@ function Place({ me, leave }: Pick<FrameProps, "me" | "leave">): JSX.Element | n
               location.hash = link([], { namespace: event.currentTarget.value });
             }}
           >
-            {me.namespaces.map((name) => <option key={name}>{name}</option>)}
+            {me.namespaces.map((name) => <option key={name} value={name}>{name}</option>)}
           </select>
         </label>
       )}
@@ -173,4 +174,5 @@ function Nowhere(): JSX.Element {
   );
 }
 
+showControls();
 render(<App />, document.body);

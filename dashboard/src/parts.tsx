@@ -1,15 +1,17 @@
 /** Small pieces that all pages are made of. */
 import type { ComponentChildren, JSX } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import type { Finding } from "./answers.ts";
-import { count, exact, moment, rate, span } from "./words.ts";
+import { visible } from "./controls.ts";
+import { Reader } from "./me.ts";
+import { count, exact, inNamespace, moment, rate, span } from "./words.ts";
 
 interface Children { children?: ComponentChildren }
 
 export function Page(props: { title: string; about?: ComponentChildren } & Children): JSX.Element {
   const heading = useRef<HTMLHeadingElement>(null);
   useEffect(() => {
-    document.title = `${props.title} · Courant`;
+    document.title = `${visible(props.title)} · Courant`;
   }, [props.title]);
   // Screen readers begin at the new page, as after a click on any link.
   useEffect(() => heading.current?.focus({ preventScroll: true }), []);
@@ -141,12 +143,22 @@ export function Findings({ of }: { of: Finding[] }): JSX.Element {
   );
 }
 
-/** What a place without content says: what to do next. */
-export function Empty(props: { command?: string } & Children): JSX.Element {
+interface EmptyProps extends Children {
+  /** A suggested command. It must be safe to paste: it may not consume or delete anything. */
+  command?: string;
+  /** Set for a command that does not connect to a broker, and so takes no namespace. */
+  isOffline?: boolean;
+}
+
+/** Explains why there is nothing to show, and suggests a next step. */
+export function Empty(props: EmptyProps): JSX.Element {
+  const { namespace } = useContext(Reader);
   return (
     <div class="empty">
       <p>{props.children}</p>
-      {props.command && <Command text={props.command} />}
+      {props.command && (
+        <Command text={props.isOffline ? props.command : inNamespace(props.command, namespace)} />
+      )}
     </div>
   );
 }

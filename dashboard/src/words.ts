@@ -125,6 +125,14 @@ export function nameOf(place: string): string {
 
 /** A name behind its kind as one word of a shell command. */
 export function typed(kind: string, name: string): string {
-  const word = `${kind}:${name.replaceAll("%", "%25")}`;
+  const word = `${kind}:${name.replaceAll(/[%\p{Bidi_Control}\p{Cc}]/gu, encodeURIComponent)}`;
   return /^[\w\-./:%]+$/.test(word) ? word : `'${word.replaceAll("'", "%27")}'`;
+}
+
+/** Adds the namespace to a command, quoted for a shell, unless it is the default one. */
+export function inNamespace(command: string, namespace: string): string {
+  if (namespace === "/") return command;
+  const isPlain = /^[\w\-./]+$/.test(namespace);
+  const word = isPlain ? namespace : `'${namespace.replaceAll("'", "'\\''")}'`;
+  return `${command} --namespace=${word}`;
 }

@@ -241,9 +241,9 @@ test("a command is copied", async () => {
   await fill("copy");
   const reader = await Reader.open(browser, `${broker.url}/#/queues/copy`);
   await reader.page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
-  await reader.click(reader.button("Copy courant sub queue:copy"));
+  await reader.click(reader.button("Copy courant ls messages queue:copy"));
   await reader.reads("Copied");
   const copied = await reader.page.evaluate(() => navigator.clipboard.readText());
-  assert.equal(copied, "courant sub queue:copy");
+  assert.equal(copied, "courant ls messages queue:copy");
   await reader.leave();
 });

@@ -5,6 +5,7 @@ import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
 import { startBroker, type Broker } from "./broker.ts";
 import { Door, escaped } from "./door.ts";
+import { startProxy } from "./proxy.ts";
 import { openBrowser, Reader } from "./reader.ts";
 
 let broker: Broker;
@@ -104,5 +105,20 @@ test("who may only look at some queues sees these, and no button", async () => {
   await reader.click(reader.link("Overview"));
   await reader.reads("Fullest queues");
   await reader.shoot("overview-of-some");
+  await leave(reader);
+});
+
+test("a login is not sent to a broker under another base path", async (t) => {
+  const proxy = await startProxy({ "/one/": broker.url, "/two/": broker.url });
+  t.after(proxy.stop);
+  const reader = await Reader.open(browser, `${proxy.url}/one/`);
+  const { page } = reader;
+  await page.getByLabel("User").fill("ann");
+  await page.getByLabel("Password").fill("secret");
+  await reader.click(reader.button("Log in"));
+  await reader.reads("Fullest queues");
+  const sent = page.waitForRequest(`${proxy.url}/two/v1/me`);
+  await page.goto(`${proxy.url}/two/`);
+  assert.equal((await sent).headers().authorization, undefined);
   await leave(reader);
 });

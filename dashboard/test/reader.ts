@@ -35,7 +35,7 @@ export function openBrowser(): Promise<Browser> {
 /** Puts the files of a folder into the place of those in the binary. */
 async function serve(context: BrowserContext, url: string, folder: string): Promise<void> {
   for (const name of ["index.html", "app.js", "app.css", "icon.svg"]) {
-    const place = new URL(name === "index.html" ? "/" : name, url).href;
+    const place = new URL(name === "index.html" ? "./" : name, url).href;
     await context.route(place, async (route) => {
       // With the broker's own headers, its content security policy among them.
       await route.fulfill({ response: await route.fetch(), path: join(folder, name) });

@@ -102,3 +102,26 @@ test("a queue that keeps nothing says so, and is made to keep messages", async (
   assert.equal((await queue("plain")).policies.retain, 7_200_000);
   await reader.leave();
 });
+
+test("a rewind warns if the messages may expire or be dropped", async () => {
+  const cases: [string, RegExp | null][] = [
+    ["message_ttl:60000", /message TTL of 1 min/],
+    ["max_length:5 overflow:drop-oldest", /drops its oldest messages/],
+    ["max_bytes:5000 overflow:drop-oldest", /drops its oldest messages/],
+    ["max_length:5", null],
+    ["overflow:drop-oldest", null],
+  ];
+  const reader = await Reader.open(browser, broker.url);
+  for (const [number, [settings, warning]] of cases.entries()) {
+    await door.say(`DECLARE queue:risk${number} retain:3600000 ${settings}`);
+    await reader.go(`#/queues/risk${number}`);
+    await reader.page.getByRole("heading", { name: `risk${number}` }).waitFor();
+    await reader.click(reader.button("Rewind"));
+    await reader.page.getByLabel("Since").waitFor();
+    const shown = await reader.page.getByRole("dialog").getByRole("alert").allTextContents();
+    assert.match(shown.join(), warning ?? /^$/, settings);
+    if (number === 0) await reader.isUsable();
+    await reader.click(reader.button("Cancel"));
+  }
+  await reader.leave();
+});

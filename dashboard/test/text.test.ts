@@ -47,3 +47,31 @@ test("markup in names, headers and bodies stays text", async (t) => {
   }
   await reader.leave();
 });
+
+test("bidirectional controls in names are shown as escapes", async (t) => {
+  const broker = await startBroker();
+  t.after(broker.stop);
+  const browser = await openBrowser();
+  t.after(() => browser.close());
+  const name = "a\u202Eb";
+  const door = await Door.open(broker.native, { client_id: name });
+  t.after(() => { door.close(); });
+  await door.say(`DECLARE queue:${name}`);
+  await door.say(`DECLARE exchange:${name} kind:topic`);
+  await door.say(`BIND exchange:${name} queue:${name} key:${name}`);
+  await door.say(`PUB queue:${name}`, "body");
+  await door.subscribe(`SUB queue:${name} credit:1`, () => undefined);
+  const reader = await Reader.open(browser, broker.url);
+  const { page } = reader;
+  const queue = `#/queues/${encodeURIComponent(name)}`;
+  for (const hash of ["#/queues", queue, "#/connections", "#/routing"]) {
+    await reader.go(hash);
+    await page.locator("main :is(a, h1)", { hasText: "a\\u202Eb" }).first().waitFor();
+    // This includes the page title and all attributes. Only the value of an option stays exact.
+    const html = (await page.content()).replaceAll(`value="${name}"`, "");
+    assert(!html.includes("\u202E"), hash);
+  }
+  const exchanges = page.getByLabel("A message to");
+  assert.deepEqual(await exchanges.selectOption({ label: "a\\u202Eb" }), [name]);
+  await reader.leave();
+});

@@ -2,7 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Binding } from "../src/answers.ts";
+import { at, withQuery } from "../src/api.ts";
 import { daysOf, runsOf, turn } from "../src/calendar.ts";
+import { visible } from "../src/controls.ts";
 import { draw, edges, reachable, WIDTH } from "../src/graph.ts";
 import { readHeaders, writeHeaders } from "../src/headers.ts";
 import { pretty } from "../src/message.ts";
@@ -25,6 +27,29 @@ test("numbers are short, and never rounded up to four digits", () => {
 test("a name is one word for a shell", () => {
   assert.equal(words.typed("queue", "orders/eu"), "queue:orders/eu");
   assert.equal(words.typed("queue", "a b'; rm 50%"), "'queue:a b%27; rm 50%25'");
+  assert.equal(words.typed("queue", "a\u202Eb"), "queue:a%E2%80%AEb");
+});
+
+test("a command names its namespace", () => {
+  assert.equal(words.inNamespace("ls", "/"), "ls");
+  assert.equal(words.inNamespace("ls", "shop"), "ls --namespace=shop");
+  assert.equal(words.inNamespace("ls", "a'$(b)"), "ls --namespace='a'\\''$(b)'");
+});
+
+test("names that a browser or proxy would change are encoded twice", () => {
+  assert.equal(at`queues/${"a.b 50%"}`, "queues/a.b%2050%25");
+  assert.equal(at`queues/${"..."}`, "queues/...");
+  assert.equal(at`queues/${"."}`, "queues/%252E?escaped=twice");
+  assert.equal(at`queues/${".."}`, "queues/%252E%252E?escaped=twice");
+  assert.equal(at`queues/${"a\\b"}`, "queues/a%255Cb?escaped=twice");
+  assert.equal(withQuery(at`queues/${"a/b"}/messages/${"1 2"}`, { count: 1 }),
+    "queues/a%252Fb/messages/1%25202?escaped=twice&count=1");
+});
+
+test("control characters are escaped, and other text is not", () => {
+  assert.equal(visible("a\u202Eb\u2066\u061C\u009B"), "a\\u202Eb\\u2066\\u061C\\u009B");
+  const ordinary = "שלום 日本 👩\u200D💻\tx\r\n";
+  assert.equal(visible(ordinary), ordinary);
 });
 
 test("policies are read as they are written", () => {
@@ -61,7 +86,8 @@ test("JSON gets line breaks, and nothing else changes", () => {
 
 test("any name survives an address", () => {
   Object.assign(globalThis, { location: { hash: "#/queues?namespace=a%2Fb" } });
-  for (const name of ["orders/dead", "a b", "50%", "?x=1&y#z", "ünï", "<img>"]) {
+  const names = ["orders/dead", "a b", "50%", "?x=1&y#z", "ünï", "<img>", ".", "..", "a\\b"];
+  for (const name of names) {
     const { path, query } = parse(link(["queues", name], { search: name }));
     assert.deepEqual(path, ["queues", name]);
     assert.equal(query.get("search"), name);

@@ -39,22 +39,14 @@ export function ConnectionsPage({ route }: { route: Route }): JSX.Element {
 function AllConsumers(): JSX.Element {
   const { data, problem } = useLive<PageOf<Consumer>>(`subscriptions?count=${COUNT}`, EVERY_MS);
   if (!data) return <Pending problem={problem} />;
-  if (data.items.length === 0) {
-    return (
-      <Empty command="courant sub queue:hello">
-        Nobody consumes anything now. This reads a queue in a terminal:
-      </Empty>
-    );
-  }
+  if (data.items.length === 0) return <Empty>There are no consumers.</Empty>;
   return <><Consumers of={data.items} /><More than={data} /></>;
 }
 
 function Sessions(): JSX.Element {
   const { data, problem } = useLive<PageOf<Session>>(`sessions?count=${COUNT}`, EVERY_MS);
   if (!data) return <Pending problem={problem} />;
-  if (data.items.length === 0) {
-    return <Empty command="courant sub queue:hello">Nobody is connected. This connects:</Empty>;
-  }
+  if (data.items.length === 0) return <Empty>No clients are connected.</Empty>;
   return <><SessionTable of={data.items} /><More than={data} /></>;
 }
 

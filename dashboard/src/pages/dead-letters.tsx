@@ -47,7 +47,7 @@ function AllGroups(): JSX.Element {
     >
       <Workers />
       {data.groups.length === 0 && (
-        <Empty command="courant set queue:orders max-attempts=5">
+        <Empty command="courant set queue:NAME max-attempts=5">
           There are none. Messages that fail too often are kept here if their queue says how often
           that is:
         </Empty>

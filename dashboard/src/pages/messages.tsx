@@ -7,7 +7,7 @@ import { Dialog, tell } from "../dialog.tsx";
 import { useLive } from "../live.ts";
 import { death, preview } from "../message.ts";
 import { Card, Empty, Findings, Pending, Tag } from "../parts.tsx";
-import { cause, moment, plural, typed } from "../words.ts";
+import { cause, moment, plural } from "../words.ts";
 import { Content, Pairs } from "./content.tsx";
 import { Mend } from "./mend.tsx";
 
@@ -36,13 +36,8 @@ export function Messages({ queue, only }: MessagesProps): JSX.Element {
       title="Oldest first"
       side={<button class="small" onClick={readAgain}>Read again</button>}
     >
-      {data.items.length === 0 && pages.length === 0 && (only
-        ? <Empty>None of them is left.</Empty>
-        : (
-          <Empty command={`courant pub ${typed("queue", queue)} "a message"`}>
-            No message is here now. This publishes one:
-          </Empty>
-        )
+      {data.items.length === 0 && pages.length === 0 && (
+        <Empty>{only ? "None of them is left." : "This queue has no messages."}</Empty>
       )}
       <ul class="messages">
         {data.items.map((one) => (

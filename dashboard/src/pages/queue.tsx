@@ -167,8 +167,8 @@ function Now({ queue }: { queue: Queue }): JSX.Element {
       )}
       <Card title="Consumers">
         {consumers.data?.items.length === 0 && (
-          <Empty command={`courant sub ${typed("queue", name)}`}>
-            Nobody consumes from this queue. This reads it in a terminal:
+          <Empty command={`courant ls messages ${typed("queue", name)}`}>
+            This queue has no subscriptions. To list its messages without consuming them, run:
           </Empty>
         )}
         {consumers.data

@@ -5,7 +5,7 @@ import type { Queue } from "../answers.ts";
 import { at, change } from "../api.ts";
 import { Dialog, tell } from "../dialog.tsx";
 import { Field } from "../parts.tsx";
-import { read } from "../policies.ts";
+import { read, write } from "../policies.ts";
 import { link } from "../route.ts";
 import { bytes, clock, day, plural } from "../words.ts";
 
@@ -79,12 +79,32 @@ function Again({ queue, since, close }: RewindProps): JSX.Element {
           {isFork ? `, in ${to}. ${name} stays as it is.` : "."}
         </p>
       )}
+      {risks(queue, isFork).map((text) => (
+        <p key={text} class="callout bad" role="alert">{text}</p>
+      ))}
       <p class="hint">
         {plural(queue.retained, "message")} that {queue.retained === 1 ? "was" : "were"} handled
         {queue.retained === 1 ? " is" : " are"} kept, {bytes(queue.retained_bytes)}.
       </p>
     </Dialog>
   );
+}
+
+/** Describes the settings that can remove replayed messages. A fork inherits these settings. */
+function risks({ policies }: Queue, isFork: boolean): string[] {
+  const subject = isFork ? "The new queue" : "This queue";
+  const found = [];
+  if (policies.message_ttl != null) {
+    const ttl = write("time", policies.message_ttl);
+    found.push(`${subject} has a message TTL of ${ttl}. ` +
+      "Replayed messages that are older than that may expire before they are delivered.");
+  }
+  const isLimited = policies.max_length != null || policies.max_bytes != null;
+  if (isLimited && policies.overflow === "drop-oldest") {
+    found.push(`${subject} drops its oldest messages when it is full. ` +
+      "Replayed messages may be dropped before they are delivered.");
+  }
+  return found;
 }
 
 /** Offers to keep messages from now on, where none are kept. */

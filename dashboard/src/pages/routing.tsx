@@ -70,7 +70,7 @@ function Lit({ exchanges, all, isWhole, from, messageKey }: LitProps): JSX.Eleme
             value={from}
             onChange={(event) => { setQuery({ from: event.currentTarget.value }); }}
           >
-            {exchanges.map(({ name }) => <option key={name}>{name}</option>)}
+            {exchanges.map(({ name }) => <option key={name} value={name}>{name}</option>)}
           </select>
         </Field>
         <Field label="with the key">

@@ -17,7 +17,7 @@ export function UsersPage(): JSX.Element {
   return (
     <Page title="Users">
       {data.items.length === 0 ? (
-        <Empty command="courant user hash">
+        <Empty command="courant user hash" isOffline>
           There are no users: everybody on this machine may do everything, and nobody else may
           connect. Users are written in the configuration; this makes the hash of a password for it:
         </Empty>
