@@ -1,8 +1,10 @@
 //! The handle that programs and doors hold.
 
 use crate::access::{self, Access, Authenticator, Credentials, Revoked};
+use crate::admin::metrics::Metrics;
 use crate::alarm::{Alarm, AlarmSet};
 use crate::clock::{Clock, Clocks, Stopwatch};
+use crate::delivery::client_info::Client;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Outlet;
 use crate::embedded::EmbeddedSession;
@@ -15,6 +17,7 @@ use crate::log::snapshot;
 use crate::memory::budget::{Budget, Share};
 use crate::options::Options;
 use crate::options::quota::Limits;
+use crate::persistent::Persistent;
 use crate::schedule;
 use crate::session::Session;
 use crate::shard::Shard;
@@ -22,7 +25,10 @@ use crate::shard::local_log::LocalLog;
 use crate::shard::tracer::Tracer;
 use crate::span::Span;
 use crate::stats::StatsSnapshot;
+use crate::stats::losses::{Loss, Reporter};
 use crate::threads;
+use courant_engine::Presence;
+use courant_engine::internal::is_internal;
 use courant_engine::{Engine, Name, Principal, QueueCounts, Record, Refusal, SessionId};
 use courant_storage::{
     Disk, Memory, MemoryOptions, Progress, Purpose, RealDisk, Recovered, Store, Urgency, Wal,
@@ -72,6 +78,9 @@ struct Inner {
     jobs: Arc<Jobs>,
     budget: Arc<Budget>,
     authenticator: Authenticator,
+    persistent: Persistent,
+    /// In seconds since 1970, or 0 without a certificate.
+    certificate_expiry_s: std::sync::atomic::AtomicU64,
     limits: Mutex<Limits>,
     options: Options,
     opened: Opened,
@@ -179,7 +188,13 @@ impl Broker {
             applied.map_err(|_| OpenError::Begin)?;
         }
         shard.park_rotten(log.as_ref().map_or(&[], |log| &log.rotten_bodies[..]));
-        let ready = shard.lock().engine.queues().iter().map(|(_, _, counts)| counts.ready).sum();
+        shard.migrate_mqtt_state().map_err(|_| OpenError::Begin)?;
+        let queues = shard.lock().engine.queues();
+        let ready = queues
+            .iter()
+            .filter(|(name, ..)| !courant_engine::internal::holds_records(name.as_str()))
+            .map(|(_, _, counts)| counts.ready)
+            .sum();
         let term = shard.term.load(std::sync::atomic::Ordering::Relaxed);
         let Replayed { records, messages, has_snapshot, .. } = replayed;
         let ms = watch.passed_ms();
@@ -201,20 +216,46 @@ impl Broker {
         let jobs = Jobs::start(&shard, &budget, replayed, &options)?;
         let authenticator = Authenticator::new().map_err(|_| OpenError::Randomness)?;
         let limits = Mutex::new(options.limits);
-        let inner = Arc::new(Inner {
-            shard,
-            jobs,
-            budget,
-            authenticator,
-            limits,
-            options,
-            opened,
-            runtime,
+        // A strong reference to the broker in any of its parts would keep it alive forever.
+        let inner = Arc::new_cyclic(|weak: &Weak<Inner>| {
+            let weak = weak.clone();
+            let persistent = Persistent::new(
+                &shard,
+                Box::new(move |name| {
+                    let broker = Self { inner: weak.upgrade().ok_or(Refusal::Closing)? };
+                    broker.internal_session(
+                        "/",
+                        &Arc::new(Principal::unrestricted(name)),
+                        Client::default(),
+                    )
+                }),
+            );
+            Inner {
+                shard,
+                jobs,
+                budget,
+                authenticator,
+                persistent,
+                certificate_expiry_s: 0.into(),
+                limits,
+                options,
+                opened,
+                runtime,
+            }
         });
-        // A strong reference would keep the broker alive for ever.
         let weak = Arc::downgrade(&inner);
-        let open_session = move |namespace: &str, principal: &Arc<Principal>| {
-            Some(Self { inner: weak.upgrade()? }.session_as(namespace, principal))
+        let open_session = move |namespace: &str, owner: Option<(&str, &str)>| {
+            let broker = Self { inner: weak.upgrade()? };
+            let client = Client {
+                id: owner.map_or("", |(_, id)| id).into(),
+                door: "schedule",
+                ..Client::default()
+            };
+            let principal = match owner {
+                Some((user, _)) => broker.principal(user).ok_or(Refusal::AccessRevoked),
+                None => Ok(Arc::new(Principal::unrestricted(schedule::PUBLISHER))),
+            };
+            Some(principal.and_then(|it| broker.internal_session(namespace, &it, client)))
         };
         let scheduler = inner.jobs.spawn("courant-schedules", move |shard, shutdown| {
             schedule::run(shard, shutdown, &open_session);
@@ -317,15 +358,61 @@ impl Broker {
         principal: &Arc<Principal>,
         outlet: Box<dyn Outlet>,
     ) -> Result<Session, Refusal> {
-        let client_id = outlet.client().id;
+        self.attach_as(namespace, principal, outlet, Presence::Connection)
+    }
+
+    /// Like [`Self::attach`], for a session that serves single requests, as in HTTP. It counts toward
+    /// the session limits but is not listed as a connection.
+    pub fn attach_for_request(
+        &self,
+        namespace: &str,
+        principal: &Arc<Principal>,
+        outlet: Box<dyn Outlet>,
+    ) -> Result<Session, Refusal> {
+        self.attach_as(namespace, principal, outlet, Presence::Request)
+    }
+
+    /// Starts a session in which the broker acts for a client that is not connected, for example to
+    /// publish its will. The user's current permissions apply, but the session limits do not.
+    pub fn internal_session(
+        &self,
+        namespace: &str,
+        principal: &Arc<Principal>,
+        client: Client,
+    ) -> Result<EmbeddedSession, Refusal> {
+        EmbeddedSession::begin(client, |outlet| {
+            self.attach_as(namespace, principal, outlet, Presence::Internal)
+        })
+    }
+
+    fn attach_as(
+        &self,
+        namespace: &str,
+        principal: &Arc<Principal>,
+        outlet: Box<dyn Outlet>,
+        presence: Presence,
+    ) -> Result<Session, Refusal> {
+        let client = outlet.client();
         self.let_in(outlet, |engine| {
             let current = self.inner.authenticator.access().current(principal);
-            let principal = current.ok_or(Refusal::AccessRevoked)?.of_client(&client_id);
+            let principal = current.ok_or(Refusal::AccessRevoked)?.of_client(&client.id);
             if !principal.may_enter(namespace) {
+                let loss = Loss::Denied { protocol: client.door, permission: "any" };
+                self.inner.shard.losses.note(
+                    loss,
+                    &client.party(&principal.name, namespace),
+                    namespace,
+                    1,
+                );
                 return Err(Refusal::NotAllowed);
             }
-            engine.attach(namespace, principal)
+            engine.attach_as(namespace, principal, presence)
         })
+    }
+
+    /// Returns the MQTT state that outlives connections.
+    pub fn persistent(&self) -> &Persistent {
+        &self.inner.persistent
     }
 
     /// Begins another session of the same connection. What it has open, its credit, the order of
@@ -348,7 +435,7 @@ impl Broker {
         let _context = self.inner.runtime.enter();
         let shard = &self.inner.shard;
         let now_ms = shard.clock.now_ms();
-        let (id, user, outbox, account) = {
+        let (id, reporter, outbox, account) = {
             let mut state = shard.lock_intact()?;
             let id = attach(&mut state.engine)?;
             let (user, namespace) = state.engine.owner_of(id).ok_or(Refusal::Closing)?;
@@ -357,11 +444,18 @@ impl Broker {
             let outbox = Outbox::new(SHARD, outlet, Arc::clone(&shard.alarms), share, now_ms);
             outbox.belongs_to(Arc::downgrade(shard) as Weak<Shard>, id);
             state.join(id, Arc::clone(&outbox));
-            (id, user, outbox, account)
+            let party = Arc::new(outbox.client().party(&user, namespace.as_str()));
+            let reporter = Reporter {
+                losses: Arc::clone(&shard.losses),
+                party,
+                last: state.engine.last_denial(id),
+            };
+            let _ = outbox.reporter.set(reporter.clone());
+            (id, reporter, outbox, account)
         };
         let max = self.inner.options.in_flight_bytes_max;
         let jobs = Arc::clone(&self.inner.jobs);
-        Ok(Session::new(Arc::clone(shard), jobs, id, &user, outbox, account, max))
+        Ok(Session::new(Arc::clone(shard), jobs, id, reporter, outbox, account, max))
     }
 
     /// Begins a session in this process, in the namespace `/`, without restrictions.
@@ -375,7 +469,9 @@ impl Broker {
         namespace: &str,
         principal: &Arc<Principal>,
     ) -> Result<EmbeddedSession, Refusal> {
-        EmbeddedSession::begin(|outlet| self.attach(namespace, principal, outlet))
+        EmbeddedSession::begin(Client::default(), |outlet| {
+            self.attach(namespace, principal, outlet)
+        })
     }
 
     /// Counters since the opening.
@@ -389,15 +485,37 @@ impl Broker {
         purges.chain(self.inner.jobs.redrives.after(None)).collect()
     }
 
-    /// Every queue and how it is doing.
+    /// Returns every queue except the internal ones, with its counts.
     pub fn queues(&self) -> Vec<(String, QueueCounts)> {
         let all = self.inner.shard.lock().engine.queues();
-        all.into_iter().map(|(name, _, counts)| (name.to_string(), counts)).collect()
+        let visible = all.into_iter().filter(|(name, ..)| !is_internal(name.as_str()));
+        visible.map(|(name, _, counts)| (name.to_string(), counts)).collect()
     }
 
-    /// Every queue with its namespace, and how it is doing.
+    /// Like [`Self::queues`], with the namespace of each queue.
     pub fn all_queues(&self) -> Vec<(Name, Name, QueueCounts)> {
-        self.inner.shard.lock().engine.all_queues()
+        let mut all = self.inner.shard.lock().engine.all_queues();
+        all.retain(|(_, name, _)| !is_internal(name.as_str()));
+        all
+    }
+
+    /// Gathers the figures for monitoring. With many queues this is slow, so do not call it on a
+    /// thread that serves connections.
+    pub fn metrics(&self) -> Metrics {
+        Metrics::gather(&self.inner.shard, &self.inner.jobs.samples.last())
+    }
+
+    /// Records when the certificate of the listeners expires, in seconds since 1970, for the metrics.
+    pub fn set_certificate_expiry(&self, expires_s: Option<u64>) {
+        self.inner
+            .certificate_expiry_s
+            .store(expires_s.unwrap_or(0), std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Returns the time that was passed to [`Self::set_certificate_expiry`].
+    pub fn certificate_expiry(&self) -> Option<u64> {
+        Some(self.inner.certificate_expiry_s.load(std::sync::atomic::Ordering::Relaxed))
+            .filter(|it| *it > 0)
     }
 
     /// What is wrong with the broker, and what to do about it; nothing while it takes messages.

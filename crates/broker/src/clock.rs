@@ -140,6 +140,11 @@ impl Stopwatch {
         Self(Instant::now())
     }
 
+    /// Returns the microseconds since the start.
+    pub(crate) fn passed_us(&self) -> u64 {
+        u64::try_from(self.0.elapsed().as_micros()).unwrap_or(u64::MAX)
+    }
+
     /// Milliseconds since the start.
     pub(crate) fn passed_ms(&self) -> u64 {
         u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)

@@ -1,6 +1,7 @@
 //! Sessions inside this process: the same queues without a protocol in between.
 
 use crate::alarm::Alarm;
+use crate::delivery::client_info::Client;
 use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::limits::{OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
 use crate::message::confirm::{Confirm, ConfirmLevel};
@@ -49,7 +50,7 @@ struct Inner {
     news: Notify,
 }
 
-struct EmbeddedOutlet(Arc<Inner>);
+struct EmbeddedOutlet(Arc<Inner>, Client);
 
 impl EmbeddedOutlet {
     fn push(&self, tag: Tag, what: Result<Delivered, Cause>) {
@@ -61,6 +62,10 @@ impl EmbeddedOutlet {
 }
 
 impl Outlet for EmbeddedOutlet {
+    fn client(&self) -> Client {
+        self.1.clone()
+    }
+
     fn deliver(&mut self, tag: Tag, message: &Message<'_>) {
         self.0.waiting_bytes.fetch_add(message.payload.len(), Ordering::SeqCst);
         let delivered = Delivered {
@@ -116,10 +121,11 @@ pub struct Subscription(Tag);
 
 impl EmbeddedSession {
     pub(crate) fn begin(
+        client: Client,
         begin: impl FnOnce(Box<dyn Outlet>) -> Result<Session, Refusal>,
     ) -> Result<Self, Refusal> {
         let inner = Arc::new(Inner::default());
-        let session = begin(Box::new(EmbeddedOutlet(Arc::clone(&inner))))?;
+        let session = begin(Box::new(EmbeddedOutlet(Arc::clone(&inner), client)))?;
         Ok(Self { session, inner, next_tag: 0 })
     }
 

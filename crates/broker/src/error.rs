@@ -113,6 +113,14 @@ impl fmt::Display for Refused {
 impl std::error::Error for Refused {}
 
 impl Refused {
+    /// Returns the error for a user who has no permission at all in a namespace.
+    pub fn namespace_denied(user: &str, namespace: &str) -> Self {
+        let sentence = format!(
+            "user {user:?} has no permission in namespace {namespace:?}; use another namespace, or give the user a role for this one"
+        );
+        Self { refusal: Refusal::NotAllowed, sentence }
+    }
+
     /// A refusal about something that can be named.
     pub fn about(refusal: Refusal, subject: &str) -> Self {
         Self { refusal, sentence: refusal.explain(subject) }

@@ -28,6 +28,7 @@ mod log;
 pub mod memory;
 mod message;
 mod options;
+pub mod persistent;
 mod schedule;
 mod session;
 mod shard;
@@ -41,6 +42,7 @@ pub use access::{Access, AccessError, AccessOptions, Credentials, RoleOptions, U
 pub use admin::browse::BrowsedMessage;
 pub use admin::connections::{Listening, SessionReport, SubscriptionPlace, SubscriptionReport};
 pub use admin::explain::Finding;
+pub use admin::metrics::{Metrics, QueueMetrics};
 pub use admin::overview::{
     Find, FoundQueue, History, Memory, Overview, SortBy, Stuck, View, Volume,
 };
@@ -90,6 +92,8 @@ pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};
 pub use session::subscribe::Subscribed;
 pub use session::subscriber::subscriber_queue;
 pub use session::transaction::TransactionError;
+pub use stats::histogram::Histogram;
+pub use stats::losses::Reporter;
 pub use stats::{Stats, StatsSnapshot};
 
 pub use courant_storage::Ticket;

@@ -4,6 +4,7 @@
 //! namespace or in all. What no grant names is refused. Nothing is allocated by asking.
 
 use crate::exchange::{Step, steps};
+use crate::internal;
 use crate::name::{Name, NameError};
 use std::fmt;
 use std::sync::Arc;
@@ -74,20 +75,46 @@ const SEGMENTS: &str = "\u{1}";
 /// begins with a wildcard does not match names that begin with `$`, but for `#` alone, which is
 /// every name. `%u` stands for the name of the user and `%c` for the id of the client, once
 /// [`Principal::of_client`] knows both.
+///
+/// The prefix `$queue:` or `$exchange:` limits a publish permission to queues, or to exchanges and
+/// topics. Only a pattern that begins with `$mqtt/` permits more than inspecting the broker's
+/// [internal queues](crate::internal).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     /// In a run of wildcards those for one segment come first, and one for zero or more is last.
     segments: Box<[Box<str>]>,
+    /// The only type of destination that the pattern applies to.
+    scope: Option<Scope>,
+}
+
+/// A type of destination.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Queue,
+    /// An exchange or a topic.
+    Exchange,
+}
+
+impl Scope {
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Queue => "$queue:",
+            Self::Exchange => "$exchange:",
+        }
+    }
 }
 
 impl Pattern {
     /// Every name.
     pub fn every() -> Self {
-        Self { segments: Box::from([Box::from(SEGMENTS)]) }
+        Self { segments: Box::from([Box::from(SEGMENTS)]), scope: None }
     }
 
     /// Checks a pattern as somebody wrote it: as long as a name, and of the same characters.
     pub fn new(text: &str) -> Result<Self, NameError> {
+        let scope =
+            [Scope::Queue, Scope::Exchange].into_iter().find(|it| text.starts_with(it.prefix()));
+        let text = scope.and_then(|it| text.strip_prefix(it.prefix())).unwrap_or(text);
         let mut segments: Vec<Box<str>> = Vec::new();
         for segment in Name::check(text.as_bytes())?.split('.') {
             let ends_run = segments.last().is_some_and(|last| &**last == SEGMENTS);
@@ -100,7 +127,7 @@ impl Pattern {
                 _ => segments.push(segment.replace('*', TEXT).into()),
             }
         }
-        Ok(Self { segments: segments.into() })
+        Ok(Self { segments: segments.into(), scope })
     }
 
     /// Returns true if `%u` or `%c` is in it.
@@ -132,17 +159,36 @@ impl Pattern {
             }
             segments.push(filled.into());
         }
-        Some(Self { segments: segments.into() })
+        Some(Self { segments: segments.into(), scope: self.scope })
     }
 
-    /// Returns true if it is every name.
+    /// Returns true if the pattern matches every name, of queues and exchanges alike.
     pub fn is_every(&self) -> bool {
+        self.scope.is_none() && self.has_every_name()
+    }
+
+    fn has_every_name(&self) -> bool {
         matches!(&*self.segments, [only] if &**only == SEGMENTS)
+    }
+
+    /// Returns true if a grant with this pattern applies to an operation on a name.
+    fn applies(&self, operation: Operation, name: &str) -> bool {
+        if self.scope.is_some() && operation != Operation::Publish {
+            return false;
+        }
+        if internal::is_internal(name) && operation != Operation::Inspect {
+            let is_named = self.segments.first().is_some_and(|it| internal::is_internal(it));
+            // A forged will or session record would act with another user's permissions.
+            if !is_named || operation == Operation::Publish && internal::holds_records(name) {
+                return false;
+            }
+        }
+        self.matches(name)
     }
 
     /// Returns true if a name matches. Takes at most the product of the two lengths.
     pub fn matches(&self, name: &str) -> bool {
-        if self.is_every() {
+        if self.has_every_name() {
             return true;
         }
         if name.starts_with('$') && self.begins_with_wildcard() {
@@ -188,6 +234,9 @@ impl Pattern {
     /// For each rest of the pattern, the last first, `covered` says which rests of the key it
     /// covers.
     fn covers(&self, key: &[Step<'_>]) -> bool {
+        if self.scope.is_some() {
+            return false;
+        }
         if self.is_every() {
             return true;
         }
@@ -260,6 +309,7 @@ fn segment_matches(pattern: &[u8], text: &[u8]) -> bool {
 
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.scope.map_or("", Scope::prefix))?;
         f.write_str(&self.segments.join(".").replace(TEXT, "*").replace(SEGMENTS, "#"))
     }
 }
@@ -308,7 +358,9 @@ impl Principal {
     /// as no credential exists.
     pub fn unrestricted(name: &str) -> Self {
         let all = Grant { namespace: None, pattern: Pattern::every(), operations: Operations::ALL };
-        Self { name: name.to_owned(), grants: Arc::from([all]), origin: Origin::Process }
+        let segments = Box::from([format!("{}{TEXT}", internal::PREFIX).into(), SEGMENTS.into()]);
+        let internal = Grant { pattern: Pattern { segments, scope: None }, ..all.clone() };
+        Self { name: name.to_owned(), grants: Arc::from([all, internal]), origin: Origin::Process }
     }
 
     /// The same one, who may do nothing any more.
@@ -346,7 +398,19 @@ impl Principal {
         self.grants.iter().any(|grant| {
             grant.operations.has(operation)
                 && grant.covers(namespace.as_str())
-                && grant.pattern.matches(name)
+                && grant.pattern.applies(operation, name)
+        })
+    }
+
+    /// Returns true if publishing to a destination of that type is permitted. Without a name, one
+    /// grant must permit every destination of the type.
+    pub(crate) fn may_publish(&self, namespace: &Name, scope: Scope, name: Option<&str>) -> bool {
+        self.grants.iter().any(|Grant { namespace: only, pattern, operations }| {
+            operations.has(Operation::Publish)
+                && only.as_ref().is_none_or(|only| only == namespace)
+                && pattern.scope.is_none_or(|only| only == scope)
+                && name
+                    .map_or(pattern.has_every_name(), |it| pattern.applies(Operation::Publish, it))
         })
     }
 

@@ -3,6 +3,7 @@
 use crate::delivery::{Cause, Lease};
 use crate::id::SubscriptionId;
 use crate::name::QueueId;
+use crate::name::{Name, NamespaceId};
 use crate::slab::Key;
 
 /// One message handed over to one subscription.
@@ -48,6 +49,19 @@ pub struct Cancelled {
     pub cause: Cause,
 }
 
+/// Messages that left a queue without an ack and were not dead-lettered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Dropped {
+    /// The queue's namespace.
+    pub namespace: NamespaceId,
+    /// The queue.
+    pub queue: Name,
+    /// Why they left.
+    pub cause: Cause,
+    /// How many there were.
+    pub count: u64,
+}
+
 /// What one or more steps of the engine ask for, in order.
 #[derive(Debug, Default)]
 pub struct Effects {
@@ -64,6 +78,8 @@ pub struct Effects {
     pub wanted: Vec<u64>,
     /// How many messages left queues otherwise than by being handled, and why; once per queue.
     pub left: Vec<(Cause, u64)>,
+    /// The part of `left` that is gone for good, by queue.
+    pub dropped: Vec<Dropped>,
     /// Records for something that was gone already.
     pub noops: u64,
 }
@@ -91,6 +107,7 @@ impl Effects {
         self.freed.clear();
         self.wanted.clear();
         self.left.clear();
+        self.dropped.clear();
         self.noops = 0;
     }
 

@@ -17,9 +17,11 @@ use crate::queue::page::LoadError;
 use crate::queue::{Queue, QueueCounts, QueuePolicies};
 use crate::record::{Record, SeqRange, Targets};
 use crate::refusal::Refusal;
+use crate::state::denial::LastDenial;
 use crate::state::durable::DurableState;
 use crate::state::queues::Queues;
 pub use crate::state::route::{Publish, Route};
+use crate::state::session::Presence;
 use crate::state::session::Session;
 use crate::state::snapshots::Snapshots;
 use crate::state::task::{Task, Worker};
@@ -105,10 +107,20 @@ impl Engine {
         namespace: &str,
         principal: Arc<Principal>,
     ) -> Result<SessionId, Refusal> {
+        self.attach_as(namespace, principal, Presence::Connection)
+    }
+
+    /// Like [`Self::attach`], for a session that need not be a client's connection.
+    pub fn attach_as(
+        &mut self,
+        namespace: &str,
+        principal: Arc<Principal>,
+        presence: Presence,
+    ) -> Result<SessionId, Refusal> {
         let id = self.durable.namespace_names.get(namespace).copied();
         let id = id.ok_or(Refusal::NoSuchNamespace)?;
         let space = self.durable.namespaces.get(&id).ok_or(Refusal::NoSuchNamespace)?;
-        let session = Session::new((id, space.name.clone()), principal, None);
+        let session = Session::new((id, space.name.clone()), principal, (presence, None));
         self.volatile.add_session(session)
     }
 
@@ -117,8 +129,14 @@ impl Engine {
     pub fn attach_beside(&mut self, first: SessionId) -> Result<SessionId, Refusal> {
         let there = self.volatile.sessions.get(first.0).ok_or(Refusal::Closing)?;
         let namespace = (there.namespace, there.namespace_name.clone());
-        let session = Session::new(namespace, Arc::clone(&there.principal), Some(first.0));
+        let session =
+            Session::new(namespace, Arc::clone(&there.principal), (there.presence, Some(first.0)));
         self.volatile.add_session(session)
+    }
+
+    /// Returns the place where the failed permission checks of a session leave their details.
+    pub fn last_denial(&self, session: SessionId) -> LastDenial {
+        self.volatile.sessions.get(session.0).map(|who| who.last_denial.clone()).unwrap_or_default()
     }
 
     /// Lets a session do anything with what has that name, or begins with it and `/`.
@@ -219,6 +237,7 @@ impl Engine {
                 self.queues.edit(queue, |queue| queue.note_returned(messages, note)) > Some(0)
             }
             Record::QueueChanged { id, ref policies } => self.set_policies(id, policies),
+            Record::QueueRenamed { id, ref name } => self.rename_queue(id, name),
             Record::QueueDeleted { id } => self.apply_queue_deleted(id, effects),
             Record::Rewound { queue, first, below } => {
                 self.queues.edit(queue, |queue| queue.rewind(first, below)) > Some(0)
@@ -258,6 +277,19 @@ impl Engine {
     #[inline]
     fn remove(&mut self, (id, cause): (QueueId, Cause), ranges: &[SeqRange]) -> bool {
         self.queues.edit(id, |queue| queue.remove(ranges, cause)) > Some(0)
+    }
+
+    fn rename_queue(&mut self, id: QueueId, name: &Name) -> bool {
+        let Some(queue) = self.queues.all.get_mut(&id) else { return false };
+        let Some(space) = self.durable.namespaces.get_mut(&queue.namespace) else { return false };
+        if space.queues.contains_key(name) {
+            return false;
+        }
+        space.queues.remove(&queue.name);
+        space.queues.insert(name.clone(), id);
+        queue.name = name.clone();
+        self.forget_routes();
+        true
     }
 
     fn apply_queue_deleted(&mut self, id: QueueId, effects: &mut Effects) -> bool {

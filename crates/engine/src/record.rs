@@ -95,6 +95,13 @@ pub enum Record<'a> {
         /// All its policies.
         policies: Arc<QueuePolicies>,
     },
+    /// A durable queue has a new name, unless that name is taken.
+    QueueRenamed {
+        /// The queue.
+        id: QueueId,
+        /// Its new name.
+        name: Name,
+    },
     /// A new queue begins with the messages of another one, handled or not.
     Forked {
         /// The other one.

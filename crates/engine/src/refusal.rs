@@ -113,7 +113,7 @@ catalogue! {
     220 BadSchedule "bad-schedule" Nothing Changed "this is no schedule: {}" "see `docs/concepts/schedule.md` for what one says";
     221 NothingRetained "nothing-retained" Nothing Changed "queue {} keeps nothing that was acknowledged" "give it the policy retain first: it counts for messages that come from then on";
     222 QueueExists "queue-exists" Nothing Changed "queue {} exists already" "choose another name, or delete it first";
-    300 NotAllowed "not-allowed" Nothing Never "this user may not do that with {}" "ask for the permission";
+    300 NotAllowed "not-allowed" Nothing Never "permission denied for {}" "add the name to the patterns of one of the user's roles";
     301 BadCredentials "bad-credentials" Connection Changed "user, password, token or certificate are not right" "check them";
     302 LockedOut "locked-out" Connection Later "too many wrong logins" "wait, then log in with the right password or token";
     303 CredentialsRequired "credentials-required" Connection Changed "this broker wants a user and a password, or a token" "send them with CONNECT";
@@ -126,7 +126,7 @@ catalogue! {
     401 TooManyTargets "too-many-targets" Nothing Changed "the message would reach too many queues" "split the exchange";
     402 NothingWaiting "nothing-waiting" Nothing Later "queue {} has no message ready" "ask again later, or subscribe";
     403 QueueFull "queue-full" Nothing Later "queue {} is full" "consume some of its messages, or raise its limits";
-    404 MessageTooLargeForQueue "message-too-large-for-queue" Nothing Changed "the message is larger than queue {} takes" "send a smaller one, or raise max_message_bytes of the queue";
+    404 MessageTooLargeForQueue "message-too-large-for-queue" Nothing Changed "the message is larger than queue {} takes" "send a smaller one, or raise the queue's max_message_bytes or max_bytes";
     405 BadDeliveryTime "bad-delivery-time" Nothing Changed "the message would expire before it is delivered, or be delivered in more than 100 years" "give it a shorter delay, or a longer time to live";
     500 NoSuchSubscription "no-such-subscription" Nothing Changed "there is no subscription {}" "subscribe first";
     501 SubscriptionExists "subscription-exists" Nothing Changed "the subscription {} exists already" "choose another sub_id";
@@ -140,7 +140,7 @@ catalogue! {
     605 TooManyExchanges "too-many-exchanges" Nothing Changed "too many exchanges" "delete some";
     606 TooManyBindings "too-many-bindings" Nothing Changed "too many bindings on {}" "remove some";
     607 SlowReader "slow-reader" Connection Later "the connection does not read what it is sent" "read faster, or ask for less credit";
-    608 MemoryFull "memory-full" Nothing Later "transient queues fill the memory they may use" "consume some, or publish to durable queues";
+    608 MemoryFull "memory-full" Nothing Later "a non-durable queue for {} has used up its share of memory" "consume its messages, or use a durable queue";
     609 TooManySessions "too-many-sessions" Connection Later "too many sessions in this namespace, or of this user" "close some, or raise the limit";
     610 TooManyUnauthenticated "too-many-unauthenticated" Connection Later "too many connections from this source have not logged in" "log in sooner, or with fewer connections at a time";
     611 ConnectionMemory "connection-memory" Connection Later "the connection uses more memory than it may" "use more connections, or less on each";

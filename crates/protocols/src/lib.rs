@@ -24,5 +24,6 @@ pub use http::HttpOptions;
 pub use mqtt::MqttOptions;
 pub use net::acceptor::Listening;
 pub use net::options::NativeOptions;
+pub use net::proxy::{InvalidProxy, TrustedProxies};
 pub use net::source::SourceCaps;
 pub use net::tls::{Authorities, Certificate, CertificateError};

@@ -22,6 +22,12 @@ impl Refused {
 }
 
 impl Refused {
+    /// Counts and logs a denial, and gives it its full text. Other errors stay as they are.
+    pub(crate) fn reported(self, session: &courant::Session) -> Self {
+        let denial = (self.refusal == Refusal::NotAllowed).then(|| session.reporter().denial());
+        Self { sentence: denial.flatten().unwrap_or(self.sentence), ..self }
+    }
+
     /// A refusal of the broker about a destination. The broker knows a topic as the exchange that
     /// it is; here it is called as the client called it.
     pub(crate) fn at(kind: DestinationKind, refusal: Refusal, name: &str) -> Self {

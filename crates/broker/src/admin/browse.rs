@@ -35,7 +35,7 @@ pub struct BrowsedMessage {
     pub failed: u16,
     /// What a consumer said of it last; empty if none did.
     pub reason: String,
-    body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
 }
 
 impl BrowsedMessage {
@@ -193,7 +193,11 @@ impl Session {
         Ok(results)
     }
 
-    async fn take_to_move(&mut self, queue: &str, id: MessageId) -> Result<Leaving, Refusal> {
+    pub(crate) async fn take_to_move(
+        &mut self,
+        queue: &str,
+        id: MessageId,
+    ) -> Result<Leaving, Refusal> {
         if id.shard != SHARD {
             return Err(Refusal::NoSuchMessage);
         }

@@ -108,18 +108,29 @@ impl Session {
         let reports = found.into_iter().filter_map(|listed| {
             let outbox = state.outbox_of(listed.id)?;
             let (client, since_ms) = (outbox.client.clone(), outbox.since_ms);
-            let (published, settled) = outbox.done();
-            Some(SessionReport {
-                is_stalled: listed.is_stalled || outbox.is_congested(),
+            let channels = state.engine.channels_of(listed.id).filter_map(|id| state.outbox_of(id));
+            let is_stalled = listed.is_stalled;
+            let mut report = SessionReport {
                 listed,
                 client,
                 since_ms,
-                lives: outbox.lives(),
-                bytes: outbox.pressure() as u64,
-                dropped: outbox.dropped(),
-                published,
-                settled,
-            })
+                lives: 0,
+                bytes: 0,
+                is_stalled,
+                dropped: 0,
+                published: 0,
+                settled: 0,
+            };
+            for outbox in channels.chain([outbox]) {
+                let (published, settled) = outbox.done();
+                report.is_stalled |= outbox.is_congested();
+                report.lives += outbox.lives();
+                report.bytes += outbox.pressure() as u64;
+                report.dropped += outbox.dropped();
+                report.published += published;
+                report.settled += settled;
+            }
+            Some(report)
         });
         Ok((reports.collect(), more))
     }
@@ -157,7 +168,12 @@ impl Session {
         let (listed, more) = state.engine.list_subscriptions(self.id, of, after, count)?;
         let found = listed.into_iter().filter_map(|listed| {
             let outbox = state.outbox_of(listed.session)?;
-            Some((listed.session, outbox, state.tag_of(listed.id), Listening::Queue(listed)))
+            Some((
+                state.engine.connection_of(listed.session),
+                outbox,
+                state.tag_of(listed.id),
+                Listening::Queue(listed),
+            ))
         });
         let next = if matches!(of, Some(BindTo::Queue(_))) {
             None

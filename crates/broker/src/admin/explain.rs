@@ -4,6 +4,7 @@
 use crate::admin::connections::{Listening, SubscriptionReport};
 use crate::message::destination::Destination;
 use crate::session::Session;
+use courant_engine::Operation;
 use courant_engine::{
     BindTo, Cause, DeadLetters, ListedQueue, MessageId, MessageState, Overflow, Publish,
     QueueCounts, Refusal, Seen,
@@ -70,7 +71,16 @@ impl Session {
 
     /// Returns a finding if the queue is full.
     pub(crate) fn explain_full(&self, name: &str, queue: &ListedQueue) -> Option<Finding> {
-        full(name, &self.typed("queue", name), queue)
+        let place = self.typed("queue", name);
+        let state = self.shard.lock();
+        let id = state.engine.queue_of(self.id, Operation::Inspect, name);
+        if id.is_ok_and(|id| state.transient.full.contains(&id)) {
+            let sentence = format!(
+                "Queue {name} is not durable and has used up its share of memory, so its publishers are blocked."
+            );
+            return Some(Finding::new(sentence, format!("courant ls messages {place}")));
+        }
+        full(name, &place, queue)
     }
 
     /// Says how a queue is doing, and what its messages, consumers and publishers wait for.
@@ -118,8 +128,12 @@ impl Session {
         if counts.ready == 0 {
             return explain_dead(&place, queue);
         }
+        if counts.subscriptions == 0 && self.shard.lock().engine.is_polled(self.id, name) {
+            return None;
+        }
         if counts.subscriptions == 0 {
-            let sentence = "Nobody gets them: no consumer is subscribed.";
+            let sentence =
+                "No consumer is subscribed, and none has polled the queue in the last minute.";
             return Some(Finding::new(sentence, messages));
         }
         let (consumers, _) =
@@ -194,6 +208,7 @@ impl Session {
             MessageState::Delivered(session) => {
                 let of = Some(BindTo::Queue(queue));
                 let consumers = self.subscriptions(of, None, LOOKED_AT_MAX)?.0;
+                let session = self.shard.lock().engine.connection_of(session);
                 let mut holder = consumers.iter().filter(|consumer| consumer.session == session);
                 let client = holder.next().map_or("", |consumer| &*consumer.client_id);
                 let client = if client.is_empty() { "a consumer" } else { client };
@@ -225,7 +240,7 @@ impl Session {
             }
         };
         let place = self.typed(kind, name);
-        let names = {
+        let (names, reach) = {
             let state = self.shard.lock();
             let route = match state.engine.resolve(self.id, publish) {
                 Err(Refusal::NotAllowed) => {
@@ -235,10 +250,12 @@ impl Session {
                 route => route?,
             };
             let names = route.queues().filter_map(|id| state.engine.policies_of(id));
-            names.map(|(name, _)| name.to_string()).collect::<Vec<_>>()
+            let visible =
+                names.filter(|(name, _)| state.engine.list_queue(self.id, name.as_str()).is_ok());
+            (visible.map(|(name, _)| name.to_string()).collect::<Vec<_>>(), route.reach())
         };
         let mut findings: Vec<_> = self.explain_alarms().into_iter().collect();
-        if names.is_empty() {
+        if reach == 0 {
             let key = String::from_utf8_lossy(key);
             let sentence =
                 format!("No queue gets it: no binding of {kind} {name} fits the key \"{key}\".");
@@ -246,8 +263,9 @@ impl Session {
             return Ok(findings);
         }
         let some = names.iter().take(10).map(String::as_str).collect::<Vec<_>>().join(", ");
-        let count = plural(names.len() as u64, "queue", "queues");
-        findings.push(Finding::new(format!("It goes into {count}: {some}."), ""));
+        let count = plural(reach as u64, "queue", "queues");
+        let colon = if names.is_empty() { "" } else { ": " };
+        findings.push(Finding::new(format!("It goes into {count}{colon}{some}."), ""));
         for name in names.iter().take(LOOKED_AT_MAX) {
             // Those that it may not look at are left out.
             findings

@@ -54,12 +54,22 @@ pub struct ListRequest<'a> {
     pub is_slow: bool,
     /// Only dead letters that died so; for messages.
     pub died: Option<Died<'a>>,
+    /// Whether a list of queues includes the broker's internal ones, which hold MQTT state.
+    pub with_internal: bool,
 }
 
 impl ListRequest<'_> {
     /// The first hundred.
     pub fn new(what: Collection) -> Self {
-        Self { what, of: None, after: None, count: 100, is_slow: false, died: None }
+        Self {
+            what,
+            of: None,
+            after: None,
+            count: 100,
+            is_slow: false,
+            died: None,
+            with_internal: false,
+        }
     }
 }
 
@@ -105,9 +115,14 @@ impl Session {
         }
         let of = wanted.of.map(Resource::bind_to);
         let page = match what {
-            Collection::Queues => self
-                .queues(after, count)
-                .map(|part| page(part, |name, queue| Item::Queue(name, Box::new(queue)))),
+            Collection::Queues => {
+                let part = if wanted.with_internal {
+                    self.shard.lock().engine.list_all_queues(self.id, after, count)
+                } else {
+                    self.queues(after, count)
+                };
+                part.map(|part| page(part, |name, queue| Item::Queue(name, Box::new(queue))))
+            }
             Collection::Exchanges => {
                 self.exchanges(after, count).map(|part| page(part, Item::Exchange))
             }

@@ -6,6 +6,7 @@ pub(crate) mod catalog;
 pub(crate) mod connections;
 pub(crate) mod explain;
 mod list;
+pub(crate) mod metrics;
 pub(crate) mod overview;
 pub(crate) mod purge;
 pub(crate) mod redrive;
@@ -246,14 +247,41 @@ fn changed(
 impl Session {
     /// Does what is asked, and waits until it is committed.
     pub async fn admin(&mut self, request: AdminRequest<'_>) -> Result<AdminAnswer, Refused> {
-        let done = self.carry_out(request).await;
+        let internal = self.internal_name(&request);
+        let done = self
+            .carry_out(match (request, &internal) {
+                (AdminRequest::Show(_), Some(name)) => AdminRequest::Show(Resource::Queue(name)),
+                (AdminRequest::Explain(_, id), Some(name)) => AdminRequest::Explain(name, id),
+                (AdminRequest::ChangeQueue(_, changes), Some(name)) => {
+                    AdminRequest::ChangeQueue(name, changes)
+                }
+                (request, _) => request,
+            })
+            .await;
         done.map_err(|refused| match refused.refusal {
             Refusal::NamespaceQuota => {
                 let used_up = self.used_up();
                 Refused::about(refused.refusal, used_up.as_deref().unwrap_or("names"))
             }
+            Refusal::NotAllowed => {
+                Refused { sentence: self.reporter.denial().unwrap_or(refused.sentence), ..refused }
+            }
             _ => refused,
         })
+    }
+
+    /// Returns the queue of an MQTT session that a request names by its former name, `mqtt/ID`.
+    fn internal_name(&self, request: &AdminRequest<'_>) -> Option<String> {
+        let (AdminRequest::Show(Resource::Queue(name))
+        | AdminRequest::Explain(name, _)
+        | AdminRequest::ChangeQueue(name, _)) = *request
+        else {
+            return None;
+        };
+        let internal =
+            format!("{}{}", courant_engine::internal::SESSION, name.strip_prefix("mqtt/")?);
+        (self.queue(name) == Err(Refusal::NoSuchQueue) && self.queue(&internal).is_ok())
+            .then_some(internal)
     }
 
     async fn carry_out(&mut self, request: AdminRequest<'_>) -> Result<AdminAnswer, Refused> {
@@ -495,7 +523,7 @@ impl Session {
         };
         let changed = self.change(request).await;
         changed.map_err(|refusal| {
-            let is_source = self.inspect_exchange(exchange).is_err();
+            let is_source = !self.shard.lock().engine.has_exchange(self.id, exchange);
             match refusal {
                 Refusal::NoSuchQueue | Refusal::QueueExclusive => Refused::at(to, refusal),
                 Refusal::NoSuchExchange if !is_source => Refused::at(to, refusal),

@@ -8,6 +8,7 @@ use crate::jobs::sample::{self, Rates, Row, Sample};
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::stats::Stats;
+use courant_engine::{Denial, LastDenial};
 use courant_engine::{Name, NamespaceId, Operation, Operations, Principal, QueueCounts, Refusal};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -187,6 +188,7 @@ pub struct View {
     namespace: NamespaceId,
     namespace_name: Name,
     sample: Arc<Sample>,
+    last_denial: LastDenial,
 }
 
 impl View {
@@ -222,7 +224,16 @@ impl View {
     /// Refused to who may not look at everything in all namespaces.
     pub fn allow_everywhere(&self) -> Result<(), Refusal> {
         let may = self.principal.may_everywhere(Operation::Inspect);
-        if may { Ok(()) } else { Err(Refusal::NotAllowed) }
+        if may {
+            return Ok(());
+        }
+        self.last_denial.set(Denial {
+            operation: Operation::Inspect,
+            kind: "everywhere",
+            name: None,
+            is_reported: false,
+        });
+        Err(Refusal::NotAllowed)
     }
 
     /// What somebody may do with at least something in the namespace.
@@ -292,7 +303,9 @@ impl Row {
     /// no room.
     fn is_stuck(&self, time_ms: u64) -> bool {
         let has_waited = self.since_ms.is_some_and(|since_ms| since_ms < time_ms);
-        !self.is_dead && (has_waited && self.rates.delivered == 0.0 || self.queue.is_full)
+        !self.is_dead
+            && (has_waited && self.rates.delivered == 0.0 && !self.queue.is_polled
+                || self.queue.is_full)
     }
 }
 
@@ -321,7 +334,13 @@ impl Session {
     pub fn view(&self) -> Result<View, Refusal> {
         let who = self.shard.lock().engine.principal_of(self.id);
         let (principal, namespace, namespace_name) = who.ok_or(Refusal::Closing)?;
-        Ok(View { principal, namespace, namespace_name, sample: self.jobs.samples.last() })
+        Ok(View {
+            principal,
+            namespace,
+            namespace_name,
+            sample: self.jobs.samples.last(),
+            last_denial: self.reporter.last.clone(),
+        })
     }
 
     /// The last hour of the whole broker, for who may look at everything in its namespace.

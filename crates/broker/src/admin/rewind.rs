@@ -36,6 +36,10 @@ impl Session {
     /// keeps among them; no body is copied, and the other one does not change. Says how many these
     /// are. Needs the permission to consume from the one, and to configure the other.
     pub async fn fork(&mut self, queue: &str, since: Since, name: &str) -> Result<u64, Refusal> {
+        self.prepare_internal_queue(|shard, engine, open| {
+            shard.protect_from_migration(engine, name, open)
+        })
+        .await?;
         let ticket = self.decide(|engine, session, effects| {
             let decided = engine.admit_fork(session, (queue, since), name, effects)?;
             Ok(decided.map(Vec::from))

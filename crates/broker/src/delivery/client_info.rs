@@ -1,6 +1,7 @@
 //! What a door knows of who is at the other end: for people who look at lists, nothing else.
 
 use crate::delivery::outlet::Tag;
+use crate::stats::losses::Party;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -46,5 +47,18 @@ impl std::fmt::Debug for Client {
             .field("door", door)
             .field("source", source)
             .finish_non_exhaustive()
+    }
+}
+
+impl Client {
+    /// Describes this client for the reports of drops and denials.
+    pub(crate) fn party(&self, user: &str, namespace: &str) -> Party {
+        Party {
+            user: user.to_owned(),
+            namespace: namespace.to_owned(),
+            protocol: self.door,
+            client_id: self.id.clone(),
+            source: self.source,
+        }
     }
 }

@@ -135,6 +135,12 @@ pub trait LiveFormat: Send + Sync {
 
     /// Appends one frame.
     fn encode(&self, out: &mut Vec<u8>, message: &LiveMessage<'_>);
+
+    /// Like [`Self::encode`], with the ID that the message has if it also went into a queue.
+    fn encode_with_id(&self, out: &mut Vec<u8>, message: &LiveMessage<'_>, id: Option<MessageId>) {
+        let _ = id;
+        self.encode(out, message);
+    }
 }
 
 /// One message on the live path: no id, no lease.

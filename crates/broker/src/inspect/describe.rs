@@ -97,6 +97,10 @@ fn describe(record: &Record<'_>, fields: &mut Vec<(&'static str, String)>) {
                 field(policy.name, &policy.text(&value));
             }
         }
+        Record::QueueRenamed { id, ref name } => {
+            field("queue", &id.0);
+            field("name", name);
+        }
         Record::QueueDeleted { id } => field("queue", &id.0),
         Record::WorkerBegun { id, kind, queue, below } => {
             field("worker", &id.0);

@@ -3,9 +3,12 @@
 use crate::alarm::{Alarm, AlarmSet};
 use crate::memory;
 use crate::memory::budget::Budget;
+use crate::shard::state::State;
 use crate::shard::{Shard, flush};
 use crate::stats::Stats;
+use courant_engine::Name;
 use courant_storage::Space;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,15 +41,18 @@ pub(crate) struct Watch {
     budget: Arc<Budget>,
     /// The alarms that were on after the last look.
     known: AlarmSet,
+    /// The non-durable queues that were at their share at the last look, with their namespaces.
+    full_queues: BTreeSet<(Name, Name)>,
 }
 
 impl Watch {
     pub(crate) fn new(shard: Arc<Shard>, budget: Arc<Budget>) -> Self {
-        Self { shard, budget, known: AlarmSet::default() }
+        Self { shard, budget, known: AlarmSet::default(), full_queues: BTreeSet::new() }
     }
 
     /// Looks, and tells whoever has to know.
     pub(crate) fn look(&mut self) {
+        self.check_transient_queues();
         let found = self.find();
         let Shard { alarms, stats, clock, .. } = &*self.shard;
         Stats::set(&stats.memory_bytes, found.used_bytes);
@@ -79,6 +85,40 @@ impl Watch {
         let used_bytes = held.max(memory::resident_bytes().unwrap_or(0));
         let free_bytes = shard.store.space().map(|Space { available, .. }| available);
         Found { used_bytes, free_bytes, is_full: shard.store.usage().is_full }
+    }
+
+    /// Logs when a non-durable queue reaches its share of memory, and when it has capacity again.
+    fn check_transient_queues(&mut self) {
+        let full: BTreeSet<_> = {
+            let State { engine, transient, .. } = &mut *self.shard.lock();
+            let mut ids = std::mem::take(&mut transient.full);
+            ids.retain(|id| {
+                engine.counts(*id).is_some_and(|it| transient.is_over_share(&it, false))
+            });
+            transient.full = ids;
+            let names = transient.full.iter().filter_map(|id| engine.queue_name(*id));
+            names.map(|(namespace, queue)| (namespace.clone(), queue.clone())).collect()
+        };
+        for (namespace, queue) in full.difference(&self.full_queues) {
+            tracing::warn!(
+                namespace = namespace.as_str(),
+                queue = queue.as_str(),
+                "a non-durable queue has used up its share of memory, so its publishers are blocked; \
+                 consume its messages, or give it a max_length"
+            );
+        }
+        for (namespace, queue) in self.full_queues.difference(&full) {
+            tracing::info!(
+                namespace = namespace.as_str(),
+                queue = queue.as_str(),
+                "a non-durable queue accepts messages again"
+            );
+        }
+        if full.is_empty() != self.full_queues.is_empty() {
+            let since_ms = if full.is_empty() { 0 } else { self.shard.clock.now_ms() };
+            Stats::set(&self.shard.stats.transient_alarm_since, since_ms);
+        }
+        self.full_queues = full;
     }
 
     /// Turns the alarms on and off, and returns those that are on.

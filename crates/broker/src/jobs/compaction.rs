@@ -18,6 +18,7 @@ use crate::jobs::shutdown::Shutdown;
 use crate::log::recovery::Replayed;
 use crate::log::snapshot::{Writing, fetch, state_lane};
 use crate::shard::Shard;
+use crate::shard::ack_batch::KEPT_BYTES;
 use crate::stats::Stats;
 use courant_engine::{Cold, LiveCursor, Living};
 use courant_storage::{AppendError, LaneId, Purpose, ReadError, Reclaimed, Seq, Ticket, Urgency};
@@ -131,8 +132,12 @@ impl Upkeep {
             (engine.take_remains(), engine.take_forgotten_keys())
         };
         drop(remains);
-        let is_full = self.shard.store.usage().is_full;
-        self.shard.lock().settle_pace.is_disk_full = is_full;
+        let usage = self.shard.store.usage();
+        {
+            let pace = &mut self.shard.lock().settle_pace;
+            pace.is_disk_full = usage.is_full;
+            pace.is_exhausted = usage.left_bytes.is_some_and(|bytes| bytes < KEPT_BYTES);
+        }
         self.note_forgotten_keys(forgotten);
         if self.is_snapshot_due() {
             // What was given up is tried again with the next pass.
@@ -174,7 +179,11 @@ impl Upkeep {
             0 => self.bounds.segment_bytes,
             bytes => bytes,
         };
-        appended >= DUE_BYTES.min(DUE_SEGMENTS * segment_bytes)
+        // As the disk fills, snapshots come sooner. The one that has to fit into the reserve is then small.
+        let free_bytes =
+            Some(Stats::get(&self.shard.stats.disk_free_bytes)).filter(|bytes| *bytes > 0);
+        let half_free = free_bytes.map_or(u64::MAX, |bytes| (bytes / 2).max(DUE_SLOW_BYTES));
+        appended >= DUE_BYTES.min(DUE_SEGMENTS * segment_bytes).min(half_free)
             || appended >= DUE_SLOW_BYTES && passed_ms >= DUE_SLOW_MS
             || usage.is_full && self.would_free()
             || usage.disk_bytes > 2 * segment_bytes && passed_ms >= DUE_SLOW_MS && self.would_free()
@@ -215,9 +224,11 @@ impl Upkeep {
     fn write(&self, writing: &mut Writing) -> Result<(), GivenUp> {
         let store = &self.shard.store;
         while !writing.is_done() {
-            let left = store.usage().left_bytes.map(|bytes| bytes / 2);
+            let left = store.usage().left_bytes.map(|bytes| (bytes / 2).max(KEPT_BYTES));
             if left.is_some_and(|bytes| bytes < writing.left_bytes()) {
-                tracing::info!("a snapshot has to wait: the disk is full, and settling goes first");
+                tracing::info!(
+                    "snapshot postponed because the disk is full and acks take priority"
+                );
                 return Err(GivenUp);
             }
             let mut append = |open: &mut _| writing.append(open);

@@ -18,7 +18,6 @@ use courant_engine::{
     DeadLetters, Leaving, NoRoom, Origin, Properties, Publish, Refusal, dead_letter_queue,
 };
 use courant_storage::{OpenBatch, Purpose, ReadError, Urgency};
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// When it is tried again to move what found no room.
@@ -34,25 +33,18 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
     let mut is_behind = true;
     while !shutdown.park(if is_behind || !waiting.is_empty() { PAUSE } else { IDLE }) {
         is_behind = is_behind && shard.find_dead();
-        let mut lost = BTreeMap::new();
+
         if !waiting.is_empty() && tried.elapsed() >= PAUSE {
             tried = Instant::now();
             let again = std::mem::take(&mut waiting);
-            shard.move_dead_letters(again, &mut waiting, &mut lost);
+            shard.move_dead_letters(again, &mut waiting);
         }
         while waiting.len() < WAITING_MAX && !shutdown.is_requested() {
             let dead = shard.take_dead();
             if dead.is_empty() {
                 break;
             }
-            shard.move_dead_letters(dead, &mut waiting, &mut lost);
-        }
-        for (queue, count) in lost {
-            tracing::warn!(
-                queue,
-                count,
-                "dead letters have nowhere to go and are gone: look at the policy dead_letter"
-            );
+            shard.move_dead_letters(dead, &mut waiting);
         }
     }
 }
@@ -69,14 +61,8 @@ impl Shard {
         if state.is_closing { Vec::new() } else { state.engine.take_dead() }
     }
 
-    /// Moves dead letters. What has to wait goes into `waiting`; what has nowhere to go is counted
-    /// in `lost`, by queue.
-    fn move_dead_letters(
-        &self,
-        dead: Vec<Leaving>,
-        waiting: &mut Vec<Leaving>,
-        lost: &mut BTreeMap<String, u64>,
-    ) {
+    /// Moves dead letters. Those that have to wait are added to `waiting`.
+    fn move_dead_letters(&self, dead: Vec<Leaving>, waiting: &mut Vec<Leaving>) {
         for leaving in dead {
             let Some(death) = self.death_of(&leaving) else { continue };
             match self.move_dead_letter(&leaving, &death) {
@@ -84,8 +70,7 @@ impl Shard {
                 Err(refusal) if may_pass(refusal) => waiting.push(leaving),
                 Err(_) => {
                     Stats::add(&self.stats.dead_letters_lost, 1);
-                    *lost.entry(death.queue.to_string()).or_default() += 1;
-                    self.end_leaving(&leaving);
+                    self.drop_leaving(&leaving, "dead-letter-unroutable");
                 }
             }
         }
@@ -108,7 +93,7 @@ impl Shard {
             to.map(|to| Death { queue, to, is_own, time_ms })
         };
         if death.is_none() {
-            self.end_leaving(leaving);
+            self.drop_leaving(leaving, leaving.cause.as_str());
         }
         death
     }
@@ -253,9 +238,14 @@ impl Shard {
         self.await_applied(ticket)
     }
 
-    /// A message that was on its way goes for good.
-    fn end_leaving(&self, leaving: &Leaving) {
-        let _ = self.update(|state| state.engine.end_leaving(leaving, &mut state.effects));
+    /// Drops a dead letter that has nowhere to go.
+    fn drop_leaving(&self, leaving: &Leaving, reason: &'static str) {
+        let _ = self.update(|state| {
+            if let Some((namespace, queue)) = state.engine.queue_name(leaving.queue) {
+                self.losses.dropped_by_queue(reason, namespace.as_str(), queue.as_str(), 1);
+            }
+            state.engine.end_leaving(leaving, &mut state.effects);
+        });
     }
 }
 

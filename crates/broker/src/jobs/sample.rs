@@ -8,6 +8,7 @@ use crate::jobs::history::{History, Point};
 use crate::log::codec::{self, Scratch};
 use crate::shard::Shard;
 use crate::stats::Stats;
+use courant_engine::internal::is_internal;
 use courant_engine::{Name, NamespaceId, QueueId, Record, Round, SampledQueue, Totals};
 use courant_storage::{LaneId, Seq};
 use std::collections::{HashMap, HashSet};
@@ -25,8 +26,7 @@ pub(crate) const STEP_OF_QUEUE: Duration = PAUSE.saturating_mul(ROUNDS_A_POINT);
 pub(crate) const POINTS_OF_QUEUE: usize = 60;
 /// So many queues are kept whether something is in them or not.
 const IDLE_MAX: usize = 100_000;
-/// Moments for which it is known how many messages there had been.
-const MARKS_MAX: usize = 1024;
+
 /// Messages of before the opening that are looked up in a round.
 const LOOKUPS_MAX: usize = 32;
 
@@ -190,8 +190,7 @@ pub(crate) struct Sampler {
     shard: Arc<Shard>,
     samples: Arc<Samples>,
     rounds: u32,
-    /// How many messages there had been at which time.
-    marks: Vec<(u64, u64)>,
+
     /// The first message of this opening.
     first_seq: u64,
 }
@@ -199,7 +198,7 @@ pub(crate) struct Sampler {
 impl Sampler {
     pub(crate) fn new(shard: Arc<Shard>, samples: Arc<Samples>) -> Self {
         let first_seq = shard.lock().engine.next_seq();
-        Self { shard, samples, rounds: 0, marks: Vec::new(), first_seq }
+        Self { shard, samples, rounds: 0, first_seq }
     }
 
     /// Goes through all queues once.
@@ -209,7 +208,7 @@ impl Sampler {
         if before.time_ms == time_ms {
             return;
         }
-        self.mark(time_ms);
+
         let mut sample = Sample { time_ms, ..Sample::default() };
         sample.rows.reserve(before.rows.len());
         let dead = self.see_queues(&before, &mut sample);
@@ -221,6 +220,7 @@ impl Sampler {
             published: Stats::get(&stats.published),
             delivered: Stats::get(&stats.delivered) + Stats::get(&stats.live_delivered),
             settled: Stats::get(&stats.settled),
+            ..Totals::default()
         };
         let passed_ms = time_ms.saturating_sub(before.time_ms);
         if before.time_ms > 0 {
@@ -237,7 +237,7 @@ impl Sampler {
         let mut has_more = true;
         while has_more {
             has_more = self.shard.lock().engine.sample(&mut round, &mut |queue, letters| {
-                found.push(queue);
+                found.extend(Some(queue).filter(|it| !is_internal(it.name.as_str())));
                 dead.extend(letters);
             });
             for queue in found.drain(..) {
@@ -265,25 +265,10 @@ impl Sampler {
         dead
     }
 
-    /// Remembers how many messages there had been by now, ever less exactly the longer ago it is.
-    fn mark(&mut self, time_ms: u64) {
-        if self.marks.len() >= MARKS_MAX {
-            let mut at = 0;
-            self.marks.retain(|_| {
-                at += 1;
-                at > MARKS_MAX / 2 || at % 2 == 0
-            });
-        }
-        let next_seq = self.shard.lock().engine.next_seq();
-        self.marks.push((next_seq, time_ms));
-    }
-
-    /// When a message came: to within a round, or as the log says of one from before the opening.
+    /// When a message came: from the timeline, or from the log if that was before the start.
     fn time_of(&self, seq: u64, lookups: &mut usize) -> Option<u64> {
         if seq >= self.first_seq {
-            let at = self.marks.partition_point(|(next_seq, _)| *next_seq <= seq);
-            // One that came during the round came now.
-            return self.marks.get(at).or(self.marks.last()).map(|(_, time_ms)| *time_ms);
+            return Some(self.shard.lock().timeline.time_of(seq));
         }
         *lookups = lookups.checked_sub(1)?;
         let (mut time_ms, mut scratch) = (None, Scratch::default());

@@ -16,11 +16,12 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
     loop {
         let left_ms = if has_more { 0 } else { TICK_MS.saturating_sub(since_tick.passed_ms()) };
         if shutdown.park(Duration::from_millis(left_ms)) {
-            return;
+            return shard.losses.write_due(u64::MAX);
         }
         if since_tick.passed_ms() >= TICK_MS {
             since_tick = Stopwatch::start();
             shard.tick();
+            shard.losses.write_due(shard.clock.now_ms());
         }
         has_more = shard.work_step();
     }

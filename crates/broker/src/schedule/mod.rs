@@ -16,6 +16,7 @@ use crate::session::publish::Outgoing;
 use crate::session::transaction::{Run, With};
 use crate::threads;
 use calendar::Calendar;
+use courant_engine::access::Origin;
 use courant_engine::{Name, NamespaceId, Properties, Refusal, Schedule};
 use courant_storage::{Purpose, Ticket, Urgency};
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,7 @@ use std::sync::Arc;
 pub(crate) use thread::run;
 
 /// Who publishes, as consumers see it.
-const PUBLISHER: &str = "schedule";
+pub(crate) const PUBLISHER: &str = "schedule";
 /// Due times that are told in advance.
 const UPCOMING: usize = 5;
 
@@ -135,6 +136,17 @@ struct Definition {
     key: String,
     #[serde(default)]
     ttl_ms: Option<u64>,
+    /// The user who last changed it, with whose current permissions it runs. Without an owner, it runs
+    /// without restrictions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    owner: Option<Owner>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct Owner {
+    user: String,
+    /// The value of `%c` in the user's patterns.
+    client_id: String,
 }
 
 impl Definition {
@@ -148,6 +160,14 @@ impl Definition {
             "exchange" => Destination::Exchange(&self.name, self.key.as_bytes()),
             _ => Destination::Queue(&self.name),
         }
+    }
+
+    /// Returns the name that an error of a run is about.
+    fn subject(&self, refusal: Refusal) -> &str {
+        self.owner
+            .as_ref()
+            .filter(|_| refusal == Refusal::AccessRevoked)
+            .map_or(&self.name, |it| &it.user)
     }
 
     fn set_to(&mut self, to: Destination<'_>) {
@@ -170,9 +190,11 @@ impl Session {
         change: &ScheduleChange<'_>,
     ) -> Result<(), Refused> {
         let about = |refusal| Refused::about(refusal, name);
+        self.shard.lock().engine.namespace_for(self.id, name).map_err(about)?;
         let there = self.schedule(name).map_err(about)?;
         let now_ms = self.shard.clock.wall_ms();
-        let (definition, done_ms) = merge(there.as_ref(), change, now_ms)?;
+        let (mut definition, done_ms) = merge(there.as_ref(), change, now_ms)?;
+        definition.owner = self.as_owner();
         self.look_at(definition.to())?;
         let body = if let Some((properties, payload)) = change.message {
             template(&definition, properties, payload)
@@ -201,6 +223,14 @@ impl Session {
         self.outbox.committed(ticket).await.map_err(about)?;
         self.shard.scheduler.wake();
         Ok(())
+    }
+
+    /// Returns this session as the owner of a schedule, if it has logged in as a user.
+    fn as_owner(&self) -> Option<Owner> {
+        let (principal, ..) = self.shard.lock().engine.principal_of(self.id)?;
+        let owner =
+            Owner { user: principal.name.clone(), client_id: self.outbox.client.id.to_string() };
+        matches!(principal.origin, Origin::Credential(_)).then_some(owner)
     }
 
     /// Refused if nothing can be published there, or this session may not.
@@ -271,6 +301,14 @@ impl Session {
     pub async fn run_schedule(&mut self, name: &str) -> Result<(), Refused> {
         let about = |refusal| Refused::about(refusal, name);
         let there = self.schedule(name).map_err(about)?;
+        let to = there.as_ref().and_then(|(_, schedule)| Definition::read(&schedule.definition));
+        if to.is_none_or(|it| self.may_publish(it.to()).is_err()) {
+            // An error must not reveal the schedule or its destination.
+            let engine = &self.shard.lock().engine;
+            if !engine.sees_schedule(self.id, name) {
+                engine.namespace_for(self.id, name).map_err(about)?;
+            }
+        }
         let (namespace, schedule) = there.ok_or_else(|| about(Refusal::NoSuchSchedule))?;
         let definition = Definition::read(&schedule.definition);
         let definition = definition.ok_or_else(|| about(Refusal::NoSuchSchedule))?;
@@ -296,8 +334,7 @@ impl Session {
         let (all, problems, has_more) = {
             let state = self.shard.lock();
             let (_, namespace, _) = state.engine.principal_of(self.id).ok_or(Refusal::Closing)?;
-            let mut all = state.engine.list_schedules(self.id)?;
-            all.retain(|(name, _)| after.is_none_or(|after| name.as_str() > after));
+            let mut all = state.engine.list_schedules(self.id, after, count.saturating_add(1))?;
             let has_more = all.len() > count;
             all.truncate(count);
             let problem = |name: &Name| state.late_schedules.get(&(namespace, name.clone()));
@@ -309,6 +346,7 @@ impl Session {
             let of = Definition::read(&schedule.definition)?;
             let calendar = Calendar::new(&of.cron, &of.zone).ok();
             let after_ms = now_ms.max(schedule.done_ms);
+            let problem = problem.map(|it| it.sentence().replace("{}", of.subject(it)));
             let next = calendar.as_ref().filter(|_| !of.paused);
             Some(ScheduleReport {
                 name: name.to_string(),
@@ -322,7 +360,7 @@ impl Session {
                 key: of.key,
                 ttl_ms: of.ttl_ms,
                 ran_ms: (schedule.ran_ms > 0).then_some(schedule.ran_ms),
-                problem: problem.map(|refusal| refusal.sentence().replace("{}", &of.name)),
+                problem,
             })
         };
         Ok((all.into_iter().zip(problems).filter_map(report).collect(), has_more))
@@ -364,6 +402,7 @@ fn merge(
             name: String::new(),
             key: String::new(),
             ttl_ms: None,
+            owner: None,
         },
         (None, None, _) => return Err(refused("it has no cron line".to_owned())),
         _ => return Err(refused("it does not say where the message goes".to_owned())),

@@ -1,6 +1,9 @@
-//! The thread that publishes what is due.
+//! The thread that publishes scheduled messages.
+//!
+//! It keeps the schedules ordered by their next time and hears about changes from the shard, so a
+//! round costs only as much as the schedules that are due or have changed.
 
-use super::{Definition, Missed, PUBLISHER, message_of, outgoing};
+use super::{Definition, Missed, message_of, outgoing};
 use crate::clock::Stopwatch;
 use crate::embedded::EmbeddedSession;
 use crate::jobs::shutdown::Shutdown;
@@ -8,9 +11,9 @@ use crate::schedule::calendar::Calendar;
 use crate::session::Session;
 use crate::session::transaction::{Run, With};
 use crate::shard::Shard;
-use courant_engine::{Name, NamespaceId, Principal, Refusal, Schedule};
+use courant_engine::{Name, NamespaceId, Refusal, Schedule};
+use std::collections::BTreeSet;
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// When it is looked again whether something is due, at the latest: the clock may be set.
@@ -31,8 +34,6 @@ struct Known {
     done_ms: u64,
     /// When it is due next; `None` for never.
     next_ms: Option<u64>,
-    /// Since its message was refused last.
-    refused: Option<Stopwatch>,
 }
 
 impl Known {
@@ -41,16 +42,13 @@ impl Known {
         let calendar = Calendar::new(&definition.cron, &definition.zone).ok()?;
         let (template, done_ms) = (schedule.template, schedule.done_ms);
         let next_ms = calendar.next(done_ms);
-        Some(Self { template, definition, calendar, done_ms, next_ms, refused: None })
+        Some(Self { template, definition, calendar, done_ms, next_ms })
     }
 
     /// Up to when due times are over with the next run, if there is one now.
     fn due(&mut self, now_ms: u64) -> Option<u64> {
         let next_ms = self.next_ms.filter(|next_ms| *next_ms <= now_ms)?;
-        let waits = |since: &Stopwatch| since.passed_ms() < AGAIN_MS;
-        if self.definition.paused || self.refused.as_ref().is_some_and(waits) {
-            return None;
-        }
+
         let last_ms = || self.calendar.last(now_ms).unwrap_or(next_ms).max(next_ms);
         match self.definition.missed {
             Missed::All => {
@@ -90,93 +88,115 @@ impl Known {
     }
 }
 
-/// Opens a session in a namespace. Returns `None` once the broker has been dropped.
-type OpenSession = dyn Fn(&str, &Arc<Principal>) -> Option<Result<EmbeddedSession, Refusal>>;
+/// Opens a session in a namespace, for a user and client ID or else without restrictions. Returns
+/// `None` once the broker has been dropped.
+type OpenSession = dyn Fn(&str, Option<(&str, &str)>) -> Option<Result<EmbeddedSession, Refusal>>;
 
 type Key = (NamespaceId, Name);
 
-/// Publishes the messages that are due, until the shutdown or the end of the broker.
-pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession) {
-    let mut known: HashMap<Key, Known> = HashMap::new();
-    let principal = Arc::new(Principal::unrestricted(PUBLISHER));
-    let mut pause = Duration::ZERO;
-    while !shutdown.park(pause) {
-        follow(shard, &mut known);
-        let now_ms = shard.clock.wall_ms();
-        let mut due: Vec<(Key, u64)> = Vec::new();
-        let mut next_ms = u64::MAX;
-        for (key, one) in &mut known {
-            match one.due(now_ms) {
-                Some(done_ms) => due.push((key.clone(), done_ms)),
-                None if one.definition.paused => {}
-                None => next_ms = next_ms.min(one.next_ms.unwrap_or(u64::MAX)),
+/// The schedules that are not paused, ordered by their next time.
+#[derive(Default)]
+struct Agenda {
+    known: HashMap<Key, Known>,
+    next: BTreeSet<(u64, Key)>,
+    /// The schedules whose last run was rejected.
+    rejected: Vec<Key>,
+}
+
+impl Agenda {
+    /// Reads the current definitions of these schedules.
+    fn update(&mut self, shard: &Shard, keys: Vec<Key>) {
+        for key in keys {
+            if let Some(next_ms) = self.known.remove(&key).and_then(|old| old.next_ms) {
+                self.next.remove(&(next_ms, key.clone()));
+            }
+            let schedule = {
+                let mut state = shard.lock();
+                state.late_schedules.remove(&key);
+                state.engine.schedule(key.0, key.1.as_str()).cloned()
+            };
+            match schedule.as_ref().map(Known::new) {
+                Some(Some(one)) if !one.definition.paused => {
+                    self.known.insert(key.clone(), one);
+                    self.plan(key);
+                }
+                Some(None) => {
+                    tracing::warn!(schedule = key.1.as_str(), "cannot read a schedule's definition")
+                }
+                _ => {}
             }
         }
-        // In the order in which they were due.
-        due.sort_by(|a, b| (a.1, &a.0).cmp(&(b.1, &b.0)));
-        let has_due = !due.is_empty();
-        for (key, done_ms) in due {
-            let Some(one) = known.get_mut(&key) else { continue };
+    }
+
+    fn plan(&mut self, key: Key) {
+        let next_ms = self.known.get(&key).and_then(|one| one.next_ms);
+        self.next.extend(next_ms.map(|next_ms| (next_ms, key)));
+    }
+
+    /// Removes and returns the schedules that have to run, each with the due time that it covers.
+    fn take_due(&mut self, now_ms: u64) -> Vec<(u64, Key)> {
+        let mut due = Vec::new();
+        while self.next.first().is_some_and(|(next_ms, _)| *next_ms <= now_ms)
+            && let Some((_, key)) = self.next.pop_first()
+        {
+            match self.known.get_mut(&key).and_then(|one| one.due(now_ms)) {
+                Some(done_ms) => due.push((done_ms, key)),
+                None => self.plan(key),
+            }
+        }
+        due.sort();
+        due
+    }
+}
+
+/// Publishes the messages that are due, until the shutdown or the end of the broker.
+pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession) {
+    let mut agenda = Agenda::default();
+    let all =
+        shard.lock().engine.schedules().map(|(space, name, _)| (space, name.clone())).collect();
+    agenda.update(shard, all);
+    let (mut pause, mut since_retry) = (Duration::ZERO, Stopwatch::start());
+    while !shutdown.park(pause) {
+        let changed = std::mem::take(&mut shard.lock().changed_schedules);
+        agenda.update(shard, changed);
+        if since_retry.passed_ms() >= AGAIN_MS {
+            since_retry = Stopwatch::start();
+            std::mem::take(&mut agenda.rejected).into_iter().for_each(|key| agenda.plan(key));
+        }
+        let now_ms = shard.clock.wall_ms();
+        for (done_ms, key) in agenda.take_due(now_ms) {
+            let Some(one) = agenda.known.get_mut(&key) else { continue };
             let Some(namespace) = shard.lock().engine.namespace_name(key.0) else { continue };
-            let Some(session) = open_session(namespace.as_str(), &principal) else { return };
+            let owner = one.definition.owner.as_ref().map(|it| (&*it.user, &*it.client_id));
+            let Some(session) = open_session(namespace.as_str(), owner) else { return };
             let run = Run { namespace: key.0, name: key.1.clone(), done_ms, ran_ms: now_ms };
             let result = session.and_then(|mut it| publish(shard, it.session(), one, run));
             if shutdown.is_requested() {
                 return;
             }
-            note_result(shard, &key, one, result.map(|()| done_ms));
+            match result {
+                Ok(()) => {
+                    shard.lock().late_schedules.remove(&key);
+                    one.note_done(done_ms);
+                    agenda.plan(key);
+                }
+                Err(refusal) => {
+                    note_rejection(shard, &key, one, refusal);
+                    agenda.rejected.push(key);
+                }
+            }
         }
-        let until = Duration::from_millis(next_ms.saturating_sub(now_ms));
-        // What was made up for may have another run behind it.
-        pause = if has_due { SHORT_PAUSE } else { until.clamp(SHORT_PAUSE, PAUSE) };
+        let next_ms = agenda.next.first().map_or(u64::MAX, |(next_ms, _)| *next_ms);
+        pause = Duration::from_millis(next_ms.saturating_sub(now_ms)).clamp(SHORT_PAUSE, PAUSE);
     }
 }
 
-/// Brings what is known in line with the log.
-fn follow(shard: &Shard, known: &mut HashMap<Key, Known>) {
-    let mut changed = Vec::new();
-    {
-        let state = shard.lock();
-        let mut count = 0;
-        for (namespace, name, schedule) in state.engine.schedules() {
-            count += 1;
-            let key = (namespace, name.clone());
-            if known.get(&key).is_none_or(|one| one.template != schedule.template) {
-                changed.push((key, schedule.clone()));
-            }
-        }
-        if count < known.len() + changed.len() {
-            known.retain(|(namespace, name), _| {
-                state.engine.schedule(*namespace, name.as_str()).is_some()
-            });
-        }
-    }
-    for (key, schedule) in changed {
-        if let Some(one) = Known::new(&schedule) {
-            known.insert(key, one);
-        } else {
-            tracing::warn!(schedule = %key.1, "a schedule is not understood");
-        }
-    }
-}
-
-/// Records the due time that a run covered, or else why the run has to be retried.
-fn note_result(shard: &Shard, key: &Key, one: &mut Known, result: Result<u64, Refusal>) {
-    let mut state = shard.lock();
-    match result {
-        Ok(done_ms) => {
-            state.late_schedules.remove(key);
-            one.refused = None;
-            one.note_done(done_ms);
-        }
-        Err(refusal) => {
-            if state.late_schedules.insert(key.clone(), refusal) != Some(refusal) {
-                let (schedule, to) = (key.1.as_str(), &one.definition.name);
-                let why = refusal.explain(to);
-                tracing::warn!(schedule, why, "a scheduled message has to wait");
-            }
-            one.refused = Some(Stopwatch::start());
-        }
+/// Records why a run has to be retried, and logs the reason if it is new.
+fn note_rejection(shard: &Shard, key: &Key, one: &Known, refusal: Refusal) {
+    if shard.lock().late_schedules.insert(key.clone(), refusal) != Some(refusal) {
+        let (schedule, why) = (key.1.as_str(), refusal.explain(one.definition.subject(refusal)));
+        let owner = one.definition.owner.as_ref().map(|owner| &owner.user);
+        tracing::warn!(schedule, owner, why, "a scheduled message has to wait");
     }
 }
 
@@ -204,6 +224,7 @@ mod tests {
 
     fn known(missed: Missed, done_ms: u64) -> Known {
         let definition = Definition {
+            owner: None,
             cron: "0 * * * *".to_owned(),
             zone: "UTC".to_owned(),
             missed,

@@ -46,23 +46,24 @@ fn used_key(
         return None;
     }
     let mut hasher = Sha256::new();
-    hasher.update(route.exchange.0.to_le_bytes());
+    let (exchange, name) = match destination.exchange() {
+        // The routing key names a topic, and the key belongs to that topic on every protocol.
+        all if all == ALL_TOPICS.as_bytes() => {
+            (engine.topic_exchange(route, destination.key()), destination.key())
+        }
+        name => (route.exchange, name),
+    };
+    hasher.update(exchange.0.to_le_bytes());
     if route.through.is_empty() {
         // Queues are told apart by their numbers.
         hasher.update(&route.durable);
         route.transient.iter().for_each(|queue| hasher.update(queue.0.to_le_bytes()));
     }
-    let exchange = destination.exchange();
-    hasher.update(exchange.len().to_le_bytes());
-    hasher.update(exchange);
-    if exchange == ALL_TOPICS.as_bytes() {
-        // The routing key names the topic.
-        hasher.update(destination.key().len().to_le_bytes());
-        hasher.update(destination.key());
-    }
+    hasher.update(name.len().to_le_bytes());
+    hasher.update(name);
     hasher.update(key);
     let digest = hasher.finalize();
-    let hash = u128::from_le_bytes(*digest.first_chunk()?);
+    let hash = engine.charge_key(u128::from_le_bytes(*digest.first_chunk()?), route);
     Some(UsedKey { hash, seq: 0, until_ms: now_ms.saturating_add(window_ms) })
 }
 

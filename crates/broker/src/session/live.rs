@@ -10,7 +10,9 @@ use crate::session::publish::{Backpressure, Outgoing, PublishBuffers, Published}
 use crate::session::route_cache::CachedRoute;
 use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
+use courant_engine::MessageId;
 use courant_engine::Refusal;
+use courant_engine::exchange::ALL_TOPICS;
 use std::sync::Arc;
 
 impl Session {
@@ -66,6 +68,12 @@ impl Session {
                 }
                 if known.route.as_ref().is_ok_and(|route| route.is_undeclared) {
                     outcomes.iter_mut().for_each(refuse_unheard);
+                } else if !is_kept && known.is_exchange() {
+                    let count =
+                        outcomes.iter().flatten().filter(|it| it.is_unroutable).count() as u64;
+                    if count > 0 {
+                        self.reporter.dropped("unroutable", known.name(), count);
+                    }
                 }
                 continue;
             }
@@ -76,11 +84,11 @@ impl Session {
             };
             let count = outcomes.iter().filter(|outcome| is_new(outcome)).count() as u64;
             let messages = batch[run].iter().zip(&*outcomes).filter(|(_, o)| is_new(o));
-            let messages = messages.map(|(message, _)| LiveMessage {
-                exchange: text.exchange(),
-                key,
-                properties: message.properties,
-                payload: message.payload,
+            let messages = messages.map(|(Outgoing { properties, payload, .. }, outcome)| {
+                (
+                    LiveMessage { exchange: text.exchange(), key, properties, payload },
+                    outcome.ok().and_then(|it| it.id),
+                )
             });
             fan_out(&self.shard, &live, &messages, count, &mut buffers.frames, &mut self.touched);
         }
@@ -113,7 +121,7 @@ fn refuse_unheard(outcome: &mut Result<Published, Refusal>) {
 fn fan_out<'a>(
     shard: &Shard,
     targets: &LiveTargets,
-    messages: &(impl Iterator<Item = LiveMessage<'a>> + Clone),
+    messages: &(impl Iterator<Item = (LiveMessage<'a>, Option<MessageId>)> + Clone),
     count: u64,
     frames: &mut Vec<u8>,
     touched: &mut Touched,
@@ -126,8 +134,8 @@ fn fan_out<'a>(
         if format != Some(wanted) {
             format = Some(wanted);
             frames.clear();
-            for message in messages.clone() {
-                target.format.encode(frames, &message);
+            for (message, id) in messages.clone() {
+                target.format.encode_with_id(frames, &message, id);
             }
         }
         match target.outbox.live(frames, shard.live_wait()) {
@@ -138,6 +146,17 @@ fn fan_out<'a>(
             Err(why) => {
                 dropped[why as usize] += count;
                 target.note_dropped(count);
+                if let Some(((first, _), reporter)) =
+                    messages.clone().next().zip(target.outbox.reporter.get())
+                {
+                    let name =
+                        if first.exchange.is_empty() || first.exchange == ALL_TOPICS.as_bytes() {
+                            first.key
+                        } else {
+                            first.exchange
+                        };
+                    reporter.dropped(why.as_str(), &String::from_utf8_lossy(name), count);
+                }
             }
         }
     }

@@ -11,6 +11,7 @@ pub(crate) mod in_flight;
 pub(crate) mod live;
 pub(crate) mod publish;
 mod receive;
+mod rejection;
 pub(crate) mod route_cache;
 pub(crate) mod settle_by_id;
 pub(crate) mod span;
@@ -18,6 +19,7 @@ pub(crate) mod subscribe;
 pub(crate) mod subscriber;
 pub(crate) mod transaction;
 
+use crate::clock::Stopwatch;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
 use crate::jobs::Jobs;
@@ -29,6 +31,7 @@ use crate::message::envelope;
 use crate::shard::state::State;
 use crate::shard::{Shard, Touched, flush};
 use crate::stats::Stats;
+use crate::stats::losses::Reporter;
 use backpressure::Hold;
 use courant_engine::{
     Admission, BindTo, Engine, ExchangeKind, ExchangeOptions, Handle, Lease, Operation,
@@ -43,6 +46,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use subscribe::Held;
 
+/// The longest wait of a synced ack for space on a full disk.
+const FULL_DISK_WAIT_MS: u64 = 5_000;
+
 /// One connection's hold on the broker.
 pub struct Session {
     pub(crate) shard: Arc<Shard>,
@@ -50,6 +56,7 @@ pub struct Session {
     pub(crate) jobs: Arc<Jobs>,
     pub(crate) id: SessionId,
     pub(crate) outbox: Arc<Outbox>,
+    pub(crate) reporter: Reporter,
     pub(crate) known: Destinations,
     pub(crate) held: HashMap<Tag, Held>,
     /// Subscriptions whose client has not heard yet that they are there.
@@ -82,18 +89,19 @@ impl Session {
         shard: Arc<Shard>,
         jobs: Arc<Jobs>,
         id: SessionId,
-        user: &str,
+        reporter: Reporter,
         outbox: Arc<Outbox>,
         account: Arc<Account>,
         in_flight_bytes_max: usize,
     ) -> Self {
-        let publisher = envelope::publisher(user, &outbox.client().id);
+        let publisher = envelope::publisher(&reporter.party.user, &outbox.client().id);
         let known = Destinations::new(Arc::clone(&shard.routes_shared), publisher);
         Self {
             shard,
             jobs,
             id,
             outbox,
+            reporter,
             known,
             held: HashMap::new(),
             begun: Vec::new(),
@@ -199,6 +207,11 @@ impl Session {
             let mut has_to_wait = Ok(false);
             let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
                 let (engine, effects) = (&mut state.engine, &mut state.effects);
+                if let Topology::DeclareQueue(name, _) | Topology::DeclareQueueWith(name, _) =
+                    request
+                {
+                    shard.protect_from_migration(engine, name, open);
+                }
                 has_to_wait = engine.admit_topology(*id, request, effects).map(|admission| {
                     if let Admission::Log(record) = &admission {
                         shard.put(open, engine.number(), record);
@@ -407,8 +420,25 @@ impl Session {
         Ok(ticket)
     }
 
-    /// The same, once there is room for it.
+    /// Like [`Self::settles_synced`], but waits for capacity in the log. On a full disk it also waits
+    /// for a write that it can share, and fails if no space is reclaimed within five seconds.
     pub async fn settles_logged(&mut self) -> Result<Ticket, Refusal> {
+        let start = Stopwatch::start();
+        while let Some(left_bytes) = self.shard.store.usage().left_bytes {
+            let wait = {
+                let state = &mut *self.shard.lock();
+                let now_ms = self.shard.clock.now_ms();
+                state
+                    .engine
+                    .has_settles()
+                    .then(|| state.settle_pace.wait_for_sync(now_ms, left_bytes))
+            };
+            let Some(wait) = wait.flatten() else { break };
+            if start.passed_ms() > FULL_DISK_WAIT_MS {
+                return Err(Refusal::DiskFull);
+            }
+            tokio::time::sleep(wait).await;
+        }
         loop {
             match self.settles_synced() {
                 Err(Refusal::TooManyInFlight) => self.log_room().await,
@@ -503,7 +533,6 @@ impl Session {
                 state.leave(self.id);
             }
             self.shard.dispatch(state, &mut touched);
-            self.shard.flush_settles(state);
         }
         flush(&touched);
     }

@@ -1,5 +1,7 @@
 //! Publishing: a batch of messages, one lock, one append.
 
+use crate::clock::Stopwatch;
+
 use crate::clock;
 use crate::delivery::outbox::Outbox;
 use crate::log::codec::{self, Form};
@@ -72,6 +74,7 @@ pub struct Backpressure;
 
 /// Room that is reused from batch to batch.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about a batch")]
 pub(crate) struct PublishBuffers {
     /// What became of each message of the batch.
     pub(crate) outcomes: Vec<Result<Published, Refusal>>,
@@ -95,6 +98,9 @@ pub(crate) struct PublishBuffers {
     pub(crate) with: Option<With>,
     /// Why nothing of all that was done.
     pub(crate) undone: Option<TransactionError>,
+    /// Whether a batch ends at the first message that lacks memory or disk space.
+    pub(crate) blocks_when_full: bool,
+
     /// The live subscriber that the batch waits for.
     pub(crate) lagging: Option<Arc<Outbox>>,
 }
@@ -142,8 +148,13 @@ impl Session {
         } else {
             self.admit_batch(batch, &mut buffers)
         };
-        self.tell_alarms();
+        self.tell_alarms(
+            buffers.blocks_when_full && buffers.outcomes.last() == Some(&Err(Refusal::MemoryFull)),
+        );
         let admitted = buffers.outcomes.iter().filter(|outcome| outcome.is_ok()).count();
+        if admitted < buffers.outcomes.len() {
+            self.report_denials(batch, &buffers.outcomes);
+        }
         if done.is_ok() && admitted > 0 {
             Stats::add(&self.shard.stats.published, admitted as u64);
             self.outbox.note_done(admitted as u64, 0);
@@ -160,10 +171,12 @@ impl Session {
 
     /// Tells the client of alarms that came on or went off, ahead of the replies to its batch. The
     /// thread that changed them may not have come to this client yet.
-    fn tell_alarms(&mut self) {
-        let may_have_news = !self.shard.alarms.on().is_empty() || self.outbox.is_blocked();
-        if may_have_news && self.outbox.tell_alarms() {
-            crate::shard::touch(&mut self.touched, &self.outbox);
+    fn tell_alarms(&mut self, waits_for_memory: bool) {
+        if waits_for_memory || !self.shard.alarms.on().is_empty() || self.outbox.is_blocked() {
+            self.outbox.set_waiting_for_memory(waits_for_memory);
+            if self.outbox.tell_alarms() {
+                crate::shard::touch(&mut self.touched, &self.outbox);
+            }
         }
     }
 
@@ -268,7 +281,7 @@ impl Session {
         let who = self.id;
         let mut admit = |mut open: Option<&mut OpenBatch>| {
             let sinks = (stamp, open.as_deref_mut(), &mut transient);
-            admit_all(&shard, state, &self.known, batch, sinks, buffers);
+            self.admit_all(state, batch, sinks, buffers);
             if let Some((open, with)) = open.zip(buffers.with.take()) {
                 shard.put_with(state, (who, stamp), with, open);
             }
@@ -348,16 +361,20 @@ impl Session {
         buffers: &mut PublishBuffers,
     ) {
         self.last_ticket = ticket;
-        let mut wants_written = false;
+        let (mut wants_written, mut waiting) = (false, 0);
         for (outcome, message) in buffers.outcomes.iter_mut().zip(batch) {
             if let Ok(published) = outcome
                 && published.level > ConfirmLevel::Memory
             {
                 published.after = Some(ticket);
+                waiting += 1;
                 wants_written |= message.level == ConfirmLevel::Written;
             }
         }
         state.wait(ticket, &self.outbox);
+        if waiting > 0 {
+            state.unconfirmed.push_back((ticket, Stopwatch::start(), waiting));
+        }
         if wants_written {
             state.wait_written(ticket, &self.outbox);
         }
@@ -380,120 +397,128 @@ impl Session {
 /// the batch of transient ones, made when the first comes.
 type Sinks<'a> = (u64, Option<&'a mut OpenBatch>, &'a mut Option<OpenBatch>);
 
-fn admit_all(
-    shard: &Shard,
-    state: &mut State,
-    known: &[CachedRoute],
-    batch: &[Outgoing<'_>],
-    (stamp, mut log, transient): Sinks<'_>,
-    buffers: &mut PublishBuffers,
-) {
-    let routes = std::mem::take(&mut buffers.routes);
-    let mut each = routes.iter();
-    for message in batch {
-        let outcome = match known.get(message.to.0 as usize) {
-            None => Err(Refusal::NoSuchQueue),
-            Some(known) => {
-                let sinks = (stamp, log.as_deref_mut(), &mut *transient);
-                let own = if known.needs_headers() { each.next() } else { None };
-                let placed = match own.unwrap_or(&known.route) {
-                    Ok(route) => admit_one(shard, state, (known, route), message, sinks, buffers),
-                    Err(refusal) => Err(NoRoom::Refused(*refusal)),
-                };
-                match placed {
-                    Ok(published) => Ok(published),
-                    Err(NoRoom::Refused(refusal)) => Err(refusal),
-                    Err(NoRoom::Held) => {
-                        buffers.is_held = true;
-                        break;
+impl Session {
+    fn admit_all(
+        &self,
+        state: &mut State,
+        batch: &[Outgoing<'_>],
+        (stamp, mut log, transient): Sinks<'_>,
+        buffers: &mut PublishBuffers,
+    ) {
+        let routes = std::mem::take(&mut buffers.routes);
+        let mut each = routes.iter();
+        for message in batch {
+            let outcome = match self.known.get(message.to.0 as usize) {
+                None => Err(Refusal::NoSuchQueue),
+                Some(known) => {
+                    let sinks = (stamp, log.as_deref_mut(), &mut *transient);
+                    let own = if known.needs_headers() { each.next() } else { None };
+                    let placed = match own.unwrap_or(&known.route) {
+                        Ok(route) => self.admit_one(state, (known, route), message, sinks, buffers),
+                        Err(refusal) => Err(NoRoom::Refused(*refusal)),
+                    };
+                    match placed {
+                        Ok(published) => Ok(published),
+                        Err(NoRoom::Refused(refusal)) => Err(refusal),
+                        Err(NoRoom::Held) => {
+                            buffers.is_held = true;
+                            break;
+                        }
                     }
                 }
+            };
+            buffers.outcomes.push(outcome);
+            if matches!(outcome, Err(Refusal::MemoryFull | Refusal::DiskFull))
+                && buffers.blocks_when_full
+            {
+                break;
             }
+        }
+        buffers.routes = routes;
+    }
+
+    fn admit_one(
+        &self,
+        state: &mut State,
+        (known, route): (&CachedRoute, &Route),
+        message: &Outgoing<'_>,
+        (stamp, log, transient): Sinks<'_>,
+        buffers: &mut PublishBuffers,
+    ) -> Result<Published, NoRoom> {
+        let shard = &*self.shard;
+        let is_plain = message.properties.is_empty();
+        if !is_plain {
+            buffers.envelope.clear();
+            let (text, properties) = (&known.text, message.properties);
+            let names = (text.exchange(), text.key());
+            envelope::encode(&mut buffers.envelope, names, text.publisher(), properties);
+        }
+        let envelope = if is_plain { known.text.envelope() } else { &buffers.envelope[..] };
+        let size =
+            size_of_message(envelope.len(), message.payload.len()).map_err(NoRoom::Refused)?;
+        let conditions = if is_plain {
+            Conditions { admitted_ms: stamp, ..Conditions::default() }
+        } else {
+            conditions_of(stamp, message.properties).map_err(NoRoom::Refused)?
         };
-        buffers.outcomes.push(outcome);
+        let (is_logged, is_placed) = (!route.durable.is_empty(), !route.transient.is_empty());
+        let sent = (!is_plain)
+            .then(|| dedup::look_up(&state.engine, &known.text, route, message.properties, stamp));
+        let key = match sent.flatten() {
+            Some(Sent::First(key)) => Some(key),
+            Some(Sent::Again(seq)) => {
+                Stats::add(&shard.stats.deduplicated, 1);
+                self.reporter.dropped("duplicate", known.object(), 1);
+                let level = if is_logged { message.level } else { ConfirmLevel::Memory };
+                return Ok(Published { is_duplicate: true, ..published(shard, route, seq, level) });
+            }
+            None => None,
+        };
+        let is_scarce = is_placed && state.transient.is_scarce();
+        if is_scarce {
+            state.check_shares(route).map_err(NoRoom::Refused)?;
+        }
+        check_place(shard, is_placed && buffers.is_used_up, is_logged && log.is_none())
+            .map_err(NoRoom::Refused)?;
+        // The sum is a u32, and so is a part of it.
+        let body = u32::try_from(message.payload.len()).unwrap_or(size);
+        state.engine.find_room(route, (size, body), buffers.may_hold)?;
+        let seq = state.engine.admit(size).map_err(NoRoom::Refused)?;
+        let write_body = |out: &mut Vec<u8>| {
+            envelope::put_envelope(out, envelope, !message.is_durable);
+            out.extend_from_slice(message.payload);
+        };
+        let mut level = ConfirmLevel::Memory;
+        let mut log = log;
+        if is_logged && let Some(log) = &mut log {
+            shard.put_message(log, seq, (route, &conditions, None), write_body);
+            if message.is_durable {
+                level = message.level;
+            }
+            state.engine.note_in_flight(size, &route.durable);
+        }
+        if is_placed {
+            // Room for all at once: where a batch grows by itself it may take twice what it holds.
+            let room = std::mem::take(&mut buffers.kept_bytes_max);
+            let open = transient.get_or_insert_with(OpenBatch::new);
+            let meta = shard.meta(Form::PLAIN, seq);
+            open.push_with(meta, |out| out.reserve_exact(room), write_body);
+            // Nothing is handed over before the batch is kept.
+            let within_share = is_scarce.then(|| state.skip_full_clients(shard, route));
+            let targets = within_share.as_deref().unwrap_or(&route.transient);
+            buffers.copies += u64::from(state.engine.place(seq, size, conditions, targets));
+        }
+        if let Some(key) = key {
+            let key = (UsedKey { seq, ..key }, stamp);
+            dedup::note(shard, state, key, log.filter(|_| is_logged));
+        }
+        Ok(published(shard, route, seq, level))
     }
-    buffers.routes = routes;
 }
 
-fn admit_one(
-    shard: &Shard,
-    state: &mut State,
-    (known, route): (&CachedRoute, &Route),
-    message: &Outgoing<'_>,
-    (stamp, log, transient): Sinks<'_>,
-    buffers: &mut PublishBuffers,
-) -> Result<Published, NoRoom> {
-    let is_plain = message.properties.is_empty();
-    if !is_plain {
-        buffers.envelope.clear();
-        let (text, properties) = (&known.text, message.properties);
-        let names = (text.exchange(), text.key());
-        envelope::encode(&mut buffers.envelope, names, text.publisher(), properties);
-    }
-    let envelope = if is_plain { known.text.envelope() } else { &buffers.envelope[..] };
-    let size = size_of_message(envelope.len(), message.payload.len()).map_err(NoRoom::Refused)?;
-    let conditions = if is_plain {
-        Conditions { admitted_ms: stamp, ..Conditions::default() }
-    } else {
-        conditions_of(stamp, message.properties).map_err(NoRoom::Refused)?
-    };
-    let (is_logged, is_placed) = (!route.durable.is_empty(), !route.transient.is_empty());
-    let sent = (!is_plain)
-        .then(|| dedup::look_up(&state.engine, &known.text, route, message.properties, stamp));
-    let key = match sent.flatten() {
-        Some(Sent::First(key)) => Some(key),
-        Some(Sent::Again(seq)) => {
-            Stats::add(&shard.stats.deduplicated, 1);
-            let level = if is_logged { message.level } else { ConfirmLevel::Memory };
-            return Ok(Published { is_duplicate: true, ..published(shard, route, seq, level) });
-        }
-        None => None,
-    };
-    let has_no_log = is_logged && log.is_none();
-    check_place(shard, state, (is_placed, has_no_log), buffers).map_err(NoRoom::Refused)?;
-    // The sum is a u32, and so is a part of it.
-    let body = u32::try_from(message.payload.len()).unwrap_or(size);
-    state.engine.find_room(route, (size, body), buffers.may_hold)?;
-    let seq = state.engine.admit(size).map_err(NoRoom::Refused)?;
-    let write_body = |out: &mut Vec<u8>| {
-        envelope::put_envelope(out, envelope, !message.is_durable);
-        out.extend_from_slice(message.payload);
-    };
-    let mut level = ConfirmLevel::Memory;
-    let mut log = log;
-    if is_logged && let Some(log) = &mut log {
-        shard.put_message(log, seq, (route, &conditions, None), write_body);
-        if message.is_durable {
-            level = message.level;
-        }
-        state.engine.note_in_flight(size, &route.durable);
-    }
-    if is_placed {
-        // Room for all at once: where a batch grows by itself it may take twice what it holds.
-        let room = std::mem::take(&mut buffers.kept_bytes_max);
-        let open = transient.get_or_insert_with(OpenBatch::new);
-        let meta = shard.meta(Form::PLAIN, seq);
-        open.push_with(meta, |out| out.reserve_exact(room), write_body);
-        // Nothing is handed over before the batch is kept.
-        buffers.copies += u64::from(state.engine.place(seq, size, conditions, &route.transient));
-    }
-    if let Some(key) = key {
-        let key = (UsedKey { seq, ..key }, stamp);
-        dedup::note(shard, state, key, log.filter(|_| is_logged));
-    }
-    Ok(published(shard, route, seq, level))
-}
-
-/// Refused if a message that is kept in memory, or one that belongs into the log, has no place now.
-fn check_place(
-    shard: &Shard,
-    state: &State,
-    (is_placed, has_no_log): (bool, bool),
-    buffers: &PublishBuffers,
-) -> Result<(), Refusal> {
-    if is_placed && state.transient.is_full() {
-        Err(Refusal::MemoryFull)
-    } else if is_placed && buffers.is_used_up {
+/// Fails if a message exceeds its namespace's memory, or needs the log while the disk is full.
+fn check_place(shard: &Shard, is_over_quota: bool, has_no_log: bool) -> Result<(), Refusal> {
+    if is_over_quota {
         Err(Refusal::NamespaceQuota)
     } else if has_no_log {
         Stats::add(&shard.stats.disk_full, 1);

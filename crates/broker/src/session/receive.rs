@@ -16,6 +16,10 @@ use courant_engine::{
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How often, and for how long, a call checks whether a part of the queue has been read.
+const LOAD_PAUSE: Duration = Duration::from_millis(2);
+const LOAD_WAIT: Duration = Duration::from_secs(10);
+
 impl Session {
     /// Receives up to `max` messages from a queue, waiting at most `wait` for the first one.
     ///
@@ -54,12 +58,17 @@ impl Session {
             subscription: Some(subscription),
             received: Vec::new(),
         };
-        tokio::select! {
-            biased;
-            () = ready.notified() => {}
-            () = self.outbox.closed() => {}
-            () = tokio::time::sleep(wait) => {}
-        }
+        let waited = async {
+            tokio::time::sleep(wait).await;
+            // A queue whose next messages are being read from disk is not empty.
+            let loaded = async {
+                while self.shard.lock().engine.is_loading(queue) {
+                    tokio::time::sleep(LOAD_PAUSE).await;
+                }
+            };
+            let _ = tokio::time::timeout(LOAD_WAIT, loaded).await;
+        };
+        tokio::select! { biased; () = ready.notified() => {} () = self.outbox.closed() => {} () = waited => {} }
         call.unsubscribe();
         match self.outbox.refusal() {
             Some(refusal) if call.received.is_empty() => Err(refusal),

@@ -10,6 +10,8 @@ use crate::limits::{ROUTES_MIN, ROUTES_SHARED_MAX};
 use crate::message::destination::Destination;
 use crate::message::envelope;
 use crate::session::publish::DestinationId;
+use courant_engine::Denial;
+use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::exchange::generations::Slots;
 use courant_engine::{Engine, Properties, Publish, Refusal, Route, SessionId};
 use foldhash::fast::RandomState;
@@ -30,6 +32,8 @@ pub(crate) struct CachedRoute {
     /// What stood there when it was found.
     pub(crate) version: u64,
     pub(crate) route: Result<Route, Refusal>,
+    /// The missing permission, if the route is denied.
+    pub(crate) denial: Option<Box<Denial>>,
     pub(crate) live: LiveTargets,
     pub(crate) live_version: u64,
 }
@@ -92,6 +96,7 @@ impl CachedRoute {
             slots: Slots::default(),
             version: u64::MAX,
             route: Err(Refusal::NoSuchQueue),
+            denial: None,
             live: Arc::default(),
             live_version: u64::MAX,
         }
@@ -106,6 +111,17 @@ impl CachedRoute {
         let (_, exchange, key) = self.named();
         let name = if self.kind == Kind::Queue { key } else { exchange };
         std::str::from_utf8(name).unwrap_or_default()
+    }
+
+    /// Returns true for an exchange. A topic without subscribers is not a routing failure.
+    pub(crate) fn is_exchange(&self) -> bool {
+        self.kind == Kind::Exchange && self.text.exchange() != ALL_TOPICS.as_bytes()
+    }
+
+    /// Returns the name of the queue, exchange or topic, also for a topic on `amq.topic`.
+    pub(crate) fn object(&self) -> &str {
+        let is_topic = self.kind == Kind::Exchange && !self.is_exchange();
+        std::str::from_utf8(self.text.key()).ok().filter(|_| is_topic).unwrap_or(self.name())
     }
 
     /// The destination as the engine takes it.
@@ -129,14 +145,15 @@ impl CachedRoute {
         let to = self.publish();
         let slots = engine.slots(session, to);
         let route = engine.resolve(session, to);
-        if !self.others.is_empty() {
-            // What the other keys hang on is not noted: it is found each time.
-            self.route = self.join(route, engine, session);
-            return;
+        self.route = self.join(route, engine, session);
+        if self.route == Err(Refusal::NotAllowed) {
+            self.denial = engine.last_denial(session).take().map(Box::new);
         }
-        self.route = route;
-        self.slots = slots;
-        self.version = engine.generations().at(slots);
+        // The versions of the other keys are not tracked, so such a route is resolved each time.
+        if self.others.is_empty() {
+            self.slots = slots;
+            self.version = engine.generations().at(slots);
+        }
         self.live_version = u64::MAX;
     }
 

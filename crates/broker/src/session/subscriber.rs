@@ -123,6 +123,9 @@ impl Session {
         policies: &QueuePolicies,
     ) -> Result<String, Refusal> {
         let queue = subscriber_queue(pattern, name);
+        if courant_engine::internal::is_internal(&queue) {
+            return Err(Refusal::ReservedName);
+        }
         let shard = Arc::clone(&self.shard);
         let is_there = shard.lock().engine.is_group(self.id, &queue, pattern);
         // Before its queue is bound, nobody can tell it from another of that name.

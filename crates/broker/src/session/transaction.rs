@@ -183,9 +183,7 @@ impl Session {
             envelope::encode(&mut envelope, names, known.text.publisher(), message.properties);
             let size = size_of_message(envelope.len(), message.payload.len()).map_err(undone)?;
             conditions_of(now_ms, message.properties).map_err(undone)?;
-            if !route.transient.is_empty() && state.transient.is_full() {
-                return Err(undone(Refusal::MemoryFull));
-            }
+            state.check_shares(route).map_err(undone)?;
             let body = u32::try_from(message.payload.len()).unwrap_or(size);
             let room = state.engine.find_room(route, (size, body), false);
             room.map_err(|why| match why {

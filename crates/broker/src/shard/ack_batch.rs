@@ -5,7 +5,9 @@ use crate::shard::Shard;
 use crate::shard::state::State;
 use courant_engine::record::Acked;
 use courant_engine::{Cause, QueueId, Record, Refusal};
+use courant_storage::limits::SECTOR_BYTES;
 use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};
+use std::time::Duration;
 
 /// Most messages of one record: it is applied in one go.
 const TOGETHER_MAX: usize = 64;
@@ -20,16 +22,42 @@ const FULL_DISK_PAUSE_MS: u64 = 250;
 pub(crate) struct Pace {
     pub(crate) is_disk_full: bool,
     next_ms: u64,
+    /// When the next synced ack may be written while the disk is full, in microseconds.
+    next_synced_us: u64,
+    /// Whether so little space is left that acks have to wait for a snapshot, a purge or a delete.
+    pub(crate) is_exhausted: bool,
 }
+
+/// The space on a full disk that acks leave to snapshots, purges and deletes.
+pub(crate) const KEPT_BYTES: u64 = 32 << 10;
 
 impl Pace {
     /// Returns true if they are to be written now, and then begins the next pause.
     pub(crate) fn is_due(&mut self, now_ms: u64) -> bool {
-        let is_due = !self.is_disk_full || now_ms >= self.next_ms;
+        let is_due = !self.is_disk_full || now_ms >= self.next_ms && !self.is_exhausted;
         if is_due {
             self.next_ms = now_ms.saturating_add(FULL_DISK_PAUSE_MS);
         }
         is_due
+    }
+
+    /// Returns how long a synced ack has to wait on a full disk, or `None` if it may be written now.
+    ///
+    /// Each write takes at least one sector. The pause limits the writes of one second to an eighth of
+    /// the space that is left, so that compaction can reclaim it in time. All acks that arrive
+    /// during a pause share the next write.
+    pub(crate) fn wait_for_sync(&mut self, now_ms: u64, left_bytes: u64) -> Option<Duration> {
+        let now_us = now_ms.saturating_mul(1000);
+        if left_bytes < KEPT_BYTES {
+            return Some(Duration::from_millis(FULL_DISK_PAUSE_MS));
+        }
+        if self.next_synced_us > now_us + 1000 {
+            return Some(Duration::from_micros(self.next_synced_us - now_us));
+        }
+        let pause_us =
+            (8 * SECTOR_BYTES as u64 * 1_000_000 / left_bytes).min(FULL_DISK_PAUSE_MS * 1000);
+        self.next_synced_us = self.next_synced_us.max(now_us) + pause_us;
+        None
     }
 }
 

@@ -6,6 +6,7 @@ use crate::shard::state::State;
 use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
 use courant_engine::{AHEAD, QueueId, Record};
+use courant_engine::{Name, NamespaceId};
 use courant_storage::kind::CALLERS_FIRST;
 use courant_storage::{Batch, Frame};
 use std::sync::Arc;
@@ -69,7 +70,7 @@ impl Shard {
         match &codec::decode(kind, seq, frame.head, &mut state.scratch) {
             Ok(record) => {
                 state.engine.apply(record, &mut state.effects);
-                self.follow(record, touched);
+                self.follow(&mut state.changed_schedules, record, touched);
                 state.freeing += u64::from(frees_space(record));
                 Ok(())
             }
@@ -77,13 +78,26 @@ impl Shard {
         }
     }
 
-    /// What a record means outside the engine.
-    fn follow(&self, record: &Record<'_>, touched: &mut Touched) {
-        if let Record::ExchangeDeleted { id } = *record {
-            for target in self.router.remove_exchange(id) {
-                target.outbox.cancel(target.tag, courant_engine::Cause::QueueDeleted);
-                touch(touched, &target.outbox);
+    /// Applies the effects that a record has outside the engine.
+    #[inline]
+    fn follow(
+        &self,
+        schedules: &mut Vec<(NamespaceId, Name)>,
+        record: &Record<'_>,
+        touched: &mut Touched,
+    ) {
+        match *record {
+            Record::ExchangeDeleted { id } => {
+                for target in self.router.remove_exchange(id) {
+                    target.outbox.cancel(target.tag, courant_engine::Cause::QueueDeleted);
+                    touch(touched, &target.outbox);
+                }
             }
+            Record::ScheduleSet { namespace, name, .. }
+            | Record::ScheduleEnded { namespace, name } => {
+                schedules.extend(Name::new(name.as_bytes()).map(|name| (namespace, name)));
+            }
+            _ => {}
         }
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod apply;
 pub(crate) mod damage;
 pub(crate) mod local_log;
 mod lock;
+pub(crate) mod migration;
 pub(crate) mod reader;
 pub(crate) mod rebuild;
 pub(crate) mod receiver;
@@ -31,6 +32,7 @@ use crate::message::confirm::ConfirmLevel;
 use crate::options::quota::Limits;
 use crate::shard::state::State;
 use crate::stats::Stats;
+use crate::stats::losses::Losses;
 use crate::threads::Wakeup;
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::{Engine, Record, Refusal, SessionId};
@@ -55,7 +57,8 @@ pub(crate) struct Shard {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Clock,
     pub(crate) router: Router,
-    pub(crate) stats: Stats,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) losses: Arc<Losses>,
     pub(crate) alarms: Arc<Alarms>,
     pub(crate) memory_bounds: MemoryBounds,
     /// How long publishers wait for a live subscriber that lags.
@@ -103,13 +106,15 @@ impl Shard {
         let routes = Counters::default();
         routes.follow(engine.generations());
         let state = State::new(engine, applied_seq);
+        let stats = Arc::default();
         Self {
             number,
             state: Mutex::new(state),
             store,
             clock,
             router: Router::default(),
-            stats: Stats::default(),
+            losses: Arc::new(Losses::new(&stats)),
+            stats,
             alarms: Arc::default(),
             memory_bounds: MemoryBounds::default(),
             live_wait_ms: AtomicU64::new(LIVE_WAIT_MS),
@@ -228,6 +233,11 @@ impl Shard {
         let Ok(mut guard) = self.lock_intact() else { return };
         let state = &mut *guard;
         state.applied = up_to;
+        while let Some((_, since, count)) =
+            state.unconfirmed.pop_front_if(|(ticket, ..)| *ticket <= up_to)
+        {
+            state.confirm_latency.observe(since.passed_us(), count);
+        }
         while let Some((ticket, _)) = state.waiting.front()
             && *ticket <= up_to
         {
@@ -259,6 +269,7 @@ impl Shard {
             return;
         }
         let now_ms = self.clock.now_ms();
+        state.timeline.advance(state.engine.next_seq(), now_ms);
         state.engine.delete_marked(&mut state.effects);
         if let Some(tracer) = &mut state.tracer {
             tracer.follow(&mut state.engine, state.applied, &self.stats);

@@ -1,5 +1,6 @@
 //! The data behind the shard's lock: the engine, the outboxes, and the bodies held in memory.
 
+use crate::clock::Stopwatch;
 use crate::delivery::body::{Placed, Source, find};
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
@@ -12,9 +13,15 @@ use crate::shard::tracer::Tracer;
 use crate::shard::transient::Transient;
 use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
+use crate::stats::histogram::Histogram;
+use crate::stats::timeline::Timeline;
+use courant_engine::Dropped;
+use courant_engine::internal::holds_records;
+use courant_engine::internal::is_internal;
 use courant_engine::{
     Delivery, Effects, Engine, Name, NamespaceId, Refusal, SessionId, SubscriptionId,
 };
+use courant_engine::{QueueId, Route};
 use courant_storage::{Batch, Seq, Ticket};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -49,6 +56,13 @@ pub(crate) struct State {
     pub(crate) scratch: Scratch,
     /// Schedules whose message has to wait, and why.
     pub(crate) late_schedules: BTreeMap<(NamespaceId, Name), Refusal>,
+    /// Schedules that were set or deleted since their job last looked.
+    pub(crate) changed_schedules: Vec<(NamespaceId, Name)>,
+    pub(crate) timeline: Timeline,
+    pub(crate) time_in_queue: Histogram,
+    pub(crate) confirm_latency: Histogram,
+    /// Appends that are not committed yet, each with its start and its number of messages.
+    pub(crate) unconfirmed: VecDeque<(Ticket, Stopwatch, u64)>,
     /// Acked messages that are about to share a record.
     pub(crate) acked: AckedBatch,
     pub(crate) tracer: Option<Tracer>,
@@ -78,6 +92,11 @@ impl State {
             placed: Vec::new(),
             scratch: Scratch::default(),
             late_schedules: BTreeMap::new(),
+            changed_schedules: Vec::new(),
+            timeline: Timeline::default(),
+            time_in_queue: Histogram::default(),
+            confirm_latency: Histogram::default(),
+            unconfirmed: VecDeque::new(),
             acked: AckedBatch::default(),
             tracer: None,
             #[cfg(feature = "testing")]
@@ -170,6 +189,10 @@ impl State {
             let tag = tags.get(run.subscription.0.index as usize).copied().unwrap_or_default();
             let mut left = &effects.deliveries[run.start as usize..run.end as usize];
             Stats::add(&shard.stats.delivered, left.len() as u64);
+            if let Some(middle) = left.get(left.len() / 2) {
+                self.time_in_queue
+                    .observe(self.timeline.age_ms(middle.seq) * 1000, left.len() as u64);
+            }
             while let Some(first) = left.first() {
                 let batch = if first.durable {
                     cached(shard, recent, first.seq)
@@ -236,6 +259,9 @@ impl State {
     /// Does what the engine asked for beside deliveries, and forgets all of it.
     #[inline]
     fn finish_effects(&mut self, shard: &Shard) {
+        if !self.effects.dropped.is_empty() {
+            self.report_drops(shard);
+        }
         let Self { effects, transient, .. } = self;
         for seq in effects.freed.drain(..) {
             transient.free(seq);
@@ -250,6 +276,23 @@ impl State {
             Stats::add(&shard.stats.noops, effects.noops);
         }
         effects.clear();
+    }
+
+    #[cold]
+    fn report_drops(&self, shard: &Shard) {
+        for Dropped { namespace, queue, cause, count } in &self.effects.dropped {
+            // An expired retained message or a deleted session record is not a lost delivery.
+            if !holds_records(queue.as_str())
+                && let Some(namespace) = self.engine.namespace_name(*namespace)
+            {
+                shard.losses.dropped_by_queue(
+                    cause.as_str(),
+                    namespace.as_str(),
+                    queue.as_str(),
+                    *count,
+                );
+            }
+        }
     }
 }
 
@@ -268,4 +311,42 @@ fn cached(shard: &Shard, recent: &mut Option<Arc<Batch>>, seq: u64) -> Option<Ar
     let (batch, _) = shard.store.cached(shard.lane(), Seq(seq))?;
     *recent = Some(Arc::clone(&batch));
     Some(batch)
+}
+
+impl State {
+    /// Returns whether a transient queue has reached its share of memory, and if so, whether it
+    /// belongs to an MQTT client.
+    fn over_share(&self, id: QueueId) -> Option<bool> {
+        let is_mqtt_client = is_internal(self.engine.policies_of(id)?.0.as_str());
+        self.transient
+            .is_over_share(&self.engine.counts(id)?, is_mqtt_client)
+            .then_some(is_mqtt_client)
+    }
+
+    /// Fails if a transient queue on the route has reached its share of memory. MQTT clients do not
+    /// count, because a subscriber must not be able to block a topic.
+    #[cold]
+    pub(crate) fn check_shares(&mut self, route: &Route) -> Result<(), Refusal> {
+        let full = route.transient.iter().find(|id| self.over_share(**id) == Some(false));
+        self.transient.full.extend(full);
+        if full.is_some() { Err(Refusal::MemoryFull) } else { Ok(()) }
+    }
+
+    /// Returns the transient queues of a route without the MQTT clients that have reached their
+    /// share of memory, and reports one dropped message for each of those.
+    #[cold]
+    pub(crate) fn skip_full_clients(&self, shard: &Shard, route: &Route) -> Vec<QueueId> {
+        let mut targets = route.transient.to_vec();
+        for id in targets.extract_if(.., |id| self.over_share(*id) == Some(true)) {
+            if let Some((namespace, queue)) = self.engine.queue_name(id) {
+                shard.losses.dropped_by_queue(
+                    "slow-subscriber",
+                    namespace.as_str(),
+                    queue.as_str(),
+                    1,
+                );
+            }
+        }
+        targets
+    }
 }

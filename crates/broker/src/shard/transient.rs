@@ -2,7 +2,9 @@
 //! messages.
 
 use crate::memory::account::Account;
+use courant_engine::{QueueCounts, QueueId};
 use courant_storage::{Batch, LaneId};
+use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -11,6 +13,12 @@ const UNNEEDED_MAX: usize = 256;
 
 /// What one queue needs to remember one message.
 const COPY_BYTES: usize = 16;
+
+/// An estimate of the memory that a message takes in addition to its own bytes.
+const MESSAGE_OVERHEAD_BYTES: u64 = 64;
+
+/// A queue below this size accepts messages even when the others have used up all memory.
+const QUEUE_BYTES_MIN: usize = 256 << 10;
 
 fn cost(copies: u64) -> usize {
     usize::try_from(copies).unwrap_or(usize::MAX).saturating_mul(COPY_BYTES)
@@ -38,6 +46,8 @@ pub(crate) struct Transient {
     /// Of the batches, and what the queues need to remember them.
     bytes: usize,
     pub(crate) bytes_max: usize,
+    /// The queues whose publishers have been rejected or blocked, until they have capacity again.
+    pub(crate) full: BTreeSet<QueueId>,
 }
 
 impl Transient {
@@ -103,9 +113,22 @@ impl Transient {
         }
     }
 
-    /// Returns true if no more may be kept.
-    pub(crate) fn is_full(&self) -> bool {
-        self.bytes > self.bytes_max
+    /// Returns true if some queue might have reached its share.
+    #[inline]
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.bytes > self.bytes_max / 4
+    }
+
+    /// Returns true if a queue has reached its share of the memory.
+    ///
+    /// The share depends on the memory that is still free, so large queues always leave room for
+    /// small ones. Alone, a queue gets two thirds of the memory, and an MQTT client's queue one third.
+    pub(crate) fn is_over_share(&self, counts: &QueueCounts, is_mqtt_client: bool) -> bool {
+        let free = self.bytes_max.saturating_sub(self.bytes);
+        let share = if is_mqtt_client { free / 2 } else { free.saturating_mul(2) };
+        let share = share.max(QUEUE_BYTES_MIN.min(self.bytes_max / 64));
+        let messages = counts.ready + counts.delayed + counts.leased;
+        self.is_scarce() && counts.bytes + messages * MESSAGE_OVERHEAD_BYTES > share as u64
     }
 }
 

@@ -322,7 +322,7 @@ mod courant_names {
         dead_letters_lost purged queue_deleted disk_full alarm_refused memory_alarm_since
         disk_alarm_since cpu_us memory_bytes disk_free_bytes silent_closed slow_closed memory_closed
         snapshots segments_removed segments_rewritten pages_loaded chunk_bytes damaged noops
-        spans_dropped
+        spans_dropped ..
     );
     members!(StatsSnapshot: explained iter);
     fields!(Stuck: queue finding);

@@ -7,7 +7,8 @@
 #![allow(deprecated, unused_imports, reason = "naming the items is the test")]
 
 /// Requires that a struct has these fields. Without `..` it must have no others, because users
-/// build it with a literal. (`courant::Options` has one more field with the `testing` feature.)
+/// build it with a literal. `courant::Options` has one more field with the `testing` feature, and
+/// only the broker builds a `StatsSnapshot`.
 macro_rules! fields {
     ($name:ident: $($field:ident)+ ..) => {
         const _: fn($name) = |$name { $($field: _,)+ .. }| ();

@@ -11,8 +11,11 @@ use crate::exchange::{
     ALL_TOPICS, BindTo, ExchangeKind, ExchangeOptions, ExchangeSpec, Key, Target, bindable,
 };
 use crate::id::SessionId;
+use crate::limits::VISIBILITY_MS_MAX;
 use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX};
+use crate::name::QueueId;
 use crate::name::{ExchangeId, Name, NamespaceId};
+use crate::queue::{Overflow, QueuePolicies};
 use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::state::topology::{Admission, Topology};
@@ -130,7 +133,8 @@ impl Engine {
     pub fn is_group(&self, session: SessionId, queue: &str, key: &str) -> bool {
         let namespace = self.volatile.sessions.get(session.0).map(|who| who.namespace);
         let found = namespace.and_then(|namespace| self.find_queue(namespace, queue));
-        let Some(target) = found.map(Target::Queue) else { return false };
+        let is_open = |id: &QueueId| self.queue_policies(*id).is_some_and(is_shared_subscription);
+        let Some(target) = found.filter(is_open).map(Target::Queue) else { return false };
         let is_of_group = |(exchange, of): (ExchangeId, &Key)| {
             let name = self.exchange_name(exchange).map(Name::as_str);
             name == Some(ALL_TOPICS) && **of == *key.as_bytes() || name == Some(key)
@@ -308,5 +312,17 @@ impl Engine {
     pub(crate) fn find_exchange(&self, namespace: NamespaceId, name: &str) -> Option<ExchangeId> {
         let id = *self.durable.namespaces.get(&namespace)?.exchanges.get(name)?;
         (!self.volatile.pending.gone_exchanges.contains(&id)).then_some(id)
+    }
+}
+
+/// Returns true for the settings that an MQTT shared subscription gives its queue. A subscriber that
+/// was declared in any other way needs the permission for its own name, on every protocol.
+fn is_shared_subscription(policies: &QueuePolicies) -> bool {
+    if policies.durable {
+        policies.visibility_ms == VISIBILITY_MS_MAX
+            && policies.max_priority == 0
+            && policies.overflow == Overflow::DropOldest
+    } else {
+        policies.auto_delete
     }
 }

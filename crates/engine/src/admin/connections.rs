@@ -8,6 +8,7 @@ use crate::access::Operation;
 use crate::engine::Engine;
 use crate::exchange::{BindTo, Key, Target};
 use crate::id::{SessionId, SubscriptionId};
+use crate::internal;
 use crate::limits::LOOKED_AT_MAX;
 use crate::name::{ExchangeId, Name};
 use crate::refusal::Refusal;
@@ -84,27 +85,53 @@ impl Engine {
             let Some(there) = there.filter(|there| there.namespace == who.namespace) else {
                 continue;
             };
-            if sees_all || key == session.0 {
-                looked_at += there.subscriptions.len();
+            if there.is_connection() && (sees_all || key == session.0) {
+                looked_at += there.subscriptions.len() + there.channels.len();
                 found.push(self.listed_session(SessionId(key), there));
             }
         }
         Ok((found, None))
     }
 
-    fn listed_session(&self, id: SessionId, there: &Session) -> ListedSession {
-        let user = there.principal.name.clone();
-        let is_stalled = there.is_stalled;
+    /// Describes a connection, with the sums of all its channels.
+    fn listed_session(&self, id: SessionId, first: &Session) -> ListedSession {
+        let user = first.principal.name.clone();
         let mut listed =
-            ListedSession { id, user, subscriptions: 0, open: 0, open_bytes: 0, is_stalled };
-        for id in &there.subscriptions {
-            if let Some(held) = self.volatile.subscriptions.get(id.0) {
-                listed.open += u64::from(held.credit.messages);
-                listed.open_bytes += held.credit.bytes;
-                listed.subscriptions += u32::from(!held.is_ended && there.claims != Some(*id));
+            ListedSession { id, user, subscriptions: 0, open: 0, open_bytes: 0, is_stalled: false };
+        let channels = first.channels.iter().filter_map(|key| self.volatile.sessions.get(*key));
+        for there in channels.chain([first]) {
+            listed.is_stalled |= there.is_stalled;
+            for id in &there.subscriptions {
+                if let Some(held) = self.volatile.subscriptions.get(id.0) {
+                    listed.open += u64::from(held.credit.messages);
+                    listed.open_bytes += held.credit.bytes;
+                    let is_hidden = self
+                        .queues
+                        .get(held.queue)
+                        .is_some_and(|it| internal::holds_records(it.name.as_str()));
+                    listed.subscriptions +=
+                        u32::from(!held.is_ended && !is_hidden && there.claims != Some(*id));
+                }
             }
         }
         listed
+    }
+
+    /// Returns the sessions that were started beside a session.
+    pub fn channels_of(&self, session: SessionId) -> impl Iterator<Item = SessionId> {
+        let first = self.volatile.sessions.get(session.0);
+        first.into_iter().flat_map(|first| first.channels.iter().copied().map(SessionId))
+    }
+
+    /// Returns the first session of the connection that a session belongs to.
+    pub fn connection_of(&self, session: SessionId) -> SessionId {
+        self.volatile.sessions.get(session.0).and_then(|it| it.beside).map_or(session, SessionId)
+    }
+
+    /// Returns the first session of every client connection.
+    pub fn all_connections(&self) -> impl Iterator<Item = SessionId> {
+        let all = self.volatile.sessions.iter().filter(|(_, there)| there.is_connection());
+        all.map(|(key, _)| SessionId(key))
     }
 
     /// Subscriptions to queues behind a slot, at most `count`, of the session's namespace: its own,
@@ -149,7 +176,7 @@ impl Engine {
         }
         let queue = self.queues.get(there.queue)?;
         let is_meant = match of {
-            None => true,
+            None => !internal::holds_records(queue.name.as_str()),
             Some(Target::Queue(id)) => id == queue.id,
             Some(Target::Exchange(id)) => queue.source == Some(id),
         };
@@ -162,8 +189,7 @@ impl Engine {
             None => None,
         };
         let named = source.as_ref().map_or(&queue.name, |(exchange, _)| exchange);
-        let is_seen =
-            there.session == asking.0 || who.allow(Operation::Inspect, named.as_str()).is_ok();
+        let is_seen = there.session == asking.0 || who.may(Operation::Inspect, named.as_str());
         let oldest = self.volatile.leases.first(there.open);
         (is_meant && is_seen).then(|| ListedSubscription {
             id,
@@ -190,7 +216,7 @@ impl Engine {
         let who = self.volatile.sessions.get(session.0)?;
         let there = self.durable.exchanges.get(&exchange)?;
         let is_seen = there.namespace == who.namespace
-            && (owner == session || who.allow(Operation::Inspect, there.name.as_str()).is_ok());
+            && (owner == session || who.may(Operation::Inspect, there.name.as_str()));
         is_seen.then_some(&there.name)
     }
 

@@ -8,6 +8,7 @@ use crate::access::Operation;
 use crate::engine::Engine;
 use crate::exchange::{BindTo, Exchange, ExchangeKind, ExchangeSpec, Key, Target};
 use crate::id::SessionId;
+use crate::internal;
 use crate::limits::LOOKED_AT_MAX;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::{Queue, QueueCounts, QueueOptions, QueuePolicies};
@@ -81,8 +82,32 @@ pub struct Part<T> {
 }
 
 impl Engine {
-    /// Queues behind a name, at most `count`.
+    /// Lists at most `count` queues after a name, without the internal ones.
     pub fn list_queues(
+        &self,
+        session: SessionId,
+        after: Option<&str>,
+        count: usize,
+    ) -> Result<Part<ListedQueue>, Refusal> {
+        // One page looks at a limited number of names, so the internal ones are skipped as a block.
+        let part = self.list_all_queues(session, after, count)?;
+        let mut items: Vec<_> = part
+            .items
+            .into_iter()
+            .filter(|(name, _)| !internal::is_internal(name.as_str()))
+            .collect();
+        if !part.more.as_ref().is_some_and(|last| internal::is_internal(last.as_str())) {
+            return Ok(Part { items, more: part.more });
+        }
+        let after = format!("{}{}", internal::PREFIX, char::MAX);
+        let rest =
+            self.list_all_queues(session, Some(&after), count.saturating_sub(items.len()))?;
+        items.extend(rest.items);
+        Ok(Part { items, more: rest.more })
+    }
+
+    /// Like [`Self::list_queues`], with the internal queues.
+    pub fn list_all_queues(
         &self,
         session: SessionId,
         after: Option<&str>,
@@ -195,7 +220,7 @@ impl Engine {
             }
             left -= 1;
             let there = self.durable.exchanges.get(id);
-            let there = there.filter(|_| who.allow(Operation::Inspect, name.as_str()).is_ok());
+            let there = there.filter(|_| who.may(Operation::Inspect, name.as_str()));
             if let Some(there) = there {
                 let behind = after.filter(|after| after.exchange == *name);
                 let behind = behind.and_then(|after| after.at.as_ref());
@@ -208,7 +233,9 @@ impl Engine {
                     left -= 1;
                     let at = Some((key.clone(), target));
                     last = Some(BindingPlace { exchange: name.clone(), at });
-                    if of.is_none_or(|of| of == target || of == Target::Exchange(*id)) {
+                    let is_wanted = of.is_none_or(|of| of == Target::Exchange(*id))
+                        && self.is_listed(session, target);
+                    if is_wanted || of == Some(target) {
                         found.extend(self.listed_binding(there, key, target));
                     }
                 }
@@ -216,6 +243,20 @@ impl Engine {
             last = Some(BindingPlace { exchange: name.clone(), at: None });
         }
         Ok((found, None))
+    }
+
+    /// Returns true if a list of bindings may name their destination.
+    fn is_listed(&self, session: SessionId, target: Target) -> bool {
+        let Some(who) = self.volatile.sessions.get(session.0) else { return false };
+        match target {
+            Target::Queue(id) => self.queues.get(id).is_some_and(|queue| {
+                !internal::is_internal(queue.name.as_str())
+                    && who.allow_queue(session.0, Operation::Inspect, queue).is_ok()
+            }),
+            Target::Exchange(id) => self
+                .exchange_name(id)
+                .is_some_and(|name| who.may(Operation::Inspect, name.as_str())),
+        }
     }
 
     pub(crate) fn listed_binding(
@@ -272,7 +313,7 @@ impl Engine {
             }
             last = Some(name.clone());
             let Some(exchange) = self.durable.exchanges.get(id) else { continue };
-            if who.allow(Operation::Inspect, name.as_str()).is_ok() {
+            if who.may(Operation::Inspect, name.as_str()) {
                 part.items.push((name.clone(), self.listed_exchange(exchange)));
             }
         }

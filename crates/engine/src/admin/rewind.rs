@@ -77,6 +77,7 @@ impl Engine {
         let (namespace, policies) = (there.namespace, there.policies.clone());
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         who.allow(Operation::Configure, fork)?;
+        who.allow_dead_letters(&policies)?;
         // Also one that is about to go: to declare it would keep it.
         let space = self.durable.namespaces.get(&namespace);
         let is_taken = space.is_some_and(|space| space.queues.contains_key(fork));

@@ -36,9 +36,9 @@ impl Engine {
             Publish::Queue(name) | Publish::Topic(name) => (name, &b""[..]),
             Publish::Exchange(name, key) => (name, key),
         };
-        who.allow_one(&[Operation::Inspect, Operation::Publish], name)?;
+        who.allow_one([Operation::Inspect, Operation::Publish], name)?;
         let route = self.resolve_in(who.namespace, to, Some(headers))?;
-        let sees = |name: &Name| who.allow(Operation::Inspect, name.as_str()).is_ok();
+        let sees = |name: &Name| who.may(Operation::Inspect, name.as_str());
         let mut steps = Vec::new();
         for (at, id) in route.through.iter().enumerate() {
             let key = if at < route.with_key { key } else { name.as_bytes() };

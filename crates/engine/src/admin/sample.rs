@@ -15,6 +15,9 @@ use std::sync::Arc;
 /// Messages that are looked at to find the one that waits.
 const WAITING_MAX: usize = 64;
 
+/// A queue that was polled this recently counts as having a consumer.
+const POLLED_WITHIN_MS: u64 = 60_000;
+
 /// A queue as a round sees it.
 #[derive(Debug, Clone)]
 pub struct SampledQueue {
@@ -33,6 +36,8 @@ pub struct SampledQueue {
     pub oldest: Option<u64>,
     /// Whether publishers find no room in it.
     pub is_full: bool,
+    /// Whether a consumer has polled it within the last minute.
+    pub is_polled: bool,
 }
 
 /// How far a round has come.
@@ -91,6 +96,12 @@ impl Engine {
         route.map(|route| route.queues().collect()).unwrap_or_default()
     }
 
+    /// Returns true if a consumer has polled the queue within the last minute.
+    pub fn is_polled(&self, session: SessionId, name: &str) -> bool {
+        let queue = self.queue_seen(session, name).ok().and_then(|id| self.queues.get(id));
+        queue.is_some_and(|queue| queue.is_polled(self.volatile.now_ms))
+    }
+
     /// The number that the next message gets.
     pub fn next_seq(&self) -> u64 {
         self.volatile.next_seq
@@ -119,7 +130,21 @@ impl Queue {
         let oldest = if counts.ready == 0 { None } else { self.longest_waiting(now_ms) };
         let (id, namespace, name) = (self.id, self.namespace, self.name.clone());
         let is_full = self.is_full(0) && self.policies.overflow != Overflow::DropOldest;
-        SampledQueue { id, namespace, name, counts, totals: self.totals, oldest, is_full }
+        let is_polled = self.is_polled(now_ms);
+        SampledQueue {
+            id,
+            namespace,
+            name,
+            counts,
+            totals: self.totals,
+            oldest,
+            is_full,
+            is_polled,
+        }
+    }
+
+    fn is_polled(&self, now_ms: u64) -> bool {
+        self.polled_ms > 0 && now_ms.saturating_sub(self.polled_ms) <= POLLED_WITHIN_MS
     }
 
     /// The first message that is free and not about to wait for its time.

@@ -1,5 +1,7 @@
 //! Creates, deletes and lists schedules.
 
+use std::ops::Bound;
+
 use crate::access::Operation;
 use crate::engine::Engine;
 use crate::id::SessionId;
@@ -38,8 +40,8 @@ impl Engine {
         Ok(Record::ScheduleEnded { namespace, name })
     }
 
-    /// The namespace of a session that may change a schedule.
-    fn namespace_for(&self, session: SessionId, name: &str) -> Result<NamespaceId, Refusal> {
+    /// Checks that the session may change a schedule, and returns its namespace.
+    pub fn namespace_for(&self, session: SessionId, name: &str) -> Result<NamespaceId, Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         who.allow(Operation::Configure, name)?;
         Ok(who.namespace)
@@ -56,13 +58,31 @@ impl Engine {
         self.durable.schedules.iter().map(|((namespace, name), of)| (*namespace, name, of))
     }
 
-    /// Those that a session may look at, by name.
-    pub fn list_schedules(&self, session: SessionId) -> Result<Vec<(Name, Schedule)>, Refusal> {
+    /// Lists at most `count` schedules after a name that the session may inspect or configure.
+    pub fn list_schedules(
+        &self,
+        session: SessionId,
+        after: Option<&str>,
+        count: usize,
+    ) -> Result<Vec<(Name, Schedule)>, Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let mine = self.schedules().filter(|(namespace, name, _)| {
-            let may = [Operation::Inspect, Operation::Configure];
-            *namespace == who.namespace && who.allow_one(&may, name.as_str()).is_ok()
-        });
-        Ok(mine.map(|(_, name, schedule)| (name.clone(), schedule.clone())).collect())
+        let name = |text: &str| Name::new(text.as_bytes()).map(|name| (who.namespace, name));
+        // A space is the lowest name.
+        let first = match after.map(name) {
+            Some(Ok(after)) => Bound::Excluded(after),
+            _ => name(" ").map_or(Bound::Unbounded, Bound::Included),
+        };
+        let all = self.durable.schedules.range((first, Bound::Unbounded));
+        let all = all.take_while(|((namespace, _), _)| *namespace == who.namespace);
+        let visible = all.filter(|((_, name), _)| self.sees_schedule(session, name.as_str()));
+        Ok(visible.take(count).map(|((_, name), it)| (name.clone(), it.clone())).collect())
+    }
+
+    /// Returns true if the session may know about a schedule of that name.
+    pub fn sees_schedule(&self, session: SessionId, name: &str) -> bool {
+        let who = self.volatile.sessions.get(session.0);
+        who.is_some_and(|who| {
+            who.may(Operation::Inspect, name) || who.may(Operation::Configure, name)
+        })
     }
 }

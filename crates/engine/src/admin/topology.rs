@@ -9,6 +9,7 @@ use crate::effect::{Cancelled, Effects};
 use crate::engine::Engine;
 use crate::exchange::{Target, bindable};
 use crate::id::{SessionId, SubscriptionId};
+use crate::internal;
 use crate::limits::{BINDINGS_MAX, QUEUES_MAX, STEP_MESSAGES_MAX};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::{Queue, QueuePolicies};
@@ -107,7 +108,10 @@ impl Engine {
             there.note_use(self.volatile.now_ms);
             return same(there.policies == *policies, Admission::Done);
         }
-        if !self.is_given(name) {
+        let who = self.volatile.sessions.get(session.0);
+        let is_granted =
+            internal::is_internal(name) && who.is_some_and(|who| who.was_granted(name));
+        if !self.is_given(name) && !is_granted {
             check_name(name)?;
         }
         let key = (namespace, valid(name)?);
@@ -127,6 +131,21 @@ impl Engine {
             return Ok(Admission::Done);
         }
         self.declare_durable(namespace, key.1, policies)
+    }
+
+    /// Returns the record that creates a shared internal queue, unless it exists or is being created.
+    pub fn declare_internal(&mut self, name: &str) -> Option<Record<'static>> {
+        if self.find_queue(NamespaceId::DEFAULT, name).is_some() {
+            return None;
+        }
+        match self.declare_durable(
+            NamespaceId::DEFAULT,
+            valid(name).ok()?,
+            &QueuePolicies::default(),
+        ) {
+            Ok(Admission::Log(record)) => Some(record),
+            _ => None,
+        }
     }
 
     /// Gives a durable queue that is not there yet its number.
@@ -403,6 +422,7 @@ impl Engine {
             owner.owned.swap_remove(at);
         }
         effects.note_left(Cause::QueueDeleted, queue.present());
+        queue.note_dropped(Cause::QueueDeleted, queue.present(), effects);
         for subscription in &queue.consumers.all {
             self.drop_subscription(*subscription, effects);
         }

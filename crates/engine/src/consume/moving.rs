@@ -10,6 +10,7 @@ use crate::delivery::Cause;
 use crate::effect::Effects;
 use crate::engine::Engine;
 use crate::id::SessionId;
+use crate::internal;
 use crate::limits::{NAME_BYTES_MAX, STEP_MESSAGES_MAX};
 use crate::message::Header;
 use crate::name::{Name, QueueId};
@@ -27,6 +28,8 @@ const DEAD: &str = "/dead";
 
 /// The name of the queue for the dead letters of another one.
 pub fn dead_letter_queue(name: &str) -> String {
+    // With the `$`, this would be the name of another MQTT client's queue.
+    let name = if internal::is_internal(name) { name.trim_start_matches('$') } else { name };
     let end = name.floor_char_boundary(NAME_BYTES_MAX - DEAD.len());
     format!("{}{DEAD}", &name[..end])
 }
@@ -125,6 +128,9 @@ impl Engine {
         barred: &[&str],
     ) -> Result<Route, Refusal> {
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
+        if matches!(to, Publish::Queue(name) if internal::is_internal(name)) {
+            return Err(Refusal::NoSuchQueue);
+        }
         let mut route = self.resolve_in(there.namespace, to, Some(headers))?;
         if !barred.is_empty() {
             route.retain(|id| {

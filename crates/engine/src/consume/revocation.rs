@@ -9,9 +9,11 @@ use crate::access::{Operation, Principal};
 use crate::delivery::{Cause, Lease, Outcome, ReturnCause};
 use crate::effect::{Cancelled, Effects};
 use crate::engine::Engine;
+use crate::exchange::ALL_TOPICS;
 use crate::exchange::Target;
 use crate::id::{SessionId, SubscriptionId};
 use crate::limits::STEP_MESSAGES_MAX;
+use crate::name::Name;
 use crate::name::{ExchangeId, QueueId};
 use std::sync::Arc;
 
@@ -34,8 +36,9 @@ impl Engine {
         let Some(who) = self.volatile.sessions.get_mut(id.0) else { return false };
         let before = std::mem::replace(&mut who.principal, principal);
         let now = Arc::clone(&who.principal);
+        who.principal_before.get_or_insert_with(|| Arc::clone(&before));
         let (claims, subscriptions) = (who.claims, who.subscriptions.clone());
-        if who.beside.is_none() {
+        if who.is_limited() {
             self.volatile.change_user(&before.name, &now.name);
         }
         self.forget_routes();
@@ -50,7 +53,38 @@ impl Engine {
                 return true;
             }
         }
+        self.revoke_bindings(id);
         false
+    }
+
+    /// Ends the bindings of a session's exclusive queues to exchanges that it may no longer consume from.
+    fn revoke_bindings(&mut self, session: SessionId) {
+        let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
+        let before = who.principal_before.take();
+        let Some(who) = self.volatile.sessions.get(session.0) else { return };
+        let could_consume = |name: &str, key: &[u8]| {
+            before.as_ref().is_some_and(|it| {
+                it.may(Operation::Consume, &who.namespace_name, name)
+                    || name == ALL_TOPICS && it.may_hear(&who.namespace_name, key)
+            })
+        };
+        let mut revoked = Vec::new();
+        for target in who.owned.iter().copied().map(Target::Queue) {
+            for (exchange, key) in self.volatile.bindings.leading_to(target) {
+                let Some(name) = self.exchange_name(exchange).map(Name::as_str) else { continue };
+                // The configure permission also allows a binding, unless consume is what was taken away.
+                let is_configured =
+                    who.may(Operation::Configure, name) && !could_consume(name, key);
+                if !who.may_hear(name, key) && !is_configured {
+                    revoked.push((exchange, key.clone(), target));
+                }
+            }
+        }
+        for (exchange, key, target) in revoked {
+            self.volatile.bindings.unbind(exchange, &key, target);
+            self.binding_changed(exchange, &key);
+            self.lost_binding(exchange);
+        }
     }
 
     /// Returns true if a session may consume a queue; what it consumes from an exchange through a

@@ -73,6 +73,9 @@ impl Engine {
         if let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) {
             subscription.is_passing = true;
         }
+        if let Some(there) = self.queues.all.get_mut(&queue) {
+            there.polled_ms = self.volatile.now_ms.max(1);
+        }
         Ok(id)
     }
 
@@ -266,6 +269,7 @@ impl Engine {
         let leases = &mut volatile.leases;
         let claimed = self.queues.edit(queue, |there| {
             there.note_use(now_ms);
+            there.polled_ms = now_ms;
             if there.policies.paused || volatile.is_draining {
                 return Err(Refusal::NothingWaiting);
             }
@@ -288,6 +292,11 @@ impl Engine {
             Ok(Some(delivery(&taken, (queue, lease), suspect_below)))
         });
         claimed.unwrap_or(Err(Refusal::NoSuchQueue))
+    }
+
+    /// Returns true if the next message of a queue is being read from disk.
+    pub fn is_loading(&mut self, queue: QueueId) -> bool {
+        self.queues.all.get_mut(&queue).is_some_and(|it| !it.policies.paused && it.is_waiting())
     }
 
     /// The subscription without turns that holds what a session claimed.

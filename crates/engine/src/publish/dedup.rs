@@ -4,6 +4,7 @@ use crate::engine::Engine;
 use crate::name::QueueId;
 use crate::record::UsedKey;
 use crate::state::dedup::LooseKeys;
+use crate::state::dedup::{held_by, identity};
 use crate::state::route::Route;
 
 impl Engine {
@@ -17,10 +18,17 @@ impl Engine {
         all.filter_map(window).max().unwrap_or(0)
     }
 
+    /// Charges a key to the queue on its route that has the longest window.
+    pub fn charge_key(&self, hash: u128, route: &Route) -> u128 {
+        let window =
+            |id: &QueueId| self.queues.get(*id).map(|queue| queue.policies.dedup_window_ms);
+        route.queues().max_by_key(window).map_or(hash, |queue| held_by(hash, queue))
+    }
+
     /// The first message with a key, if that still counts.
     pub fn first_with(&self, hash: u128, now_ms: u64) -> Option<u64> {
         let LooseKeys { in_flight, transient } = &self.volatile.keys;
-        let in_flight = in_flight.get(&hash).copied();
+        let in_flight = in_flight.get(&identity(hash)).copied();
         let known = in_flight.or_else(|| self.durable.used_keys.find(hash, now_ms));
         known.or_else(|| transient.find(hash, now_ms))
     }
@@ -28,7 +36,7 @@ impl Engine {
     /// Notes that a message is the first with its key. `is_logged`: a record says so, too.
     pub fn note_key(&mut self, key: UsedKey, now_ms: u64, is_logged: bool) {
         if is_logged {
-            self.volatile.keys.in_flight.insert(key.hash, key.seq);
+            self.volatile.keys.in_flight.insert(identity(key.hash), key.seq);
         } else {
             self.volatile.keys.transient.add(key, now_ms);
         }

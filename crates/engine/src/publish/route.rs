@@ -13,6 +13,7 @@
 //! comes to a headers exchange, it has to be found for each message again.
 
 use crate::access::Operation;
+use crate::access::Scope;
 use crate::engine::Engine;
 use crate::exchange::generations::{Generations, Slots, slot_of_binding};
 use crate::exchange::{ALL_TOPICS, Exchange, ExchangeKind, Target, has_wildcard};
@@ -64,15 +65,22 @@ impl Engine {
         headers: Option<&[Header<'_>]>,
     ) -> Result<Route, Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let (Publish::Queue(name) | Publish::Topic(name) | Publish::Exchange(name, _)) = to;
-        match to {
-            // Who may publish to a topic may do so there.
-            Publish::Exchange(ALL_TOPICS, key) => {
-                let topic = std::str::from_utf8(key).unwrap_or(ALL_TOPICS);
-                let allowed = who.allow(Operation::Publish, topic);
-                allowed.or_else(|_| who.allow(Operation::Publish, name))?;
+        let topic = match to {
+            Publish::Queue(name) => who.allow_publishing(Scope::Queue, name).map(|()| None)?,
+            Publish::Exchange(ALL_TOPICS, _) if who.may_publish(Scope::Exchange, ALL_TOPICS) => {
+                None
             }
-            _ => who.allow(Operation::Publish, name)?,
+            // The routing key names a topic, and the permission for that topic is enough.
+            Publish::Exchange(ALL_TOPICS, key) => {
+                Some(std::str::from_utf8(key).unwrap_or(ALL_TOPICS))
+            }
+            Publish::Topic(name) => Some(name),
+            Publish::Exchange(name, _) => {
+                who.allow_publishing(Scope::Exchange, name).map(|()| None)?
+            }
+        };
+        if topic.is_some_and(|topic| !who.may_publish(Scope::Exchange, topic)) {
+            return Err(who.deny(Operation::Publish, "topic", topic));
         }
         self.resolve_in(who.namespace, to, headers)
     }
@@ -191,6 +199,12 @@ impl Engine {
     fn find_topic(&self, namespace: NamespaceId, key: &[u8]) -> Option<ExchangeId> {
         let found = self.exchange_named(namespace, std::str::from_utf8(key).ok()?);
         found.filter(|there| there.is_topic()).map(|there| there.id)
+    }
+
+    /// Returns the exchange that stands for a topic on a route, whichever way it was named.
+    pub fn topic_exchange(&self, route: &Route, name: &[u8]) -> ExchangeId {
+        let first = self.durable.exchanges.get(&route.exchange);
+        first.and_then(|it| self.find_topic(it.namespace, name)).unwrap_or(route.exchange)
     }
 
     fn find_all_topics(&self, namespace: NamespaceId) -> Option<ExchangeId> {

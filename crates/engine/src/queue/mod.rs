@@ -176,6 +176,8 @@ pub(crate) struct Queue {
     pub(crate) timer: u64,
     pub(crate) policies: QueuePolicies,
     pub(crate) totals: Totals,
+    /// When a consumer last polled it without a lasting subscription; 0 if none has.
+    pub(crate) polled_ms: u64,
     /// What left it otherwise than by being handled; made when the first does.
     left: Option<Box<Left>>,
     /// The page that was asked for last; 0 if it arrived.
@@ -226,6 +228,7 @@ impl Queue {
             is_retaining: policies.retains(),
             policies,
             totals: Totals::default(),
+            polled_ms: 0,
             left: None,
             owner: None,
             source: None,
@@ -370,6 +373,11 @@ impl Queue {
         // Where keys take turns, none is kept for a message.
         let key = if self.has_turns() { 0 } else { has.key };
         let not_before_ms = has.not_before_ms.max(past.not_before_ms);
+        if key != 0 && past.not_before_ms > now_ms && self.ready.has_to_wait(key, entry.position) {
+            // After a restart, an earlier message can hold the key of a retry, which must not lose its turn.
+            self.ready.pass(rank);
+            return false;
+        }
         if not_before_ms > now_ms {
             self.ready.pass(rank);
             self.ready.delayed.insert((not_before_ms, rank));

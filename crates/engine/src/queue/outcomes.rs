@@ -7,6 +7,7 @@ use super::retention::Fate;
 use super::stored::Past;
 use super::{DeadLetters, Leaving, Need, Queue, Taken};
 use crate::delivery::{Attempts, Cause, ReturnCause};
+use crate::effect::Dropped;
 use crate::effect::Effects;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::record::{Back, Record, SeqRange};
@@ -130,6 +131,7 @@ impl Queue {
             self.forget_conditions(&entry);
         }
         if cause == Cause::Acked {
+            self.totals.acked += 1;
             self.end(entry, cause, effects);
             return;
         }
@@ -144,7 +146,25 @@ impl Queue {
             self.note_settling(entry.size);
             self.needs(Need::Mover);
         } else {
+            self.note_dropped(cause, 1, effects);
             self.end(entry, cause, effects);
+        }
+    }
+
+    /// Records that messages are gone without an ack, so that the broker can report them.
+    #[inline(never)]
+    pub(crate) fn note_dropped(&self, cause: Cause, count: u64, effects: &mut Effects) {
+        let namespace = self.namespace;
+        match effects.dropped.last_mut() {
+            _ if count == 0 => {}
+            Some(last)
+                if (last.namespace, &last.queue, last.cause) == (namespace, &self.name, cause) =>
+            {
+                last.count += count
+            }
+            _ => {
+                effects.dropped.push(Dropped { namespace, queue: self.name.clone(), cause, count })
+            }
         }
     }
 

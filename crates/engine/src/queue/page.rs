@@ -120,7 +120,7 @@ pub(crate) fn put_keys(out: &mut Vec<u8>, keys: &[UsedKey]) {
     }
 }
 
-/// Reads deduplication keys, whose messages rise.
+/// Reads deduplication keys.
 pub(crate) fn take_keys(bytes: &[u8]) -> Option<Vec<UsedKey>> {
     let (whole, rest) = bytes.as_chunks::<{ UsedKey::BYTES }>();
     let mut keys: Vec<UsedKey> = Vec::with_capacity(whole.len());
@@ -131,8 +131,7 @@ pub(crate) fn take_keys(bytes: &[u8]) -> Option<Vec<UsedKey>> {
         let (seq, until_ms) = (u64::from_le_bytes(*seq), u64::from_le_bytes(*until_ms));
         keys.push(UsedKey { hash: u128::from_le_bytes(*hash), seq, until_ms });
     }
-    let is_rising = keys.is_sorted_by(|a, b| a.seq < b.seq);
-    (rest.is_empty() && is_rising).then_some(keys)
+    rest.is_empty().then_some(keys)
 }
 
 /// Reads the rare columns of so many entries.

@@ -9,4 +9,6 @@ pub struct Totals {
     pub delivered: u64,
     /// Messages that were handled or rejected.
     pub settled: u64,
+    /// Messages that were acknowledged.
+    pub acked: u64,
 }

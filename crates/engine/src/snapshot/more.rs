@@ -29,20 +29,20 @@ pub(super) fn is_empty(durable: &DurableState) -> bool {
 
 pub(super) fn put(durable: &DurableState, paging: &mut Paging<'_>, out: &mut Vec<u8>) {
     put_count(out, durable.used_keys.parts.len());
-    for part in &durable.used_keys.parts {
-        let Some(first) = part.keys.first().filter(|_| part.is_full() || part.page != 0) else {
+    for (place, part) in durable.used_keys.placed_parts() {
+        if !part.is_full() && part.page == 0 {
             out.push(INLINE);
             put_count(out, part.keys.len());
             put_keys(out, &part.keys);
             continue;
-        };
+        }
         let mut page = part.page;
         if page == 0 {
             page = *paging.next_page;
             *paging.next_page += 1;
             let contents = Contents::Keys(Arc::clone(&part.keys));
             paging.new.push(Page { number: page, contents });
-            paging.fresh_keys.push((first.seq, page));
+            paging.fresh_keys.push((place, page));
         }
         paging.all.push(page);
         out.push(PAGED);

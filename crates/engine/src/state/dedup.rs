@@ -1,18 +1,25 @@
-//! Deduplication keys: which message was the first with each, for as long as that counts.
+//! Deduplication keys: the first message with each key, for as long as its window lasts.
 //!
-//! They stand in the order of their messages, in parts of [`PART_KEYS`]. A part leaves as a whole
-//! once the last of its windows is over, so that what is remembered follows from records alone. A
-//! snapshot writes each full part once, as a page; opening a folder reads them all.
+//! Keys are kept in arrival order, in parts of [`PART_KEYS`]. The oldest part is dropped once all
+//! its windows have ended, so the contents follow from records alone. A snapshot writes each full
+//! part once, as a page, and recovery reads them all.
+//!
+//! At [`DEDUP_KEYS_MAX`], the oldest part is dropped early, but only the queues with the most keys
+//! lose theirs. The other keys move to the end. The top 16 bits of a hash identify the queue that
+//! holds the key, and lookups ignore them.
 
+use crate::name::QueueId;
 use crate::record::UsedKey;
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashTable};
+use std::collections::BTreeMap;
+use std::collections::HashSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Keys of one part.
 pub(crate) const PART_KEYS: usize = 1024;
-/// Keys that are remembered; beyond that the oldest are forgotten before their time.
+/// The most keys that are remembered.
 pub const DEDUP_KEYS_MAX: usize = 1 << 20;
 
 /// Keys that came one after another.
@@ -45,6 +52,24 @@ pub(crate) struct UsedKeys {
     places: HashTable<u64>,
     /// Keys that were forgotten while they still counted.
     pub(crate) forgotten: u64,
+    /// The number of keys of each holder.
+    held: BTreeMap<u16, usize>,
+}
+
+const HOLDER_SHIFT: u32 = 112;
+
+/// Returns the part of a hash that identifies the key.
+pub(crate) fn identity(hash: u128) -> u128 {
+    hash & ((1 << HOLDER_SHIFT) - 1)
+}
+
+/// Marks a hash with the queue that its key is charged to.
+pub(crate) fn held_by(hash: u128, queue: QueueId) -> u128 {
+    identity(hash) | u128::from((queue.0 ^ queue.0 >> 16) & 0xffff) << HOLDER_SHIFT
+}
+
+fn holder(key: &UsedKey) -> u16 {
+    u16::try_from(key.hash >> HOLDER_SHIFT).unwrap_or(0)
 }
 
 /// The table takes a part of what is a hash already.
@@ -62,7 +87,9 @@ impl UsedKeys {
     /// The first message with a key that still counts.
     pub(crate) fn find(&self, hash: u128, now_ms: u64) -> Option<u64> {
         let Self { parts, first, places, .. } = self;
-        let is_it = |place: &u64| at(parts, *first, *place).is_some_and(|key| key.hash == hash);
+        let is_it = |place: &u64| {
+            at(parts, *first, *place).is_some_and(|key| identity(key.hash) == identity(hash))
+        };
         let place = places.find(short(hash), is_it)?;
         let key = at(parts, *first, *place)?;
         (key.until_ms > now_ms).then_some(key.seq)
@@ -75,24 +102,64 @@ impl UsedKeys {
         if newest.is_some_and(|newest| newest.seq >= key.seq) {
             return false;
         }
-        while let Some(part) = self.parts.front()
-            && part.is_full()
-            && (part.until_ms <= now_ms || self.parts.len() * PART_KEYS >= DEDUP_KEYS_MAX)
-        {
-            let counts = |key: &&UsedKey| key.until_ms > now_ms;
-            self.forgotten += part.keys.iter().filter(counts).count() as u64;
+        while self.parts.front().is_some_and(|part| part.is_full() && part.until_ms <= now_ms) {
             self.forget_part();
         }
+        if self.parts.len() * PART_KEYS >= DEDUP_KEYS_MAX {
+            self.evict(now_ms);
+        }
+        self.push(key);
+        true
+    }
+
+    /// Drops the oldest keys of the largest holders until another part fits.
+    fn evict(&mut self, now_ms: u64) {
+        let least = self.least_evicted();
+        let is_large: HashSet<u16, FixedState> =
+            self.held.iter().filter(|(_, count)| **count >= least).map(|(it, _)| *it).collect();
+        while self.parts.len() * PART_KEYS >= DEDUP_KEYS_MAX
+            && let Some(part) = self.forget_part()
+        {
+            for key in part.keys.iter().filter(|key| key.until_ms > now_ms) {
+                if is_large.contains(&holder(key)) {
+                    self.forgotten += 1;
+                } else {
+                    self.push(*key);
+                }
+            }
+        }
+    }
+
+    /// Returns the fewest keys that a holder must have to lose some. The holders at or above this have
+    /// a quarter of all keys, which limits how often the others are moved.
+    fn least_evicted(&self) -> usize {
+        let mut counts: Vec<usize> = self.held.values().copied().collect();
+        counts.sort_unstable();
+        let mut sum = 0;
+        counts
+            .into_iter()
+            .rfind(|count| {
+                sum += count;
+                sum >= DEDUP_KEYS_MAX / 4
+            })
+            .unwrap_or(0)
+    }
+
+    fn push(&mut self, key: UsedKey) {
         if self.parts.back().is_none_or(Part::is_full) {
             self.parts.push_back(Part::default());
         }
-        let Some(last) = self.parts.back_mut() else { return false };
+        let before = self.parts.len().saturating_sub(1) * PART_KEYS;
+        let Some(last) = self.parts.back_mut() else { return };
+        let place = self.first + (before + last.keys.len()) as u64;
         Arc::make_mut(&mut last.keys).push(key);
         last.until_ms = last.until_ms.max(key.until_ms);
-        let place = self.first + ((self.parts.len() - 1) * PART_KEYS) as u64;
-        let len = self.parts.back().map_or(1, |last| last.keys.len());
-        self.note(&key, place + len as u64 - 1);
-        true
+        self.note(&key, place);
+    }
+
+    /// Returns each part with the place of its first key, which never changes.
+    pub(crate) fn placed_parts(&self) -> impl Iterator<Item = (u64, &Part)> {
+        (self.first..).step_by(PART_KEYS).zip(&self.parts)
     }
 
     /// Takes a part from a snapshot.
@@ -105,11 +172,11 @@ impl UsedKeys {
         }
     }
 
-    /// Says which pages have the parts that begin with these messages.
+    /// Records the pages of the parts that begin at these places.
     pub(crate) fn note_pages(&mut self, pages: &[(u64, u64)]) {
-        for part in &mut self.parts {
-            let is_it = |(seq, _): &&(u64, u64)| part.keys.first().is_some_and(|k| k.seq == *seq);
-            if let Some((_, page)) = pages.iter().find(is_it) {
+        for (place, page) in pages {
+            let index = place.checked_sub(self.first).and_then(|it| usize::try_from(it).ok());
+            if let Some(part) = index.and_then(|index| self.parts.get_mut(index / PART_KEYS)) {
                 part.page = *page;
             }
         }
@@ -144,9 +211,12 @@ impl UsedKeys {
 
     /// Notes where a key stands. It takes the place of one that is over.
     fn note(&mut self, key: &UsedKey, place: u64) {
+        *self.held.entry(holder(key)).or_default() += 1;
         let Self { parts, first, places, .. } = self;
         let hash_of = |place: &u64| at(parts, *first, *place).map_or(0, |key| short(key.hash));
-        let is_it = |other: &u64| at(parts, *first, *other).is_some_and(|it| it.hash == key.hash);
+        let is_it = |other: &u64| {
+            at(parts, *first, *other).is_some_and(|it| identity(it.hash) == identity(key.hash))
+        };
         match places.find_mut(short(key.hash), is_it) {
             // Parts are filled in any order.
             Some(there) => *there = place.max(*there),
@@ -156,16 +226,19 @@ impl UsedKeys {
         }
     }
 
-    fn forget_part(&mut self) {
-        let Some(part) = self.parts.front() else { return };
+    fn forget_part(&mut self) -> Option<Part> {
+        let part = self.parts.pop_front()?;
         for (place, key) in (self.first..).zip(&*part.keys) {
+            if let Some(count) = self.held.get_mut(&holder(key)) {
+                *count -= 1;
+            }
             let entry = self.places.find_entry(short(key.hash), |other| *other == place);
             if let Ok(entry) = entry {
                 entry.remove();
             }
         }
-        self.parts.pop_front();
         self.first += PART_KEYS as u64;
+        Some(part)
     }
 }
 
@@ -181,8 +254,8 @@ pub(crate) struct LooseKeys {
 impl LooseKeys {
     /// The record about a key came.
     pub(crate) fn arrived(&mut self, key: &UsedKey) {
-        if self.in_flight.get(&key.hash) == Some(&key.seq) {
-            self.in_flight.remove(&key.hash);
+        if self.in_flight.get(&identity(key.hash)) == Some(&key.seq) {
+            self.in_flight.remove(&identity(key.hash));
         }
     }
 }

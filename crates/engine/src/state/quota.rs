@@ -50,13 +50,15 @@ pub(crate) struct Usage {
     pub(crate) quotas: Quotas,
     pub(crate) sessions: Tally<NamespaceId>,
     pub(crate) users: Tally<String>,
+    /// The sessions that are connections of clients.
+    pub(crate) connections: Tally<NamespaceId>,
     pub(crate) queues: Tally<NamespaceId>,
 }
 
 impl Usage {
     /// How many connections a namespace has.
     pub(crate) fn connections(&self, namespace: NamespaceId) -> usize {
-        self.sessions.of(&namespace)
+        self.connections.of(&namespace)
     }
 
     /// How many a user has.
@@ -70,8 +72,7 @@ impl VolatileState {
     pub(crate) fn add_session(&mut self, session: Session) -> Result<SessionId, Refusal> {
         let Usage { quotas, sessions, users, .. } = &mut self.usage;
         let (namespace, user) = (session.namespace, &session.principal.name);
-        // A connection counts once.
-        if session.beside.is_none() {
+        if session.is_limited() {
             if sessions.of(&namespace) >= quotas.sessions_per_namespace_max
                 || users.of(user) >= quotas.sessions_per_user_max
             {
@@ -80,13 +81,27 @@ impl VolatileState {
             sessions.add(&namespace);
             users.add(user);
         }
-        Ok(SessionId(self.sessions.insert(session)))
+        if session.is_connection() {
+            self.usage.connections.add(&namespace);
+        }
+        let beside = session.beside;
+        let key = self.sessions.insert(session);
+        if let Some(first) = beside.and_then(|first| self.sessions.get_mut(first)) {
+            first.channels.push(key);
+        }
+        Ok(SessionId(key))
     }
 
     /// Takes a session out.
     pub(crate) fn take_session(&mut self, id: SessionId) -> Option<Session> {
         let session = self.sessions.remove(id.0)?;
-        if session.beside.is_none() {
+        if let Some(first) = session.beside.and_then(|first| self.sessions.get_mut(first)) {
+            first.channels.retain(|channel| *channel != id.0);
+        }
+        if session.is_connection() {
+            self.usage.connections.remove(&session.namespace, 1);
+        }
+        if session.is_limited() {
             self.usage.sessions.remove(&session.namespace, 1);
             self.usage.users.remove(&session.principal.name, 1);
         }

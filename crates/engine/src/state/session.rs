@@ -1,5 +1,8 @@
 //! What one connection holds and must give back.
 
+use crate::access::Scope;
+use crate::queue::QueuePolicies;
+
 use crate::access::{Operation, Principal};
 use crate::exchange::{ALL_TOPICS, BindTo, ExchangeOptions, provided};
 use crate::id::SubscriptionId;
@@ -8,11 +11,29 @@ use crate::queue::{DeadLetters, Queue};
 use crate::refusal::Refusal;
 use crate::slab::Key;
 use crate::state::credit::Credit;
+use crate::state::denial::{Denial, LastDenial};
 use crate::state::topology::{GIVEN, Topology};
 use std::sync::Arc;
 
+/// How a session appears in lists and limits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Presence {
+    /// A client's connection, which is listed and counts toward the session limits.
+    Connection,
+    /// One request, which counts toward the session limits but is not listed.
+    Request,
+    /// The broker's own work, which is neither listed nor limited.
+    Internal,
+}
+
 #[derive(Debug)]
 pub(crate) struct Session {
+    pub(crate) presence: Presence,
+    pub(crate) last_denial: LastDenial,
+    /// The former permissions, while a change of them is applied in steps.
+    pub(crate) principal_before: Option<Arc<Principal>>,
+    /// The sessions that were started beside this one, such as AMQP channels.
+    pub(crate) channels: Vec<Key>,
     pub(crate) namespace: NamespaceId,
     pub(crate) namespace_name: Name,
     pub(crate) principal: Arc<Principal>,
@@ -43,9 +64,13 @@ impl Session {
     pub(crate) fn new(
         (namespace, namespace_name): (NamespaceId, Name),
         principal: Arc<Principal>,
-        beside: Option<Key>,
+        (presence, beside): (Presence, Option<Key>),
     ) -> Self {
         Self {
+            presence,
+            last_denial: LastDenial::default(),
+            principal_before: None,
+            channels: Vec::new(),
             namespace,
             namespace_name,
             principal,
@@ -63,15 +88,24 @@ impl Session {
         }
     }
 
+    /// Returns true if the session counts toward the limits of its user and namespace.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.beside.is_none() && self.presence != Presence::Internal
+    }
+
+    /// Returns true for the first session of a client's connection.
+    pub(crate) fn is_connection(&self) -> bool {
+        self.beside.is_none() && self.presence == Presence::Connection
+    }
+
     /// Returns true if a queue belongs to another connection; `id` is the session's own key.
     pub(crate) fn is_shut_out(&self, id: Key, queue: &Queue) -> bool {
         queue.owner.is_some_and(|owner| owner != self.beside.unwrap_or(id))
     }
 
-    /// Returns true if any of the operations on that name is permitted.
-    pub(crate) fn allow_one(&self, operations: &[Operation], name: &str) -> Result<(), Refusal> {
-        let allowed = |operation: &Operation| self.allow(*operation, name);
-        operations.iter().map(allowed).find(Result::is_ok).unwrap_or(Err(Refusal::NotAllowed))
+    /// Checks that one of the operations is permitted. A denial names the first of them.
+    pub(crate) fn allow_one(&self, operations: [Operation; 2], name: &str) -> Result<(), Refusal> {
+        if self.may(operations[1], name) { Ok(()) } else { self.allow(operations[0], name) }
     }
 
     /// Returns true if a change of topology is permitted, and about names that clients may give.
@@ -84,7 +118,7 @@ impl Session {
         match *request {
             Topology::DeclareNamespace(name) => {
                 if !self.principal.may_make(name) {
-                    return Err(Refusal::NotAllowed);
+                    return Err(self.deny(Operation::Configure, "namespace", Some(name)));
                 }
                 check_name(name)
             }
@@ -97,7 +131,7 @@ impl Session {
                 self.allow(Operation::Configure, name)?;
                 if let Some(alternate) = options.alternate {
                     // What comes to the one goes to the other.
-                    self.allow_one(&[Operation::Publish, Operation::Configure], alternate)?;
+                    self.allow_forwarding(Scope::Exchange, alternate)?;
                 }
                 check_name(name)
             }
@@ -109,10 +143,7 @@ impl Session {
             }
             Topology::DeleteQueue { name, .. } if is_own(name) => Ok(()),
             Topology::DeclareQueueWith(name, policies) | Topology::ChangeQueue(name, policies) => {
-                if let DeadLetters::To(to) = policies.dead_letters() {
-                    // What comes to the one goes to the other.
-                    self.allow_dead_letters(to, policies.dead_letter_key.as_deref())?;
-                }
+                self.allow_dead_letters(policies)?;
                 let is_given = policies.exclusive && name.starts_with(GIVEN);
                 if is_given || is_own(name) {
                     return Ok(());
@@ -130,26 +161,73 @@ impl Session {
             Topology::Unbind { to: BindTo::Queue(to), .. } if self.has_own(to) => Ok(()),
             Topology::Bind { exchange, to, key } | Topology::Unbind { exchange, to, key } => {
                 let (BindTo::Queue(to) | BindTo::Exchange(to)) = to;
-                // Whoever may take all that comes through an exchange may have it in a queue.
-                let all = self.allow(Operation::Configure, exchange);
-                all.or_else(|_| self.allow_hearing(exchange, key))?;
+
+                self.allow_binding_from(exchange, key)?;
                 if is_own(to) { Ok(()) } else { self.allow(Operation::Configure, to) }
             }
         }
     }
 
+    /// Checks the permission to bind a queue or an exchange to `exchange`.
+    pub(crate) fn allow_binding_from(&self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
+        if self.may(Operation::Configure, exchange) {
+            Ok(())
+        } else {
+            self.allow_hearing(exchange, key)
+        }
+    }
+
     /// Checks the permission for the destination that dead letters finally reach.
-    fn allow_dead_letters(&self, to: &str, key: Option<&str>) -> Result<(), Refusal> {
-        let either = [Operation::Publish, Operation::Configure];
-        match (to.split_once(':').unwrap_or(("queue", to)), key) {
+    pub(crate) fn allow_dead_letters(&self, policies: &QueuePolicies) -> Result<(), Refusal> {
+        let DeadLetters::To(to) = policies.dead_letters() else { return Ok(()) };
+        match (to.split_once(':').unwrap_or(("queue", to)), policies.dead_letter_key.as_deref()) {
             // The default exchange leads to the queue that the routing key names.
-            (("exchange", ""), Some(queue)) => self.allow_one(&either, queue),
+            (("exchange", ""), Some(queue)) | (("queue", queue), _) => {
+                self.allow_forwarding(Scope::Queue, queue)
+            }
             // Each message's own key decides, so it can be any queue.
             (("exchange", ""), None) => {
-                self.allow_all(either[0]).or_else(|_| self.allow_all(either[1]))
+                let may = self.principal.may_publish(&self.namespace_name, Scope::Queue, None)
+                    || self.allow_all(Operation::Configure).is_ok();
+                if may { Ok(()) } else { Err(self.deny(Operation::Publish, "queue", None)) }
             }
-            ((_, name), _) => self.allow_one(&either, name),
+            ((_, name), _) => self.allow_forwarding(Scope::Exchange, name),
         }
+    }
+
+    /// Checks the permission for a setting that makes the broker send messages to a destination.
+    fn allow_forwarding(&self, scope: Scope, name: &str) -> Result<(), Refusal> {
+        if self.may(Operation::Configure, name) {
+            Ok(())
+        } else {
+            self.allow_publishing(scope, name)
+        }
+    }
+
+    /// Checks the permission to publish to a destination.
+    pub(crate) fn allow_publishing(&self, scope: Scope, name: &str) -> Result<(), Refusal> {
+        if self.may_publish(scope, name) {
+            return Ok(());
+        }
+        let kind = if scope == Scope::Queue { "queue" } else { "exchange" };
+        Err(self.deny(Operation::Publish, kind, Some(name)))
+    }
+
+    pub(crate) fn may_publish(&self, scope: Scope, name: &str) -> bool {
+        self.principal.may_publish(&self.namespace_name, scope, Some(name)) || self.has_own(name)
+    }
+
+    /// Records a failed check, and returns its error.
+    #[cold]
+    pub(crate) fn deny(
+        &self,
+        operation: Operation,
+        kind: &'static str,
+        name: Option<&str>,
+    ) -> Refusal {
+        let name = name.map(str::to_owned);
+        self.last_denial.set(Denial { operation, kind, name, is_reported: false });
+        Refusal::NotAllowed
     }
 
     /// Returns true if the operation on that queue is permitted. A queue that the session (its key
@@ -161,31 +239,41 @@ impl Session {
         queue: &Queue,
     ) -> Result<(), Refusal> {
         let name = queue.name.as_str();
-        if queue.owner.is_some() && !self.is_shut_out(id, queue) && name.starts_with('$') {
-            return Ok(());
+        let is_own = queue.owner.is_some() && !self.is_shut_out(id, queue) && name.starts_with('$');
+        if is_own || self.may(operation, name) {
+            Ok(())
+        } else {
+            Err(self.deny(operation, "queue", Some(name)))
         }
-        self.allow(operation, name)
     }
 
-    /// Returns true if what comes from an exchange with that binding key may be consumed: by who
-    /// may consume from the exchange, or from all topics that the key finds.
+    /// Checks the permission to consume from an exchange with a binding key. For `amq.topic`, the
+    /// permission for all topics that the key matches is enough.
     pub(crate) fn allow_hearing(&self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
-        let may_hear = || self.principal.may_hear(&self.namespace_name, key);
-        match self.allow(Operation::Consume, exchange) {
-            Err(_) if exchange == ALL_TOPICS && may_hear() => Ok(()),
-            decided => decided,
+        if self.may_hear(exchange, key) {
+            Ok(())
+        } else if exchange == ALL_TOPICS {
+            Err(self.deny(Operation::Consume, "topic", Some(&String::from_utf8_lossy(key))))
+        } else {
+            Err(self.deny(Operation::Consume, "exchange", Some(exchange)))
         }
+    }
+
+    pub(crate) fn may_hear(&self, exchange: &str, key: &[u8]) -> bool {
+        self.principal.may(Operation::Consume, &self.namespace_name, exchange)
+            || self.has_own(exchange)
+            || exchange == ALL_TOPICS && self.principal.may_hear(&self.namespace_name, key)
     }
 
     pub(crate) fn allow(&self, operation: Operation, name: &str) -> Result<(), Refusal> {
-        if self.principal.may(operation, &self.namespace_name, name)
+        if self.may(operation, name) { Ok(()) } else { Err(self.deny(operation, "", Some(name))) }
+    }
+
+    /// Like [`Self::allow`], for checks whose failure is not an error.
+    pub(crate) fn may(&self, operation: Operation, name: &str) -> bool {
+        self.principal.may(operation, &self.namespace_name, name)
             || self.has_own(name)
             || operation != Operation::Publish && self.shares(name)
-        {
-            Ok(())
-        } else {
-            Err(Refusal::NotAllowed)
-        }
     }
 
     fn has_own(&self, name: &str) -> bool {
@@ -200,14 +288,14 @@ impl Session {
 
     /// Returns true if it shares that queue with a group, and may still hear what the group hears.
     fn shares(&self, name: &str) -> bool {
-        let may_hear = |key: &str| self.allow_hearing(ALL_TOPICS, key.as_bytes()).is_ok();
+        let may_hear = |key: &str| self.may_hear(ALL_TOPICS, key.as_bytes());
         self.groups.iter().any(|(queue, key)| **queue == *name && may_hear(key))
     }
 
     /// Returns true if the operation is permitted on everything in its namespace.
     pub(crate) fn allow_all(&self, operation: Operation) -> Result<(), Refusal> {
         let may = self.principal.may_with_all(operation, self.namespace_name.as_str());
-        if may { Ok(()) } else { Err(Refusal::NotAllowed) }
+        if may { Ok(()) } else { Err(self.deny(operation, "", None)) }
     }
 }
 

@@ -151,6 +151,7 @@ impl Fact {
             Record::QueueChanged { id, ref policies } => {
                 Self::QueueChanged { id, policies: Arc::clone(policies) }
             }
+            Record::QueueRenamed { .. } => unreachable!("only the broker's migration renames"),
             Record::QueueDeleted { id } => Self::QueueDeleted { id },
             Record::Bound { exchange, queue, key } => {
                 Self::Bound { exchange, queue, key: key.to_vec() }

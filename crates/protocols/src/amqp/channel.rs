@@ -59,7 +59,8 @@ impl Channel {
         let client = first.outbox().client().clone();
         let outlet = ChannelOutlet::new(Arc::clone(line), number, lists, client);
         let session = broker.attach_beside(first, Box::new(outlet));
-        let session = session.map_err(|refusal| Problem::about(refusal, "this channel"))?;
+        let mut session = session.map_err(|refusal| Problem::about(refusal, "this channel"))?;
+        session.block_when_full();
         Ok(Self {
             number,
             session,

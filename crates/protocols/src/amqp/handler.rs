@@ -28,6 +28,8 @@ pub(super) enum Slot {
 
 /// The state of one connection.
 pub(super) struct Handler {
+    /// The details of the error that ends the connection, for the log.
+    error: Option<String>,
     pub(super) broker: Broker,
     /// The connection's own, which exclusive queues go with.
     pub(super) session: Session,
@@ -155,6 +157,10 @@ impl Protocol for Handler {
         }
     }
 
+    fn error(&self) -> Option<&str> {
+        self.error.as_deref()
+    }
+
     fn note_pongs(&mut self, _: u64) {}
 
     fn ping(&self, outbox: &Outbox) {
@@ -206,7 +212,18 @@ impl Handler {
         let (broker, large) = (door.gate.broker.clone(), door.large.clone());
         let (channels, waiting, arriving_bytes) = (Vec::new(), None, 0);
         let has_quit = false;
-        Self { broker, session, line, channels, waiting, user, large, arriving_bytes, has_quit }
+        Self {
+            error: None,
+            broker,
+            session,
+            line,
+            channels,
+            waiting,
+            user,
+            large,
+            arriving_bytes,
+            has_quit,
+        }
     }
 
     pub(super) fn open_channels(&self) -> impl Iterator<Item = &Channel> {
@@ -369,7 +386,12 @@ impl Handler {
     /// it does.
     fn tell(&mut self, (number, cause): (u16, MethodId), problem: &Problem) -> Option<End> {
         let mut close = Vec::new();
+        let channel = self.channel(number).filter(|_| problem.refusal == Refusal::NotAllowed);
+        let denial = channel.and_then(|channel| channel.session.reporter().denial());
+        let denial = denial.map(|sentence| Problem::said(Refusal::NotAllowed, sentence));
+        let problem = denial.as_ref().unwrap_or(problem);
         if number == 0 || problem.ends == Ends::Connection {
+            self.error = Some(problem.text.clone());
             write_close(&mut close, 0, problem, cause);
             self.session.outbox().notice(&close);
             self.session.outbox().flush();

@@ -86,7 +86,7 @@ pub(super) async fn accept(
 ) -> Option<Connected> {
     let deadline = ahead(door.door.handshake_within);
     let log = &door.door.gate.log;
-    let (reader, writer) = match secure(stream, deadline, &door.door).await {
+    let (reader, writer) = match secure(stream, source, deadline, &door.door).await {
         Ok(halves) => halves,
         Err(insecure) => {
             if let Some(Insecure { refused, .. }) = insecure {
@@ -337,7 +337,11 @@ impl Greeting<'_> {
                 let (user, source) = (self.about.user.as_deref(), self.source);
                 let client_id = (!self.about.name.is_empty()).then_some(&self.about.name[..]);
                 let stranger = Stranger { source, user, client_id };
-                self.door.door.gate.log.refused(stranger, problem.refusal);
+                self.door.door.gate.log.refused_because(
+                    stranger,
+                    problem.refusal,
+                    Some(&problem.text),
+                );
                 if self.about.hears_refusal {
                     write_close(&mut last, 0, &problem, cause);
                 }

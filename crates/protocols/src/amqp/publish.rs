@@ -171,12 +171,15 @@ impl Channel {
             let committed =
                 publish::commit(&mut self.session, messages, &batch.said, verdicts).await;
             let Err(TransactionError { place, refusal }) = committed else { break };
-            let Some((message, _)) = batch.messages.get(place) else {
+            let Some((message, outgoing)) = batch.messages.get(place) else {
                 let problem = Problem::about(refusal, "a delivery of the transaction");
                 return Err(problem);
             };
             if !matches!(untaken(refusal, &message.publish), Untaken::Unroutable) {
-                return Err(Problem::about(refusal, message.publish.exchange));
+                return Err(self.session.rejection(outgoing.to, refusal).into());
+            }
+            if !message.publish.is_mandatory {
+                self.session.drop_rejected(outgoing.to, refusal);
             }
             let (outbox, channel, out) = (self.session.outbox(), self.number, &mut self.replies);
             let mut answers = Answers { outbox, channel, out, acked: None, after: None };
@@ -206,7 +209,7 @@ impl Channel {
         let (outcomes, outbox) = (self.session.outcomes(), self.session.outbox());
         let (channel, out) = (self.number, &mut self.replies);
         let mut answers = Answers { outbox, channel, out, acked: None, after: None };
-        for (index, (message, _)) in batch.messages.iter().enumerate() {
+        for (index, (message, outgoing)) in batch.messages.iter().enumerate() {
             let Some(outcome) = outcomes.get(index) else {
                 answers.send();
                 return Ok(Err(message.start));
@@ -224,8 +227,17 @@ impl Channel {
             }
             if let (Some(Untaken::Wrong), Err(refusal)) = (&untaken, outcome) {
                 answers.send();
-                let Publish { exchange, .. } = message.publish;
-                return Err(Problem::about(*refusal, exchange));
+                return Err(self.session.rejection(outgoing.to, *refusal).into());
+            }
+            if let Err(refusal) = outcome {
+                let is_told = if matches!(untaken, Some(Untaken::Unroutable)) {
+                    message.publish.is_mandatory
+                } else {
+                    self.confirmed.is_some()
+                };
+                if !is_told {
+                    self.session.drop_rejected(outgoing.to, *refusal);
+                }
             }
             let tag = self.confirmed.as_mut().map(|count| {
                 *count += 1;

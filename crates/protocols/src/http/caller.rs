@@ -3,6 +3,7 @@
 //! A connection keeps the session that published or settled last, so that the next request need not
 //! begin another.
 
+use super::denial;
 use super::mailbox::Unheard;
 use super::problem::Problem;
 use crate::net::acceptor::Gate;
@@ -36,9 +37,9 @@ pub(crate) struct Connection {
     pub(crate) is_tls: bool,
     /// TLS is required, and it has none.
     pub(crate) is_too_plain: bool,
-    counted: Mutex<CountedConnection>,
+    counted: Arc<Mutex<CountedConnection>>,
     /// The session that is kept, and whose it is.
-    idle: Mutex<Option<Idle>>,
+    idle: Arc<Mutex<Option<Idle>>>,
 }
 
 struct Idle {
@@ -70,8 +71,21 @@ impl Connection {
         is_tls: bool,
     ) -> Self {
         let is_too_plain = !is_tls && gate.tls().1;
-        let (counted, idle) = (Mutex::new(counted), Mutex::default());
+        let (counted, idle) = (Arc::new(Mutex::new(counted)), Arc::default());
         Self { gate, source, is_tls, is_too_plain, counted, idle }
+    }
+
+    /// Returns this connection as a trusted proxy describes it for one request.
+    pub(crate) fn forwarded(&self, source: Option<IpAddr>, is_tls: Option<bool>) -> Self {
+        let is_tls = is_tls.unwrap_or(self.is_tls);
+        Self {
+            gate: Arc::clone(&self.gate),
+            source: source.unwrap_or(self.source),
+            is_tls,
+            is_too_plain: !is_tls && self.gate.tls().1,
+            counted: Arc::clone(&self.counted),
+            idle: Arc::clone(&self.idle),
+        }
     }
 
     async fn login(&self, credentials: &Credentials<'_>) -> Result<Arc<Principal>, Problem> {
@@ -90,18 +104,31 @@ impl Connection {
 }
 
 impl Caller {
-    /// Begins a session for this request alone.
+    /// Starts the session of a WebSocket or an event stream, which is listed as a connection.
     pub(crate) fn attach(&self, outlet: Box<dyn Outlet>) -> Result<Session, Problem> {
-        let broker = &self.connection.gate.broker;
-        let session = broker.attach(&self.namespace, &self.principal, outlet);
-        session.map_err(|refusal| Problem::about(refusal, &self.namespace))
+        let session = self.connection.gate.broker.attach(&self.namespace, &self.principal, outlet);
+        session
+            .inspect(denial::watch)
+            .map_err(|refusal| self.not_admitted(refusal, &self.namespace))
     }
 
-    /// The same in another namespace than the request names.
+    /// Starts a session for this request in any namespace.
     pub(crate) fn session_in(&self, namespace: &str) -> Result<Session, Problem> {
         let outlet = Box::new(Unheard(self.client()));
-        let session = self.connection.gate.broker.attach(namespace, &self.principal, outlet);
-        session.map_err(|refusal| Problem::about(refusal, namespace))
+        let session =
+            self.connection.gate.broker.attach_for_request(namespace, &self.principal, outlet);
+        session.inspect(denial::watch).map_err(|refusal| self.not_admitted(refusal, namespace))
+    }
+
+    fn not_admitted(&self, refusal: Refusal, namespace: &str) -> Problem {
+        let problem = Problem::about(refusal, namespace);
+        if refusal != Refusal::NotAllowed {
+            return problem;
+        }
+        Problem {
+            detail: courant::Refused::namespace_denied(self.user(), namespace).sentence,
+            ..problem
+        }
     }
 
     /// The user's name; empty as long as there are no users.
@@ -126,7 +153,7 @@ impl Caller {
 
     /// A session that nothing is handed over to.
     pub(crate) fn session(&self) -> Result<Session, Problem> {
-        self.attach(Box::new(Unheard(self.client())))
+        self.session_in(&self.namespace)
     }
 
     /// The session that the connection kept, or a new one.
@@ -136,8 +163,10 @@ impl Caller {
             Some(Idle { principal, namespace, session })
                 if Arc::ptr_eq(&principal, &self.principal)
                     && namespace == self.namespace
+                    && session.outbox().client().source == Some(self.connection.source)
                     && !session.outbox().is_closed() =>
             {
+                denial::watch(&session);
                 Ok(session)
             }
             _ => self.session(),

@@ -42,7 +42,11 @@ impl Allowed {
         let Some(origin) = request.headers().get(ORIGIN) else { return Ok(Origin(None)) };
         let text = origin.to_str().unwrap_or_default();
         let (_, place) = text.split_once("://").unwrap_or_default();
-        if !host.is_empty() && place.eq_ignore_ascii_case(host) {
+        // A proxy may have replaced `Host`. Pages cannot set `Sec-Fetch-Site`, but without users it could
+        // come from a rebound name that the proxy has hidden.
+        let is_same_site = !is_open
+            && request.headers().get("sec-fetch-site").is_some_and(|it| it == "same-origin");
+        if is_same_site || !host.is_empty() && place.eq_ignore_ascii_case(host) {
             return Ok(Origin(None));
         }
         if self.origins.iter().any(|one| one == "*" || one.eq_ignore_ascii_case(text)) {
@@ -70,7 +74,7 @@ pub(crate) fn preflight<B>(request: &Request<B>) -> Option<Response> {
         let mut response = StatusCode::NO_CONTENT.into_response();
         let headers = response.headers_mut();
         for (name, value) in [
-            (ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, POST, PUT, DELETE"),
+            (ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, POST, PUT, PATCH, DELETE"),
             (ACCESS_CONTROL_ALLOW_HEADERS, "*, Authorization"),
             (ACCESS_CONTROL_MAX_AGE, "600"),
         ] {

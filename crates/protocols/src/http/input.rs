@@ -1,5 +1,6 @@
 //! What a request says: its path, its query and its body, in the ways in which people send them.
 
+use super::json;
 use super::problem::Problem;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::PathRejection;
@@ -23,7 +24,12 @@ const BODY_WITHIN: Duration = Duration::from_secs(30);
 const BODY_BYTES_A_MS: usize = 4;
 
 /// A body in JSON. Its type does not matter: `curl -d` calls everything a form.
-pub(crate) struct Json<T>(pub(crate) T);
+///
+/// `PAYLOAD_DEPTH` is the nesting depth of the objects that have a message's `payload`.
+pub(crate) struct Json<T, const PAYLOAD_DEPTH: usize = 0>(pub(crate) T);
+
+/// Like [`Json`], with keys in any letter case.
+pub(crate) struct GoJson<T>(pub(crate) T);
 
 /// The query of the address.
 pub(crate) struct Query<T>(pub(crate) T);
@@ -31,15 +37,28 @@ pub(crate) struct Query<T>(pub(crate) T);
 /// Names in the path, decoded.
 pub(crate) struct Path<T>(pub(crate) T);
 
-impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
+impl<S: Send + Sync, T: DeserializeOwned, const DEPTH: usize> FromRequest<S> for Json<T, DEPTH> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        let (parts, body) = request.into_parts();
-        let body = read(&parts.headers, body, JSON_BYTES_MAX).await?;
-        let body = unpack(&parts.headers, body)?;
+        let body = json_body(request).await?;
+        json::check(&body, DEPTH)?;
         parse(&body).map(Self)
     }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for GoJson<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        parse(&json::with_lowercase_keys(&json_body(request).await?, 1)?).map(Self)
+    }
+}
+
+async fn json_body(request: Request) -> Result<Bytes, Problem> {
+    let (parts, body) = request.into_parts();
+    let body = read(&parts.headers, body, JSON_BYTES_MAX).await?;
+    unpack(&parts.headers, body)
 }
 
 /// Reads JSON, with a byte-order mark or without.
@@ -147,34 +166,12 @@ fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Problem> {
     Ok(unpacked.into())
 }
 
-/// Reads a time such as `5s`, `1m30s`, `1.5h` or `250ms`; a number alone is seconds.
+/// Reads a duration such as `5s`, `1m30s`, `1.5h` or `250ms`. A number alone means seconds.
 pub(crate) fn duration(text: &str) -> Option<Duration> {
-    let mut total = Duration::ZERO;
-    let mut rest = text.trim();
-    if rest.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let digits = rest.find(|sign: char| !sign.is_ascii_digit() && sign != '.');
-        let (number, after) = rest.split_at(digits.unwrap_or(rest.len()));
-        let letters = after.find(|sign: char| sign.is_ascii_digit()).unwrap_or(after.len());
-        let (unit, left) = after.split_at(letters);
-        let seconds = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "" if left.is_empty() && total.is_zero() => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            "d" => 86400.0,
-            _ => return None,
-        };
-        let part = Duration::try_from_secs_f64(number.parse::<f64>().ok()? * seconds).ok()?;
-        total = total.checked_add(part)?;
-        rest = left;
-    }
-    Some(total)
+    courant_wire::quantity::duration(text).or_else(|| {
+        let is_number = text.trim().chars().all(|it| it.is_ascii_digit() || it == '.');
+        Duration::try_from_secs_f64(text.trim().parse().ok().filter(|_| is_number)?).ok()
+    })
 }
 
 /// Reads a whole number of up to 63 bits, which is what most languages have; also one that is

@@ -4,6 +4,7 @@
 //! A frame is four bytes of length and its text, so that live runs, which come as bytes, can be
 //! told apart too.
 
+use courant::MessageId;
 use courant::{
     Alarm, Cause, Client, Flush, LiveFormat, LiveMessage, Message, Outlet, Refusal, Tag,
 };
@@ -21,7 +22,7 @@ pub(crate) trait Format: Send + Sync + 'static {
     fn message(&self, out: &mut Vec<u8>, tag: Tag, message: &Message<'_>);
 
     /// A message of a live subscription.
-    fn live(&self, out: &mut Vec<u8>, tag: Tag, message: &LiveMessage<'_>);
+    fn live(&self, out: &mut Vec<u8>, tag: Tag, message: &LiveMessage<'_>, id: Option<MessageId>);
 
     /// What distinguishes the texts of a live subscription from those of others: they are written
     /// once for all that have the same.
@@ -231,7 +232,11 @@ impl<F: Format> LiveFormat for LiveFrames<F> {
     }
 
     fn encode(&self, out: &mut Vec<u8>, message: &LiveMessage<'_>) {
-        frame(out, |out| self.format.live(out, self.tag, message));
+        self.encode_with_id(out, message, None);
+    }
+
+    fn encode_with_id(&self, out: &mut Vec<u8>, message: &LiveMessage<'_>, id: Option<MessageId>) {
+        frame(out, |out| self.format.live(out, self.tag, message, id));
     }
 }
 

@@ -4,10 +4,10 @@ use super::caller::BASE64;
 use super::input::Time;
 use super::problem::Problem;
 use super::schema;
-use super::trace::RequestTrace;
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use base64::Engine as _;
+use courant::span::{TRACEPARENT, TRACESTATE};
 use courant::{
     BrowsedMessage, Header, Lease, LiveMessage, Message, MessageId, MessageState, Properties,
     Refusal, Value,
@@ -102,8 +102,25 @@ impl PublishProperties {
                 said.set(name, value)?;
             }
         }
-        RequestTrace::read(head).give_to(&mut said);
+        said.read_trace(head);
         Ok(said)
+    }
+
+    /// Adds the trace context of a request, unless the message has its own.
+    fn read_trace(&mut self, head: &HeaderMap) {
+        // Longer values are not a trace context.
+        const VALUE_BYTES_MAX: usize = 512;
+        let read = |name| {
+            let lines = head.get_all(name).iter().filter_map(|line| line.to_str().ok());
+            let value = lines.collect::<Vec<_>>().join(",");
+            (1..=VALUE_BYTES_MAX).contains(&value.len()).then_some((name, value))
+        };
+        if !self.headers.contains_key(TRACEPARENT) {
+            // A state without a parent means nothing.
+            for (name, value) in [TRACEPARENT, TRACESTATE].into_iter().map_while(read) {
+                self.headers.entry(name.to_owned()).or_insert_with(|| value.into());
+            }
+        }
     }
 
     fn set(&mut self, name: &str, value: String) -> Result<(), Problem> {
@@ -234,6 +251,9 @@ pub(crate) struct Received<'a> {
     /// 1 for the first delivery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) attempt: Option<u16>,
+    /// `yes` if it has been delivered before, or `maybe` if that could have happened before a crash.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) redelivered: Option<&'static str>,
     /// The exchange or topic it was published to; none for a queue.
     #[serde(skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
@@ -365,6 +385,7 @@ impl<'a> Received<'a> {
         Self {
             id: None,
             attempt: None,
+            redelivered: None,
             exchange: std::str::from_utf8(exchange).unwrap_or_default(),
             key: std::str::from_utf8(key).unwrap_or_default(),
             payload: text,
@@ -447,7 +468,9 @@ pub(crate) fn received<T>(message: &Message<'_>, show: impl FnOnce(Received<'_>)
     let place = (message.exchange, message.key);
     let id = Some(Id::new(message.id, message.lease));
     let attempt = Some(message.attempt);
-    show(Received { id, attempt, ..Received::new(place, message.payload, &said) })
+    let redelivered =
+        if message.attempt > 1 { Some("yes") } else { message.is_suspect.then_some("maybe") };
+    show(Received { id, attempt, redelivered, ..Received::new(place, message.payload, &said) })
 }
 
 /// The same of a live message.

@@ -27,8 +27,12 @@ fn page(caller: &Caller) -> String {
     let mut page = String::new();
     for metric in gather(&caller.connection.gate.broker, |it| caller.may_inspect_all(it)) {
         let kind = if metric.is_counter() { "counter" } else { "gauge" };
-        let Metric { name, help, scale, samples } = metric;
+        let Metric { name, help, scale, samples, histogram } = metric;
+        let kind = if histogram.is_some() { "histogram" } else { kind };
         let _ = write!(page, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
+        if let Some(histogram) = histogram {
+            write_histogram(&mut page, &name, &histogram);
+        }
         for (labels, value) in samples {
             page.push_str(&name);
             for (index, (label, text)) in labels.iter().enumerate() {
@@ -43,6 +47,17 @@ fn page(caller: &Caller) -> String {
         }
     }
     page
+}
+
+fn write_histogram(page: &mut String, name: &str, histogram: &courant::Histogram) {
+    let seconds = |us| std::time::Duration::from_micros(us).as_secs_f64().to_string();
+    let mut count = 0;
+    for (bound_us, in_bucket) in histogram.buckets() {
+        count += in_bucket;
+        let bound = bound_us.map_or_else(|| "+Inf".to_owned(), seconds);
+        let _ = writeln!(page, "{name}_bucket{{le=\"{bound}\"}} {count}");
+    }
+    let _ = writeln!(page, "{name}_sum {}\n{name}_count {count}", seconds(histogram.sum_us()));
 }
 
 /// Names are what users write.

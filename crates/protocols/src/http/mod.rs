@@ -8,18 +8,21 @@
 mod caller;
 pub(crate) mod compat;
 mod dashboard;
+mod denial;
+mod forwarded;
 mod guard;
 mod health;
 mod input;
+mod json;
 mod mailbox;
 mod message;
 mod metrics;
 mod openapi;
 mod problem;
 mod rate;
+mod request_headers;
 mod schema;
 mod serve;
-mod trace;
 mod tunnel;
 pub(crate) mod v1;
 
@@ -72,6 +75,22 @@ impl Default for HttpOptions {
     }
 }
 
+/// Settings for an HTTP listener behind a reverse proxy or a load balancer.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ProxyOptions {
+    /// A path prefix such as `/mq` under which all routes are also served. Empty means none.
+    pub base_path: String,
+    /// How long a connection may be idle. Keep it above the idle timeout of the load balancer.
+    pub idle_timeout: std::time::Duration,
+}
+
+impl Default for ProxyOptions {
+    fn default() -> Self {
+        Self { base_path: String::new(), idle_timeout: std::time::Duration::from_secs(75) }
+    }
+}
+
 /// Opens the door.
 ///
 /// # Errors
@@ -89,6 +108,19 @@ pub async fn listen(broker: Broker, options: HttpOptions) -> io::Result<Listenin
 pub async fn listen_beside(
     broker: Broker,
     options: HttpOptions,
+    others: &[(&'static str, &Listening)],
+) -> io::Result<Listening> {
+    listen_behind_proxy(broker, options, ProxyOptions::default(), others).await
+}
+
+/// Like [`listen_beside`], with the settings for a reverse proxy.
+///
+/// # Errors
+/// As [`listen`].
+pub async fn listen_behind_proxy(
+    broker: Broker,
+    options: HttpOptions,
+    proxy: ProxyOptions,
     others: &[(&'static str, &Listening)],
 ) -> io::Result<Listening> {
     let listeners = others.iter().map(|(protocol, door)| Listener::new(protocol, door));
@@ -109,5 +141,5 @@ pub async fn listen_beside(
     let gate = Gate::new(broker, &gate)?;
     let allowed = guard::Allowed { hosts: options.hosts, origins: options.origins };
     let rate = rate::Rate::new(options.requests_per_second);
-    Listening::begin(Arc::new(Door::new(gate, (allowed, rate), router)), address).await
+    Listening::begin(Arc::new(Door::new(gate, (allowed, rate), proxy, router)), address).await
 }

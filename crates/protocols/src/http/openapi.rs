@@ -154,7 +154,11 @@ pub(crate) fn routes() -> Router {
         .routes(routes!(resources::list_namespaces))
         .routes(routes!(resources::make_namespace))
         .routes(routes!(sse::of_topic))
-        .routes(routes!(sse::of_subscriber))
+        .merge(
+            OpenApiRouter::new().routes(routes!(sse::of_subscriber)).layer(axum::Extension(
+                std::sync::Arc::new(super::v1::sent::SentEvents::default()),
+            )),
+        )
         .merge(for_people())
         .merge(of_memory())
         .split_for_parts();

@@ -30,6 +30,9 @@ impl Problem {
     }
 
     pub(crate) fn new(refusal: Refusal, mut detail: String) -> Self {
+        if refusal == Refusal::NotAllowed {
+            detail = super::denial::report().unwrap_or(detail);
+        }
         let status = status(refusal);
         if let Some(remedy) = remedy(refusal)
             && let Some((sentence, _)) = detail.split_once("; ")

@@ -4,19 +4,26 @@ use super::caller::Connection;
 use super::guard::{self, Allowed};
 use super::problem::Problem;
 use super::rate::Rate;
+use super::{ProxyOptions, denial, forwarded};
 use super::{dashboard, health, metrics, openapi, problem};
 use crate::http::compat::{blockqueue, pubsub};
 use crate::net::acceptor::{Gate, Serve, Work};
 use crate::net::handshake::TLS_FIRST_BYTE;
+use crate::net::large::LargeCommands;
+use crate::net::linger::Lingering;
+use crate::net::log::Stranger;
+use crate::net::proxy;
 use crate::net::socket::Stream;
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
 use axum::Router;
 use axum::body::Body;
+use axum::http::HeaderMap;
 use axum::http::header::WWW_AUTHENTICATE;
-use axum::http::uri::{PathAndQuery, Uri};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use axum::http::{Request, Response};
 use axum::response::IntoResponse;
+use axum::response::Redirect;
 use courant::Refusal;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -32,7 +39,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tower_service::Service;
 
-/// How long the head of a request, and the handshake of TLS, may take; and a connection be idle.
+/// The longest TLS handshake, and the interval of HTTP/2 pings.
 const HEAD_WITHIN: Duration = Duration::from_secs(30);
 /// Longest head of a request.
 const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -45,10 +52,20 @@ pub(crate) struct Door {
     allowed: Allowed,
     rate: Rate,
     router: Router,
+    proxy: ProxyOptions,
+    /// The memory for large request bodies.
+    large: LargeCommands,
 }
 
 impl Door {
-    pub(crate) fn new(gate: Gate, (allowed, rate): (Allowed, Rate), more: Router) -> Self {
+    pub(crate) fn new(
+        gate: Gate,
+        (allowed, rate): (Allowed, Rate),
+        mut proxy: ProxyOptions,
+        more: Router,
+    ) -> Self {
+        let base = proxy.base_path.trim_matches('/');
+        proxy.base_path = if base.is_empty() { String::new() } else { format!("/{base}") };
         let router = openapi::routes()
             .merge(dashboard::routes())
             .merge(health::routes())
@@ -58,7 +75,7 @@ impl Door {
             .merge(more)
             .fallback(problem::no_route)
             .method_not_allowed_fallback(problem::no_method);
-        Self { gate: Arc::new(gate), allowed, rate, router }
+        Self { gate: Arc::new(gate), allowed, rate, router, proxy, large: LargeCommands::default() }
     }
 }
 
@@ -87,11 +104,19 @@ impl Serve for Door {
 async fn serve(door: Arc<Door>, stream: TcpStream, source: IpAddr, counted: CountedConnection) {
     let mut first = [0];
     let peeked = tokio::select! {
-        peeked = tokio::time::timeout(HEAD_WITHIN, stream.peek(&mut first)) => peeked,
+        peeked = tokio::time::timeout(door.proxy.idle_timeout, stream.peek(&mut first)) => peeked,
         () = door.gate.stopped() => return,
     };
     if !matches!(peeked, Ok(Ok(1..))) {
         return;
+    }
+    if tokio::time::timeout(HEAD_WITHIN, proxy::has_header(&stream)).await == Ok(true) {
+        let stranger = Stranger { source, user: None, client_id: None };
+        return door.gate.log.refused_because(
+            stranger,
+            Refusal::NotAllowed,
+            Some(proxy::UNTRUSTED),
+        );
     }
     let is_tls = first[0] == TLS_FIRST_BYTE;
     let connection = Arc::new(Connection::new(Arc::clone(&door.gate), source, counted, is_tls));
@@ -105,7 +130,7 @@ async fn serve(door: Arc<Door>, stream: TcpStream, source: IpAddr, counted: Coun
     let shaken = TlsAcceptor::from(Arc::new(config)).accept(stream);
     match tokio::time::timeout(HEAD_WITHIN, shaken).await {
         Ok(Ok(stream)) => answer(stream, &door, connection).await,
-        Ok(Err(error)) => tracing::debug!(%error, "TLS did not begin"),
+        Ok(Err(error)) => door.gate.log.tls_failed(source, &error),
         Err(_) => {}
     }
 }
@@ -119,13 +144,13 @@ async fn answer(
     let shared = Arc::clone(door);
     let service = service_fn(move |request| {
         let (door, connection) = (Arc::clone(&shared), Arc::clone(&connection));
-        async move { Ok::<_, Infallible>(respond(request, &door, connection).await) }
+        async move { Ok::<_, Infallible>(denial::scope(respond(request, &door, connection)).await) }
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_WITHIN)
+        .header_read_timeout(door.proxy.idle_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
         .half_close(false);
     builder
@@ -134,7 +159,8 @@ async fn answer(
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
         .keep_alive_interval(HEAD_WITHIN);
-    let mut served = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let mut served =
+        pin!(builder.serve_connection_with_upgrades(TokioIo::new(Lingering::new(stream)), service));
     let ended = tokio::select! {
         ended = served.as_mut() => ended,
         () = door.gate.stopped() => {
@@ -152,6 +178,21 @@ async fn respond(
     door: &Door,
     connection: Arc<Connection>,
 ) -> Response<Body> {
+    let connection = if door.gate.is_trusted(connection.source) {
+        forwarded::restore_host(request.headers_mut());
+        let source = forwarded::source(request.headers(), |address| door.gate.is_trusted(address));
+        Arc::new(connection.forwarded(source, forwarded::is_tls(request.headers())))
+    } else {
+        connection
+    };
+    let base_path = &door.proxy.base_path;
+    if request.uri().path() == base_path && !request.headers().contains_key("upgrade") {
+        // The dashboard's links are relative, so its address has to end with a slash.
+        return Redirect::temporary(&format!("{base_path}/")).into_response();
+    }
+    if let Some(uri) = forwarded::rewrite(request.uri(), request.headers(), base_path) {
+        *request.uri_mut() = uri;
+    }
     let is_open = !door.gate.broker.has_credentials();
     let origin = match door.allowed.check(&request, is_open) {
         Ok(origin) => origin,
@@ -165,9 +206,7 @@ async fn respond(
     } else if !is_health && !door.rate.allows(connection.source) {
         Problem::about(Refusal::TooManyRequests, "").into_response()
     } else {
-        if let Some(uri) = without_last_slash(request.uri()) {
-            *request.uri_mut() = uri;
-        }
+        let _room = door.large.room_for(body_bytes(request.headers())).await;
         request.extensions_mut().insert(connection);
         let answered = door.router.clone().call(request.map(Body::new)).await;
         answered.unwrap_or_else(|never| match never {})
@@ -179,14 +218,10 @@ async fn respond(
     response
 }
 
-/// The same address without the slash at the end of its path; `None` if it has none.
-fn without_last_slash(uri: &Uri) -> Option<Uri> {
-    let path = uri.path().strip_suffix('/').filter(|path| !path.is_empty())?;
-    let whole = match uri.query() {
-        Some(query) => format!("{path}?{query}"),
-        None => path.to_owned(),
-    };
-    let mut parts = uri.clone().into_parts();
-    parts.path_and_query = Some(PathAndQuery::try_from(whole).ok()?);
-    Uri::from_parts(parts).ok()
+/// Returns the most memory that the body of a request can take, as far as its head tells.
+fn body_bytes(headers: &HeaderMap) -> usize {
+    let length = headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+    // Gzip compresses by a factor of about a thousand at most.
+    let factor = if headers.contains_key(CONTENT_ENCODING) { 1000 } else { 1 };
+    length.map_or(0, |bytes: usize| bytes.saturating_mul(factor).min(super::input::JSON_BYTES_MAX))
 }

@@ -7,10 +7,12 @@
 use super::caller::Connection;
 use super::problem::Problem;
 use crate::http::v1::websocket::bounded;
+use crate::http::v1::websocket::close;
 use crate::net::acceptor::Serve;
 use crate::net::pipe::{FarEnd, Pipe};
 use crate::net::socket::Stream;
 use axum::extract::WebSocketUpgrade;
+use axum::extract::ws::close_code;
 use axum::extract::ws::{Message, WebSocket};
 use axum::response::Response;
 use axum::routing::get;
@@ -19,10 +21,6 @@ use courant::Refusal;
 use courant::access::Source;
 use futures_util::{SinkExt, StreamExt};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// How long a client may take to accept the Close frame.
-const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 
 /// Leads the path with the name of a protocol to its door.
 pub(crate) fn route(protocol: &str, door: Arc<dyn Serve>) -> Router {
@@ -50,18 +48,31 @@ fn open(
     // Before there was a standard, MQTT's was called so.
     let upgrade = bounded(upgrade).protocols([protocol, "mqttv3.1".to_owned()]);
     let (pipe, far_end) = Pipe::new(connection.is_tls);
+    let gate = Arc::clone(&connection.gate);
     Ok(upgrade.on_upgrade(async move |socket| {
-        let served = tokio::spawn(door.serve(Stream::WebSocket(Box::new(pipe)), source, counted));
-        pump(socket, far_end).await;
+        let served = tokio::spawn(Arc::clone(&door).serve(
+            Stream::WebSocket(Box::new(pipe)),
+            source,
+            counted,
+        ));
+        if let Some(mut socket) = pump(socket, far_end).await {
+            let is_shutdown =
+                gate.is_stopped() || door.gate().is_stopped() || gate.broker.is_closing();
+            close(&mut socket, if is_shutdown { close_code::AWAY } else { close_code::NORMAL })
+                .await;
+        }
         let _ = served.await;
         drop(permit);
     }))
 }
 
 /// Carries bytes in both directions until one side closes. Neither direction waits for the other.
-async fn pump(socket: WebSocket, FarEnd { from_client, mut to_client }: FarEnd) {
+async fn pump(
+    socket: WebSocket,
+    FarEnd { from_client, mut to_client }: FarEnd,
+) -> Option<WebSocket> {
     let (mut sink, mut messages) = socket.split();
-    let incoming = async move {
+    let incoming = async {
         while let Some(Ok(message)) = messages.next().await {
             match message {
                 // A protocol that has stopped reading may still have something to send.
@@ -82,6 +93,6 @@ async fn pump(socket: WebSocket, FarEnd { from_client, mut to_client }: FarEnd) 
         () = incoming => {}
         () = outgoing => {}
     }
-    drop(to_client);
-    let _ = tokio::time::timeout(CLOSE_WITHIN, sink.close()).await;
+    drop((to_client, from_client));
+    sink.reunite(messages).ok()
 }

@@ -62,11 +62,19 @@ pub(super) struct Deliveries {
     state: Mutex<State>,
     /// Rings when the reader has something to settle.
     pub(super) bell: Arc<Notify>,
+    pub(super) reporter: std::sync::OnceLock<courant::Reporter>,
 }
 
 impl Deliveries {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts and logs a message that is not sent.
+    pub(super) fn report(&self, reason: &'static str, topic: &str) {
+        if let Some(reporter) = self.reporter.get() {
+            reporter.dropped(reason, topic, 1);
+        }
     }
 
     pub(super) fn want(&self, filter: &str, wanted: Wanted) {

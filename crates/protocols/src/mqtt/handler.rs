@@ -1,21 +1,19 @@
 //! Bytes to packets: what need not wait is done as it is read, everything else in its turn.
 
 use super::MqttDoor;
-use super::clients::{ClientIdGuard, Owner};
 use super::deliveries::Deliveries;
 use super::outlet::Agreed;
 use super::problem::Problem;
 use super::publish::{NoRoomAt, PublishBatch};
-use super::retained::Space;
-use super::saved::{self, SessionRecord, state_queue};
-use super::subscribe::Subscription;
+use super::subscribe::Way;
 use super::sys;
-use super::will::{self, Will};
+use super::will::Will;
 use crate::net::connection::{Next, Protocol, Stop};
 use crate::net::door::Door;
 use crate::net::keepalive::Ahead;
 use crate::net::log::End;
 use courant::limits::MESSAGE_BYTES_MAX;
+use courant::persistent::{ClientIdGuard, ClientState};
 use courant::{DestinationId, MessageId, Outbox, Principal, Refusal, Session, Tag, Verdict};
 use courant_wire::mqtt::packet::{self, Packet, Read};
 use courant_wire::mqtt::{
@@ -37,29 +35,27 @@ pub(super) struct Handler {
     pub(super) session: Session,
     pub(super) agreed: Agreed,
     pub(super) deliveries: Arc<Deliveries>,
-    pub(super) owner: Owner,
+    pub(super) client_id: Box<str>,
     /// The client id, which nobody else gets meanwhile.
-    pub(super) _seat: ClientIdGuard,
+    pub(super) id_guard: Option<ClientIdGuard>,
     pub(super) principal: Arc<Principal>,
     pub(super) keep_alive_s: u16,
     /// Seconds for which the session outlives the connection.
     pub(super) expiry_s: u32,
     pub(super) will: Option<Will>,
-    /// The name of the client's own queue.
-    pub(super) queue: String,
-    /// Whether that is there and its messages come.
+    pub(super) state: ClientState,
+    /// The details of the error that ends the connection, for the log.
+    pub(super) error: Option<String>,
+    /// Whether the client's own queue exists and is subscribed to.
     pub(super) has_queue: bool,
-    /// Whether the session is kept on disk.
-    pub(super) is_kept: bool,
-    pub(super) subscriptions: BTreeMap<Box<str>, Subscription>,
-    /// The note that has the same.
-    pub(super) note: Option<MessageId>,
+
+    pub(super) subscriptions: BTreeMap<Box<str>, Way>,
+
     /// Held by who listens to `$SYS`.
     pub(super) sys: Option<Arc<sys::Listener>>,
     /// Messages of quality 2 that the client has not released, and their copies in the state.
     pub(super) sent: HashMap<u16, Option<MessageId>>,
-    /// Notes of messages that the client has.
-    pub(super) received: HashMap<u16, MessageId>,
+
     /// Topics by the numbers that the client gave them.
     pub(super) aliases: Vec<Option<Arc<str>>>,
     /// The last topic, and whether its messages are remembered besides.
@@ -154,6 +150,10 @@ impl Protocol for Handler {
         }
     }
 
+    fn error(&self) -> Option<&str> {
+        self.error.as_deref()
+    }
+
     fn note_pongs(&mut self, _: u64) {}
 
     /// The client asks, not the broker.
@@ -190,7 +190,7 @@ impl Protocol for Handler {
         if let Some(will) = self.will.take()
             && refusal != Some(Refusal::Closing)
         {
-            will::leave_of(self, will);
+            self.leave_will(will);
         }
     }
 }
@@ -227,7 +227,7 @@ impl Handler {
                 }
                 let alias = self.topic_of(&publish)?;
                 let topic = alias.as_deref().unwrap_or(publish.topic);
-                Self::check_topic(topic)?;
+                self.check_topic(topic)?;
                 let is_known = publish.qos == 2 && self.sent.contains_key(&publish.id);
                 if (is_known || !batch.takes(publish.qos))
                     && let Err(start) = self.publish(batch)?
@@ -242,7 +242,9 @@ impl Handler {
                 }
             }
             PacketKind::PubAck => self.acked(Answer::read(packet.body, version)?),
-            PacketKind::PubRec | PacketKind::PubRel | PacketKind::PubComp if self.is_kept => {
+            PacketKind::PubRec | PacketKind::PubRel | PacketKind::PubComp
+                if self.state.is_persistent() =>
+            {
                 return Ok(Ok(Step::Wait));
             }
             PacketKind::PubRec => {
@@ -309,7 +311,7 @@ impl Handler {
                 let publish = Publish::read(packet, version)?;
                 let alias = self.topic_of(&publish)?;
                 let topic = alias.as_deref().unwrap_or(publish.topic);
-                Self::check_topic(topic)?;
+                self.check_topic(topic)?;
                 if publish.qos == 2 && self.sent.contains_key(&publish.id) {
                     self.answer_with(PacketKind::PubRec, publish.id);
                 } else {
@@ -320,8 +322,7 @@ impl Handler {
             PacketKind::PubRel => {
                 let Answer { id, .. } = Answer::read(body, version)?;
                 if let Some(copy) = self.sent.remove(&id).flatten() {
-                    self.cancel_note(copy).await?;
-                    self.session.sync_settles().await?;
+                    self.state.note_released(&mut self.session, copy).await?;
                 }
                 self.answer_with(PacketKind::PubComp, id);
             }
@@ -329,11 +330,7 @@ impl Handler {
                 let Answer { id, .. } = Answer::read(body, version)?;
                 self.deliveries.finish(id, Verdict::Ack);
                 self.settle();
-                if let Some(note) = self.received.remove(&id) {
-                    // The message is gone before the note that it was received.
-                    self.session.sync_settles().await?;
-                    self.cancel_note(note).await?;
-                }
+                self.state.note_completed(&mut self.session, id).await?;
             }
             PacketKind::Disconnect => {
                 self.disconnect(Disconnect::read(body, version)?).await?;
@@ -355,29 +352,18 @@ impl Handler {
             self.deliveries.finish(id, Verdict::Reject);
             return Ok(());
         }
-        if let Some(seq) = self.deliveries.seq_of(id)
-            && !self.received.contains_key(&id)
-        {
-            let note = SessionRecord::Received { packet_id: id, seq };
-            let written = saved::write(&mut self.session, &self.queue, &note).await?;
-            self.session.published().await?;
-            self.received.extend(written.id.map(|note| (id, note)));
+        if let Some(seq) = self.deliveries.seq_of(id) {
+            self.state.note_received(&mut self.session, id, seq).await?;
         }
         self.answer_with(PacketKind::PubRel, id);
         Ok(())
-    }
-
-    /// Takes a note out of what is remembered.
-    pub(super) async fn cancel_note(&mut self, note: MessageId) -> Result<(), Refusal> {
-        let state = state_queue(&self.queue);
-        self.session.cancel_messages(&state, &[note]).await.map(drop)
     }
 
     async fn disconnect(&mut self, said: Disconnect) -> Result<(), Problem> {
         if said.reason == reason::SUCCESS
             && let Some(will) = self.will.take()
         {
-            self.door.wills.remove(&self.door.door.gate.broker, &will).await?;
+            self.door.state().wills().await?.remove(will.id).await?;
             // Before the client sees its connection closed.
             self.session.sync_settles().await?;
         }
@@ -387,24 +373,24 @@ impl Handler {
                 return Err(WireError { reason: reason::PROTOCOL, text }.into());
             }
             self.expiry_s = expiry_s;
-            saved::keep(&mut self.session, &self.queue, (true, expiry_s)).await?;
+            if expiry_s == 0 {
+                self.state.delete(&mut self.session).await?;
+            } else {
+                self.state.set_expiry(&mut self.session, expiry_s).await?;
+            }
         }
         Ok(())
-    }
-
-    /// The retained messages of the client's namespace.
-    pub(super) async fn space(&self) -> Result<Arc<Space>, Refusal> {
-        self.door.retained.of(&self.door.door.gate.broker, &self.owner.0).await
     }
 
     /// Tells the client what is wrong. Returns why the connection ends.
     fn tell(&mut self, problem: Problem) -> End {
         if self.agreed.version == courant_wire::mqtt::Version::V5 {
             let mut out = Vec::new();
-            reply::disconnect(&mut out, problem.reason, problem.text);
+            reply::disconnect(&mut out, problem.reason, &problem.text);
             self.session.outbox().notice(&out);
             self.session.outbox().flush();
         }
+        self.error = Some(problem.text);
         End::Refused(problem.refusal)
     }
 }

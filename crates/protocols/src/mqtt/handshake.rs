@@ -1,21 +1,22 @@
 //! The beginning of a connection: CONNECT, the login, and the session that goes on or begins.
 
+use super::will::Will;
 use crate::clock::ahead;
 use crate::mqtt::MqttDoor;
-use crate::mqtt::clients::{Owner, Reconnect};
 use crate::mqtt::deliveries::Deliveries;
 use crate::mqtt::handler::{Handler, PACKET_BYTES_MAX};
 use crate::mqtt::outlet::{Agreed, MqttOutlet};
 use crate::mqtt::problem::{Problem, connect_code};
 use crate::mqtt::publish::ALIAS_MAX;
-use crate::mqtt::saved::{self, FOREVER, PREFIX, Saved};
 use crate::net::connection::read_more;
 use crate::net::handshake::{Insecure, secure, within};
+use crate::net::log::End;
 use crate::net::log::Stranger;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
-use courant::limits::{CREDIT_MAX, NAME_BYTES_MAX};
-use courant::{Client, Credentials, Principal, Refusal, Session};
+use courant::limits::CREDIT_MAX;
+use courant::persistent::{ClientState, FOREVER, Reconnect};
+use courant::{Client, Credentials, Principal, Refusal};
 use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::{Connect, PacketKind, Value, Version, WireError, reason, reply};
@@ -28,8 +29,8 @@ use std::time::Duration;
 const CONNECT_BYTES_MAX: usize = 256 << 10;
 /// The namespace of clients.
 pub(super) const NAMESPACE: &str = "/";
-/// What may stand behind the name of that queue.
-const SUFFIX_BYTES_MAX: usize = 16;
+/// The longest client ID, in bytes. It has to fit into the name of a queue.
+const CLIENT_ID_BYTES_MAX: usize = 234;
 /// Messages that may be on their way to a client that does not say how many: small devices have
 /// little memory.
 const IN_FLIGHT: u32 = 20;
@@ -51,7 +52,7 @@ pub(super) async fn accept(
 ) -> Option<Connected> {
     let deadline = ahead(door.door.handshake_within);
     let log = &door.door.gate.log;
-    let (mut reader, writer) = match secure(stream, deadline, &door.door).await {
+    let (mut reader, writer) = match secure(stream, source, deadline, &door.door).await {
         Ok(halves) => halves,
         Err(insecure) => {
             if let Some(Insecure { refused, .. }) = insecure {
@@ -80,7 +81,9 @@ pub(super) async fn accept(
         Ok(Err(problem)) => problem,
         Err(refusal) => Problem::from(refusal),
     };
+    let end = End::Refused(problem.refusal);
     part(door, (source, &writer), (carry, problem)).await;
+    crate::net::linger::close(&mut reader, &writer, end).await;
     None
 }
 
@@ -116,16 +119,19 @@ async fn part(
     };
     let about = connect.and_then(|body| Connect::read(body).ok());
     let (user, client_id) = (about.and_then(|it| it.user), about.map(|it| it.client_id));
-    door.door.gate.log.refused(Stranger { source, user, client_id }, problem.refusal);
+    door.door.gate.log.refused_because(
+        Stranger { source, user, client_id },
+        problem.refusal,
+        Some(&problem.text),
+    );
     if connect.is_some() {
         let version = connect.and_then(Version::of).unwrap_or(Version::V311);
         let (mut out, mut properties) = (Vec::new(), Vec::new());
-        property::put(&mut properties, id::REASON, Value::Text(problem.text));
+        property::put(&mut properties, id::REASON, Value::Text(&problem.text));
         let code = connect_code(version, problem.reason);
         reply::connack(&mut out, version, (false, code), &properties);
         let _ = tokio::time::timeout(REASON_WITHIN, writer.send(&out)).await;
     }
-    writer.close();
 }
 
 /// Lets a client in.
@@ -143,8 +149,7 @@ async fn open(
     let aliases_max = connect.properties.number(id::TOPIC_ALIAS_MAX).unwrap_or(0);
     let aliases_max = u16::try_from(aliases_max).unwrap_or(u16::MAX).min(ALIAS_MAX);
     let agreed = Agreed { version, packet_bytes_max, aliases_max };
-    let owner: Owner = (NAMESPACE.into(), client_id.as_str().into());
-    let id_guard = door.clients.take(&owner, &principal.name).await?;
+
     let deliveries = Arc::new(Deliveries::default());
     let client = Client {
         id: client_id.as_str().into(),
@@ -152,9 +157,12 @@ async fn open(
         source: Some(source),
         ..Client::default()
     };
+    let id_guard =
+        door.state().take_client_id(&client, &principal.name).await.map_err(foreign_id)?;
     let outlet = MqttOutlet::new(Arc::clone(writer), Arc::clone(&deliveries), client, agreed);
     let mut session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet))?;
-    let queue = saved::grant_queues(&mut session, &client_id);
+    session.block_when_full();
+    let _ = deliveries.reporter.set(session.reporter().clone());
     let in_flight = match connect.properties.number(id::RECEIVE_MAX) {
         Some(max) => max,
         None if version == Version::V5 => 65_535,
@@ -166,34 +174,37 @@ async fn open(
         Version::V31 | Version::V311 if connect.is_clean => 0,
         Version::V31 | Version::V311 => FOREVER,
     };
-    let saved = resume(&mut session, &queue, (connect.is_clean, expiry_s), &principal).await?;
+    let state = ClientState::open(&mut session, &client_id, connect.is_clean, expiry_s)
+        .await
+        .map_err(foreign_id)?;
     id_guard.hold(session.outbox(), &principal.name, expiry_s > 0);
-    id_guard.tell_will(if saved.is_some() { Reconnect::Back } else { Reconnect::Anew });
+    id_guard.tell_will(if state.is_resumed() { Reconnect::Resumed } else { Reconnect::Clean });
     let mut handler = Handler {
         door: Arc::clone(door),
         session,
         agreed,
         deliveries,
-        owner,
-        _seat: id_guard,
+        client_id: client_id.into(),
+        id_guard: Some(id_guard),
         principal,
         keep_alive_s: connect.keep_alive,
         expiry_s,
         will: None,
-        queue,
+        state,
+        error: None,
         has_queue: false,
-        is_kept: saved.is_some() || expiry_s > 0,
+
         subscriptions: BTreeMap::new(),
-        note: None,
+
         sys: None,
         sent: HashMap::new(),
-        received: HashMap::new(),
+
         aliases: Vec::new(),
         last_topic: None,
         next_tag: 0,
         replies: Vec::new(),
     };
-    welcome(&mut handler, connect, saved).await?;
+    welcome(&mut handler, connect).await?;
     Ok(handler)
 }
 
@@ -235,70 +246,55 @@ fn client_id(door: &MqttDoor, connect: &Connect<'_>) -> Result<String, Problem> 
     if client_id.chars().any(char::is_control) {
         return Err(wrong("a client id has no control characters"));
     }
-    if PREFIX.len() + client_id.len() + SUFFIX_BYTES_MAX > NAME_BYTES_MAX {
+    if client_id.len() > CLIENT_ID_BYTES_MAX {
         return Err(wrong("a client id has at most 234 bytes"));
     }
     Ok(client_id.to_owned())
 }
 
-/// Finds the session that a client had, or begins one.
-async fn resume(
-    session: &mut Session,
-    queue: &str,
-    (is_clean, expiry_s): (bool, u32),
-    principal: &Principal,
-) -> Result<Option<Saved>, Problem> {
-    let saved = saved::recall(session, queue).await?;
-    if let Some(saved) = &saved
-        && !saved.user.is_empty()
-        && saved.user != principal.name
-    {
-        let text = "this client id belongs to another user";
-        return Err(WireError { reason: reason::NOT_AUTHORIZED, text }.into());
+/// Explains a denial of the client ID.
+fn foreign_id(refusal: Refusal) -> Problem {
+    let problem = Problem::from(refusal);
+    if refusal == Refusal::NotAllowed {
+        Problem { text: "this client ID belongs to another user".to_owned(), ..problem }
+    } else {
+        problem
     }
-    if is_clean || saved.is_none() {
-        saved::forget(session, queue).await?;
-        if expiry_s > 0 {
-            saved::keep(session, queue, (false, expiry_s)).await?;
-        }
-        return Ok(None);
-    }
-    saved::keep(session, queue, (true, expiry_s)).await?;
-    Ok(saved)
 }
 
 /// Tells the client that it is let in, and goes on where it was.
-async fn welcome(
-    handler: &mut Handler,
-    connect: &Connect<'_>,
-    saved: Option<Saved>,
-) -> Result<(), Problem> {
+async fn welcome(handler: &mut Handler, connect: &Connect<'_>) -> Result<(), Problem> {
     let version = handler.agreed.version;
     if let Some(will) = &connect.will {
-        let (door, whose) = (&handler.door, (&handler.owner, &*handler.principal.name));
-        handler.will = Some(door.wills.add(&door.door.gate.broker, whose, will).await?);
-        handler.session.sync_settles().await?;
+        handler.will = Some(
+            Will::store(&handler.door, (&handler.client_id, &handler.principal.name), will).await?,
+        );
+        match handler.session.sync_settles().await {
+            Ok(()) | Err(Refusal::DiskFull) => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
     }
     let (mut properties, mut out) = (Vec::new(), Vec::new());
     let number = |number: usize| Value::Number(u32::try_from(number).unwrap_or(u32::MAX));
     property::put(&mut properties, id::TOPIC_ALIAS_MAX, number(ALIAS_MAX.into()));
     property::put(&mut properties, id::PACKET_BYTES_MAX, number(PACKET_BYTES_MAX));
     if connect.client_id.is_empty() {
-        property::put(&mut properties, id::ASSIGNED_CLIENT_ID, Value::Text(&handler.owner.1));
+        property::put(&mut properties, id::ASSIGNED_CLIENT_ID, Value::Text(&handler.client_id));
     }
-    let has_session = saved.is_some();
+    let has_session = handler.state.is_resumed();
     reply::connack(&mut out, version, (has_session, reason::SUCCESS), &properties);
-    if handler.is_kept {
-        if let Some(Saved { subscriptions, note, sent, received, .. }) = saved {
-            (handler.note, handler.sent) = (note, sent);
-            for (number, (seq, note)) in received {
-                handler.deliveries.resume(number, seq);
-                handler.received.insert(number, note);
-                let what = (PacketKind::PubRel, number);
-                reply::answer(&mut out, version, what, reason::SUCCESS);
-            }
-            handler.resume(&subscriptions).await?;
+    if handler.state.is_persistent() {
+        handler.sent = handler
+            .state
+            .take_unreleased()
+            .into_iter()
+            .map(|(packet_id, copy)| (packet_id, Some(copy)))
+            .collect();
+        for (packet_id, seq) in handler.state.received() {
+            handler.deliveries.resume(packet_id, seq);
+            reply::answer(&mut out, version, (PacketKind::PubRel, packet_id), reason::SUCCESS);
         }
+        handler.resume().await?;
         handler.have_queue().await?;
     }
     handler.session.outbox().reply(&out, None);

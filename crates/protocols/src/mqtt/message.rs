@@ -2,13 +2,11 @@
 
 use super::topic::{QUEUE, swap};
 use crate::publish::Describe;
+use courant::persistent::MqttExtension;
 use courant::{Header, Properties, Value};
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::{self, Publish};
 use std::borrow::Cow;
-
-/// The number of this protocol among those that keep something of their own.
-const MQTT: u8 = 2;
 
 /// User properties that say what MQTT has no property for. `x-…` are named as in AMQP.
 mod user {
@@ -23,64 +21,18 @@ mod user {
     pub(super) const TRACE: &str = "traceparent";
 }
 
-/// What only MQTT says of a message: a byte of these, the number that its publisher gave it if it
-/// comes exactly once, and for a copy of a retained message its topic.
-pub(super) mod flag {
-    /// It comes exactly once.
-    pub(in super::super) const ONCE: u8 = 1;
-    /// Its publisher said that it is to be retained.
-    pub(in super::super) const RETAINED: u8 = 2;
-    /// It was there before the subscription.
-    pub(in super::super) const EARLIER: u8 = 4;
-    /// Its payload is text.
-    pub(in super::super) const TEXT: u8 = 8;
-    /// Its quality is 0, though its copy is kept.
-    pub(in super::super) const AT_MOST_ONCE: u8 = 16;
-}
-
-/// MQTT-only message metadata.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct MqttExtension<'a> {
-    flags: u8,
-    pub(super) packet_id: u16,
-    pub(super) topic: &'a str,
-}
-
-impl<'a> MqttExtension<'a> {
-    pub(super) fn read(properties: &Properties<'a>) -> Self {
-        let Some((MQTT, [flags, high, low, topic @ ..])) = properties.extension else {
-            return Self::default();
-        };
-        let packet_id = u16::from_be_bytes([*high, *low]);
-        Self { flags: *flags, packet_id, topic: std::str::from_utf8(topic).unwrap_or_default() }
-    }
-
-    pub(super) fn has(&self, flag: u8) -> bool {
-        self.flags & flag != 0
-    }
-
-    /// The quality that its publisher gave it, of a message that another door may have taken.
-    pub(super) fn qos(&self) -> u8 {
-        match () {
-            () if self.has(flag::AT_MOST_ONCE) => 0,
-            () if self.has(flag::ONCE) => 2,
-            () => 1,
-        }
-    }
-}
-
 /// What a publisher says of a message, on its way to the broker.
 #[derive(Debug)]
 pub(super) struct PublishProperties<'a> {
     properties: mqtt::Properties<'a>,
     own: Vec<u8>,
     reply_to: Option<String>,
-    pub(super) deadline_ms: Option<u64>,
+    deadline_ms: Option<u64>,
     deliver_at_ms: Option<u64>,
 }
 
 impl<'a> PublishProperties<'a> {
-    /// `None` if it says nothing beside topic and payload. `flags` are those of [`flag`] beside
+    /// `None` if it says nothing beside topic and payload. `flags` are those of [`MqttExtension`] beside
     /// what the message says itself; with a topic it is a copy for one client.
     pub(super) fn read(
         publish: &Publish<'a>,
@@ -90,28 +42,23 @@ impl<'a> PublishProperties<'a> {
         let properties = publish.properties;
         let mut flags = flags;
         if publish.qos == 2 {
-            flags |= flag::ONCE;
+            flags |= MqttExtension::QOS_2;
         }
         if publish.is_retained {
-            flags |= flag::RETAINED;
+            flags |= MqttExtension::RETAIN;
         }
         if properties.bytes().is_empty() && flags == 0 {
             return None;
         }
         if properties.number(id::PAYLOAD_FORMAT) == Some(1) {
-            flags |= flag::TEXT;
+            flags |= MqttExtension::TEXT;
         }
         let expiry_ms = properties.number(id::MESSAGE_EXPIRY).map(|s| u64::from(s) * 1000);
         let response = properties.into_iter().find_map(|(it, value)| match value {
             mqtt::Value::Text(topic) if it == id::RESPONSE_TOPIC => Some(place_of(topic)),
             _ => None,
         });
-        let mut own = Vec::new();
-        if flags != 0 {
-            own.push(flags);
-            own.extend_from_slice(&publish.id.to_be_bytes());
-            own.extend_from_slice(topic.as_bytes());
-        }
+        let own = MqttExtension { flags, packet_id: publish.id, topic }.encode();
         let deadline_ms = expiry_ms.map(|ms| now_ms.saturating_add(ms));
         let delay_ms = user_property(properties, user::DELAY).and_then(|ms| ms.parse().ok());
         let deliver_at_ms = delay_ms.map(|ms: u64| now_ms.saturating_add(ms));
@@ -144,7 +91,7 @@ impl Describe for PublishProperties<'_> {
             dedup_key: user_property(self.properties, user::DEDUP_KEY).map(str::as_bytes),
             priority: user_property(self.properties, user::PRIORITY)
                 .and_then(|text| text.parse().ok()),
-            extension: (!self.own.is_empty()).then_some((MQTT, &self.own[..])),
+            extension: (!self.own.is_empty()).then_some((MqttExtension::PROTOCOL, &self.own[..])),
             ..Properties::default()
         };
         for (it, value) in self.properties {
@@ -183,7 +130,7 @@ fn response_topic(place: &str) -> Cow<'_, str> {
 
 /// Writes what a message says as properties of version 5.
 pub(super) fn write_properties(out: &mut Vec<u8>, said: &Properties<'_>, now_ms: u64) {
-    if MqttExtension::read(said).has(flag::TEXT) {
+    if MqttExtension::read(said).has(MqttExtension::TEXT) {
         property::put(out, id::PAYLOAD_FORMAT, mqtt::Value::Number(1));
     }
     if let Some(deadline_ms) = said.deadline_ms {
@@ -234,58 +181,5 @@ fn text_of<'a>(value: &Value<'a>) -> Cow<'a, str> {
         Value::Text(text) => (*text).into(),
         Value::Bytes(bytes) => String::from_utf8_lossy(bytes),
         Value::Time(ms) => ms.to_string().into(),
-    }
-}
-
-/// A message that is kept outside of the log: a will, or a retained one.
-#[derive(Debug)]
-pub(super) struct Kept {
-    pub(super) topic: Box<str>,
-    pub(super) qos: u8,
-    pub(super) is_retained: bool,
-    /// As version 5 writes them.
-    pub(super) properties: Box<[u8]>,
-    pub(super) payload: Box<[u8]>,
-}
-
-/// Properties without those that are about its way and not about the message.
-fn of_message(properties: mqtt::Properties<'_>) -> Box<[u8]> {
-    let mut kept = Vec::with_capacity(properties.bytes().len());
-    for (it, value) in properties {
-        if ![id::WILL_DELAY, id::TOPIC_ALIAS].contains(&it) {
-            property::put(&mut kept, it, value);
-        }
-    }
-    kept.into()
-}
-
-impl From<&Publish<'_>> for Kept {
-    fn from(publish: &Publish<'_>) -> Self {
-        Self {
-            topic: publish.topic.into(),
-            qos: publish.qos,
-            is_retained: publish.is_retained,
-            properties: of_message(publish.properties),
-            payload: publish.payload.into(),
-        }
-    }
-}
-
-impl Kept {
-    pub(super) fn publish(&self) -> Publish<'_> {
-        Publish {
-            is_again: false,
-            qos: self.qos,
-            is_retained: self.is_retained,
-            topic: &self.topic,
-            id: 0,
-            properties: mqtt::Properties::of(&self.properties),
-            payload: &self.payload,
-        }
-    }
-
-    /// Bytes that it takes, about.
-    pub(super) fn size(&self) -> usize {
-        200 + 2 * self.topic.len() + self.properties.len() + self.payload.len()
     }
 }

@@ -1,12 +1,10 @@
 //! MQTT 3.1, 3.1.1 and 5, as described in `docs/reference/protocols/mqtt.md`.
 //!
-//! Reading order: `handshake.rs` (from the first byte to a session), `handler.rs` (bytes to
-//! packets), `publish.rs`, `subscribe.rs` and `topic.rs` (messages in, and who wants them),
-//! `message.rs` (what a message says, both ways), `deliveries.rs` and `outlet.rs` (messages out),
-//! `saved.rs` (sessions that outlive their connections), `retained.rs`, `will.rs`, `sys.rs` (how
-//! the broker is doing), `clients.rs` (one connection for each client id), `problem.rs` (reasons).
+//! `handshake.rs` turns CONNECT into a session, and `handler.rs` dispatches the later packets.
+//! `publish.rs` handles incoming messages, and `subscribe.rs` and `retained.rs` subscriptions.
+//! `deliveries.rs` and `outlet.rs` send messages. `message.rs` and `topic.rs` translate properties and
+//! names. Sessions, retained messages, wills and client IDs are stored by [`courant::persistent`].
 
-mod clients;
 mod deliveries;
 mod handler;
 pub(crate) mod handshake;
@@ -15,7 +13,7 @@ mod outlet;
 mod problem;
 mod publish;
 mod retained;
-mod saved;
+
 mod subscribe;
 mod sys;
 mod topic;
@@ -28,15 +26,12 @@ use crate::net::options::NativeOptions;
 use crate::net::socket::Stream;
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
-use clients::Clients;
 use courant::Broker;
-use retained::Retained;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use sys::Sys;
-use will::Wills;
 
 /// Options of the MQTT door.
 #[derive(Debug, Clone)]
@@ -58,15 +53,18 @@ impl Default for MqttOptions {
 #[derive(Debug)]
 struct MqttDoor {
     door: Door,
-    clients: Arc<Clients>,
-    retained: Retained,
-    wills: Wills,
+    /// Limits how many wills are published at a time, because a network failure causes very many.
+    will_turns: tokio::sync::Semaphore,
     sys: Sys,
     /// The last client id that was given, since the start.
     last_id: AtomicU64,
 }
 
 impl MqttDoor {
+    fn state(&self) -> &courant::persistent::Persistent {
+        self.door.gate.broker.persistent()
+    }
+
     /// An id for a client that has none: no other has it now.
     fn new_client_id(&self) -> String {
         let number = self.last_id.fetch_add(1, Ordering::Relaxed);
@@ -94,9 +92,9 @@ impl Serve for MqttDoor {
             let Some(connected) = connected else { return };
             let handshake::Connected { mut handler, mut reader, writer } = connected;
             let user = handler.principal.name.clone();
-            converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)).await;
+            let end = converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)).await;
             drop(handler);
-            writer.close();
+            crate::net::linger::close(&mut reader, &writer, end).await;
         })
     }
 
@@ -114,10 +112,10 @@ impl Serve for MqttDoor {
 pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listening> {
     let MqttOptions { address, common } = options;
     let door = Door::new(broker, NativeOptions { address, ..common })?;
-    let (clients, retained, wills) = (Arc::default(), Retained::default(), Wills::default());
+    let will_turns = tokio::sync::Semaphore::new(16);
     let last_id = AtomicU64::new(1);
     let sys = Sys::default();
-    let door = Arc::new(MqttDoor { door, clients, retained, wills, sys, last_id });
+    let door = Arc::new(MqttDoor { door, will_turns, sys, last_id });
     if let Err(refusal) = will::recover(&door).await {
         tracing::warn!(%refusal, "wills are not published before the next start");
     }

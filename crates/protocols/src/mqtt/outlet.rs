@@ -1,13 +1,16 @@
 //! Bytes out: what queues deliver, and what live subscriptions hear.
 
+use super::deliveries::OWN;
 use super::deliveries::{Deliveries, Sent};
-use super::message::{MqttExtension, flag, write_properties};
+use super::message::write_properties;
 use super::problem::reason_of;
 use super::sys;
 use super::topic::{QUEUE, Wanted, swap};
 use crate::clock;
 use crate::net::socket::Writer;
 use crate::net::write_buffer::Sending;
+use courant::Reporter;
+use courant::persistent::MqttExtension;
 use courant::{
     Alarm, Cause, Client, Flush, Handle, LiveFormat, LiveMessage, Message, Outlet, Refusal, Tag,
     Verdict,
@@ -99,6 +102,12 @@ impl Outlet for MqttOutlet {
         let is_direct = message.exchange.is_empty();
         let all = Wanted { qos: 2, no_local: false, as_published: false, id: 0 };
         let Some(wanted) = wanted.or(is_direct.then_some(all)) else {
+            // The client's own messages and `$` topics are filtered out, which is not a drop.
+            if deliveries.wanted((tag, topic), false, &mut room.ids).is_none()
+                && !topic.starts_with('$')
+            {
+                deliveries.report("unsubscribed", topic);
+            }
             return deliveries.done(handle, Verdict::Ack);
         };
         room.ids.push(wanted.id);
@@ -112,11 +121,11 @@ impl Outlet for MqttOutlet {
                 write_properties(&mut room.properties, said, clock::wall_ms());
             }
         }
-        let is_kept = wanted.as_published && own.has(flag::RETAINED);
+        let is_kept = wanted.as_published && own.has(MqttExtension::RETAIN);
         let bare = Publication {
             is_again: qos > 0 && (message.attempt > 1 || message.is_suspect),
             qos,
-            is_retained: own.has(flag::EARLIER) || is_kept,
+            is_retained: own.has(MqttExtension::STORED) || is_kept,
             topic: &[],
             id: 0,
             properties: None,
@@ -126,7 +135,13 @@ impl Outlet for MqttOutlet {
         let properties = is_v5.then_some(&room.properties[..]);
         let size = Publication { topic: &room.topic, properties, ..bare }.size();
         if size > agreed.packet_bytes_max || room.topic.is_empty() {
-            return deliveries.done(handle, Verdict::Reject);
+            // A shared queue reports the rejection itself, and may dead-letter the message.
+            if tag != OWN {
+                return deliveries.done(handle, Verdict::Reject);
+            }
+            deliveries
+                .report(if topic.is_empty() { "invalid-topic" } else { "packet-too-large" }, topic);
+            return deliveries.done(handle, Verdict::Ack);
         }
         let id = match qos {
             0 => 0,
@@ -156,7 +171,11 @@ impl Outlet for MqttOutlet {
 
     fn refused(&mut self, refusal: Refusal) {
         if self.agreed.version == Version::V5 {
-            reply::disconnect(&mut self.sending.out, reason_of(refusal), refusal.sentence());
+            reply::disconnect(
+                &mut self.sending.out,
+                reason_of(refusal),
+                &refusal.sentence().replace("{}", "this client"),
+            );
         }
     }
 
@@ -207,15 +226,20 @@ pub(super) struct LivePublishes {
     is_open: bool,
     /// All that makes a difference.
     prefix: Vec<u8>,
+    reporter: Reporter,
 }
 
 impl LivePublishes {
-    pub(super) fn new(agreed: Agreed, (filter, wanted): (&str, Wanted)) -> Self {
+    pub(super) fn new(
+        agreed: Agreed,
+        (filter, wanted): (&str, Wanted),
+        reporter: Reporter,
+    ) -> Self {
         let (is_v5, is_open) = (agreed.version == Version::V5, filter.starts_with(['+', '#']));
         let mut prefix = vec![is_v5.into(), wanted.as_published.into(), is_open.into()];
         prefix.extend_from_slice(&agreed.packet_bytes_max.to_be_bytes());
         prefix.extend_from_slice(&wanted.id.to_be_bytes());
-        Self { agreed, wanted, is_open, prefix }
+        Self { agreed, wanted, is_open, prefix, reporter }
     }
 }
 
@@ -244,7 +268,7 @@ impl LiveFormat for LivePublishes {
         let mut is_retained = false;
         if !message.properties.is_empty() {
             let own = MqttExtension::read(message.properties);
-            is_retained = self.wanted.as_published && own.has(flag::RETAINED);
+            is_retained = self.wanted.as_published && own.has(MqttExtension::RETAIN);
             if is_v5 {
                 write_properties(&mut properties, message.properties, clock::wall_ms());
             }
@@ -260,6 +284,8 @@ impl LiveFormat for LivePublishes {
         };
         if publication.size() <= self.agreed.packet_bytes_max {
             publication.write(out);
+        } else {
+            self.reporter.dropped("packet-too-large", &String::from_utf8_lossy(&topic), 1);
         }
     }
 }

@@ -4,10 +4,10 @@ use courant::Refusal;
 use courant_wire::mqtt::{Version, WireError, reason};
 
 /// A problem that ends the connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Problem {
     pub(super) reason: u8,
-    pub(super) text: &'static str,
+    pub(super) text: String,
     /// What the log says.
     pub(super) refusal: Refusal,
 }
@@ -19,13 +19,26 @@ impl From<WireError> for Problem {
             reason::VERSION => Refusal::UnknownVersion,
             _ => Refusal::BadFrame,
         };
-        Self { reason: error.reason, text: error.text, refusal }
+        Self { reason: error.reason, text: error.text.to_owned(), refusal }
     }
 }
 
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
-        Self { reason: reason_of(refusal), text: refusal.sentence(), refusal }
+        Self::about(refusal, "this request")
+    }
+}
+
+impl Problem {
+    /// Returns a problem whose text names a topic or another object.
+    pub(super) fn about(refusal: Refusal, subject: &str) -> Self {
+        // The text has to fit into a packet of a client with a small maximum size.
+        let subject = &subject[..subject.floor_char_boundary(100)];
+        Self {
+            reason: reason_of(refusal),
+            text: refusal.sentence().replace("{}", subject),
+            refusal,
+        }
     }
 }
 

@@ -3,13 +3,14 @@
 use super::handler::Handler;
 use super::message::PublishProperties;
 use super::problem::{Problem, reason_of};
-use super::saved::state_queue;
-use super::topic::{QUEUE, swap};
+use super::retained;
+use super::topic::{self, QUEUE};
 use crate::net::connection::Batch;
 use crate::publish;
+use courant::Session;
 use courant::{
-    ALL_TOPICS, ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Published, Refusal,
-    Retry, Ticket,
+    ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Published, Refusal, Retry,
+    Ticket,
 };
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::{PacketKind, Publish, Version, WireError, reason, reply};
@@ -106,23 +107,19 @@ impl Handler {
 
     /// The number of a destination: that of the last one if it is the same.
     fn destination(&mut self, topic: &str, qos: u8) -> DestinationId {
-        let is_remembered = qos == 2 && self.is_kept;
+        let is_remembered = qos == 2 && self.state.is_persistent();
         if let Some((last, was_remembered, id)) = &self.last_topic
             && is_remembered == *was_remembered
             && **last == *topic
         {
             return *id;
         }
-        if let Some(queue) = topic.strip_prefix(QUEUE) {
-            return self.session.destination(Destination::Queue(queue));
-        }
         let mut key = Vec::new();
-        swap(topic.as_bytes(), &mut key);
-        let id = if is_remembered {
-            let queue = state_queue(&self.queue);
-            self.session.destination_and_queue((ALL_TOPICS, &key), &queue)
-        } else {
-            self.session.destination(Destination::Exchange(ALL_TOPICS, &key))
+        let id = match topic::destination(topic, &mut key) {
+            Destination::Exchange(exchange, key) if is_remembered => {
+                self.session.destination_and_queue((exchange, key), self.state.state_queue())
+            }
+            to => self.session.destination(to),
         };
         self.last_topic = Some((topic.into(), is_remembered, id));
         id
@@ -139,8 +136,13 @@ impl Handler {
         }
         let batch = std::mem::take(batch);
         let messages = batch.messages.iter().map(|(_, outgoing)| *outgoing);
-        publish::publish(&mut self.session, messages, &batch.said, self.is_kept);
-        let done = self.answer(&batch);
+        publish::publish(&mut self.session, messages, &batch.said, self.state.is_persistent());
+        self.finish(&batch)
+    }
+
+    /// Sends the replies to a batch that has been published.
+    fn finish(&mut self, batch: &PublishBatch<'_>) -> Result<Result<(), NoRoomAt>, Problem> {
+        let done = self.answer(batch);
         self.session.outbox().flush_news();
         if self.session.forget_destinations() {
             self.last_topic = None;
@@ -153,7 +155,7 @@ impl Handler {
         let Self { session, sent, replies, agreed, .. } = self;
         let (version, outcomes, outbox) = (agreed.version, session.outcomes(), session.outbox());
         let mut last = None;
-        for (index, (message, _)) in batch.messages.iter().enumerate() {
+        for (index, (message, outgoing)) in batch.messages.iter().enumerate() {
             let (outcome, left) = (outcomes.get(index), &batch.messages[index..]);
             // Where others behind it were taken, it would overtake them.
             let is_last = || outcomes[index..].iter().all(Result::is_err);
@@ -171,7 +173,15 @@ impl Handler {
                 return Ok(Err(message.start));
             }
             let Some(outcome) = outcome else { break };
-            let reason = reason_for(version, outcome)?;
+            let reason = match reason_for(session, version, (message.qos, outgoing.to), outcome) {
+                Ok(reason) => reason,
+                Err(problem) => {
+                    // The earlier messages were accepted, so the client must not send them again.
+                    outbox.reply(replies, last);
+                    replies.clear();
+                    return Err(problem);
+                }
+            };
             let kind = match message.qos {
                 0 => continue,
                 1 => PacketKind::PubAck,
@@ -185,7 +195,7 @@ impl Handler {
                 }
             };
             let after = outcome.ok().and_then(|it| Some((it.after?, it.level)));
-            let after = after.or(batch.after.map(|ticket| (ticket, ConfirmLevel::Committed)));
+            let after = batch.after.map(|ticket| (ticket, ConfirmLevel::Committed)).or(after);
             if after != last {
                 outbox.reply(replies, last);
                 replies.clear();
@@ -199,39 +209,55 @@ impl Handler {
     }
 
     /// Sees that a client may publish to a topic.
-    pub(super) fn check_topic(topic: &str) -> Result<(), Problem> {
+    pub(super) fn check_topic(&self, topic: &str) -> Result<(), Problem> {
         let is_reserved = topic == OF_BROKER || topic.starts_with("$SYS/");
-        if is_reserved { Err(Refusal::ReservedName.into()) } else { Ok(()) }
+        if is_reserved {
+            self.session.reporter().denied(courant::Operation::Publish, topic);
+            return Err(Problem::about(Refusal::ReservedName, topic));
+        }
+        Ok(())
     }
 
-    /// Publishes a message that is to be retained, and waits for room.
+    /// Publishes a message that has the retain flag, and waits for capacity.
     pub(super) async fn retain(
         &mut self,
         publish: Publish<'_>,
         topic: &str,
     ) -> Result<(), Problem> {
-        let mut key = Vec::new();
-        swap(topic.as_bytes(), &mut key);
-        let mut after = None;
-        // A denied message is rejected below, like any other. Queues have no retained message.
-        if !topic.starts_with(QUEUE)
-            && self.session.may_publish(Destination::Exchange(ALL_TOPICS, &key)).is_ok()
-        {
-            let kept = Publish { topic, ..publish };
-            while let Err(refusal) = self.space().await?.put(&kept, self.session.now_ms()).await {
-                if !may_pass(refusal) {
-                    return Err(refusal.into());
-                }
-                tokio::time::sleep(PAUSE).await;
-            }
-            if publish.qos > 0 {
-                after = Some(self.session.settles_logged().await?);
-            }
-        }
         loop {
-            let mut batch = PublishBatch { after, ..PublishBatch::default() };
+            let mut batch = PublishBatch::default();
             self.add((0, publish), topic, &mut batch);
-            if let Ok(()) = self.publish(&mut batch)? {
+            let done = match batch.messages.first() {
+                // Queues have no retained message.
+                Some((_, outgoing)) if !topic.starts_with(QUEUE) => {
+                    match retained::publish(
+                        &self.door,
+                        &mut self.session,
+                        outgoing.to,
+                        &Publish { topic, ..publish },
+                    )
+                    .await
+                    {
+                        Ok(()) => {}
+                        Err(Refusal::DiskFull) => {
+                            tokio::time::sleep(PAUSE).await;
+                            continue;
+                        }
+                        Err(refusal) => {
+                            if refusal == Refusal::QueueFull {
+                                self.session.reporter().dropped("retained-limit", topic, 1);
+                            }
+                            return Err(Problem::about(refusal, "of retained messages"));
+                        }
+                    }
+                    if publish.qos > 0 {
+                        batch.after = Some(self.session.settles_logged().await?);
+                    }
+                    self.finish(&batch)?
+                }
+                _ => self.publish(&mut batch)?,
+            };
+            if done.is_ok() {
                 return Ok(());
             }
             self.session.room().await;
@@ -244,15 +270,32 @@ fn may_pass(refusal: Refusal) -> bool {
     matches!(refusal, Refusal::MemoryAlarm | Refusal::MemoryFull | Refusal::DiskFull)
 }
 
-/// What the publisher is told. Before version 5 there is no word for a refusal: what may be taken
-/// later ends the connection, since the client then sends it again; anything else is answered as if
-/// it had been taken, or the client would send it for ever.
-fn reason_for(version: Version, outcome: &Result<Published, Refusal>) -> Result<u8, Problem> {
-    match outcome {
-        Ok(published) if published.is_unroutable => Ok(reason::NO_SUBSCRIBERS),
-        Err(Refusal::NoSuchTopic | Refusal::NoSuchExchange) => Ok(reason::NO_SUBSCRIBERS),
-        Err(refusal) if version == Version::V5 => Ok(reason_of(*refusal)),
-        Err(refusal) if refusal.retry() == Retry::Later => Err((*refusal).into()),
-        Ok(_) | Err(_) => Ok(reason::SUCCESS),
+/// Returns the reason code for a publish, and reports a message that is dropped without a word.
+///
+/// MQTT 3 has no reply for an error. If a retry can succeed, the connection is closed, so that the
+/// client sends the message again. Otherwise it gets an ack, or it would send the message forever.
+fn reason_for(
+    session: &Session,
+    version: Version,
+    (qos, to): (u8, DestinationId),
+    outcome: &Result<Published, Refusal>,
+) -> Result<u8, Problem> {
+    let refusal = match outcome {
+        Ok(published) if !published.is_unroutable => return Ok(reason::SUCCESS),
+        Ok(_) | Err(Refusal::NoSuchTopic | Refusal::NoSuchExchange) => {
+            return Ok(reason::NO_SUBSCRIBERS);
+        }
+        Err(refusal) => *refusal,
+    };
+    let closes = version != Version::V5 && refusal.retry() == Retry::Later;
+    if qos == 0 || version != Version::V5 && !closes {
+        session.drop_rejected(to, refusal);
+    }
+    match version {
+        Version::V5 => Ok(reason_of(refusal)),
+        _ if closes => {
+            Err(Problem { text: session.rejection(to, refusal).sentence, ..refusal.into() })
+        }
+        _ => Ok(reason::SUCCESS),
     }
 }

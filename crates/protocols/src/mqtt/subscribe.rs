@@ -3,18 +3,15 @@
 
 use super::deliveries::OWN;
 use super::handler::Handler;
-use super::message::{PublishProperties, flag};
 use super::outlet::LivePublishes;
 use super::problem::reason_of;
-use super::retained::RetainedMessage;
-use super::saved::{self, SavedFilter, SessionRecord, state_queue};
 use super::sys;
 use super::topic::{QUEUE, Wanted, matches, pattern};
-use crate::publish::properties_in;
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
+use courant::persistent::{is_internal, session_settings};
 use courant::{
-    ALL_TOPICS, BindTo, ConfirmLevel, Destination, Outgoing, QueueOptions, QueuePolicies, Refusal,
-    SubscribeOptions, Subscribed, Tag, Topology,
+    ALL_TOPICS, BindTo, QueueOptions, QueuePolicies, Refusal, SubscribeOptions, Subscribed, Tag,
+    Topology,
 };
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::reply::{self, Publication};
@@ -27,20 +24,13 @@ const STATE: Tag = Tag::MAX;
 
 /// How the messages of a subscription come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+pub(super) enum Way {
     /// By the client's own queue.
     Queue,
     /// Straight from the publisher.
     Live(Tag),
     /// By the queue of a group, or any other.
     Shared(Tag),
-}
-
-/// A subscription of a client.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Subscription {
-    way: Way,
-    wanted: Wanted,
 }
 
 impl Handler {
@@ -51,7 +41,7 @@ impl Handler {
             let Filter { text, qos, no_local, as_published, retain_handling } = filter;
             let wanted = Wanted { qos, no_local, as_published, id: number };
             let is_new = !self.subscriptions.contains_key(text);
-            reasons.push(match self.want(text, wanted).await {
+            reasons.push(match self.add_subscription(text, wanted).await {
                 Ok(()) => {
                     if retain_handling == 0 || retain_handling == 1 && is_new {
                         early.push((text, wanted));
@@ -67,7 +57,9 @@ impl Handler {
                 },
             });
         }
-        self.remember().await?;
+        if self.state.is_persistent() {
+            self.session.published().await?;
+        }
         let what = (PacketKind::SubAck, subscribe.id);
         reply::answers(&mut self.replies, self.agreed.version, what, &reasons);
         self.reply();
@@ -86,18 +78,41 @@ impl Handler {
         let mut reasons = Vec::new();
         for filter in wanted.filters() {
             reasons.push(match self.subscriptions.remove(filter) {
-                Some(subscription) => {
-                    self.want_no_more(filter, subscription.way).await?;
+                Some(way) => {
+                    self.want_no_more(filter, way).await?;
+                    self.state.unsubscribe(&mut self.session, filter).await?;
                     reason::SUCCESS
                 }
                 None => reason::NO_SUBSCRIPTION,
             });
         }
-        self.remember().await?;
+        if self.state.is_persistent() {
+            self.session.sync_settles().await?;
+        }
         let what = (PacketKind::UnsubAck, wanted.id);
         reply::answers(&mut self.replies, self.agreed.version, what, &reasons);
         self.reply();
         Ok(())
+    }
+
+    /// Starts or changes a subscription and stores it. A new one that cannot be stored is undone.
+    async fn add_subscription(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
+        let is_new = !self.subscriptions.contains_key(text);
+        self.want(text, wanted).await.inspect_err(|refusal| self.report_denial(*refusal))?;
+        let stored = self.state.subscribe(&mut self.session, text, wanted).await;
+        if stored.is_err()
+            && is_new
+            && let Some(way) = self.subscriptions.remove(text)
+        {
+            self.want_no_more(text, way).await?;
+        }
+        stored
+    }
+
+    fn report_denial(&self, refusal: Refusal) {
+        if refusal == Refusal::NotAllowed {
+            self.session.reporter().denial();
+        }
     }
 
     /// Begins a subscription, or changes what it says.
@@ -109,11 +124,15 @@ impl Handler {
         };
         let (key, finds_more) = pattern(filter);
         let before = self.subscriptions.get(text).copied();
-        let way = match (before.map(|before| before.way), group) {
+        let way = match (before, group) {
             (Some(Way::Shared(tag)), _) => Way::Shared(tag),
             (_, Some(group)) => Way::Shared(self.share((group, &key)).await?),
             (_, None) if filter.starts_with(QUEUE) => {
                 let (queue, tag) = (filter.strip_prefix(QUEUE).unwrap_or_default(), self.new_tag());
+                if is_internal(queue) {
+                    self.session.reporter().denied(courant::Operation::Consume, queue);
+                    return Err(Refusal::ReservedName);
+                }
                 let to = Subscribed::Queue(queue);
                 self.session.prepare_subscription(to, tag, listening()).await?;
                 Way::Shared(tag)
@@ -129,8 +148,8 @@ impl Handler {
             (_, None) => {
                 self.have_queue().await?;
                 self.deliveries.want(text, wanted);
-                if before.is_none_or(|before| before.way != Way::Queue) {
-                    let (exchange, to) = (ALL_TOPICS, BindTo::Queue(&self.queue));
+                if before != Some(Way::Queue) {
+                    let (exchange, to) = (ALL_TOPICS, BindTo::Queue(self.state.queue()));
                     let bound = self.session.change(Topology::Bind { exchange, to, key: &key });
                     if let Err(refusal) = bound.await {
                         self.deliveries.want_no_more(text);
@@ -143,10 +162,10 @@ impl Handler {
         if let Way::Shared(tag) = way {
             self.deliveries.share(tag, Some(wanted));
         }
-        if let Some(before) = before.filter(|before| before.way != way) {
-            self.want_no_more(text, before.way).await?;
+        if let Some(before) = before.filter(|before| *before != way) {
+            self.want_no_more(text, before).await?;
         }
-        self.subscriptions.insert(text.into(), Subscription { way, wanted });
+        self.subscriptions.insert(text.into(), way);
         Ok(())
     }
 
@@ -157,7 +176,11 @@ impl Handler {
         (filter, wanted): (&str, Wanted),
     ) -> Result<Tag, Refusal> {
         let tag = self.new_tag();
-        let format = Arc::new(LivePublishes::new(self.agreed, (filter, wanted)));
+        let format = Arc::new(LivePublishes::new(
+            self.agreed,
+            (filter, wanted),
+            self.session.reporter().clone(),
+        ));
         let to = Subscribed::Live(exchange, key, format);
         self.session.prepare_subscription(to, tag, SubscribeOptions::default()).await?;
         Ok(tag)
@@ -173,7 +196,7 @@ impl Handler {
             Way::Queue => {
                 self.deliveries.want_no_more(text);
                 let (key, _) = pattern(text);
-                let (exchange, to) = (ALL_TOPICS, BindTo::Queue(&self.queue));
+                let (exchange, to) = (ALL_TOPICS, BindTo::Queue(self.state.queue()));
                 let change = Topology::Unbind { exchange, to, key: &key };
                 match self.session.change(change).await {
                     Ok(()) | Err(Refusal::NoSuchBinding) => {}
@@ -194,8 +217,8 @@ impl Handler {
     async fn share(&mut self, (group, key): (&str, &[u8])) -> Result<Tag, Refusal> {
         let topic = std::str::from_utf8(key).unwrap_or_default();
         let passing = QueueOptions { durable: false, auto_delete: true, ..QueueOptions::default() };
-        let policies = if self.is_kept {
-            saved::policies(self.expiry_s)
+        let policies = if self.state.is_persistent() {
+            session_settings(self.expiry_s)
         } else {
             QueuePolicies::from(passing)
         };
@@ -210,80 +233,48 @@ impl Handler {
         if self.has_queue {
             return Ok(());
         }
-        if !self.is_kept {
+        if !self.state.is_persistent() {
             let options =
                 QueueOptions { durable: false, exclusive: true, ..QueueOptions::default() };
             let mut policies = QueuePolicies::from(options);
             policies.max_priority = 0;
-            self.session.declare_queue_with(&self.queue, &policies).await?;
+            self.session.declare_queue_with(self.state.queue(), &policies).await?;
         }
-        let to = Subscribed::Queue(&self.queue);
+        let to = Subscribed::Queue(self.state.queue());
         self.session.prepare_subscription(to, OWN, listening()).await?;
-        if self.is_kept {
+        if self.state.is_persistent() {
             // It goes when nobody listens to it.
-            let (state, options) = (state_queue(&self.queue), SubscribeOptions::default());
+            let (state, options) = (self.state.state_queue(), SubscribeOptions::default());
             let options = SubscribeOptions { credit: 0, ..options };
-            self.session.prepare_subscription(Subscribed::Queue(&state), STATE, options).await?;
+            self.session.prepare_subscription(Subscribed::Queue(state), STATE, options).await?;
         }
         self.has_queue = true;
         Ok(())
     }
 
-    /// Writes down what the client is subscribed to, if its session outlives the connection.
-    async fn remember(&mut self) -> Result<(), Refusal> {
-        if !self.is_kept {
-            return Ok(());
-        }
-        let all = self.subscriptions.iter();
-        let subscriptions = all.map(|(text, it)| SavedFilter::new(text, it.wanted)).collect();
-        let note = SessionRecord::Client { user: self.principal.name.clone(), subscriptions };
-        let written = saved::write(&mut self.session, &self.queue, &note).await?;
-        self.session.published().await?;
-        if let Some(before) = std::mem::replace(&mut self.note, written.id) {
-            self.cancel_note(before).await?;
-        }
-        Ok(())
-    }
-
-    /// Begins again what a client was subscribed to.
-    pub(super) async fn resume(&mut self, subscriptions: &[SavedFilter]) -> Result<(), Refusal> {
-        for saved in subscriptions {
-            let (text, wanted) = (&saved.filter, saved.wanted());
-            if let Err(refusal) = self.want(text, wanted).await {
-                let (queue, filter) = (&self.queue, text);
-                tracing::warn!(queue, filter, %refusal, "a subscription does not go on");
-                // Its messages would still come into the client's queue. If this fails, too, the
-                // client is let in all the same: its own filters find what it gets.
-                let _ = self.want_no_more(text, Way::Queue).await;
+    /// Restarts the stored subscriptions. Those that are no longer permitted are removed.
+    pub(super) async fn resume(&mut self) -> Result<(), Refusal> {
+        let stored: Vec<_> =
+            self.state.subscriptions().map(|(it, wanted)| (it.to_owned(), wanted)).collect();
+        for (filter, wanted) in stored {
+            if let Err(refusal) = self.want(&filter, wanted).await {
+                self.report_denial(refusal);
+                let (client_id, reason) = (&*self.client_id, refusal.explain(&filter));
+                tracing::warn!(client_id, filter, reason, "cannot resume a subscription");
+                if refusal.retry() != courant::Retry::Later {
+                    // Its binding would still fill the client's queue. If this fails too, the filters of
+                    // the other subscriptions still decide what the client receives.
+                    let _ = self.want_no_more(&filter, Way::Queue).await;
+                    self.state.unsubscribe(&mut self.session, &filter).await?;
+                }
             }
         }
         Ok(())
-    }
-
-    /// Sends the retained messages that a new subscription wants: at once, or by the client's own
-    /// queue.
-    async fn send_retained(&mut self, filter: &str, wanted: Wanted) -> Result<(), Refusal> {
-        let space = self.space().await?;
-        let mut after: Option<Box<str>> = None;
-        loop {
-            let now_ms = self.session.now_ms();
-            let (found, next) = space.find(filter, after.as_deref(), now_ms);
-            for some in found.chunks(RETAINED_AT_ONCE) {
-                self.send_some(some, wanted).await?;
-            }
-            if next.is_none() {
-                return Ok(());
-            }
-            after = next;
-            // There may be very many, and others want to be served too.
-            tokio::task::yield_now().await;
-        }
     }
 
     /// Sends how the broker is doing.
     async fn send_sys(&mut self, filter: &str) -> Result<(), Refusal> {
-        let space = self.space().await?;
-        for (topic, value) in sys::values(&self.door, &space) {
+        for (topic, value) in sys::values(&self.door).await? {
             let topic = format!("{}{topic}", sys::PREFIX);
             if matches(filter, &topic) {
                 let publication = Publication {
@@ -301,66 +292,7 @@ impl Handler {
         self.reply();
         Ok(())
     }
-
-    async fn send_some(
-        &mut self,
-        some: &[Arc<RetainedMessage>],
-        wanted: Wanted,
-    ) -> Result<(), Refusal> {
-        let now_ms = self.session.now_ms();
-        let is_direct = |last: &&Arc<RetainedMessage>| wanted.qos.min(last.message.qos) == 0;
-        for last in some.iter().filter(is_direct) {
-            let message = &last.message;
-            let mut properties = Vec::new();
-            if wanted.id > 0 {
-                let number = courant_wire::mqtt::Value::Number(wanted.id);
-                courant_wire::mqtt::property::put(&mut properties, id::SUBSCRIPTION_ID, number);
-            }
-            last.write_properties(&mut properties, now_ms);
-            let publication = Publication {
-                is_again: false,
-                qos: 0,
-                is_retained: true,
-                topic: message.topic.as_bytes(),
-                id: 0,
-                properties: (self.agreed.version == Version::V5).then_some(&properties),
-                payload: &message.payload,
-            };
-            if publication.size() <= self.agreed.packet_bytes_max {
-                publication.write(&mut self.replies);
-            }
-        }
-        self.reply();
-        for last in some.iter().filter(|last| !is_direct(last)) {
-            self.queue_retained(last).await?;
-        }
-        let outbox = Arc::clone(self.session.outbox());
-        if outbox.is_congested() {
-            outbox.drained().await;
-        }
-        Ok(())
-    }
-
-    /// Puts a copy into the client's own queue.
-    async fn queue_retained(&mut self, last: &RetainedMessage) -> Result<(), Refusal> {
-        let publish = last.message.publish();
-        let now_ms = self.session.now_ms();
-        let mut said =
-            PublishProperties::read(&publish, (flag::EARLIER, &last.message.topic), now_ms);
-        if let Some(said) = &mut said {
-            said.deadline_ms = last.deadline_ms;
-        }
-        let to = self.session.destination(Destination::Queue(&self.queue));
-        let (payload, level) = (publish.payload, ConfirmLevel::Memory);
-        let mut headers = Vec::new();
-        let properties = &properties_in(said.as_ref(), &mut headers);
-        let outgoing = Outgoing { to, properties, payload, level, is_durable: true };
-        self.session.send(outgoing).await.map(drop)
-    }
 }
-
-/// Retained messages that are sent at a time.
-const RETAINED_AT_ONCE: usize = 100;
 
 /// The client says itself how many messages may be on their way: that counts for all its queues.
 fn listening() -> SubscribeOptions {

@@ -4,10 +4,9 @@
 //! `mqtt/sys`. As long as nobody does, nothing is counted.
 
 use super::MqttDoor;
-use super::retained::Space;
-use super::saved::is_state_queue;
 use crate::clock::wall_ms;
 use crate::mqtt::handshake::NAMESPACE;
+use courant::Client;
 use courant::{
     ConfirmLevel, Destination, ExchangeKind, ExchangeOptions, Outgoing, Principal, Properties,
     Refusal, Session, Topology,
@@ -46,7 +45,8 @@ pub(super) async fn listen(door: &Arc<MqttDoor>) -> Result<Arc<Listener>, Refusa
         return Ok(listener);
     }
     let publisher = Arc::new(Principal::unrestricted("mqtt"));
-    let mut session = door.door.gate.broker.session_as(NAMESPACE, &publisher)?;
+    let mut session =
+        door.door.gate.broker.internal_session(NAMESPACE, &publisher, Client::default())?;
     let options = ExchangeOptions::of(ExchangeKind::Topic);
     session.session().change(Topology::DeclareExchange(EXCHANGE, options)).await?;
     let listener = Arc::new(Listener);
@@ -65,11 +65,15 @@ pub(super) async fn listen(door: &Arc<MqttDoor>) -> Result<Arc<Listener>, Refusa
 }
 
 async fn publish(door: &MqttDoor, session: &mut Session) -> Result<(), Refusal> {
-    let space = door.retained.of(&door.door.gate.broker, NAMESPACE).await?;
-    let values = values(door, &space);
+    let values = values(door).await?;
     for (topic, value) in &values {
         let key = topic.replace('/', ".");
-        let to = session.destination(Destination::Exchange(EXCHANGE, key.as_bytes()));
+        let to = Destination::Exchange(EXCHANGE, key.as_bytes());
+        // A value that nobody has subscribed to would be reported as unroutable.
+        if session.trace(to, &[]).is_ok_and(|it| it.lives == 0 && it.queues.is_empty()) {
+            continue;
+        }
+        let to = session.destination(to);
         let (properties, payload) = (&Properties::NONE, value.as_bytes());
         let outgoing =
             Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable: false };
@@ -80,19 +84,20 @@ async fn publish(door: &MqttDoor, session: &mut Session) -> Result<(), Refusal> 
 }
 
 /// The topics below `$SYS/` and their values, by the names that Mosquitto made usual.
-pub(super) fn values(door: &MqttDoor, space: &Space) -> Vec<(&'static str, String)> {
-    let broker = &door.door.gate.broker;
-    let (stats, mut kept, mut messages, mut bytes) = (broker.stats(), 0, 0, 0);
-    for (name, counts) in broker.queues() {
-        kept += u64::from(is_state_queue(&name));
+pub(super) async fn values(door: &MqttDoor) -> Result<Vec<(&'static str, String)>, Refusal> {
+    let (broker, retained) = (&door.door.gate.broker, door.state().retained().await?.count());
+    let (stats, sessions) = (broker.stats(), door.state().session_totals());
+    let (mut messages, mut bytes) = (sessions.messages, sessions.bytes);
+    for (_, counts) in broker.queues() {
         messages += counts.ready + counts.delayed + counts.leased;
         bytes += counts.bytes;
     }
-    let (connected, away) = door.clients.count(kept);
+    let (connected, persistent) = door.state().client_ids().connected();
+    let away = sessions.persistent.saturating_sub(persistent);
     let sent = stats.delivered + stats.live_delivered;
     let dropped = stats.live_dropped_slow + stats.live_dropped_crowded + stats.live_dropped_closed;
     let uptime_s = wall_ms().saturating_sub(door.sys.started_ms) / 1000;
-    vec![
+    Ok(vec![
         ("broker/version", concat!("courant ", env!("CARGO_PKG_VERSION")).to_owned()),
         ("broker/uptime", format!("{uptime_s} seconds")),
         ("broker/clients/connected", connected.to_string()),
@@ -103,8 +108,8 @@ pub(super) fn values(door: &MqttDoor, space: &Space) -> Vec<(&'static str, Strin
         ("broker/publish/messages/received", stats.published.to_string()),
         ("broker/publish/messages/sent", sent.to_string()),
         ("broker/publish/messages/dropped", dropped.to_string()),
-        ("broker/retained messages/count", space.count().to_string()),
+        ("broker/retained messages/count", retained.to_string()),
         ("broker/store/messages/count", messages.to_string()),
         ("broker/store/messages/bytes", bytes.to_string()),
-    ]
+    ])
 }

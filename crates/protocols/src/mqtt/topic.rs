@@ -1,10 +1,27 @@
 //! Topics and filters. MQTT separates levels by `/`, the broker by `.`: the two are swapped, so
 //! that every name comes back as it went in.
 
+use courant::persistent::is_internal;
+use courant::{ALL_TOPICS, Destination};
 use std::collections::{BTreeMap, HashMap};
 
 /// Topics that are queues: `$queue/NAME`.
 pub(super) const QUEUE: &str = "$queue/";
+
+pub(super) use courant::persistent::FilterOptions as Wanted;
+
+/// Returns the destination of a topic. `key` is the storage for its routing key.
+pub(super) fn destination<'a>(topic: &'a str, key: &'a mut Vec<u8>) -> Destination<'a> {
+    match topic.strip_prefix(QUEUE) {
+        // No user or session may publish to the bare prefix, so this is denied and reported.
+        Some(queue) if is_internal(queue) => Destination::Queue("$mqtt/"),
+        Some(queue) => Destination::Queue(queue),
+        None => {
+            swap(topic.as_bytes(), key);
+            Destination::Exchange(ALL_TOPICS, key)
+        }
+    }
+}
 
 /// Writes a name in the other world's signs.
 pub(super) fn swap(name: &[u8], out: &mut Vec<u8>) {
@@ -53,19 +70,6 @@ pub(super) fn matches(filter: &str, topic: &str) -> bool {
             _ => return false,
         }
     }
-}
-
-/// What a client said of a filter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wanted {
-    /// The highest quality that messages may come with.
-    pub(super) qos: u8,
-    /// Whether it wants none of its own.
-    pub(super) no_local: bool,
-    /// Whether it wants to know how they were published.
-    pub(super) as_published: bool,
-    /// Its number for the subscription; 0 if it gave none.
-    pub(super) id: u32,
 }
 
 /// The filters of a client's own queue. Who subscribes to thousands of topics names them.

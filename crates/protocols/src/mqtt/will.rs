@@ -1,267 +1,193 @@
-//! Wills: what is published when a client is lost, at once or some time later.
-//!
-//! They are written down in the queue `mqtt/wills` as long as their clients are there: those of
-//! clients that were lost with the broker are published after the next start.
+//! Publishes the will of a client whose connection is lost, at once or after its delay.
 
-use super::MqttDoor;
-use super::clients::{Owner, Reconnect};
-use super::handler::Handler;
-use super::message::{Kept, PublishProperties};
-use super::topic::{self, swap};
-use crate::mqtt::handshake::NAMESPACE;
-use crate::publish::{Describe, properties_in};
-use courant::{
-    ALL_TOPICS, Broker, BrowsedMessage, ConfirmLevel, Destination, EmbeddedSession, Header,
-    MessageId, Outgoing, Principal, Properties, QueueOptions, QueuePolicies, Refusal, Value,
-};
-use courant_wire::mqtt::packet::{self, Read};
-use courant_wire::mqtt::reply::{PACKET_BYTES_MAX, Publication};
-use courant_wire::mqtt::{self, Publish, Version};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex as Turn, OnceCell, Semaphore};
 
-pub(super) const QUEUE: &str = "mqtt/wills";
-/// Wills that are read at a time.
-const PAGE: usize = 1000;
-/// When it is tried again to publish what was refused for now, and how often.
+use courant::persistent::{ClientIdGuard, Reconnect, StoredWill, WillId};
+use courant::{Client, ConfirmLevel, Outgoing, Principal, Refusal, Retry};
+use courant_wire::mqtt::packet::{self, Read};
+use courant_wire::mqtt::property::{self, id};
+use courant_wire::mqtt::reply::Publication;
+use courant_wire::mqtt::{self, Publish, Version};
+
+use super::handler::{Handler, PACKET_BYTES_MAX};
+use super::handshake::NAMESPACE;
+use super::message::PublishProperties;
+use super::{MqttDoor, retained, topic};
+use crate::publish::properties_in;
+
+/// The pause between attempts to publish a will, and their number. After that, the will remains
+/// stored until the next start.
 const PAUSE: Duration = Duration::from_secs(1);
 const TRIES_MAX: u32 = 3600;
 
-/// What is to be published when a client is lost.
+/// A will that has been stored.
 #[derive(Debug)]
 pub(super) struct Will {
-    message: Kept,
-    delay_s: u32,
-    /// Where it is written down.
-    id: MessageId,
+    pub(super) id: WillId,
+    stored: StoredWill,
 }
 
-/// Wills that are published at a time. When a network goes away there are very many, and others
-/// want to be served too.
-const AT_ONCE: usize = 16;
-
-/// The wills that are written down.
-#[derive(Debug)]
-pub(super) struct Wills {
-    session: OnceCell<Turn<EmbeddedSession>>,
-    turns: Semaphore,
-}
-
-impl Default for Wills {
-    fn default() -> Self {
-        Self { session: OnceCell::new(), turns: Semaphore::new(AT_ONCE) }
-    }
-}
-
-/// What stands beside a will: whose it is.
-struct WillHeaders<'a> {
-    owner: &'a Owner,
-    user: &'a str,
-    delay_s: u32,
-}
-
-const CLIENT_ID: &str = "client_id";
-const USER: &str = "user";
-const DELAY: &str = "delay_s";
-
-impl Describe for WillHeaders<'_> {
-    fn headers<'s>(&'s self, out: &mut Vec<Header<'s>>) {
-        out.push(Header { name: CLIENT_ID, value: Value::Text(&self.owner.1) });
-        out.push(Header { name: USER, value: Value::Text(self.user) });
-        out.push(Header { name: DELAY, value: Value::Int(self.delay_s.into()) });
-    }
-
-    fn properties<'s>(&'s self, headers: &'s [Header<'s>]) -> Properties<'s> {
-        Properties { headers, ..Properties::default() }
-    }
-}
-
-impl Wills {
-    async fn session(&self, broker: &Broker) -> Result<&Turn<EmbeddedSession>, Refusal> {
-        let open = async || {
-            let keeper = Arc::new(Principal::unrestricted("mqtt"));
-            Ok(Turn::new(broker.session_as(NAMESPACE, &keeper)?))
-        };
-        self.session.get_or_try_init(open).await
-    }
-
-    /// Writes a will down, as a PUBLISH of version 5. It is on disk with whatever the caller
-    /// settles next.
-    pub(super) async fn add(
-        &self,
-        broker: &Broker,
-        (owner, user): (&Owner, &str),
+impl Will {
+    /// Stores the will of a CONNECT packet.
+    pub(super) async fn store(
+        door: &MqttDoor,
+        (client_id, user): (&str, &str),
         will: &mqtt::Will<'_>,
-    ) -> Result<Will, Refusal> {
-        let (message, delay_s) = (Kept::from(&will.message), will.delay_s);
-        let publication = Publication {
-            is_again: false,
-            qos: message.qos,
-            is_retained: message.is_retained,
-            topic: message.topic.as_bytes(),
-            id: 1,
-            properties: Some(&message.properties),
-            payload: &message.payload,
-        };
-        let mut packet = Vec::with_capacity(publication.size());
-        publication.write(&mut packet);
-        let mut session = self.session(broker).await?.lock().await;
-        let session = session.session();
-        if session.inspect(QUEUE) == Err(Refusal::NoSuchQueue) {
-            let policies = QueuePolicies::from(QueueOptions::default());
-            session.declare_queue_with(QUEUE, &policies).await?;
-        }
-        let to = session.destination(Destination::Queue(QUEUE));
-        let level = ConfirmLevel::Committed;
-        let will_headers = WillHeaders { owner, user, delay_s };
-        let mut headers = Vec::new();
-        let properties = &properties_in(Some(&will_headers), &mut headers);
-        let outgoing = Outgoing { to, properties, payload: &packet, level, is_durable: true };
-        let published = session.send(outgoing).await?;
-        Ok(Will { message, delay_s, id: published.id.ok_or(Refusal::Closing)? })
-    }
-
-    /// A will is published, or not wanted any more.
-    pub(super) async fn remove(&self, broker: &Broker, will: &Will) -> Result<(), Refusal> {
-        let mut session = self.session(broker).await?.lock().await;
-        session.session().cancel_messages(QUEUE, &[will.id]).await.map(drop)
-    }
-}
-
-/// Reads whose will it is, and that.
-fn read(message: &BrowsedMessage) -> Option<(Owner, String, Will)> {
-    let mut headers = Vec::new();
-    let (mut client_id, mut user, mut delay_s) = (None, None, 0);
-    for Header { name, value } in message.properties(&mut headers).headers {
-        match (*name, value) {
-            (CLIENT_ID, Value::Text(text)) => client_id = Some(*text),
-            (USER, Value::Text(text)) => user = Some((*text).to_owned()),
-            (DELAY, Value::Int(seconds)) => delay_s = u32::try_from(*seconds).ok()?,
-            _ => {}
-        }
-    }
-    let Read::Packet(packet) = packet::read(message.payload(), PACKET_BYTES_MAX) else {
-        return None;
-    };
-    let publish = Publish::read(&packet, Version::V5).ok()?;
-    let will = Will { message: Kept::from(&publish), delay_s, id: message.id };
-    Some(((NAMESPACE.into(), client_id?.into()), user?, will))
-}
-
-/// Publishes the wills of clients that were there when the broker ended.
-pub(super) async fn recover(door: &Arc<MqttDoor>) -> Result<(), Refusal> {
-    let broker = &door.door.gate.broker;
-    let keeper = Arc::new(Principal::unrestricted("mqtt"));
-    let mut session = broker.session_as(NAMESPACE, &keeper)?;
-    let (session, mut after) = (session.session(), None);
-    if session.inspect(QUEUE).is_err() {
-        return Ok(());
-    }
-    loop {
-        let (messages, has_more) = session.browse(QUEUE, after, PAGE).await?;
-        for message in &messages {
-            let found = read(message).and_then(|(owner, user, will)| {
-                broker.principal(&user).map(|principal| (owner, principal, will))
-            });
-            if let Some((owner, principal, will)) = found {
-                leave(door, (owner, principal), will);
-            } else {
-                let ((user, client_id), seq) = (message.publisher(), message.id.seq);
-                tracing::warn!(user, client_id, seq, "a will is not published: its user is gone");
-                session.cancel_messages(QUEUE, &[message.id]).await?;
-            }
-        }
-        after = messages.last().map(|last| last.id);
-        if !has_more || after.is_none() {
-            return Ok(());
-        }
-    }
-}
-
-/// Publishes the will of a client that is lost, unless it comes back before the time is over.
-pub(super) fn leave_of(lost: &Handler, mut will: Will) {
-    will.delay_s = will.delay_s.min(lost.expiry_s);
-    leave(&lost.door, (lost.owner.clone(), Arc::clone(&lost.principal)), will);
-}
-
-fn leave(door: &Arc<MqttDoor>, (owner, principal): (Owner, Arc<Principal>), will: Will) {
-    let door = Arc::clone(door);
-    let comes = (will.delay_s > 0).then(|| door.clients.leave_will(&owner));
-    tokio::spawn(async move {
-        let mut is_wanted = true;
-        if let Some(comes) = comes {
-            let delay = tokio::time::sleep(Duration::from_secs(will.delay_s.into()));
-            tokio::select! {
-                came = comes => is_wanted = came != Ok(Reconnect::Back),
-                () = delay => door.clients.forget_will(&owner),
-            }
-        }
-        // It is never closed.
-        let turn = door.wills.turns.acquire().await;
-        if is_wanted && !publish_in_time(&door, (&owner, &principal), &will.message).await {
-            return;
-        }
-        let broker = &door.door.gate.broker;
-        if let Err(refusal) = door.wills.remove(broker, &will).await
-            && refusal != Refusal::Closing
+    ) -> Result<Self, Refusal> {
+        let Publish { qos, is_retained, topic, payload, .. } = will.message;
+        let (mut properties, mut packet) = (Vec::new(), Vec::new());
+        for (it, value) in
+            will.message.properties.into_iter().filter(|(it, _)| *it != id::WILL_DELAY)
         {
-            tracing::warn!(client_id = &*owner.1, %refusal, "a will comes again");
+            property::put(&mut properties, it, value);
         }
-        drop(turn);
-    });
-}
+        let (topic, properties) = (topic.as_bytes(), Some(&properties[..]));
+        Publication { is_again: false, qos, is_retained, topic, id: 1, properties, payload }
+            .write(&mut packet);
+        let stored = StoredWill {
+            client_id: client_id.to_owned(),
+            user: user.to_owned(),
+            delay_s: will.delay_s,
+            packet,
+        };
+        Ok(Self { id: door.state().wills().await?.add(&stored).await?, stored })
+    }
 
-/// Publishes a will as soon as there is room for it. Returns false if that is left to the next
-/// start.
-async fn publish_in_time(
-    door: &MqttDoor,
-    whose: (&Owner, &Arc<Principal>),
-    message: &Kept,
-) -> bool {
-    for _ in 0..TRIES_MAX {
-        match publish(door, whose, message).await {
-            Err(refusal) if refusal.retry() == courant::Retry::Later => {
-                tokio::time::sleep(PAUSE).await;
-            }
-            Err(Refusal::Closing) => return false,
+    /// Tries once to publish the will, with the current permissions of its user.
+    async fn publish(
+        &self,
+        door: &MqttDoor,
+        principal: Option<&Arc<Principal>>,
+    ) -> Result<(), Refusal> {
+        let Read::Packet(packet) = packet::read(&self.stored.packet, PACKET_BYTES_MAX) else {
+            return Err(Refusal::BadFrame);
+        };
+        let publish = Publish {
+            id: 0,
+            ..Publish::read(&packet, Version::V5).map_err(|_| Refusal::BadFrame)?
+        };
+        let broker = &door.door.gate.broker;
+        let client =
+            Client { id: self.stored.client_id.as_str().into(), door: "mqtt", ..Client::default() };
+        let mut session =
+            match principal.map(|it| broker.internal_session(NAMESPACE, it, client.clone())) {
+                Some(Ok(session)) => session,
+                Some(Err(refusal)) if refusal != Refusal::AccessRevoked => return Err(refusal),
+                // The user is gone, so this session only reports the drop.
+                _ => {
+                    let mut session = broker.internal_session(
+                        NAMESPACE,
+                        &Arc::new(Principal::unrestricted(&self.stored.user)),
+                        client,
+                    )?;
+                    session.session().reporter().dropped(
+                        Refusal::AccessRevoked.name(),
+                        publish.topic,
+                        1,
+                    );
+                    return Ok(());
+                }
+            };
+        let session = session.session();
+        let to = session.destination(topic::destination(publish.topic, &mut Vec::new()));
+        let outcome = if publish.is_retained && !publish.topic.starts_with(topic::QUEUE) {
+            let published = retained::publish(door, session, to, &publish).await;
+            published.and_then(|()| {
+                session.outcomes().first().copied().unwrap_or(Err(Refusal::TooManyInFlight))
+            })
+        } else {
+            let (described, mut headers) =
+                (PublishProperties::read(&publish, (0, ""), session.now_ms()), Vec::new());
+            let properties = &properties_in(described.as_ref(), &mut headers);
+            let (payload, is_durable) = (publish.payload, publish.qos > 0);
+            session
+                .send(Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable })
+                .await
+        };
+        match outcome {
+            Ok(_) | Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic) => Ok(()),
+            Err(refusal) if refusal.retry() == Retry::Later => Err(refusal),
             Err(refusal) => {
-                let (client_id, topic) = (&whose.0.1, &message.topic);
-                tracing::warn!(client_id, topic, %refusal, "a will is not published");
-                return true;
+                session.drop_rejected(to, refusal);
+                Ok(())
             }
-            Ok(()) => return true,
         }
     }
-    false
+
+    /// Publishes the will in the background. Without a delay, the client ID stays locked until the
+    /// first attempt has ended, so that the will cannot overwrite what the next connection publishes.
+    fn leave(
+        self,
+        door: &Arc<MqttDoor>,
+        principal: Option<Arc<Principal>>,
+        id_guard: ClientIdGuard,
+    ) {
+        let door = Arc::clone(door);
+        let reconnect = (self.stored.delay_s > 0).then(|| id_guard.leave_will());
+        let mut id_guard = reconnect.is_none().then_some(id_guard);
+        tokio::spawn(async move {
+            let mut tries = TRIES_MAX;
+            if let Some(reconnect) = reconnect {
+                tokio::select! {
+                    reconnect = reconnect => if reconnect == Ok(Reconnect::Resumed) { tries = 0; },
+                    () = tokio::time::sleep(Duration::from_secs(self.stored.delay_s.into())) => {
+                        door.state().client_ids().forget_will(&self.stored.client_id);
+                    }
+                }
+            }
+            let client_id = &*self.stored.client_id;
+            while tries > 0 {
+                let turn = door.will_turns.acquire().await;
+                let published = self.publish(&door, principal.as_ref()).await;
+                drop((turn, id_guard.take()));
+                tries -= 1;
+                match published {
+                    Ok(()) => break,
+                    Err(Refusal::Closing) => return,
+                    Err(refusal) if refusal.retry() == Retry::Later && tries > 0 => {
+                        tokio::time::sleep(PAUSE).await
+                    }
+                    Err(refusal) => {
+                        let reason = refusal.explain("the will's topic");
+                        return tracing::warn!(
+                            client_id,
+                            reason,
+                            "cannot publish a will before the next start"
+                        );
+                    }
+                }
+            }
+            if let Ok(wills) = door.state().wills().await
+                && let Err(refusal) = wills.remove(self.id).await
+                && refusal != Refusal::Closing
+            {
+                tracing::warn!(
+                    client_id,
+                    reason = refusal.explain("the will"),
+                    "a will may be published again at the next start"
+                );
+            }
+        });
+    }
 }
 
-/// Publishes a message for somebody who is not there, who has to be allowed to now.
-async fn publish(
-    door: &MqttDoor,
-    (owner, principal): (&Owner, &Arc<Principal>),
-    message: &Kept,
-) -> Result<(), Refusal> {
-    let broker = &door.door.gate.broker;
-    let mut session = broker.session_as(&owner.0, principal)?;
-    let session = session.session();
-    let (publish, mut key) = (message.publish(), Vec::new());
-    swap(message.topic.as_bytes(), &mut key);
-    let queue = message.topic.strip_prefix(topic::QUEUE);
-    let to = queue.map_or(Destination::Exchange(ALL_TOPICS, &key), Destination::Queue);
-    session.may_publish(to)?;
-    let now_ms = session.now_ms();
-    if message.is_retained && queue.is_none() {
-        door.retained.of(broker, &owner.0).await?.put(&publish, now_ms).await?;
+impl Handler {
+    /// Publishes the will of this connection, whose session has been closed.
+    pub(super) fn leave_will(&mut self, mut will: Will) {
+        will.stored.delay_s = will.stored.delay_s.min(self.expiry_s);
+        if let Some(id_guard) = self.id_guard.take() {
+            will.leave(&self.door, Some(Arc::clone(&self.principal)), id_guard);
+        }
     }
-    let said = PublishProperties::read(&publish, (0, ""), now_ms);
-    let to = session.destination(to);
-    let (payload, is_durable) = (publish.payload, publish.qos > 0);
-    let mut headers = Vec::new();
-    let properties = &properties_in(said.as_ref(), &mut headers);
-    let outgoing = Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable };
-    match session.send(outgoing).await {
-        Ok(_) | Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic) => Ok(()),
-        Err(refusal) => Err(refusal),
+}
+
+/// Publishes the wills of the clients that were connected when the broker stopped.
+pub(super) async fn recover(door: &Arc<MqttDoor>) -> Result<(), Refusal> {
+    for (id, stored) in door.state().wills().await?.recover().await? {
+        let id_guard = door.state().client_ids().take(&stored.client_id, &stored.user).await?;
+        let principal = door.door.gate.broker.principal(&stored.user);
+        Will { id, stored }.leave(door, principal, id_guard);
     }
+    Ok(())
 }

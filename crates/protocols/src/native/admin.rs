@@ -101,6 +101,7 @@ async fn list(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswe
             let mut wanted = ListRequest::new(what);
             (wanted.of, wanted.after) = (of, after.as_deref());
             wanted.is_slow = options.yes_no(Key::Slow) == Some(true);
+            wanted.with_internal = options.yes_no(Key::Internal) == Some(true);
             if let Some(count) = options.number(Key::Count) {
                 wanted.count = usize::try_from(count).unwrap_or(usize::MAX);
             }

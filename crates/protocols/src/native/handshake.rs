@@ -174,7 +174,7 @@ pub(crate) async fn begin(
     deadline: Instant,
     (door, source): (&Door, IpAddr),
 ) -> Option<(Reader, Writer)> {
-    match secure(stream, deadline, door).await {
+    match secure(stream, source, deadline, door).await {
         Ok(halves) => Some(halves),
         Err(None) => None,
         Err(Some(Insecure { writer, first, refused })) => {

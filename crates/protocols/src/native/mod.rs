@@ -52,11 +52,11 @@ async fn talk(stream: Stream, (source, mut counted): (IpAddr, CountedConnection)
     let accepted = handshake::accept(stream, &mut carry, (door, source, &mut counted)).await;
     let Some(Accepted { handler, principal, mut reader, writer }) = accepted else { return };
     let (ends, door) = ((&mut reader, &mut carry), (door, &principal.name[..]));
-    match handler {
+    let end = match handler {
         AnyHandler::Text(mut handler) => converse(&mut handler, ends, door).await,
         AnyHandler::Binary(mut handler) => converse(&mut handler, ends, door).await,
-    }
-    writer.close();
+    };
+    crate::net::linger::close(&mut reader, &writer, end).await;
 }
 
 /// Opens the door.

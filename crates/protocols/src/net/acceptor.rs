@@ -2,6 +2,7 @@
 
 use crate::net::listener;
 use crate::net::log::ConnectionLog;
+use crate::net::proxy::TrustedProxies;
 use crate::net::socket::Stream;
 use crate::net::source::{CountedConnection, SourceCaps, Sources};
 use crate::net::tls::Certificate;
@@ -33,6 +34,7 @@ pub(crate) struct Gate {
     pub(crate) broker: Broker,
     /// The certificate as it is now, and whether TLS is required.
     tls: RwLock<(Option<Certificate>, bool)>,
+    proxies: RwLock<TrustedProxies>,
     /// One permit a connection.
     pub(crate) permits: Arc<Semaphore>,
     connections_max: usize,
@@ -56,9 +58,13 @@ impl Gate {
         if tls.1 && tls.0.is_none() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, NO_CERTIFICATE));
         }
+        if let Some(certificate) = &tls.0 {
+            broker.set_certificate_expiry(certificate.expires_at());
+        }
         Ok(Self {
             broker,
             tls: RwLock::new(tls),
+            proxies: RwLock::default(),
             permits: Arc::new(Semaphore::new(options.connections_max)),
             connections_max: options.connections_max,
             sources: Arc::new(Sources::new(options.per_source)),
@@ -70,6 +76,16 @@ impl Gate {
     /// The certificate as it is now, and whether TLS is required.
     pub(crate) fn tls(&self) -> (Option<Certificate>, bool) {
         self.tls.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns true if a peer may state the address of its client.
+    pub(crate) fn is_trusted(&self, peer: IpAddr) -> bool {
+        self.proxies.read().unwrap_or_else(PoisonError::into_inner).contains(peer)
+    }
+
+    /// Returns true once the listener has been stopped.
+    pub(crate) fn is_stopped(&self) -> bool {
+        *self.stop.borrow()
     }
 
     /// Is ready when nobody is let in any more.
@@ -143,9 +159,19 @@ impl Listening {
         if is_required && certificate.is_none() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, NO_CERTIFICATE));
         }
+        self.door
+            .gate()
+            .broker
+            .set_certificate_expiry(certificate.as_ref().and_then(Certificate::expires_at));
         let tls = &self.door.gate().tls;
         *tls.write().unwrap_or_else(PoisonError::into_inner) = (certificate, is_required);
         Ok(())
+    }
+
+    /// Sets the addresses whose PROXY protocol headers, and `X-Forwarded-*` headers over HTTP, are
+    /// believed. By default there are none.
+    pub fn set_trusted_proxies(&self, proxies: TrustedProxies) {
+        *self.door.gate().proxies.write().unwrap_or_else(PoisonError::into_inner) = proxies;
     }
 
     /// Lets sources have so many connections from now on; those that are there stay.

@@ -126,6 +126,11 @@ pub(crate) trait Protocol {
         None
     }
 
+    /// Returns the details of the error that ended the connection, for the log.
+    fn error(&self) -> Option<&str> {
+        None
+    }
+
     /// Bytes of what came in part, beside those that were carried over.
     fn held_bytes(&self) -> usize {
         0
@@ -137,12 +142,12 @@ pub(crate) async fn converse(
     protocol: &mut impl Protocol,
     ends: (&mut Reader, &mut Vec<u8>),
     (door, user): (&Door, &str),
-) {
+) -> End {
     let outbox = Arc::clone(protocol.session().outbox());
     let start = clock::now();
     door.gate.log.logged_in(user, outbox.client());
     let end = do_all(protocol, ends, door).await;
-    door.gate.log.ended(user, outbox.client(), end, clock::since(start));
+    door.gate.log.ended(user, outbox.client(), (end, protocol.error()), clock::since(start));
     outbox.flush();
     let _ = tokio::time::timeout(LINGER, outbox.emptied()).await;
     match end {
@@ -152,6 +157,7 @@ pub(crate) async fn converse(
         }
         End::Quit | End::Refused(_) => protocol.end(false),
     }
+    end
 }
 
 /// Reads and does commands until the connection ends. Returns why it did.

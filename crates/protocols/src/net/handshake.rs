@@ -1,6 +1,8 @@
 //! The first step of every connection: detects TLS and performs its handshake, within a deadline.
 
 use crate::net::door::Door;
+use crate::net::log::Stranger;
+use crate::net::proxy;
 use crate::net::socket;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::refusal::Refused;
@@ -35,6 +37,7 @@ pub(crate) struct Insecure {
 /// away.
 pub(crate) async fn secure(
     stream: Stream,
+    source: std::net::IpAddr,
     deadline: Instant,
     door: &Door,
 ) -> Result<(Reader, Writer), Option<Insecure>> {
@@ -50,6 +53,13 @@ pub(crate) async fn secure(
         }
     };
     let first = within(deadline, door, socket::first_byte(&mut reader)).await;
+    if matches!(first, Ok(Ok(Some(_))))
+        && within(deadline, door, proxy::has_header(reader.as_ref())).await == Ok(true)
+    {
+        let stranger = Stranger { source, user: None, client_id: None };
+        door.gate.log.refused_because(stranger, Refusal::NotAllowed, Some(proxy::UNTRUSTED));
+        return Err(None);
+    }
     let (certificate, is_required) = door.gate.tls();
     let byte = first.as_ref().ok().and_then(|first| *first.as_ref().ok()?);
     let refused = match (first, certificate) {
@@ -59,7 +69,7 @@ pub(crate) async fn secure(
             return match within(deadline, door, shaken).await {
                 Ok(Ok(halves)) => Ok(halves),
                 Ok(Err(error)) => {
-                    tracing::debug!(%error, "TLS did not begin");
+                    door.gate.log.tls_failed(source, &error);
                     Err(None)
                 }
                 Err(_) => Err(None),

@@ -1,7 +1,9 @@
 //! The accept loop: a bounded number of connections, a task each.
 
 use crate::net::acceptor::Serve;
+use crate::net::acceptor::Work;
 use crate::net::log::{self, Stranger};
+use crate::net::proxy;
 use crate::net::socket::Stream;
 use crate::refusal::Refused;
 use courant::Refusal;
@@ -11,6 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// How long accepting waits after an error such as "too many open files", instead of spinning.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -19,10 +22,17 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// a burst of reconnects, and those clients stall for a second or more.
 const BACKLOG: u32 = 4096;
 
+/// The longest wait for the first bytes from a trusted proxy, which may open connections in advance.
+const PROXY_HEADER_WITHIN: Duration = Duration::from_secs(75);
+
 /// Binds a listening socket.
 pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
+    if address.is_ipv6() && address.ip().is_unspecified() {
+        // `[::]` also accepts IPv4, whatever the default of the system is.
+        socket2::SockRef::from(&socket).set_only_v6(false)?;
+    }
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
@@ -41,7 +51,7 @@ pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
                 () = door.gate().stopped() => return door.gate().log.restart(),
             };
             match accepted {
-                Ok((stream, peer)) => admit(stream, peer.ip(), &door).await,
+                Ok((stream, peer)) => admit(stream, peer.ip().to_canonical(), &door).await,
                 Err(error) => {
                     tracing::warn!(%error, "no connection can be accepted now");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -51,40 +61,69 @@ pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
     });
 }
 
-async fn admit(stream: TcpStream, source: IpAddr, door: &Arc<dyn Serve>) {
-    let permit = Arc::clone(&door.gate().permits).try_acquire_owned();
-    let entered = permit.map_err(|_| Refused::about(Refusal::TooManyConnections, ""));
-    let entered = entered.and_then(|permit| {
-        let place = Source::from(source);
-        let counted = door
-            .gate()
-            .sources
-            .admit(place)
-            .map_err(|refusal| Refused::from_source(refusal, place));
-        Ok((permit, counted?))
-    });
-    let (permit, counted) = match entered {
-        Ok(entered) => entered,
-        Err(refused) => {
-            let stranger = Stranger { source, user: None, client_id: None };
-            door.gate().log.refused(stranger, refused.refusal);
-            return refuse(&stream, &door.refusal(&refused)).await;
-        }
+async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
+    let Ok(permit) = Arc::clone(&door.gate().permits).try_acquire_owned() else {
+        return refuse(&stream, &**door, peer, &Refused::about(Refusal::TooManyConnections, ""))
+            .await;
     };
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "a connection went away at once");
         return;
     }
+    if !door.gate().is_trusted(peer) {
+        if let Some(work) = enter(stream, peer, permit, door).await {
+            tokio::spawn(work);
+        }
+        return;
+    }
     let door = Arc::clone(door);
     tokio::spawn(async move {
-        door.serve(Stream::Tcp(stream), source, counted).await;
-        drop(permit);
+        let header = tokio::select! {
+            header = tokio::time::timeout(PROXY_HEADER_WITHIN, proxy::read_header(&mut stream)) => header,
+            () = door.gate().stopped() => return,
+        };
+        let source = match header {
+            Ok(Ok(source)) => source.unwrap_or(peer),
+            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                let stranger = Stranger { source: peer, user: None, client_id: None };
+                return door.gate().log.refused_because(
+                    stranger,
+                    Refusal::BadFrame,
+                    Some(&error.to_string()),
+                );
+            }
+            // A health check has connected and left.
+            _ => return,
+        };
+        if let Some(work) = enter(stream, source, permit, &door).await {
+            work.await;
+        }
     });
 }
 
+/// Counts a connection for its source, and returns the work that serves it.
+async fn enter(
+    stream: TcpStream,
+    source: IpAddr,
+    permit: OwnedSemaphorePermit,
+    door: &Arc<dyn Serve>,
+) -> Option<Work> {
+    let place = Source::from(source);
+    match door.gate().sources.admit(place) {
+        Ok(counted) => {
+            Some(Arc::clone(door).serve(Stream::Tcp(stream), source, counted.holding(permit)))
+        }
+        Err(refusal) => {
+            refuse(&stream, &**door, source, &Refused::from_source(refusal, place)).await;
+            None
+        }
+    }
+}
+
 /// Sends the reason why a connection is not accepted, before anything is read from it.
-async fn refuse(stream: &TcpStream, reason: &[u8]) {
+async fn refuse(stream: &TcpStream, door: &dyn Serve, source: IpAddr, refused: &Refused) {
+    door.gate().log.refused(Stranger { source, user: None, client_id: None }, refused.refusal);
     // A fresh socket takes a line at once; nobody may hold up the others.
     let _ = tokio::time::timeout(ACCEPT_PAUSE, stream.writable()).await;
-    let _ = stream.try_write(reason);
+    let _ = stream.try_write(&door.refusal(refused));
 }

@@ -78,7 +78,13 @@ impl ConnectionLog {
         }
     }
 
-    pub(crate) fn ended(&self, user: &str, client: &Client, end: End, after: Duration) {
+    pub(crate) fn ended(
+        &self,
+        user: &str,
+        client: &Client,
+        (end, error): (End, Option<&str>),
+        after: Duration,
+    ) {
         if self.ended.admit() {
             let Client { id, door, source, .. } = client;
             let source = source.map(tracing::field::display);
@@ -89,6 +95,7 @@ impl ConnectionLog {
                 door,
                 client_id = cut(id),
                 reason,
+                error,
                 seconds,
                 "connection ended"
             );
@@ -96,11 +103,28 @@ impl ConnectionLog {
     }
 
     pub(crate) fn refused(&self, stranger: Stranger<'_>, refusal: Refusal) {
+        self.refused_because(stranger, refusal, None);
+    }
+
+    /// Like [`Self::refused`], with the details of the error.
+    pub(crate) fn refused_because(
+        &self,
+        stranger: Stranger<'_>,
+        refusal: Refusal,
+        error: Option<&str>,
+    ) {
         if self.refused.admit() {
             let Stranger { source, user, client_id } = stranger;
             let (user, client_id) = (user.map(cut), client_id.map(cut));
             let reason = End::Refused(refusal).to_string();
-            tracing::info!(user, %source, client_id, reason, "login refused");
+            tracing::info!(user, %source, client_id, reason, error, "login refused");
+        }
+    }
+
+    /// Logs a failed TLS handshake, unless the client merely went away.
+    pub(crate) fn tls_failed(&self, source: IpAddr, error: &std::io::Error) {
+        if error.kind() == std::io::ErrorKind::InvalidData && self.refused.admit() {
+            tracing::info!(%source, error = crate::net::tls::handshake_failure(error), "TLS handshake failed");
         }
     }
 

@@ -46,6 +46,8 @@ pub(crate) struct CountedConnection {
     sources: Arc<Sources>,
     source: Source,
     is_unauthenticated: bool,
+    /// Its place among all connections of the listener.
+    permit: Option<tokio::sync::OwnedSemaphorePermit>,
 }
 
 impl Sources {
@@ -82,11 +84,22 @@ impl Sources {
         }
         counts.connections += 1;
         counts.unauthenticated += 1;
-        Ok(CountedConnection { sources: Arc::clone(self), source, is_unauthenticated: true })
+        Ok(CountedConnection {
+            sources: Arc::clone(self),
+            source,
+            is_unauthenticated: true,
+            permit: None,
+        })
     }
 }
 
 impl CountedConnection {
+    /// Keeps the listener's permit for as long as the connection is counted.
+    pub(crate) fn holding(mut self, permit: tokio::sync::OwnedSemaphorePermit) -> Self {
+        self.permit = Some(permit);
+        self
+    }
+
     /// Notes that it has logged in.
     pub(crate) fn set_logged_in(&mut self) {
         if std::mem::take(&mut self.is_unauthenticated)

@@ -3,11 +3,15 @@
 //! Labels are bounded: a queue has one sample a metric, and of more than [`QUEUES_MAX`] queues only
 //! those with the most messages have samples of their own.
 
-use courant::{Alarm, Broker, Name, QueueCounts};
+use courant::{Alarm, Broker};
+use courant::{Histogram, QueueMetrics};
 use std::rc::Rc;
 
 /// Queues that have samples of their own.
 const QUEUES_MAX: usize = 10_000;
+
+/// The protocols whose connections are reported even if there are none.
+const PROTOCOLS: [&str; 5] = ["amqp", "binary", "http", "mqtt", "text"];
 
 /// Names and values; shared by the metrics of a queue.
 pub(crate) type Labels = Rc<[(&'static str, String)]>;
@@ -19,16 +23,28 @@ pub(crate) struct Metric {
     /// So many of the values make one of the unit in its name; a power of ten.
     pub(crate) scale: u64,
     pub(crate) samples: Vec<(Labels, u64)>,
+    /// A histogram has this instead of samples.
+    pub(crate) histogram: Option<Histogram>,
 }
 
 impl Metric {
     fn new(name: &str, help: &str, samples: impl IntoIterator<Item = (Labels, u64)>) -> Self {
         let samples = samples.into_iter().collect();
-        Self { name: format!("courant_{name}"), help: help.to_owned(), scale: 1, samples }
+        Self {
+            name: format!("courant_{name}"),
+            help: help.to_owned(),
+            scale: 1,
+            samples,
+            histogram: None,
+        }
     }
 
     fn single(name: &str, help: &str, value: u64) -> Self {
         Self::new(name, help, [(Labels::default(), value)])
+    }
+
+    fn histogram(name: &str, help: &str, histogram: Histogram) -> Self {
+        Self { scale: 1_000_000, histogram: Some(histogram), ..Self::new(name, help, []) }
     }
 
     /// Returns true if it only rises; all others are gauges.
@@ -43,9 +59,13 @@ pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<
     let label = |name, value: &str| Labels::from([(name, value.to_owned())]);
     let version = label("version", env!("CARGO_PKG_VERSION"));
     let mut all = vec![Metric::new("build_info", "The version that runs.", [(version, 1)])];
-    all.extend(broker.stats().explained().map(counter));
+    let stats = broker.stats();
+    all.extend(stats.explained().map(counter));
     let is_on = |alarm| u64::from(broker.alarms().any(|on| on == alarm));
     let alarms = Alarm::ALL.map(|alarm| (label("of", alarm.as_str()), is_on(alarm)));
+    let alarms = alarms
+        .into_iter()
+        .chain([(label("of", "transient"), u64::from(stats.transient_alarm_since > 0))]);
     let (is_up, waiting) = (!broker.is_poisoned(), broker.outboxes_bytes() as u64);
     all.extend([
         Metric::new("alarm", "1 while publishing is held back for want of this.", alarms),
@@ -55,9 +75,49 @@ pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<
     if let Some(bytes) = courant::memory::resident_bytes() {
         all.push(Metric::single("resident_bytes", "Memory that the process takes.", bytes));
     }
-    let mut visible = broker.all_queues();
-    visible.retain(|(namespace, ..)| is_visible(namespace.as_str()));
-    queues(&mut all, visible);
+    if let Some(expires_s) = broker.certificate_expiry() {
+        all.push(Metric::single(
+            "tls_certificate_expiry_timestamp_seconds",
+            "When the TLS certificate chain expires.",
+            expires_s,
+        ));
+    }
+    let mut metrics = broker.metrics();
+    for protocol in PROTOCOLS {
+        metrics.connections.entry(protocol).or_default();
+    }
+    let connections = metrics.connections.iter().map(|(it, count)| (label("protocol", it), *count));
+    let denials = metrics.denials.iter().map(|((protocol, permission), count)| {
+        (
+            Labels::from([
+                ("protocol", (*protocol).to_owned()),
+                ("permission", (*permission).to_owned()),
+            ]),
+            *count,
+        )
+    });
+    let drops = metrics.drops.iter().map(|(reason, count)| (label("reason", reason), *count));
+    all.extend([
+        Metric::new(
+            "connections",
+            "Client connections. For HTTP, these are WebSockets and event streams.",
+            connections,
+        ),
+        Metric::new("denials_total", "Requests and messages that were denied.", denials),
+        Metric::new("dropped_messages_total", "Messages that were dropped.", drops),
+        Metric::histogram(
+            "confirm_latency_seconds",
+            "Time from accepting a durable message until it is on disk.",
+            metrics.confirm_latency,
+        ),
+        Metric::histogram(
+            "time_in_queue_seconds",
+            "Time from accepting a message until a queue delivers it.",
+            metrics.time_in_queue,
+        ),
+    ]);
+    metrics.queues.retain(|queue| is_visible(queue.namespace.as_str()));
+    queues(&mut all, metrics.queues);
     all
 }
 
@@ -77,36 +137,42 @@ fn counter((name, value, help): (&str, u64, &str)) -> Metric {
     Metric { scale, ..Metric::single(&name, &format!("{help}."), value) }
 }
 
-/// Name, help and value of a gauge that each queue has.
-type QueueGauge = (&'static str, &'static str, fn(&QueueCounts) -> u64);
+/// The name, help text and value of a metric that each queue has.
+type PerQueue = (&'static str, &'static str, fn(&QueueMetrics) -> u64);
 
-const QUEUE_GAUGES: [QueueGauge; 4] = [
-    ("queue_ready", "Messages that wait for a consumer.", |counts| counts.ready),
-    ("queue_open", "Messages that are delivered and not settled.", |counts| counts.leased),
-    ("queue_bytes", "Bytes of all messages of the queue.", |counts| counts.bytes),
-    ("queue_subscriptions", "Consumers of the queue.", |counts| counts.subscriptions.into()),
+const PER_QUEUE: [PerQueue; 9] = [
+    ("queue_ready", "Messages that are ready for delivery.", |it| it.counts.ready),
+    ("queue_open", "Messages that are unacked.", |it| it.counts.leased),
+    ("queue_bytes", "Bytes of all messages in the queue.", |it| it.counts.bytes),
+    ("queue_subscriptions", "Subscriptions to the queue.", |it| it.counts.subscriptions.into()),
+    ("queue_consumers", "Subscriptions, or 1 if it was polled in the last minute.", |it| {
+        it.consumers
+    }),
+    ("queue_published_total", "Messages that entered the queue.", |it| it.published),
+    ("queue_delivered_total", "Deliveries, including redeliveries.", |it| it.delivered),
+    ("queue_acked_total", "Messages that were acknowledged.", |it| it.acked),
+    ("queue_oldest_message_age_seconds", "Age of the oldest ready message.", |it| it.oldest_age_ms),
 ];
 
-fn queues(all: &mut Vec<Metric>, mut queues: Vec<(Name, Name, QueueCounts)>) {
+fn queues(all: &mut Vec<Metric>, mut queues: Vec<QueueMetrics>) {
     all.push(Metric::single("queues", "Queues.", queues.len() as u64));
     if queues.len() > QUEUES_MAX {
-        queues
-            .sort_unstable_by_key(|(_, _, counts)| std::cmp::Reverse(counts.ready + counts.leased));
+        queues.sort_unstable_by_key(|it| std::cmp::Reverse(it.counts.ready + it.counts.leased));
         queues.truncate(QUEUES_MAX);
     }
-    let queues = queues.iter().map(|(namespace, name, counts)| {
-        (Labels::from([("namespace", namespace.to_string()), ("queue", name.to_string())]), counts)
-    });
-    let queues: Vec<_> = queues.collect();
-    for (name, help, value) in QUEUE_GAUGES {
-        let samples = queues.iter().map(|(labels, counts)| (Rc::clone(labels), value(counts)));
-        all.push(Metric::new(name, help, samples));
+    let labels = |it: &QueueMetrics| {
+        Labels::from([("namespace", it.namespace.to_string()), ("queue", it.name.to_string())])
+    };
+    let queues: Vec<_> = queues.iter().map(|queue| (labels(queue), queue)).collect();
+    for (name, help, value) in PER_QUEUE {
+        let samples = queues.iter().map(|(labels, queue)| (Rc::clone(labels), value(queue)));
+        let scale = if name.ends_with("_seconds") { 1000 } else { 1 };
+        all.push(Metric { scale, ..Metric::new(name, help, samples) });
     }
-    let left = queues.iter().flat_map(|(labels, counts)| {
-        counts.left.iter().map(|(cause, count)| {
+    let left = queues.iter().flat_map(|(labels, queue)| {
+        queue.counts.left.iter().map(|(cause, count)| {
             (labels.iter().cloned().chain([("cause", cause.as_str().to_owned())]).collect(), count)
         })
     });
-    let help = "Messages that left otherwise than by being handled.";
-    all.push(Metric::new("queue_left_total", help, left));
+    all.push(Metric::new("queue_left_total", "Messages that left the queue without an ack.", left));
 }

@@ -255,7 +255,7 @@ keys! {
         K::Match, "match", BINDS, MATCHES, "any, all, any-with-x or all-with-x",
     );
     AutoDelete: row(K::AutoDelete, "auto_delete", DECLARE, YES_NO, "yes or no");
-    Internal: row(K::Internal, "internal", DECLARE, YES_NO, "yes or no");
+    Internal: row(K::Internal, "internal", DECLARE | LIST, YES_NO, "yes or no");
     Alternate: row(
         K::Alternate, "alternate", DECLARE, Form::Name, "the name of an exchange",
     );

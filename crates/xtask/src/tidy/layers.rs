@@ -14,13 +14,13 @@ const ENTRIES_MAX: usize = 25;
 const LAYERS: &[(&str, &str)] = &[
     (
         "engine",
-        "bytes delivery limits message refusal slab id name effect exchange access setting \
+        "bytes delivery limits message refusal slab id name internal effect exchange access setting \
          conditions record queue state engine snapshot maintenance publish consume admin lib",
     ),
     (
         "broker",
         "limits threads clock stats error alarm span backup message memory log options inspect \
-         delivery shard access jobs session embedded schedule admin broker testing lib",
+         delivery shard access jobs session embedded schedule admin persistent broker testing lib",
     ),
     (
         "protocols",

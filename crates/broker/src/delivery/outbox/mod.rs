@@ -22,6 +22,7 @@
 
 mod flush;
 
+use crate::alarm::Alarm;
 use crate::alarm::Alarms;
 use crate::clock::Clock;
 use crate::delivery::body::{Placed, Source};
@@ -32,6 +33,7 @@ use crate::delivery::pending::{Inbox, Item, Span};
 use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX};
 use crate::memory::budget::Share;
 use crate::message::confirm::ConfirmLevel;
+use crate::stats::losses::Reporter;
 use courant_engine::{Cause, Refusal, SessionId};
 use courant_storage::Ticket;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -82,6 +84,9 @@ pub struct Outbox {
     is_publisher: AtomicBool,
     /// Its client was told of an alarm, and not yet of its end. Changed with the inbox held.
     is_blocked: AtomicBool,
+    /// Its client waits for a non-durable queue that has used up its share of memory.
+    is_waiting_for_memory: AtomicBool,
+    pub(crate) reporter: std::sync::OnceLock<Reporter>,
     alarms: Arc<Alarms>,
     news: Notify,
     /// The client is gone or was closed. Apart from the news, which come with every commit.
@@ -111,6 +116,16 @@ pub(crate) enum Dropped {
     Crowded,
     /// Its connection ends.
     Closed,
+}
+
+impl Dropped {
+    /// Returns the reason for the log and the metrics.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Slow | Self::Crowded => "slow-subscriber",
+            Self::Closed => "subscriber-closed",
+        }
+    }
 }
 
 impl std::fmt::Debug for Outbox {
@@ -148,6 +163,8 @@ impl Outbox {
             is_gone: AtomicBool::new(false),
             is_publisher: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),
+            is_waiting_for_memory: AtomicBool::new(false),
+            reporter: std::sync::OnceLock::new(),
             alarms,
             news: Notify::new(),
             ended: Notify::new(),
@@ -380,6 +397,11 @@ impl Outbox {
         self.mark();
     }
 
+    /// Raises or clears the memory alarm for this client alone.
+    pub(crate) fn set_waiting_for_memory(&self, is_waiting: bool) {
+        self.is_waiting_for_memory.store(is_waiting, Ordering::SeqCst);
+    }
+
     /// From here on the client is told of alarms.
     pub(crate) fn begin_publishing(&self) {
         self.is_publisher.store(true, Ordering::SeqCst);
@@ -398,7 +420,10 @@ impl Outbox {
         }
         let mut guard = lock(&self.inbox);
         let inbox = &mut *guard;
-        let on = self.alarms.on();
+        let mut on = self.alarms.on();
+        if self.is_waiting_for_memory.load(Ordering::SeqCst) {
+            on.set(Alarm::Memory, true);
+        }
         let before = inbox.queue.items.len();
         if on.is_empty() {
             if !inbox.told.is_empty() {

@@ -5,9 +5,9 @@ use crate::log::codec::{
     ACKED, BLOCK_RESERVED, BOUND, CUT_SHORT, EXCHANGE_BOUND, EXCHANGE_DECLARED, EXCHANGE_DELETED,
     EXCHANGE_UNBOUND, FORKED, HAS_DEADLINE, HAS_KEY, HAS_NOT_BEFORE, HAS_ORIGIN, HAS_PRIORITY,
     KEY_USED, NAMESPACE_DECLARED, OPENED, ORIGIN_BYTES, PUBLISHED, PUBLISHED_FIXED, QUEUE_CHANGED,
-    QUEUE_DECLARED, QUEUE_DELETED, RETURNED, REWOUND, SCHEDULE_ENDED, SCHEDULE_RAN, SCHEDULE_SET,
-    SETTLED, UNBOUND, VERSION, WORKER_BEGUN, WORKER_ENDED, newest_version, oldest_version,
-    rare_flags,
+    QUEUE_DECLARED, QUEUE_DELETED, QUEUE_RENAMED, RETURNED, REWOUND, SCHEDULE_ENDED, SCHEDULE_RAN,
+    SCHEDULE_SET, SETTLED, UNBOUND, VERSION, WORKER_BEGUN, WORKER_ENDED, newest_version,
+    oldest_version, rare_flags,
 };
 use courant_engine::record::{Acked, SeqRange, Targets};
 use courant_engine::worker::{WorkerId, WorkerKind};
@@ -263,6 +263,10 @@ fn decode_topology(
             let id = QueueId(fields.u32()?);
             let policies = QueuePolicies::decode(fields.0).ok_or(CodecError::Value)?;
             Record::QueueChanged { id, policies: Arc::new(policies) }
+        }
+        QUEUE_RENAMED => {
+            let id = QueueId(fields.u32()?);
+            Record::QueueRenamed { id, name: Name::new(fields.0).map_err(|_| CodecError::Value)? }
         }
         WORKER_BEGUN => {
             let id = WorkerId(fields.u32()?);

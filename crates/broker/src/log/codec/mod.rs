@@ -6,6 +6,7 @@
 
 mod decode;
 
+use courant_engine::internal::is_internal;
 use courant_engine::{
     Back, Cause, Conditions, ExchangeId, NEVER, Origin, Record, ReturnCause, UsedKey,
 };
@@ -39,6 +40,7 @@ const EXCHANGE_UNBOUND: u8 = 0x2b;
 const WORKER_BEGUN: u8 = 0x2c;
 const WORKER_ENDED: u8 = 0x2d;
 const QUEUE_CHANGED: u8 = 0x2e;
+const QUEUE_RENAMED: u8 = 0x2f;
 
 /// A part of the root of a snapshot, in the state lane. Pages have a kind of the engine's.
 pub(crate) const SNAPSHOT_ROOT: u8 = 0x32;
@@ -90,6 +92,7 @@ pub(crate) fn kind(record: &Record<'_>) -> u8 {
         Record::ExchangeDeleted { .. } => EXCHANGE_DELETED,
         Record::QueueDeclared { .. } => QUEUE_DECLARED,
         Record::QueueChanged { .. } => QUEUE_CHANGED,
+        Record::QueueRenamed { .. } => QUEUE_RENAMED,
         Record::QueueDeleted { .. } => QUEUE_DELETED,
         Record::Bound { .. } => BOUND,
         Record::Unbound { .. } => UNBOUND,
@@ -128,6 +131,11 @@ impl Form {
             Record::Published { conditions, origin, .. } => {
                 return Self::of_published(conditions, *origin);
             }
+            // An older release would ignore the MQTT state in these queues.
+            Record::QueueDeclared { name, policies, .. } if is_internal(name.as_str()) => {
+                (if policies.is_old() { 2 } else { 3 }, 7)
+            }
+            Record::QueueRenamed { .. } | Record::KeyUsed { .. } => (VERSION, 7),
             Record::QueueDeclared { policies, .. } if policies.is_old() => (2, 2),
             Record::QueueDeclared { policies, .. } => (3, policies.folder_version()),
             Record::QueueChanged { policies, .. } => (VERSION, policies.folder_version().max(4)),
@@ -136,7 +144,6 @@ impl Form {
             Record::Settled { cause: Cause::Retained | Cause::Forgotten, .. }
             | Record::Forked { .. }
             | Record::Rewound { .. }
-            | Record::KeyUsed { .. }
             | Record::ScheduleSet { .. }
             | Record::ScheduleEnded { .. }
             | Record::ScheduleRan { .. } => (VERSION, 6),
@@ -190,6 +197,7 @@ pub(crate) fn name(kind: u8) -> Option<&'static str> {
         EXCHANGE_DELETED => "exchange-deleted",
         QUEUE_DECLARED => "queue-declared",
         QUEUE_CHANGED => "queue-changed",
+        QUEUE_RENAMED => "queue-renamed",
         QUEUE_DELETED => "queue-deleted",
         CUT_SHORT => "cut-short",
         BOUND => "bound",
@@ -354,6 +362,10 @@ fn encode_topology(record: &Record<'_>, out: &mut Vec<u8>) {
         Record::QueueChanged { id, ref policies } => {
             out.extend_from_slice(&id.0.to_le_bytes());
             policies.encode(out);
+        }
+        Record::QueueRenamed { id, ref name } => {
+            out.extend_from_slice(&id.0.to_le_bytes());
+            out.extend_from_slice(name.as_str().as_bytes());
         }
         Record::WorkerBegun { id, kind, queue, below } => {
             out.extend_from_slice(&id.0.to_le_bytes());

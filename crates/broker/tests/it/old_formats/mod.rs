@@ -327,8 +327,8 @@ async fn check(files: BTreeMap<String, Vec<u8>>) -> BTreeSet<String> {
     for kind in record_kinds() {
         // A second block of numbers comes after 2³² messages, queues change since version 4 and
         // remember since version 6: one fixture has each of these records.
-        let is_rare =
-            ["block-reserved", "queue-changed"].contains(&kind) || memory::KINDS.contains(&kind);
+        let is_rare = ["block-reserved", "queue-changed", "queue-renamed"].contains(&kind)
+            || memory::KINDS.contains(&kind);
         assert!(facts.contains(kind) || is_rare, "{kind} is not in {facts:?}");
     }
     let broker = open(&disk);

@@ -3,10 +3,10 @@
 //! a `message` and an `error`.
 
 use crate::http::caller::Caller;
-use crate::http::input::{Json, Path, Query, duration};
+use crate::http::input::{GoJson, Path, Query, duration};
 use crate::http::message::{Id, PublishProperties};
 use crate::http::problem::Problem;
-use crate::http::trace::RequestTrace;
+use crate::http::request_headers::RequestHeaders;
 use crate::http::v1::claim::{Wanted, claim, list, settle, write};
 use crate::http::v1::publish::publish;
 use axum::Router;
@@ -23,6 +23,9 @@ use std::time::Duration;
 
 /// Messages that a read gives at most.
 const READ_MAX: u32 = 10;
+
+/// The most messages in one request.
+const BATCH_MAX: usize = 100_000;
 
 pub(crate) fn routes() -> Router {
     let subscriber = "/topics/{topic}/subscribers/{subscriber}";
@@ -93,7 +96,7 @@ impl Options {
     }
 }
 
-async fn make_topic(caller: Caller, Json(new): Json<NewTopic>) -> Answer {
+async fn make_topic(caller: Caller, GoJson(new): GoJson<NewTopic>) -> Answer {
     let mut session = caller.session()?;
     if session.inspect_exchange(&new.name).is_ok() {
         let problem = Problem::bad(format!("the topic {} exists", new.name));
@@ -136,7 +139,7 @@ fn with_topic(caller: &Caller, topic: &str) -> Result<Session, Problem> {
 async fn make_subscribers(
     caller: Caller,
     Path(topic): Path<String>,
-    Json(new): Json<Vec<NewSubscriber>>,
+    GoJson(new): GoJson<Vec<NewSubscriber>>,
 ) -> Answer {
     let mut session = with_topic(&caller, &topic)?;
     let policies: Result<Vec<_>, _> = new.iter().map(|it| it.option.policies()).collect();
@@ -175,9 +178,7 @@ async fn topics(caller: Caller) -> Answer<Vec<Topic>> {
 async fn delete_topic(caller: Caller, Path(topic): Path<String>) -> Answer {
     let mut session = with_topic(&caller, &topic)?;
     for (name, _) in subscribers(&session, &topic)? {
-        let what = Resource::Subscriber(&topic, &name);
-        let request = AdminRequest::Delete { what, if_empty: false, if_unused: false };
-        session.admin(request).await?;
+        remove_subscriber(&mut session, &topic, &name).await?;
     }
     let what = Resource::Topic(&topic);
     let request = AdminRequest::Delete { what, if_empty: false, if_unused: false };
@@ -226,10 +227,21 @@ async fn delete_subscriber(
     caller: Caller,
     Path((topic, subscriber)): Path<(String, String)>,
 ) -> Answer {
-    let what = Resource::Subscriber(&topic, &subscriber);
-    let request = AdminRequest::Delete { what, if_empty: false, if_unused: false };
-    with_topic(&caller, &topic)?.admin(request).await?;
+    remove_subscriber(&mut with_topic(&caller, &topic)?, &topic, &subscriber).await?;
     Ok(success(None))
+}
+
+/// Deletes a subscriber with its dead letters, which `BlockQueue` clients have no other way to remove.
+async fn remove_subscriber(session: &mut Session, topic: &str, name: &str) -> Result<(), Problem> {
+    let delete = |what| AdminRequest::Delete { what, if_empty: false, if_unused: false };
+    session.admin(delete(Resource::Subscriber(topic, name))).await?;
+    let dead = courant::dead_letter_queue(&subscriber_queue(topic, name));
+    // A subscriber named `NAME/dead` has the same queue, but that one has a binding.
+    let bindings = session.bindings(Some(BindTo::Queue(&dead)), None, 1);
+    if bindings.is_ok_and(|(bindings, _)| bindings.is_empty()) {
+        session.admin(delete(Resource::Queue(&dead))).await?;
+    }
+    Ok(())
 }
 
 #[derive(Deserialize)]
@@ -240,39 +252,57 @@ struct NewMessage {
 async fn publish_one(
     caller: Caller,
     Path(topic): Path<String>,
-    trace: RequestTrace,
-    Json(new): Json<NewMessage>,
+    head: RequestHeaders,
+    GoJson(new): GoJson<NewMessage>,
 ) -> Answer {
-    publish_all(caller, &topic, &trace, &[new]).await
+    publish_all(caller, &topic, &head, &[new]).await
 }
 
 async fn publish_many(
     caller: Caller,
     Path(topic): Path<String>,
-    trace: RequestTrace,
-    Json(new): Json<Vec<NewMessage>>,
+    head: RequestHeaders,
+    GoJson(new): GoJson<Vec<NewMessage>>,
 ) -> Answer {
-    publish_all(caller, &topic, &trace, &new).await
+    publish_all(caller, &topic, &head, &new).await
 }
 
 async fn publish_all(
     caller: Caller,
     topic: &str,
-    trace: &RequestTrace,
+    head: &RequestHeaders,
     new: &[NewMessage],
 ) -> Answer {
-    let mut said = PublishProperties::default();
-    trace.give_to(&mut said);
-    let headers = said.headers()?;
-    let properties = said.properties(&headers, 0);
+    if new.len() > BATCH_MAX {
+        return Err(Problem::bad(format!(
+            "a request has at most {BATCH_MAX} messages; split it into several"
+        )));
+    }
+    head.check(new.len())?;
     let mut session = caller.kept_session()?;
     let to = session.destination(Destination::Topic(topic));
-    let messages = new.iter().map(|new| Outgoing {
+    let described: Vec<_> = (0..new.len())
+        .map(|index| {
+            let mut it = PublishProperties::default();
+            head.give_to(&mut it, index);
+            it
+        })
+        .collect();
+    let headers =
+        described.iter().map(PublishProperties::headers).collect::<Result<Vec<_>, _>>()?;
+    let now_ms = session.now_ms();
+    let properties: Vec<_> = described
+        .iter()
+        .zip(&headers)
+        .map(|(it, headers)| it.properties(headers, now_ms))
+        .collect();
+    let is_durable = described.first().and_then(|it| it.durable).unwrap_or(true);
+    let messages = new.iter().zip(&properties).map(|(new, properties)| Outgoing {
         to,
-        properties: &properties,
+        properties,
         payload: new.message.as_bytes(),
         level: ConfirmLevel::Committed,
-        is_durable: true,
+        is_durable,
     });
     let batch: Vec<_> = messages.collect();
     for outcome in publish(&mut session, &batch).await {
@@ -336,7 +366,7 @@ async fn delete_message(
 async fn delete_messages(
     caller: Caller,
     Path((topic, subscriber)): Path<(String, String)>,
-    Json(ids): Json<Vec<Id>>,
+    GoJson(ids): GoJson<Vec<Id>>,
 ) -> Answer {
     acknowledge(caller, (&topic, &subscriber), &ids).await
 }

@@ -2,11 +2,11 @@
 //! and a WebSocket that shows what comes into a queue. Answers are empty.
 
 use crate::http::caller::Caller;
-use crate::http::input::{self, Json};
+use crate::http::input::{self, GoJson};
 use crate::http::mailbox::{Format, LiveFrames, Mailbox};
 use crate::http::message::{PublishProperties, payload};
 use crate::http::problem::Problem;
-use crate::http::trace::RequestTrace;
+use crate::http::request_headers::RequestHeaders;
 use crate::http::v1::claim::write;
 use crate::http::v1::publish::publish;
 use crate::http::v1::websocket::{Listener, bounded, run};
@@ -23,7 +23,6 @@ use courant::{
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 const JSON: &str = "application/json";
 
@@ -45,7 +44,7 @@ struct NewExchange {
 
 async fn make_exchange(
     caller: Caller,
-    Json(new): Json<NewExchange>,
+    GoJson(new): GoJson<NewExchange>,
 ) -> Result<StatusCode, Problem> {
     let word = new.kind.to_ascii_lowercase();
     let kind = ExchangeKind::from_word(&word);
@@ -62,7 +61,7 @@ struct NewQueue {
     durable: bool,
 }
 
-async fn make_queue(caller: Caller, Json(new): Json<NewQueue>) -> Result<StatusCode, Problem> {
+async fn make_queue(caller: Caller, GoJson(new): GoJson<NewQueue>) -> Result<StatusCode, Problem> {
     let policies = QueueOptions { durable: new.durable, ..QueueOptions::default() };
     caller.session()?.admin(AdminRequest::DeclareQueue(&new.name, policies.into())).await?;
     Ok(StatusCode::OK)
@@ -76,7 +75,10 @@ struct NewBinding {
     key: String,
 }
 
-async fn make_binding(caller: Caller, Json(new): Json<NewBinding>) -> Result<StatusCode, Problem> {
+async fn make_binding(
+    caller: Caller,
+    GoJson(new): GoJson<NewBinding>,
+) -> Result<StatusCode, Problem> {
     let from = Resource::Exchange(&new.exchange_name);
     let rule = BindingRule::Key(new.key.as_bytes());
     let request = AdminRequest::Bind(from, Resource::Queue(&new.queue_name), rule);
@@ -95,8 +97,8 @@ struct NewMessage {
 /// Text is kept as it is, so that other doors see it like that; anything else as its JSON.
 async fn publish_one(
     caller: Caller,
-    trace: RequestTrace,
-    Json(new): Json<NewMessage>,
+    head: RequestHeaders,
+    GoJson(new): GoJson<NewMessage>,
 ) -> Result<StatusCode, Problem> {
     let is_text = new.payload.as_ref().is_some_and(|payload| payload.get().starts_with('"'));
     let mut said = PublishProperties {
@@ -109,10 +111,10 @@ async fn publish_one(
     };
     let mut session = caller.kept_session()?;
     let to = session.destination(Destination::Exchange(&new.exchange_name, new.key.as_bytes()));
-    trace.give_to(&mut said);
+    head.give_to(&mut said, 0);
     let headers = said.headers()?;
-    let properties = said.properties(&headers, 0);
-    let (level, is_durable) = (ConfirmLevel::Committed, true);
+    let properties = said.properties(&headers, session.now_ms());
+    let (level, is_durable) = (ConfirmLevel::Committed, said.durable.unwrap_or(true));
     let message = Outgoing { to, properties: &properties, payload: &payload, level, is_durable };
     let outcome = publish(&mut session, &[message]).await.pop().unwrap_or(Err(Refusal::Closing));
     outcome.map_err(|refusal| Problem::about(refusal, &new.exchange_name))?;
@@ -122,12 +124,7 @@ async fn publish_one(
 }
 
 /// Messages as that broker shows them.
-#[derive(Default)]
-struct Updates {
-    /// Numbers them, beside the time at which the socket was opened.
-    next: AtomicU64,
-    since_ms: u64,
-}
+struct Updates;
 
 #[derive(Serialize)]
 struct Update<'a> {
@@ -149,13 +146,21 @@ impl Format for Updates {
     /// It has live subscriptions only.
     fn message(&self, _: &mut Vec<u8>, _: Tag, _: &Message<'_>) {}
 
-    fn live(&self, out: &mut Vec<u8>, _: Tag, message: &LiveMessage<'_>) {
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
+    fn live(
+        &self,
+        out: &mut Vec<u8>,
+        _: Tag,
+        message: &LiveMessage<'_>,
+        id: Option<courant::MessageId>,
+    ) {
+        let unique_id = id
+            .map(|id| crate::http::message::Id::new(id, courant::Lease::NONE).to_string())
+            .unwrap_or_default();
         let text = String::from_utf8_lossy(message.payload);
         let is_json = message.properties.content_type == Some(JSON);
         let json = is_json.then(|| serde_json::from_str(&text).ok()).flatten();
         let body = json.map_or(Body::Text(&text), Body::Json);
-        write(out, &Update { unique_id: format!("{}-{number}", self.since_ms), body, ttl: 0 });
+        write(out, &Update { unique_id, body, ttl: 0 });
     }
 
     fn live_prefix(&self, _: Tag) -> Vec<u8> {
@@ -183,8 +188,7 @@ struct Client {
 }
 
 async fn open(caller: Caller, upgrade: WebSocketUpgrade) -> Result<Response, Problem> {
-    let clock = caller.session()?;
-    let updates = Arc::new(Updates { next: AtomicU64::new(1), since_ms: clock.now_ms() });
+    let updates = Arc::new(Updates);
     let (mailbox, outlet) = Mailbox::new(Arc::clone(&updates), caller.client());
     let session = caller.attach(outlet)?;
     let mut client = Client { caller, session, updates, next_tag: 0 };
@@ -211,7 +215,8 @@ impl Listener for Client {
 impl Client {
     /// Shows what comes into a queue from now on; the queue keeps it.
     async fn subscribe(&mut self, text: &[u8]) -> Result<(), Problem> {
-        let asked: Asked = input::parse(text)?;
+        crate::http::denial::watch(&self.session);
+        let asked: Asked = input::parse(&crate::http::json::with_lowercase_keys(text, 0)?)?;
         if !asked.kind.eq_ignore_ascii_case("SUBSCRIBE") {
             return Err(Problem::bad("type is SUBSCRIBE"));
         }

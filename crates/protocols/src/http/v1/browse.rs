@@ -49,7 +49,7 @@ pub(crate) async fn browse(
     Query(part): Query<Part>,
 ) -> Result<Answer<Page<Waiting>>, Problem> {
     let of = Some(format!("queue:{queue}"));
-    let place = Place { after: part.after, count: part.count, of };
+    let place = Place { after: part.after, count: part.count, of, internal: false };
     let (cause, error) = (part.cause.as_deref(), part.error.as_deref());
     let died = Died { queue: died_in(part.from.as_deref())?, cause, error };
     let has_any = died.queue.or(cause).or(error).is_some();

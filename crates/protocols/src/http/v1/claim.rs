@@ -38,6 +38,12 @@ pub(crate) async fn claim(
     queue: &str,
     wanted: Wanted,
 ) -> Result<Vec<courant::Claimed>, Problem> {
+    if wanted.lease_ms.is_some_and(|ms| !(VISIBILITY_MS_MIN..=VISIBILITY_MS_MAX).contains(&ms)) {
+        return Err(Problem::new(
+            Refusal::BadPolicy,
+            "the lease must be between 100ms and 12h".to_owned(),
+        ));
+    }
     let mut session = caller.session()?;
     let (wait, lease) = (wanted.wait.min(WAIT_MAX), wanted.lease_ms.map(Duration::from_millis));
     let received = tokio::select! {
@@ -75,7 +81,13 @@ impl Format for Objects {
         received(message, |shown| write(out, &shown));
     }
 
-    fn live(&self, out: &mut Vec<u8>, _: Tag, message: &LiveMessage<'_>) {
+    fn live(
+        &self,
+        out: &mut Vec<u8>,
+        _: Tag,
+        message: &LiveMessage<'_>,
+        _: Option<courant::MessageId>,
+    ) {
         received_live(message, |shown| write(out, &shown));
     }
 

@@ -4,9 +4,9 @@ use crate::http::caller::Caller;
 use crate::http::input::{Json, Path};
 use crate::http::message::Id;
 use crate::http::problem::{Problem, Refusals};
+use crate::http::request_headers::RequestHeaders;
 use crate::http::schema;
 use crate::http::schema::SETTLE_MAX;
-use crate::http::trace::RequestTrace;
 use crate::http::v1::publish::{Confirmed, NewMessage, Prepared};
 use axum::Json as Answer;
 use courant::{ConfirmLevel, Handle, Refusal, TransactionError, Verdict};
@@ -53,14 +53,15 @@ pub(crate) struct Committed {
 pub(crate) async fn commit(
     caller: Caller,
     Path(queue): Path<String>,
-    trace: RequestTrace,
-    Json(Transaction { ack, reject, mut messages }): Json<Transaction>,
+    head: RequestHeaders,
+    Json(Transaction { ack, reject, mut messages }): Json<Transaction, 3>,
 ) -> Result<Answer<Committed>, Problem> {
     if ack.len() + reject.len() + messages.len() > SETTLE_MAX {
         return Err(Problem::bad(format!("do at most {SETTLE_MAX} things together")));
     }
-    for message in &mut messages {
-        trace.give_to(&mut message.properties.0);
+    head.check(messages.len())?;
+    for (index, message) in messages.iter_mut().enumerate() {
+        head.give_to(&mut message.properties.0, index);
     }
     let acked = ack.iter().map(|id| (id, Verdict::Ack));
     let verdicts = acked.chain(reject.iter().map(|id| (id, Verdict::Reject)));

@@ -10,6 +10,7 @@ pub(crate) mod resources;
 pub(crate) mod rewind;
 pub(crate) mod schedules;
 pub(crate) mod search;
+pub(crate) mod sent;
 pub(crate) mod sse;
 pub(crate) mod view;
 pub(crate) mod websocket;

@@ -4,8 +4,8 @@ use crate::http::caller::Caller;
 use crate::http::input::{self, Json, Object, Path, Query};
 use crate::http::message::{self, Id, PublishProperties};
 use crate::http::problem::Problem;
+use crate::http::request_headers::RequestHeaders;
 use crate::http::schema;
-use crate::http::trace::RequestTrace;
 use axum::Json as Answer;
 use axum::body::Body;
 use axum::extract::Request;
@@ -370,11 +370,12 @@ impl<'a> Prepared<'a> {
 pub(crate) async fn many(
     caller: Caller,
     Query(how): Query<HowToPublish>,
-    trace: RequestTrace,
-    Json(NewMessages { mut messages }): Json<NewMessages>,
+    head: RequestHeaders,
+    Json(NewMessages { mut messages }): Json<NewMessages, 3>,
 ) -> Result<(StatusCode, Answer<Outcomes>), Problem> {
-    for message in &mut messages {
-        trace.give_to(&mut message.properties.0);
+    head.check(messages.len())?;
+    for (index, message) in messages.iter_mut().enumerate() {
+        head.give_to(&mut message.properties.0, index);
     }
     let mut session = caller.kept_session()?;
     let mut all = Vec::with_capacity(messages.len());
@@ -391,13 +392,10 @@ pub(crate) async fn many(
     let pairs = all.iter().zip(&said);
     let batch: Vec<_> = pairs.map(|(prepared, said)| prepared.outgoing(said, level)).collect();
     let outcomes = publish(&mut session, &batch).await;
-    let outcomes = outcomes.into_iter().zip(&messages).map(|(outcome, message)| {
+    let outcomes = outcomes.into_iter().zip(&batch).map(|(outcome, message)| {
         match outcome.and_then(|published| Confirmed::new(&published)) {
             Ok(confirmed) => Outcome::Confirmed(confirmed),
-            Err(refusal) => {
-                let name = message.to.split_once(':').map_or("", |(_, name)| name);
-                Outcome::Refused(Problem::about(refusal, name))
-            }
+            Err(refusal) => Outcome::Refused(session.rejection(message.to, refusal).into()),
         }
     });
     let outcomes = Outcomes { outcomes: outcomes.collect() };

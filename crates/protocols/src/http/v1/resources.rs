@@ -38,6 +38,9 @@ pub(crate) struct Place {
     /// Only those of this `queue:NAME` or `exchange:NAME`; for bindings and subscriptions.
     #[param(schema_with = schema::place, required = false)]
     pub(crate) of: Option<String>,
+    #[serde(skip)]
+    #[param(ignore)]
+    pub(crate) internal: bool,
 }
 
 /// A part of a list.
@@ -69,6 +72,7 @@ pub(crate) async fn list_of<T: Listed>(
 ) -> Result<Answer<Page<T>>, Problem> {
     let mut wanted = ListRequest::new(what);
     wanted.died = died;
+    wanted.with_internal = place.internal;
     let of = place.of.as_deref().map(|of| destination(of, "")).transpose()?;
     wanted.of = of.map(|of| match of {
         Destination::Queue(name) => Resource::Queue(name),

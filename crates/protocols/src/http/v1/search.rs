@@ -30,6 +30,10 @@ pub(crate) struct Listing {
     #[serde(default)]
     #[param(required = false)]
     descending: bool,
+    /// Include the internal queues, which hold MQTT state. Searching and sorting leave them out.
+    #[serde(default)]
+    #[param(required = false)]
+    internal: bool,
 }
 
 /// By what queues are sorted.
@@ -82,7 +86,8 @@ pub(crate) async fn list_queues(
     if search.search.is_some() || search.sort.is_some() || search.descending {
         return find_queues(&caller, &search);
     }
-    let place = Place { after: search.after, count: search.count, of: None };
+    let place =
+        Place { after: search.after, count: search.count, of: None, internal: search.internal };
     let Answer(mut page) = list::<Queue>(&caller, Collection::Queues, &place).await?;
     let view = caller.session()?.view()?;
     page.items = page.items.into_iter().map(|queue| queue.seen_in(&view)).collect();

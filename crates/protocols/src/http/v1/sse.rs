@@ -1,16 +1,18 @@
 //! Server-Sent Events: messages as they come, for browsers' `EventSource` and for `curl -N`.
 //!
 //! A live stream has no ids: what is missed is missed. That of a named subscriber has: a client
-//! that comes back says which event it had last, which acknowledges everything up to there, and
-//! goes on behind it. A browser does so by itself, so a stream that has sent as many messages as
+//! that comes back says which event it had last, which acknowledges the events up to there, and
+//! continues after it. A browser does so by itself, so a stream that has sent as many messages as
 //! may be unacknowledged ends, and the next one begins.
 
+use super::sent::{Sent, SentEvents};
 use crate::http::caller::{Caller, Connection};
 use crate::http::input::{Path, Query};
 use crate::http::mailbox::{Format, LiveFrames, Mailbox, frames};
 use crate::http::message::{Id, received, received_live};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::claim::write;
+use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
@@ -33,10 +35,12 @@ const UNACKNOWLEDGED_MAX: u32 = 1_000;
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// Messages as events.
-struct Events;
+#[derive(Default)]
+struct Events(Sent);
 
 impl Format for Events {
     fn message(&self, out: &mut Vec<u8>, _: Tag, message: &Message<'_>) {
+        self.0.push(message.id);
         out.extend_from_slice(b"id: ");
         out.extend_from_slice(Id::new(message.id, Lease::NONE).to_string().as_bytes());
         out.extend_from_slice(b"\ndata: ");
@@ -44,7 +48,13 @@ impl Format for Events {
         out.extend_from_slice(b"\n\n");
     }
 
-    fn live(&self, out: &mut Vec<u8>, _: Tag, message: &LiveMessage<'_>) {
+    fn live(
+        &self,
+        out: &mut Vec<u8>,
+        _: Tag,
+        message: &LiveMessage<'_>,
+        _: Option<courant::MessageId>,
+    ) {
         out.extend_from_slice(b"data: ");
         received_live(message, |shown| write(out, &shown));
         out.extend_from_slice(b"\n\n");
@@ -111,7 +121,7 @@ pub(crate) struct Listen {
 }
 
 async fn live(caller: Caller, name: &str, key: &str) -> Result<Response, Problem> {
-    let format = Arc::new(Events);
+    let format = Arc::new(Events::default());
     let (mailbox, outlet) = Mailbox::new(Arc::clone(&format), caller.client());
     let mut session = caller.attach(outlet)?;
     let frames = Arc::new(LiveFrames::new(format, 0));
@@ -145,7 +155,8 @@ pub(crate) async fn of_topic(
 /// Listen as a subscriber
 ///
 /// Messages of a named subscriber, which is made if it does not exist. The header `Last-Event-ID`,
-/// which browsers send when they come back, acknowledges that message and all before it. Let one
+/// which browsers send when they come back, acknowledges that event and the earlier events of its
+/// stream. After a restart of the broker, the earlier ones are redelivered. Let one
 /// client at a time listen as a subscriber.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/subscribers/{subscriber}/events", tag = "streams",
@@ -162,15 +173,19 @@ pub(crate) async fn of_topic(
 pub(crate) async fn of_subscriber(
     caller: Caller,
     Path((topic, subscriber)): Path<(String, String)>,
+    Extension(streams): Extension<Arc<SentEvents>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let (mailbox, outlet) = Mailbox::new(Arc::new(Events), caller.client());
+    let (sent, queue) = (Sent::default(), subscriber_queue(&topic, &subscriber));
+    let key = (caller.namespace().to_owned(), queue.clone());
+    let (mailbox, outlet) = Mailbox::new(Arc::new(Events(sent.clone())), caller.client());
     let mut session = caller.attach(outlet)?;
     let last = headers.get(LAST_EVENT_ID).and_then(|last| last.to_str().ok());
     if let Some(last) = last.filter(|last| !last.is_empty()) {
         let (id, _) = Id::parse(last)?.parts();
-        let queue = subscriber_queue(&topic, &subscriber);
-        let done = session.acknowledge_up_to(&queue, id).await;
+        let received: Vec<_> =
+            streams.received_with(&key, id).into_iter().map(|id| (id, None)).collect();
+        let done = session.settle_in(&queue, &received, courant::Verdict::Ack).await;
         done.map_err(|refusal| Problem::about(refusal, &queue))?;
     }
     let options = SubscribeOptions {
@@ -180,6 +195,7 @@ pub(crate) async fn of_subscriber(
     };
     let begun = session.subscribe(Subscribed::Durable(&topic, b"", &subscriber), 0, options).await;
     begun.map_err(|refusal| Problem::about(refusal, &topic))?;
+    streams.add(key, sent);
     session.begin_deliveries();
     let connection = Arc::clone(&caller.connection);
     let (taken, left) = (Vec::new(), Some(UNACKNOWLEDGED_MAX));

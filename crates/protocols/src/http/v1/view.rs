@@ -108,7 +108,9 @@ impl Policies {
                     continue;
                 }
                 (PolicyForm::YesNo, Json::Bool(is_so)) => Ok(PolicyValue::Number((*is_so).into())),
-                (_, Json::String(text)) => policy.parse(text),
+                (form, Json::String(text)) => policy
+                    .parse(text)
+                    .or_else(|why| with_unit(form, text).map(PolicyValue::Number).ok_or(why)),
                 (PolicyForm::YesNo | PolicyForm::Word(_) | PolicyForm::Text, _) => {
                     Err(BadValue::Form)
                 }
@@ -131,6 +133,17 @@ impl Policies {
             changes.push((policy, Some(value)));
         }
         Ok(changes)
+    }
+}
+
+/// Reads a duration such as `10s` or a size such as `64 MiB`.
+fn with_unit(form: PolicyForm, text: &str) -> Option<u64> {
+    match form {
+        PolicyForm::Milliseconds => {
+            u64::try_from(courant_wire::quantity::duration(text)?.as_millis()).ok()
+        }
+        PolicyForm::Bytes => courant_wire::quantity::bytes(text),
+        _ => None,
     }
 }
 

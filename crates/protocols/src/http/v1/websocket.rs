@@ -11,7 +11,9 @@ use crate::http::message::{Id, Received, received, received_live};
 use crate::http::problem::Problem;
 use crate::http::v1::claim::write;
 use crate::http::v1::publish::{Confirm, NewMessage, Prepared, destination};
+use crate::http::{denial, json};
 use axum::extract::WebSocketUpgrade;
+use axum::extract::ws::{CloseFrame, close_code};
 use axum::extract::ws::{Message as Sent, WebSocket};
 use axum::response::Response;
 use courant::{
@@ -35,6 +37,9 @@ const WRITE_BYTES: usize = 64 << 10;
 const PING_EVERY: Duration = Duration::from_secs(15);
 /// A client that takes nothing for so long, or says nothing, is gone.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// How long a client may take to answer a Close frame.
+const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// What a client asks for, and which answer belongs to it.
 #[derive(Debug, Default, Deserialize)]
@@ -152,7 +157,13 @@ impl Format for Names {
         });
     }
 
-    fn live(&self, out: &mut Vec<u8>, tag: Tag, message: &LiveMessage<'_>) {
+    fn live(
+        &self,
+        out: &mut Vec<u8>,
+        tag: Tag,
+        message: &LiveMessage<'_>,
+        _: Option<courant::MessageId>,
+    ) {
         self.with(tag, |subscription| {
             received_live(message, |message| write(out, &Told::Message { subscription, message }));
         });
@@ -219,6 +230,29 @@ pub(crate) async fn run(
     mailbox: &Mailbox,
     client: &mut impl Listener,
 ) -> bool {
+    let Some(code) = denial::scope(exchange(&mut socket, mailbox, client)).await else {
+        return false;
+    };
+    close(&mut socket, code).await;
+    true
+}
+
+/// Ends a WebSocket with a Close frame, or with the reply to the client's.
+pub(crate) async fn close(socket: &mut WebSocket, code: u16) {
+    let closed = async {
+        let _ = socket.send(Sent::Close(Some(CloseFrame { code, reason: "".into() }))).await;
+        // Reading sends a reply that is pending, and waits for the client's.
+        while let Some(Ok(_)) = socket.recv().await {}
+    };
+    let _ = tokio::time::timeout(CLOSE_WITHIN, closed).await;
+}
+
+/// Exchanges messages until one side ends. Returns the close code, or `None` if the client is lost.
+async fn exchange(
+    socket: &mut WebSocket,
+    mailbox: &Mailbox,
+    client: &mut impl Listener,
+) -> Option<u16> {
     let mut taken = Vec::new();
     let mut is_asked = false;
     loop {
@@ -230,20 +264,20 @@ pub(crate) async fn run(
                     Some(Ok(Sent::Text(text))) => client.hear(text.as_bytes()).await,
                     Some(Ok(Sent::Binary(bytes))) => client.hear(&bytes).await,
                     Some(Ok(Sent::Ping(_) | Sent::Pong(_))) => {}
-                    Some(Ok(Sent::Close(_))) => return true,
-                    Some(Err(_)) | None => return false,
+                    Some(Ok(Sent::Close(_))) => return Some(close_code::NORMAL),
+                    Some(Err(_)) | None => return None,
                 }
             }
             there = mailbox.take(&mut taken) => {
-                if there.is_err() {
-                    let _ = tokio::time::timeout(PATIENCE, socket.send(Sent::Close(None))).await;
-                    return true;
+                if let Err(refusal) = there {
+                    let is_shutdown = refusal == Refusal::Closing;
+                    return Some(if is_shutdown { close_code::AWAY } else { close_code::POLICY });
                 }
                 for frame in frames(&taken) {
                     let text = String::from_utf8_lossy(frame).into_owned();
                     let sent = tokio::time::timeout(PATIENCE, socket.send(Sent::Text(text.into())));
                     if !matches!(sent.await, Ok(Ok(()))) {
-                        return false;
+                        return None;
                     }
                 }
             }
@@ -251,13 +285,10 @@ pub(crate) async fn run(
                 let ping = Sent::Ping(axum::body::Bytes::new());
                 let sent = tokio::time::timeout(PATIENCE, socket.send(ping)).await;
                 if std::mem::replace(&mut is_asked, true) || !matches!(sent, Ok(Ok(()))) {
-                    return false;
+                    return None;
                 }
             }
-            () = client.stopped() => {
-                let _ = tokio::time::timeout(PATIENCE, socket.send(Sent::Close(None))).await;
-                return true;
-            }
+            () = client.stopped() => return Some(close_code::AWAY),
         }
     }
 }
@@ -271,7 +302,9 @@ struct Client {
 
 impl Listener for Client {
     async fn hear(&mut self, text: &[u8]) {
-        let (req, done) = match input::parse::<Asked<'_>>(text) {
+        denial::watch(&self.session);
+        let (req, done) = match json::check(text, 2).and_then(|()| input::parse::<Asked<'_>>(text))
+        {
             Ok(asked) => (asked.req, self.act(&asked, text).await),
             Err(problem) => (None, Err(problem)),
         };

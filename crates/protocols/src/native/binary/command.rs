@@ -73,6 +73,7 @@ impl Handler {
             Ok(()) => {}
             Err(refused) => {
                 self.replies.clear();
+                let refused = refused.reported(&self.session);
                 write_refused(&mut self.replies, &refused, req, (0, 0));
                 if refused.closes {
                     next = Next::Close(End::Refused(refused.refusal));

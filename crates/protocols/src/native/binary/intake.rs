@@ -175,7 +175,7 @@ impl Handler {
 
     pub(super) fn send_refusal(&mut self, refused: &Refused, req: u32) {
         let mut frame = Vec::new();
-        write_refused(&mut frame, refused, req, (0, 0));
+        write_refused(&mut frame, &refused.clone().reported(&self.session), req, (0, 0));
         self.session.outbox().reply(&frame, None);
     }
 }

@@ -208,7 +208,16 @@ impl Handler {
                             answers.confirmed(frame.req, (index, count), published);
                         }
                     }
-                    Err(refusal) => answers.refused(frame, (index, count), *refusal),
+                    Err(refusal) => {
+                        let binary::Destination { kind, raw_name, .. } = frame.head.destination;
+                        let refused = match batch.messages.get(place) {
+                            Some(message) if *refusal == Refusal::NotAllowed => {
+                                session.rejection(message.to, *refusal).into()
+                            }
+                            _ => Refused::at(kind, *refusal, &String::from_utf8_lossy(raw_name)),
+                        };
+                        answers.refused(frame, (index, count), &refused);
+                    }
                 }
                 index += count;
                 place += count;
@@ -263,11 +272,9 @@ impl Answers<'_> {
         reply::confirmed(self.out, &Confirmed { req, index, count, level, queues, id });
     }
 
-    fn refused(&mut self, frame: &Frame<'_>, (index, count): (usize, usize), refusal: Refusal) {
+    fn refused(&mut self, frame: &Frame<'_>, (index, count): (usize, usize), refused: &Refused) {
         self.end_confirm();
-        let binary::Destination { kind, raw_name, .. } = frame.head.destination;
-        let refused = Refused::at(kind, refusal, &String::from_utf8_lossy(raw_name));
-        write_refused(self.out, &refused, frame.req, (short(index), short(count)));
+        write_refused(self.out, refused, frame.req, (short(index), short(count)));
     }
 
     /// Gives back messages that reached nobody: those of the batch in that range, the first of

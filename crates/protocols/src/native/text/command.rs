@@ -119,6 +119,7 @@ impl Handler {
         let done = self.carry_out(command).await;
         let mut next = if verb == Verb::Quit { Next::Close(End::Quit) } else { Next::Go };
         if let Err(refused) = done {
+            let refused = refused.reported(&self.session);
             self.replies.clear();
             let command = (!self.is_verbose).then_some((verb, ordinal));
             refusal::write_reply(&mut self.replies, &refused, req, command);

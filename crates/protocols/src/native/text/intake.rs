@@ -178,7 +178,7 @@ impl Handler {
         command: Option<(Verb, u64)>,
     ) {
         let mut line = Vec::new();
-        refusal::write_reply(&mut line, refused, req, command);
+        refusal::write_reply(&mut line, &refused.clone().reported(&self.session), req, command);
         self.session.outbox().reply(&line, None);
     }
 

@@ -177,7 +177,7 @@ impl Handler {
                 }
             }
             Err(refusal) => {
-                let refused = Refused::about(refusal, self.session.name_of(to));
+                let refused = Refused::from(self.session.rejection(to, refusal));
                 let command = (!self.is_verbose).then_some((Verb::Pub, ordinal));
                 refusal::write_reply(&mut self.replies, &refused, req, command);
             }

@@ -48,8 +48,12 @@ pub(super) fn spans(resource: Resource, spans: Vec<Span>) -> ExportTraceServiceR
 fn span(span: Span) -> trace::Span {
     let is_delivery = span.step == Step::Deliver;
     let id = span.message.map(|id| courant_wire::MessageId { shard: id.shard, seq: id.seq });
+    // A generated name would give every span a name of its own.
+    let is_temporary =
+        ["$q.", "$session.", "$mqtt/"].iter().any(|it| span.destination.starts_with(it));
     let texts = [
         ("messaging.system", NAME),
+        ("messaging.operation.type", if is_delivery { "send" } else { "receive" }),
         ("messaging.operation.name", span.step.as_str()),
         ("messaging.destination.name", &span.destination),
         ("messaging.message.id", &id.map(|id| id.to_string()).unwrap_or_default()),
@@ -68,7 +72,13 @@ fn span(span: Span) -> trace::Span {
     ];
     let numbers = numbers.map(|(key, number)| Some(attribute(key, Value::IntValue(number?))));
     let texts = texts.into_iter().filter(|(_, value)| !value.is_empty()).map(text);
-    let attributes = texts.chain(numbers.into_iter().flatten()).collect();
+    let flags = ["messaging.destination.temporary", "messaging.destination.anonymous"];
+    let flags = flags
+        .into_iter()
+        .filter(|_| is_temporary)
+        .map(|key| attribute(key, Value::BoolValue(true)));
+    let attributes = texts.chain(numbers.into_iter().flatten()).chain(flags).collect();
+    let target = if is_temporary { "" } else { &span.destination };
     let failure = trace::Status { message: span.reason, code: StatusCode::Error.into() };
     trace::Span {
         trace_id: span.parent.trace_id.to_be_bytes().into(),
@@ -76,7 +86,7 @@ fn span(span: Span) -> trace::Span {
         parent_span_id: span.parent.span_id.to_be_bytes().into(),
         trace_state: span.parent.state,
         flags: SPAN_FLAGS,
-        name: format!("{} {}", span.step.as_str(), span.destination).trim_end().to_owned(),
+        name: format!("{} {}", span.step.as_str(), target).trim_end().to_owned(),
         kind: if is_delivery { SpanKind::Producer } else { SpanKind::Consumer }.into(),
         start_time_unix_nano: span.start_ns,
         end_time_unix_nano: span.end_ns,
@@ -92,7 +102,7 @@ pub(super) fn metrics(
     all: Vec<Metric>,
     period_ms: (u64, u64),
 ) -> ExportMetricsServiceRequest {
-    let all = all.into_iter().filter(|one| !one.samples.is_empty());
+    let all = all.into_iter().filter(|one| !one.samples.is_empty() || one.histogram.is_some());
     let metrics = all.map(|one| metric(one, period_ms)).collect();
     let scoped = metrics::ScopeMetrics { scope: Some(scope()), metrics, ..Default::default() };
     let (resource, scope_metrics) = (Some(resource), vec![scoped]);
@@ -113,11 +123,43 @@ fn metric(metric: Metric, (start_ms, now_ms): (u64, u64)) -> metrics::Metric {
         ..Default::default()
     });
     let data_points = points.collect();
-    let data = Some(if metric.is_counter() {
-        let aggregation_temporality = metrics::AggregationTemporality::Cumulative.into();
+    let aggregation_temporality = metrics::AggregationTemporality::Cumulative.into();
+    let data = Some(if let Some(histogram) = &metric.histogram {
+        let point = metrics::HistogramDataPoint {
+            start_time_unix_nano: start_ms.saturating_mul(1_000_000),
+            time_unix_nano: now_ms.saturating_mul(1_000_000),
+            count: histogram.count(),
+            sum: Some(histogram.sum_us() as f64 / 1e6),
+            bucket_counts: histogram.buckets().map(|(_, count)| count).collect(),
+            explicit_bounds: histogram
+                .buckets()
+                .filter_map(|(us, _)| Some(us? as f64 / 1e6))
+                .collect(),
+            ..Default::default()
+        };
+        metric::Data::Histogram(metrics::Histogram {
+            data_points: vec![point],
+            aggregation_temporality,
+        })
+    } else if metric.is_counter() {
         metric::Data::Sum(metrics::Sum { data_points, aggregation_temporality, is_monotonic: true })
     } else {
         metric::Data::Gauge(metrics::Gauge { data_points })
     });
-    metrics::Metric { name: metric.name, description: metric.help, data, ..Default::default() }
+    let name = metric.name.trim_end_matches("_total");
+    // The units are those of UCUM. A count has none.
+    let unit = if name.ends_with("_seconds") {
+        "s"
+    } else if name.ends_with("_bytes") {
+        "By"
+    } else {
+        ""
+    };
+    metrics::Metric {
+        unit: unit.to_owned(),
+        name: metric.name,
+        description: metric.help,
+        data,
+        ..Default::default()
+    }
 }

@@ -1,4 +1,8 @@
-//! Numbers that say what a broker did. Counted per batch, read by whoever asks.
+//! Counters, histograms, and the reports of dropped messages and denied requests.
+
+pub(crate) mod histogram;
+pub(crate) mod losses;
+pub(crate) mod timeline;
 
 use crate::clock;
 use courant_engine::Cause;
@@ -113,6 +117,12 @@ stats! {
     noops,
     /// Spans of traces that found no room, or that the collector did not take.
     spans_dropped,
+/// Requests and messages that were denied because the user lacks a permission.
+denied,
+/// Messages that were dropped without an ack, a dead letter or an error for the publisher.
+dropped,
+/// When a non-durable queue reached its share of memory, in milliseconds since 1970; 0 if none is at it.
+transient_alarm_since,
 }
 
 impl Stats {

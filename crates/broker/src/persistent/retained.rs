@@ -1,0 +1,262 @@
+//! Retained messages: the last message of each topic, for clients that subscribe later.
+//!
+//! They are held in memory and stored in an internal queue. A message is published and retained
+//! under one lock, so only accepted messages are retained, and in the order of their delivery.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use courant_engine::internal::RETAINED;
+use courant_engine::{Header, MessageId, Properties, Refusal};
+use tokio::sync::Mutex;
+
+use crate::embedded::EmbeddedSession;
+use crate::message::envelope;
+use crate::persistent::extension::MqttExtension;
+use crate::session::Session;
+use crate::session::publish::{Backpressure, Outgoing};
+
+/// The most memory that retained messages take, unless the broker has little memory.
+const BYTES_MAX: u64 = 256 << 20;
+/// The most replaced messages that may wait for their removal.
+const REPLACED_MAX: usize = 1000;
+/// The most topics that one search step looks at.
+const PAGE: usize = 1000;
+/// The interval at which expired messages are removed from memory.
+const EXPIRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The retained messages of the broker.
+#[derive(Debug)]
+pub struct Retained {
+    writer: Mutex<Writer>,
+    topics: RwLock<Topics>,
+    bytes_max: usize,
+}
+
+#[derive(Debug)]
+struct Writer {
+    session: EmbeddedSession,
+    /// Replaced messages that could not be removed from the queue, because they were not on disk
+    /// yet. A restart ignores them as long as their topic has a newer message.
+    replaced: Vec<MessageId>,
+}
+
+#[derive(Debug, Default)]
+struct Topics {
+    all: BTreeMap<Arc<str>, Arc<RetainedMessage>>,
+    deadlines: BTreeSet<(u64, Arc<str>)>,
+    bytes: usize,
+}
+
+/// The retained message of a topic.
+#[derive(Debug)]
+pub struct RetainedMessage {
+    id: MessageId,
+    topic: Arc<str>,
+    deadline_ms: Option<u64>,
+    body: Box<[u8]>,
+}
+
+/// The form in which a published message is retained.
+#[derive(Debug, Clone, Copy)]
+pub struct Retain<'a> {
+    /// The MQTT topic.
+    pub topic: &'a str,
+    /// The properties, whose [`MqttExtension`] names the same topic.
+    pub properties: &'a Properties<'a>,
+}
+
+impl RetainedMessage {
+    /// Returns the MQTT topic.
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    /// Returns the payload.
+    pub fn payload(&self) -> &[u8] {
+        envelope::decode(&self.body).map_or(b"", |envelope| envelope.payload)
+    }
+
+    /// Returns the properties. `headers` is the storage for the headers.
+    pub fn properties<'a>(&'a self, headers: &'a mut Vec<Header<'a>>) -> Properties<'a> {
+        let bytes = envelope::decode(&self.body).map_or(&b""[..], |envelope| envelope.properties);
+        envelope::decode_properties(bytes, headers)
+    }
+
+    fn size(&self) -> usize {
+        size(&self.topic, &self.body)
+    }
+}
+
+/// Estimates the memory that a retained message takes.
+fn size(topic: &str, body: &[u8]) -> usize {
+    200 + topic.len() + body.len()
+}
+
+impl Topics {
+    fn insert(&mut self, message: RetainedMessage) -> Option<Arc<RetainedMessage>> {
+        let replaced = self.remove(&message.topic);
+        self.bytes += message.size();
+        self.deadlines.extend(message.deadline_ms.map(|ms| (ms, Arc::clone(&message.topic))));
+        self.all.insert(Arc::clone(&message.topic), Arc::new(message));
+        replaced
+    }
+
+    fn remove(&mut self, topic: &str) -> Option<Arc<RetainedMessage>> {
+        let removed = self.all.remove(topic)?;
+        self.bytes -= removed.size();
+        if let Some(deadline_ms) = removed.deadline_ms {
+            self.deadlines.remove(&(deadline_ms, Arc::clone(&removed.topic)));
+        }
+        Some(removed)
+    }
+
+    /// Removes expired messages from memory. Their queue expires the stored copies by itself.
+    fn expire(&mut self, now_ms: u64) {
+        while let Some((_, topic)) = self.deadlines.first().filter(|(ms, _)| *ms <= now_ms).cloned()
+        {
+            self.remove(&topic);
+        }
+    }
+}
+
+impl Retained {
+    pub(super) async fn load(mut writer: EmbeddedSession) -> Result<Arc<Self>, Refusal> {
+        let (session, mut topics) = (writer.session(), Topics::default());
+        for record in session.read_records(RETAINED).await? {
+            let mut headers = Vec::new();
+            let properties = record.properties(&mut headers);
+            let (topic, deadline_ms) =
+                (MqttExtension::read(&properties).topic.into(), properties.deadline_ms);
+            let message =
+                RetainedMessage { id: record.id, topic, deadline_ms, body: record.body.into() };
+            if let Some(replaced) = topics.insert(message) {
+                session.remove_record(RETAINED, replaced.id).await?;
+            }
+        }
+        let bytes_max =
+            usize::try_from(crate::memory::default_or_part(BYTES_MAX, 2)).unwrap_or(usize::MAX);
+        let shard = Arc::downgrade(&session.shard);
+        let writer = Mutex::new(Writer { session: writer, replaced: Vec::new() });
+        let retained = Arc::new(Self { writer, topics: RwLock::new(topics), bytes_max });
+        let weak = Arc::downgrade(&retained);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(EXPIRY_PAUSE).await;
+                let Some((retained, shard)) = weak.upgrade().zip(shard.upgrade()) else { return };
+                retained.write().expire(shard.clock.now_ms());
+            }
+        });
+        Ok(retained)
+    }
+
+    /// Publishes one message as [`Session::publish`] does, and retains it if it is accepted. An empty
+    /// payload deletes the topic's retained message. The change is on disk after the caller's next
+    /// [`Session::sync_settles`].
+    ///
+    /// Nothing is published if the result is [`Refusal::DiskFull`], or [`Refusal::QueueFull`] for the
+    /// limit on retained messages.
+    pub async fn publish(
+        &self,
+        session: &mut Session,
+        message: Outgoing<'_>,
+        retain: Retain<'_>,
+    ) -> Result<Result<(), Backpressure>, Refusal> {
+        let Writer { session: writer, replaced } = &mut *self.writer.lock().await;
+        let (writer, is_deletion) = (writer.session(), message.payload.is_empty());
+        let body = writer.record_body(RETAINED, retain.properties, message.payload);
+        if !is_deletion && session.may_publish_to(message.to) {
+            self.check_capacity(writer, retain.topic, &body)?;
+            writer.have_internal_queue(RETAINED).await?;
+        }
+        if let Err(backpressure) = session.publish(&[message], true) {
+            return Ok(Err(backpressure));
+        }
+        let is_accepted = match session.outcomes().first() {
+            Some(Ok(published)) => !published.is_duplicate,
+            // The topic has no subscribers.
+            Some(Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic)) => true,
+            _ => false,
+        };
+        if !is_accepted {
+            return Ok(Ok(()));
+        }
+        let deadline_ms = retain.properties.deadline_ms;
+        let is_deletion = is_deletion || deadline_ms.is_some_and(|ms| ms <= session.now_ms());
+        let before = if is_deletion {
+            self.write().remove(retain.topic)
+        } else {
+            let id = writer.store_record(RETAINED, &body, deadline_ms).await?;
+            self.write().insert(RetainedMessage {
+                id,
+                topic: retain.topic.into(),
+                deadline_ms,
+                body: body.into(),
+            })
+        };
+        if let Some(before) = before
+            && !writer.remove_record(RETAINED, before.id).await?
+        {
+            replaced.push(before.id);
+        }
+        // After a deletion or an expiry, no newer message would hide the replaced ones.
+        if !replaced.is_empty()
+            && (is_deletion || deadline_ms.is_some() || replaced.len() >= REPLACED_MAX)
+        {
+            writer.published().await?;
+            for id in std::mem::take(replaced) {
+                writer.remove_record(RETAINED, id).await?;
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// At the limit, a message may still replace one that is at least as large.
+    fn check_capacity(&self, writer: &Session, topic: &str, body: &[u8]) -> Result<(), Refusal> {
+        if writer.shard.alarms.is_disk_short() || writer.shard.store.usage().is_full {
+            return Err(Refusal::DiskFull);
+        }
+        let mut topics = self.write();
+        topics.expire(writer.now_ms());
+        let freed = topics.all.get(topic).map_or(0, |replaced| replaced.size());
+        if topics.bytes > self.bytes_max && size(topic, body) > freed {
+            Err(Refusal::QueueFull)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the number of retained messages.
+    pub fn count(&self) -> usize {
+        self.read().all.len()
+    }
+
+    /// Waits until every message that has been published so far is also retained. A new subscriber
+    /// calls this before it searches, so that it cannot miss both forms of a message.
+    pub async fn catch_up(&self) {
+        drop(self.writer.lock().await);
+    }
+
+    /// Returns the retained message of a topic.
+    pub fn get(&self, topic: &str, now_ms: u64) -> Option<Arc<RetainedMessage>> {
+        self.read().all.get(topic).filter(|it| it.deadline_ms.is_none_or(|ms| ms > now_ms)).cloned()
+    }
+
+    /// Returns the next topics that begin with `prefix`, in order. The list is empty at the end.
+    pub fn topics(&self, prefix: &str, after: Option<&str>) -> Vec<Arc<str>> {
+        let topics = self.read();
+        let from = after.map_or(Bound::Included(prefix), Bound::Excluded);
+        let names = topics.all.range::<str, _>((from, Bound::Unbounded)).map(|(topic, _)| topic);
+        names.take_while(|topic| topic.starts_with(prefix)).take(PAGE).cloned().collect()
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Topics> {
+        self.topics.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Topics> {
+        self.topics.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,122 @@
+//! The wills of connected clients. After a crash, those that remain are published at the next start.
+
+use courant_engine::internal::WILLS;
+use courant_engine::{Header, MessageId, Properties, Refusal, Value};
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Mutex;
+
+use crate::admin::browse::BrowsedMessage;
+use crate::embedded::EmbeddedSession;
+use crate::persistent::WRITER;
+
+const CLIENT_ID: &str = "client_id";
+const USER: &str = "user";
+const DELAY: &str = "delay_s";
+
+/// A will and its owner.
+#[derive(Debug, Clone)]
+pub struct StoredWill {
+    /// The client that left it.
+    pub client_id: String,
+    /// The user with whose permissions it is published.
+    pub user: String,
+    /// The seconds between the loss of the connection and the publish.
+    pub delay_s: u32,
+    /// The message, as an MQTT 5 PUBLISH packet.
+    pub packet: Vec<u8>,
+}
+
+/// Identifies a stored will.
+#[derive(Debug, Clone, Copy)]
+pub struct WillId(Option<MessageId>);
+
+/// The stored wills.
+#[derive(Debug)]
+pub struct Wills {
+    writer: Mutex<EmbeddedSession>,
+    is_recovered: AtomicBool,
+}
+
+impl Wills {
+    pub(super) fn new(writer: EmbeddedSession) -> Self {
+        Self { writer: Mutex::new(writer), is_recovered: AtomicBool::new(false) }
+    }
+
+    /// Stores a will. It is on disk after the caller's next `sync_settles`. If even the disk's
+    /// reserve is used up, the will is not stored, so it works unless the broker crashes.
+    pub async fn add(&self, will: &StoredWill) -> Result<WillId, Refusal> {
+        let mut writer = self.writer.lock().await;
+        let session = writer.session();
+        let headers = &[
+            Header { name: CLIENT_ID, value: Value::Text(&will.client_id) },
+            Header { name: USER, value: Value::Text(&will.user) },
+            Header { name: DELAY, value: Value::Int(will.delay_s.into()) },
+        ];
+        let body =
+            session.record_body(WILLS, &Properties { headers, ..Properties::NONE }, &will.packet);
+        let stored = match session.have_internal_queue(WILLS).await {
+            Ok(()) => session.store_record(WILLS, &body, None).await,
+            Err(refusal) => Err(refusal),
+        };
+        match stored {
+            Err(Refusal::DiskFull) => {
+                session.reporter().dropped("disk-full", WILLS, 1);
+                Ok(WillId(None))
+            }
+            stored => Ok(WillId(Some(stored?))),
+        }
+    }
+
+    /// Removes a will that has been published or canceled.
+    pub async fn remove(&self, WillId(id): WillId) -> Result<(), Refusal> {
+        let Some(id) = id else { return Ok(()) };
+        let mut writer = self.writer.lock().await;
+        if !writer.session().remove_record(WILLS, id).await? {
+            writer.session().published().await?;
+            writer.session().remove_record(WILLS, id).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the wills that the last run left behind, on the first call only. Records that are not
+    /// wills are reported and removed.
+    pub async fn recover(&self) -> Result<Vec<(WillId, StoredWill)>, Refusal> {
+        if self.is_recovered.swap(true, Ordering::SeqCst) {
+            return Ok(Vec::new());
+        }
+        let mut writer = self.writer.lock().await;
+        let (session, mut all) = (writer.session(), Vec::new());
+        for record in session.read_records(WILLS).await? {
+            if let Some(will) = read(&record) {
+                all.push((WillId(Some(record.id)), will));
+            } else {
+                session.reporter().dropped("invalid-will", WILLS, 1);
+                session.remove_record(WILLS, record.id).await?;
+            }
+        }
+        Ok(all)
+    }
+}
+
+fn read(record: &BrowsedMessage) -> Option<StoredWill> {
+    // Before format 7, clients could publish to the queue of wills.
+    if record.publisher() != (WRITER, "") {
+        return None;
+    }
+    let mut headers = Vec::new();
+    let (mut client_id, mut user, mut delay_s) = (None, None, 0);
+    for Header { name, value } in record.properties(&mut headers).headers {
+        match (*name, value) {
+            (CLIENT_ID, Value::Text(text)) => client_id = Some((*text).to_owned()),
+            (USER, Value::Text(text)) => user = Some((*text).to_owned()),
+            (DELAY, Value::Int(seconds)) => delay_s = u32::try_from(*seconds).ok()?,
+            _ => {}
+        }
+    }
+    Some(StoredWill {
+        client_id: client_id?,
+        user: user?,
+        delay_s,
+        packet: record.payload().to_vec(),
+    })
+}

@@ -1,0 +1,74 @@
+//! Reports the published messages that the broker did not accept.
+
+use crate::session::route_cache::CachedRoute;
+use courant_engine::{Denial, Refusal};
+
+use crate::error::Refused;
+use crate::session::Session;
+use crate::session::publish::{DestinationId, Outgoing, Published};
+use crate::stats::losses::Reporter;
+
+impl Session {
+    /// Returns the object that counts and logs this session's denials and drops.
+    pub fn reporter(&self) -> &Reporter {
+        &self.reporter
+    }
+
+    /// Returns the error text for a published message that was rejected.
+    pub fn rejection(&self, to: DestinationId, refusal: Refusal) -> Refused {
+        self.reporter.last.take();
+        let route = self.known.get(to.0 as usize);
+        match route.and_then(|route| route.denial.as_ref()) {
+            Some(denial) if refusal == Refusal::NotAllowed => {
+                Refused { refusal, sentence: self.reporter.describe(denial) }
+            }
+            _ => Refused::about(refusal, route.map_or("", |route| route.object())),
+        }
+    }
+
+    /// Counts and logs a rejected message whose publisher cannot be told, because the protocol has
+    /// no reply for it. Denied messages have been counted already.
+    pub fn drop_rejected(&self, to: DestinationId, refusal: Refusal) {
+        if refusal != Refusal::NotAllowed {
+            let object = self.known.get(to.0 as usize).map_or("", |route| route.object());
+            self.reporter.dropped(refusal.name(), object, 1);
+        }
+    }
+
+    /// Makes a batch end at the first message that lacks memory or disk space, so that no later
+    /// message overtakes it. This is for adapters that retry such a message instead of reporting an
+    /// error. The client is told that it is blocked.
+    pub fn block_when_full(&mut self) {
+        self.buffers.blocks_when_full = true;
+    }
+
+    /// Returns true unless the destination is denied.
+    pub(crate) fn may_publish_to(&self, to: DestinationId) -> bool {
+        let resolve =
+            |route: &CachedRoute| self.shard.lock().engine.resolve(self.id, route.publish());
+        self.known
+            .get(to.0 as usize)
+            .is_some_and(|route| resolve(route) != Err(Refusal::NotAllowed))
+    }
+
+    /// Counts and logs the denied messages of a batch.
+    #[cold]
+    pub(crate) fn report_denials(
+        &self,
+        batch: &[Outgoing<'_>],
+        outcomes: &[Result<Published, Refusal>],
+    ) {
+        let denied = batch.iter().zip(outcomes).filter(|(_, it)| **it == Err(Refusal::NotAllowed));
+        let denied: Vec<_> = denied.map(|(message, _)| message.to).collect();
+        // In reverse, so that the first one stays behind for the error text.
+        for run in denied.chunk_by(PartialEq::eq).rev() {
+            if let Some(route) = self.known.get(run[0].0 as usize)
+                && route.route == Err(Refusal::NotAllowed)
+                && let Some(denial) = &route.denial
+            {
+                self.reporter.count(denial, run.len() as u64);
+                self.reporter.last.set(Denial { is_reported: true, ..Denial::clone(denial) });
+            }
+        }
+    }
+}

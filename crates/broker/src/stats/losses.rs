@@ -1,0 +1,300 @@
+//! Counts and logs every dropped message and every denied request.
+//!
+//! All reports go through [`Losses::note`], which only updates memory and may be called under any
+//! lock. A background job writes the lines. The first event of a kind is logged at once, and later
+//! ones as a sum every [`PERIOD_MS`]. No event is left out of the counts in the log.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use courant_engine::{Denial, LastDenial, Operation};
+
+use crate::stats::Stats;
+
+/// The shortest time between two lines about the same user, object and reason.
+const PERIOD_MS: u64 = 10_000;
+/// The most combinations of user, object and reason that get their own lines at a time.
+const LINES_MAX: usize = 100;
+/// The most bytes of an object's name in a line.
+const OBJECT_BYTES_MAX: usize = 255;
+/// The reasons for drops that also occur in a healthy system.
+const ORDINARY: [&str; 7] = [
+    "expired",
+    "duplicate",
+    "unroutable",
+    "purged",
+    "queue-deleted",
+    "subscriber-closed",
+    "unsubscribed",
+];
+
+/// The client that an event is about. The broker's own drops have only a namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Party {
+    pub(crate) user: String,
+    pub(crate) namespace: String,
+    pub(crate) protocol: &'static str,
+    pub(crate) client_id: Box<str>,
+    pub(crate) source: Option<IpAddr>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) enum Loss {
+    Denied { protocol: &'static str, permission: &'static str },
+    Dropped { reason: &'static str },
+}
+
+/// The events that share a log line.
+#[derive(Debug, Clone)]
+struct Line {
+    loss: Loss,
+    party: Party,
+    object: String,
+    /// The events that have not been logged yet.
+    count: u64,
+    next_ms: u64,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    totals: BTreeMap<Loss, u64>,
+    lines: Vec<Line>,
+    /// The events that found no free line, and when they are logged next.
+    others: HashMap<Loss, u64>,
+    others_next_ms: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Losses {
+    stats: Arc<Stats>,
+    table: Mutex<Table>,
+}
+
+impl Losses {
+    pub(crate) fn new(stats: &Arc<Stats>) -> Self {
+        Self { stats: Arc::clone(stats), table: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts events and schedules their log line.
+    #[cold]
+    pub(crate) fn note(&self, loss: Loss, party: &Party, object: &str, count: u64) {
+        let is_denial = matches!(loss, Loss::Denied { .. });
+        Stats::add(if is_denial { &self.stats.denied } else { &self.stats.dropped }, count);
+        let object = &object[..object.floor_char_boundary(OBJECT_BYTES_MAX)];
+        let table = &mut *self.lock();
+        *table.totals.entry(loss).or_default() += count;
+        let is_same = |line: &&mut Line| {
+            line.loss == loss
+                && line.object == object
+                && line.party.user == party.user
+                && line.party.namespace == party.namespace
+        };
+        if let Some(line) = table.lines.iter_mut().find(is_same) {
+            line.count += count;
+        // One kind of event cannot take the lines of all others.
+        } else if table.lines.len() < LINES_MAX
+            && table.lines.iter().filter(|line| line.loss == loss).count() < LINES_MAX / 5
+        {
+            let (party, object) = (party.clone(), object.to_owned());
+            table.lines.push(Line { loss, party, object, count, next_ms: 0 });
+        } else {
+            *table.others.entry(loss).or_default() += count;
+        }
+    }
+
+    /// Reports messages that a queue dropped by itself.
+    pub(crate) fn dropped_by_queue(
+        &self,
+        reason: &'static str,
+        namespace: &str,
+        queue: &str,
+        count: u64,
+    ) {
+        let party = Party { namespace: namespace.to_owned(), ..Party::default() };
+        self.note(Loss::Dropped { reason }, &party, queue, count);
+    }
+
+    /// Returns the number of events of each kind since the start.
+    pub(crate) fn totals(&self) -> Vec<(Loss, u64)> {
+        self.lock().totals.iter().map(|(loss, count)| (*loss, *count)).collect()
+    }
+
+    /// Writes the log lines that are due. Call it without holding a lock.
+    pub(crate) fn write_due(&self, now_ms: u64) {
+        self.take_due(now_ms).iter().for_each(Line::write);
+    }
+
+    fn take_due(&self, now_ms: u64) -> Vec<Line> {
+        let table = &mut *self.lock();
+        let mut due = Vec::new();
+        table.lines.retain_mut(|line| {
+            if line.next_ms > now_ms {
+                return true;
+            }
+            let is_active = line.count > 0;
+            due.extend(is_active.then(|| line.clone()));
+            (line.count, line.next_ms) = (0, now_ms.saturating_add(PERIOD_MS));
+            is_active
+        });
+        if !table.others.is_empty() && table.others_next_ms <= now_ms {
+            table.others_next_ms = now_ms.saturating_add(PERIOD_MS);
+            let line = |(loss, count)| Line {
+                loss,
+                party: Party::default(),
+                object: "(others)".to_owned(),
+                count,
+                next_ms: 0,
+            };
+            due.extend(table.others.drain().map(line));
+        }
+        due
+    }
+}
+
+impl Line {
+    fn write(&self) {
+        let Self { loss, party, object, count, .. } = self;
+        let given = |text| Some(text).filter(|text: &&str| !text.is_empty());
+        let (user, namespace) = (given(&party.user), given(&party.namespace));
+        let (protocol, client_id) = (given(party.protocol), given(&party.client_id));
+        let source = party.source.map(tracing::field::display);
+        match *loss {
+            Loss::Denied { permission, .. } => tracing::warn!(
+                user,
+                namespace,
+                object,
+                permission,
+                protocol,
+                client_id,
+                source,
+                count,
+                "permission denied"
+            ),
+            Loss::Dropped { reason } if ORDINARY.contains(&reason) => tracing::info!(
+                user,
+                namespace,
+                object,
+                reason,
+                protocol,
+                client_id,
+                source,
+                count,
+                "messages dropped"
+            ),
+            Loss::Dropped { reason } => tracing::warn!(
+                user,
+                namespace,
+                object,
+                reason,
+                protocol,
+                client_id,
+                source,
+                count,
+                "messages dropped"
+            ),
+        }
+    }
+}
+
+/// Reports the denials and drops of one session. It stays valid after the session has ended.
+#[derive(Debug, Clone)]
+pub struct Reporter {
+    pub(crate) losses: Arc<Losses>,
+    pub(crate) party: Arc<Party>,
+    pub(crate) last: LastDenial,
+}
+
+impl Reporter {
+    /// Counts and logs the check that has just failed with
+    /// [`Refusal::NotAllowed`](crate::Refusal::NotAllowed), and returns the text for the client.
+    ///
+    /// An adapter calls this whenever it reports that error. A denial is counted only once, and the
+    /// broker has already counted those of published messages. The result is `None` if the last
+    /// denial has been taken.
+    pub fn denial(&self) -> Option<String> {
+        let denial = self.last.take()?;
+        if !denial.is_reported {
+            self.count(&denial, 1);
+        }
+        Some(self.describe(&denial))
+    }
+
+    /// Counts and logs messages that are dropped on their way from or to this client.
+    pub fn dropped(&self, reason: &'static str, object: &str, count: u64) {
+        self.losses.note(Loss::Dropped { reason }, &self.party, object, count);
+    }
+
+    /// Counts and logs a denial that the adapter has decided itself.
+    pub fn denied(&self, operation: Operation, object: &str) {
+        self.count(
+            &Denial { operation, kind: "", name: Some(object.to_owned()), is_reported: true },
+            1,
+        );
+    }
+
+    pub(crate) fn count(&self, denial: &Denial, count: u64) {
+        let loss =
+            Loss::Denied { protocol: self.party.protocol, permission: denial.operation.as_str() };
+        self.losses.note(loss, &self.party, denial.name.as_deref().unwrap_or("#"), count);
+    }
+
+    pub(crate) fn describe(&self, Denial { operation, kind, name, .. }: &Denial) -> String {
+        let Party { user, namespace, .. } = &*self.party;
+        let permission = operation.as_str();
+        let (object, pattern) = match name {
+            Some(name) if *kind == "namespace" => (format!("all names in namespace {name:?}"), "#"),
+            Some(name) => {
+                let object = format!("{kind} {name:?} in namespace {namespace:?}");
+                let is_internal = courant_engine::internal::is_internal(name);
+                (
+                    object.trim_start().to_owned(),
+                    if is_internal { "a pattern that begins with $mqtt/" } else { "it" },
+                )
+            }
+            None if *kind == "queue" && *operation == Operation::Publish => {
+                (format!("all queues in namespace {namespace:?}"), "$queue:#")
+            }
+            None if *kind == "everywhere" => ("all names in all namespaces".to_owned(), "#"),
+            None => (format!("all names in namespace {namespace:?}"), "#"),
+        };
+        format!(
+            "user {user:?} lacks the {permission} permission for {object}; add {pattern} to the {permission} patterns of the user's role"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FULL: Loss = Loss::Dropped { reason: "overflow" };
+
+    #[test]
+    fn the_first_event_is_logged_at_once_and_the_rest_as_a_sum() {
+        let losses = Losses::new(&Arc::default());
+        let counts = |now_ms| losses.take_due(now_ms).iter().map(|it| it.count).collect::<Vec<_>>();
+        losses.note(FULL, &Party::default(), "a", 1);
+        assert_eq!(counts(5), [1]);
+        (0..500).for_each(|_| losses.note(FULL, &Party::default(), "a", 2));
+        assert!(counts(PERIOD_MS).is_empty());
+        assert_eq!(counts(PERIOD_MS + 5), [1000]);
+        assert!(counts(3 * PERIOD_MS).is_empty());
+        assert!(losses.lock().lines.is_empty());
+    }
+
+    #[test]
+    fn a_flood_of_names_gets_few_lines_and_hides_no_other_event() {
+        let losses = Losses::new(&Arc::default());
+        (0..5000).for_each(|name| losses.note(FULL, &Party::default(), &name.to_string(), 1));
+        losses.dropped_by_queue("rejected", "/", "orders", 1);
+        let lines = losses.take_due(0);
+        assert_eq!(lines.len(), LINES_MAX / 5 + 2);
+        assert_eq!(lines.iter().map(|line| line.count).sum::<u64>(), 5001);
+        assert!(lines.iter().any(|line| line.object == "orders"));
+    }
+}

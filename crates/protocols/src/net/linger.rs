@@ -1,0 +1,130 @@
+//! Closes a connection so that the client can still read the error.
+//!
+//! If a socket is closed with unread input, the kernel sends a reset. A client that is still writing
+//! a large message then sees a broken pipe instead of the error. So the broker ends its own side
+//! first, and discards the input until the client closes or pauses.
+
+use std::future::{Future, poll_fn};
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep};
+
+use crate::clock;
+use crate::net::log::End;
+use crate::net::socket::{Reader, Writer};
+
+/// The longest time for which input is discarded.
+const DISCARD_MAX: Duration = Duration::from_secs(2);
+/// A pause after which the client counts as having finished.
+const QUIET: Duration = Duration::from_millis(250);
+
+/// Discards input until its end, a pause or the deadline.
+#[derive(Debug)]
+struct Discard {
+    quiet: Pin<Box<Sleep>>,
+    deadline: Instant,
+}
+
+impl Discard {
+    fn new() -> Self {
+        Self { quiet: Box::pin(tokio::time::sleep(QUIET)), deadline: clock::ahead(DISCARD_MAX) }
+    }
+
+    fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        mut read: impl FnMut(&mut Context<'_>, &mut ReadBuf<'_>) -> Poll<io::Result<()>>,
+    ) -> Poll<()> {
+        let mut bytes = [0; 16 << 10];
+        loop {
+            let mut buffer = ReadBuf::new(&mut bytes);
+            match read(context, &mut buffer) {
+                Poll::Pending => return self.quiet.as_mut().poll(context),
+                Poll::Ready(Ok(()))
+                    if !buffer.filled().is_empty() && clock::now() < self.deadline =>
+                {
+                    self.quiet.as_mut().reset(clock::ahead(QUIET).min(self.deadline));
+                }
+                Poll::Ready(_) => return Poll::Ready(()),
+            }
+        }
+    }
+}
+
+/// Closes a connection. After an error, this first discards what the client still sends.
+pub(crate) async fn close(reader: &mut Reader, writer: &Writer, end: End) {
+    if let End::Refused(_) = end {
+        writer.shutdown();
+        let mut discard = Discard::new();
+        poll_fn(|context| {
+            discard.poll(context, |context, buffer| reader.poll_read(context, buffer))
+        })
+        .await;
+    } else {
+        writer.close();
+    }
+}
+
+/// A stream whose shutdown also discards the remaining input, for the HTTP server.
+#[derive(Debug)]
+pub(crate) struct Lingering<S> {
+    stream: S,
+    discard: Option<Discard>,
+}
+
+impl<S> Lingering<S> {
+    pub(crate) fn new(stream: S) -> Self {
+        Self { stream, discard: None }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Lingering<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, discard } = self.get_mut();
+        if discard.is_none() {
+            ready!(Pin::new(&mut *stream).poll_shutdown(context))?;
+        }
+        let read = |context: &mut Context<'_>, buffer: &mut ReadBuf<'_>| {
+            Pin::new(&mut *stream).poll_read(context, buffer)
+        };
+        discard.get_or_insert_with(Discard::new).poll(context, read).map(Ok)
+    }
+}
