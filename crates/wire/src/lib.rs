@@ -20,6 +20,7 @@ pub mod excerpt;
 pub mod id;
 pub mod limits;
 pub mod mqtt;
+pub mod quantity;
 pub mod text;
 
 pub use escape::{NameError, Text, escape, unescape_into, validate_name};
