@@ -6,10 +6,10 @@
 //! bits of chance: its plain SHA-256 gives nothing away.
 
 use argon2::Argon2;
-use argon2::password_hash::phc::PasswordHash;
+use argon2::password_hash::phc::{PasswordHash, Salt};
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use base64::engine::general_purpose::{STANDARD as BASE64, STANDARD_NO_PAD as BASE64_UNPADDED};
 use sha2::{Digest as _, Sha256, Sha512};
 use std::fmt::{self, Write as _};
 use std::sync::{Arc, OnceLock};
@@ -22,6 +22,8 @@ const MEMORY_KIB_MAX: u32 = 1 << 20;
 const ROUNDS_MAX: u32 = 10_000_000;
 /// Longest password that is looked at.
 const PASSWORD_BYTES_MAX: usize = 1024;
+/// The longest salt of an argon2 hash.
+const SALT_BYTES_MAX: usize = 256;
 /// A hash that no password is known for, with the usual cost.
 const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5LW5vYm9keQ\
                       $AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
@@ -179,8 +181,14 @@ const MOSQUITTO: [&str; 2] = ["$7$", "$6$"];
 
 enum Hash {
     Argon2(Box<PasswordHash>),
+    /// Mosquitto 2.1 uses a 64-byte salt, but a [`PasswordHash`] holds at most 48 bytes.
+    Argon2LongSalt(Box<PasswordHash>, Vec<u8>),
     RabbitMq([u8; 4], Digest),
-    Mosquitto { rounds: Option<u32>, salt: Vec<u8>, digest: [u8; 64] },
+    Mosquitto {
+        rounds: Option<u32>,
+        salt: Vec<u8>,
+        digest: [u8; 64],
+    },
 }
 
 impl Hash {
@@ -188,6 +196,9 @@ impl Hash {
         match self {
             Self::Argon2(hash) => {
                 Argon2::default().verify_password(password.as_bytes(), &**hash).is_ok()
+            }
+            Self::Argon2LongSalt(hash, salt) => {
+                argon2_matches(hash, salt, password).unwrap_or(false)
             }
             Self::RabbitMq(salt, digest) => {
                 Digest::of(&[&salt[..], password.as_bytes()].concat()) == *digest
@@ -233,6 +244,27 @@ impl Hash {
     }
 }
 
+/// If the salt of a PHC string is too long for the parser, returns the string with a placeholder
+/// for the salt, and the salt itself.
+fn split_long_salt(text: &str) -> Option<(String, Vec<u8>)> {
+    let (rest, output) = text.rsplit_once('$')?;
+    let (head, salt) = rest.rsplit_once('$')?;
+    let salt = BASE64_UNPADDED.decode(salt).ok()?;
+    let is_long = (Salt::MAX_LENGTH + 1..=SALT_BYTES_MAX).contains(&salt.len());
+    is_long.then(|| (format!("{head}$AAAAAAAAAAA${output}"), salt))
+}
+
+/// Verifies a password with the parameters of `hash`, but with another salt.
+fn argon2_matches(hash: &PasswordHash, salt: &[u8], password: &str) -> Option<bool> {
+    let algorithm = argon2::Algorithm::try_from(hash.algorithm.as_str()).ok()?;
+    let version = hash.version.map(argon2::Version::try_from).transpose().ok()?;
+    let argon2 = Argon2::new(algorithm, version.unwrap_or_default(), hash.try_into().ok()?);
+    let expected = hash.hash.as_ref()?.as_bytes();
+    let mut output = vec![0; expected.len()];
+    argon2.hash_password_into(password.as_bytes(), salt, &mut output).ok()?;
+    Some(output.ct_eq(expected).into())
+}
+
 struct Check {
     hash: Hash,
     /// The digest of the password, once it was shown.
@@ -259,7 +291,11 @@ impl PasswordCheck {
                 return Ok(Self(Arc::new(Check { hash, verified })));
             }
         }
-        let hash = PasswordHash::new(text).map_err(|_| HashError::Syntax)?;
+        let (text, long_salt) = match split_long_salt(text) {
+            Some((text, salt)) => (text, Some(salt)),
+            None => (text.to_owned(), None),
+        };
+        let hash = PasswordHash::new(&text).map_err(|_| HashError::Syntax)?;
         if argon2::Algorithm::try_from(hash.algorithm.as_str()).is_err() {
             return Err(HashError::Algorithm);
         }
@@ -270,7 +306,10 @@ impl PasswordCheck {
         if hash.hash.is_none() || hash.salt.is_none() {
             return Err(HashError::Syntax);
         }
-        let hash = Hash::Argon2(Box::new(hash));
+        let hash = match long_salt {
+            Some(salt) => Hash::Argon2LongSalt(Box::new(hash), salt),
+            None => Hash::Argon2(Box::new(hash)),
+        };
         Ok(Self(Arc::new(Check { hash, verified })))
     }
 
