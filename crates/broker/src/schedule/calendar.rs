@@ -3,6 +3,9 @@
 //! A line has five fields, or six with seconds in front. Where summer time begins or ends, a line
 //! with a fixed time runs once: in the hour that is skipped, right behind it; in the one that comes
 //! twice, the first time. A line with `*` or a step goes by what passes.
+//!
+//! If neither day field is `*`, a day matches if either field does. A `+` before the day of the
+//! week requires both.
 
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use croner::{Cron, CronError};
@@ -83,7 +86,8 @@ impl Calendar {
 
     /// The line in plain English.
     pub fn describe(&self) -> String {
-        let text = self.cron.describe();
+        // croner joins the two day fields with "and", although either one is enough for a match.
+        let text = self.cron.describe().replace(", and on ", ", or on ");
         let text = text.trim_end_matches('.');
         text.strip_prefix("At every").map_or_else(|| text.to_owned(), |rest| format!("Every{rest}"))
     }
