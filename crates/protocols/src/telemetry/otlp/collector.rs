@@ -1,20 +1,27 @@
 //! The collector: where it is, and one request to it.
 
+use crate::clock;
 use axum::body::Bytes;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use axum::http::response::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use flate2::{Compression, write::GzEncoder};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Full};
 use hyper_rustls::{ConfigBuilderExt as _, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{Client, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
+use prost::Message;
 use rustls::{ClientConfig, RootCertStore};
 use std::error::Error;
 use std::io::Write as _;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 64 << 10;
+/// How much of a response is logged.
+const EXCERPT_CHARS_MAX: usize = 300;
+/// Masking a shorter header value would garble the text of an error.
+const SECRET_BYTES_MIN: usize = 4;
 
 /// Why a collector cannot be spoken to. There may be more reasons in later releases.
 #[derive(Debug, thiserror::Error)]
@@ -94,31 +101,95 @@ impl Collector {
         Ok(Self { endpoint, headers, client })
     }
 
-    /// Sends what [`pack`] made to `/v1/SIGNAL`, and returns the answer's body.
-    pub(super) async fn post(&self, signal: &str, body: Bytes) -> Result<Bytes, Failure> {
-        let answer = tokio::time::timeout(ANSWER_WITHIN, self.exchange(signal, body)).await;
-        answer.map_err(|error| Failure::passing(&error))?
+    /// Sends a body from [`pack`] to `/v1/SIGNAL`, and decodes the response.
+    pub(super) async fn post<R: Message + Default>(
+        &self,
+        signal: &str,
+        body: Bytes,
+    ) -> Result<R, Failure> {
+        let response = tokio::time::timeout(ANSWER_WITHIN, self.exchange(signal, body)).await;
+        let (head, body) = response.map_err(|error| Failure::passing(&error))??;
+        let status = head.status;
+        let content_type = head.headers.get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
+        let is_protobuf = content_type.is_none_or(|it| it.contains("protobuf")) || body.is_empty();
+        if status.is_success() {
+            return R::decode(body.clone()).ok().filter(|_| is_protobuf).ok_or_else(|| {
+                let text = self.excerpt(&String::from_utf8_lossy(&body));
+                let why = format!("it returned {status} without a valid OTLP response: {text}");
+                Failure { why, retry_after: None }
+            });
+        }
+        let decoded = Status::decode(body.clone()).ok().map(|status| status.message);
+        let text = decoded.filter(|message| !message.is_empty());
+        let text = self.excerpt(&text.unwrap_or_else(|| String::from_utf8_lossy(&body).into()));
+        let separator = if text.is_empty() { "" } else { ": " };
+        let is_retryable = matches!(status.as_u16(), 429 | 502..=504);
+        let retry_after = is_retryable.then(|| retry_after(&head.headers).unwrap_or_default());
+        Err(Failure { why: format!("it returned {status}{separator}{text}"), retry_after })
     }
 
-    async fn exchange(&self, signal: &str, body: Bytes) -> Result<Bytes, Failure> {
+    /// Returns the head of the response, and the start of its body.
+    async fn exchange(&self, signal: &str, body: Bytes) -> Result<(Parts, Bytes), Failure> {
         let request = Request::post(format!("{}/v1/{signal}", self.endpoint)).body(Full::new(body));
         let mut request = request.map_err(|error| Failure::passing(&error))?;
         request.headers_mut().clone_from(&self.headers);
-        let answer = self.client.request(request).await.map_err(|it| Failure::passing(&it))?;
-        let (head, body) = answer.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.unwrap_or_default();
-        if head.status.is_success() {
-            return Ok(body.to_bytes());
+        let response = self.client.request(request).await.map_err(|it| Failure::passing(&it))?;
+        let (head, mut body) = response.into_parts();
+        let mut bytes = Vec::new();
+        while bytes.len() < ANSWER_BYTES_MAX {
+            match body.frame().await {
+                Some(Ok(frame)) => bytes.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Some(Err(error)) if head.status.is_success() => {
+                    return Err(Failure::passing(&error));
+                }
+                // The status of an error response is useful even without its body.
+                Some(Err(_)) | None => break,
+            }
         }
-        let seconds = head.headers.get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
-        let is_passing = matches!(head.status.as_u16(), 429 | 502..=504);
-        let retry_after = is_passing.then(|| Duration::from_secs(seconds.unwrap_or(0)));
-        Err(Failure { why: format!("it answers {}", head.status), retry_after })
+        Ok((head, bytes.into()))
+    }
+
+    /// Prepares the collector's text for the log: short, printable, and without the values of the
+    /// configured headers, which some collectors repeat in their errors.
+    pub(super) fn excerpt(&self, text: &str) -> String {
+        let mut text = text.trim().to_owned();
+        let secrets = self.headers.values().filter(|value| value.is_sensitive());
+        // The last word of `Bearer TOKEN` is the secret.
+        let secrets = secrets.filter_map(|value| value.to_str().ok()?.split(' ').next_back());
+        for secret in secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN) {
+            text = text.replace(secret, "(hidden)");
+        }
+        let mut excerpt = String::new();
+        for (index, c) in text.chars().enumerate() {
+            match c {
+                _ if index == EXCERPT_CHARS_MAX => return excerpt + "…",
+                '"' | '\'' | '\\' => excerpt.push(c),
+                _ => excerpt.extend(c.escape_debug()),
+            }
+        }
+        excerpt
     }
 }
 
+/// The field of `google.rpc.Status` that explains an error response.
+#[derive(Clone, PartialEq, Message)]
+struct Status {
+    #[prost(string, tag = "2")]
+    message: String,
+}
+
+/// Parses `Retry-After`, which is a number of seconds or an HTTP date.
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let value = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    if let Ok(seconds) = value.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let date = httpdate::parse_http_date(value).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    date.checked_sub(Duration::from_millis(clock::wall_ms()))
+}
+
 /// The body of a request.
-pub(super) fn pack(request: &impl prost::Message) -> Bytes {
+pub(super) fn pack(request: &impl Message) -> Bytes {
     let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
     // Writing to memory does not fail.
     let _ = packed.write_all(&request.encode_to_vec());

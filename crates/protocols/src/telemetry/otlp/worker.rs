@@ -10,11 +10,11 @@ use courant::span::Span;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceResponse;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use opentelemetry_proto::tonic::resource::v1::Resource;
-use prost::Message as _;
+use prost::Message;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Spans in one request.
 const BATCH_SPANS_MAX: usize = 2048;
@@ -23,7 +23,9 @@ const BATCH_WAIT: Duration = Duration::from_millis(200);
 /// Pauses before a batch is sent again; after the last try it is dropped.
 const RETRY_SECONDS: [u64; 5] = [1, 2, 4, 8, 16];
 /// The longest pause that a collector can ask for.
-const PAUSE_MAX: Duration = Duration::from_mins(1);
+const PAUSE_MAX: Duration = Duration::from_hours(1);
+/// While exports keep failing, a new reason is logged at most this often.
+const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// Exports until it is stopped or dropped.
 #[derive(Debug)]
@@ -42,7 +44,8 @@ impl Exporter {
             collector: collector.clone(),
             resource: translate::resource(&options.attributes),
             stop: stop.subscribe(),
-            is_failing: false,
+            logged_error: None,
+            not_before: clock::now(),
         };
         if options.has_traces {
             tasks.spawn(export("traces").spans(broker.record_spans()));
@@ -69,7 +72,10 @@ struct Export {
     collector: Collector,
     resource: Resource,
     stop: watch::Receiver<bool>,
-    is_failing: bool,
+    /// The last error that was logged and its time, until a request succeeds.
+    logged_error: Option<(String, Instant)>,
+    /// The end of the pause that the collector requested.
+    not_before: Instant,
 }
 
 impl Export {
@@ -78,19 +84,47 @@ impl Export {
         timeout(time, self.stop.wait_for(|is_stopped| *is_stopped)).await.is_ok()
     }
 
-    /// Logs when requests begin to fail, and when they work again.
+    /// Logs when requests start to fail, when the reason changes, and when they succeed again.
     fn note(&mut self, error: Option<&str>) {
         let (signal, endpoint) = (self.signal, &self.collector.endpoint);
-        match (error, std::mem::replace(&mut self.is_failing, error.is_some())) {
-            (Some(error), false) => tracing::warn!(
-                signal,
-                endpoint,
-                error,
-                "the collector does not take what is exported; it has to speak OTLP over HTTP"
-            ),
-            (None, true) => tracing::info!(signal, endpoint, "the collector takes exports again"),
-            _ => {}
+        let Some(error) = error else {
+            if self.logged_error.take().is_some() {
+                tracing::info!(signal, endpoint, "the collector takes exports again");
+            }
+            return;
+        };
+        let is_news =
+            |(logged, at): &(String, Instant)| logged != error && clock::since(*at) >= LOG_EVERY;
+        if self.logged_error.as_ref().is_none_or(is_news) {
+            tracing::warn!(signal, endpoint, error, "cannot export to the OTLP/HTTP collector");
+            self.logged_error = Some((error.to_owned(), clock::now()));
         }
+    }
+
+    /// Sends a request, and retries it as the OTLP specification requires. Returns `None` if the
+    /// collector did not accept it.
+    async fn send<R: Message + Default>(&mut self, body: Bytes) -> Option<R> {
+        let mut backoffs = RETRY_SECONDS.into_iter().map(Duration::from_secs);
+        loop {
+            // `Retry-After` also applies to the next batch, and during shutdown.
+            sleep_until(self.not_before).await;
+            match self.collector.post(self.signal, body.clone()).await {
+                Ok(response) => return Some(response),
+                Err(Failure { why, retry_after }) => {
+                    self.note(Some(&why));
+                    self.not_before = clock::ahead(retry_after?.min(PAUSE_MAX));
+                    let backoff = backoffs.next().filter(|_| !*self.stop.borrow())?;
+                    self.pause(with_jitter(backoff)).await;
+                }
+            }
+        }
+    }
+
+    /// Logs whether the collector rejected part of an accepted request.
+    fn note_rejected(&mut self, count: i64, message: &str) {
+        let error = || format!("it rejected {count}: {}", self.collector.excerpt(message));
+        let error = (count > 0).then(error);
+        self.note(error.as_deref());
     }
 
     async fn spans(mut self, mut ended: mpsc::Receiver<Span>) {
@@ -112,23 +146,13 @@ impl Export {
 
     /// Returns how many of them the collector rejected; `None` if it took none.
     async fn send_spans(&mut self, body: Bytes) -> Option<u64> {
-        let mut pauses = RETRY_SECONDS.into_iter().map(Duration::from_secs);
-        let answer = loop {
-            match self.collector.post(self.signal, body.clone()).await {
-                Ok(answer) => break answer,
-                Err(Failure { why, retry_after }) => {
-                    self.note(Some(&why));
-                    self.pause(retry_after?.clamp(pauses.next()?, PAUSE_MAX)).await;
-                }
-            }
-        };
-        let part = ExportTraceServiceResponse::decode(answer).unwrap_or_default().partial_success;
-        let part = part.filter(|part| part.rejected_spans > 0);
-        self.note(part.as_ref().map(|part| part.error_message.as_str()));
-        Some(part.map_or(0, |part| part.rejected_spans.unsigned_abs()))
+        let response: ExportTraceServiceResponse = self.send(body).await?;
+        let part = response.partial_success.unwrap_or_default();
+        self.note_rejected(part.rejected_spans, &part.error_message);
+        Some(u64::try_from(part.rejected_spans).unwrap_or(0))
     }
 
-    /// None is sent twice: the next request has all that one which failed had.
+    /// Metrics are cumulative, so the next request makes up for one that is dropped.
     async fn metrics(mut self, every: Duration) {
         let (start_ms, mut is_stopped) = (clock::wall_ms(), false);
         while !is_stopped {
@@ -139,15 +163,28 @@ impl Export {
                 pack(&translate::metrics(resource, all, (start_ms, clock::wall_ms())))
             });
             let Ok(body) = body.await else { return };
-            let error = match self.collector.post(self.signal, body).await {
-                Ok(answer) => {
-                    let answer = ExportMetricsServiceResponse::decode(answer).unwrap_or_default();
-                    let part = answer.partial_success.filter(|part| part.rejected_data_points > 0);
-                    part.map(|part| part.error_message)
-                }
-                Err(failure) => Some(failure.why),
-            };
-            self.note(error.as_deref());
+            if let Some(response) = self.send::<ExportMetricsServiceResponse>(body).await {
+                let part = response.partial_success.unwrap_or_default();
+                self.note_rejected(part.rejected_data_points, &part.error_message);
+            }
         }
+    }
+}
+
+/// Returns between 50% and 150% of `backoff`, so that brokers do not all retry at once.
+fn with_jitter(backoff: Duration) -> Duration {
+    let random = getrandom::u32().unwrap_or(u32::MAX / 2);
+    backoff.mul_f64(0.5 + f64::from(random) / f64::from(u32::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_vary_around_the_backoff() {
+        let pauses: Vec<_> = (0..100).map(|_| with_jitter(Duration::from_secs(2))).collect();
+        assert!(pauses.iter().all(|pause| (1000..=3000).contains(&pause.as_millis())));
+        assert!(pauses.iter().any(|pause| *pause != pauses[0]));
     }
 }
