@@ -79,6 +79,7 @@ mod subscription;
 mod subscriptions;
 mod transaction;
 mod transport;
+mod trust;
 mod worker;
 
 pub use bytes::Bytes;

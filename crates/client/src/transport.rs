@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -16,6 +17,7 @@ use tokio::net::TcpStream;
 use crate::error::{ConnectError, TlsError};
 use crate::limits::READ_BYTES;
 use crate::options::Options;
+use crate::trust::CaFileVerifier;
 
 /// Bytes that are sealed at a time.
 const SEALED_BYTES_MAX: usize = 32 * 1024;
@@ -146,25 +148,31 @@ fn secure(address: &str, ca: Option<&Path>) -> Result<ClientConnection, TlsError
 /// How this client talks TLS: for those who bring sockets of their own. `ca` is a file with what to
 /// trust; `None` is what the system trusts.
 pub fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
-    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots(ca)?)
-        .with_no_client_auth();
-    Ok(Arc::new(config))
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()?;
+    let certificates = trusted(ca)?;
+    let mut roots = RootCertStore::empty();
+    // A certificate that cannot be parsed is not trusted.
+    roots.add_parsable_certificates(certificates.iter().cloned());
+    let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
+    let chains = chains.map_err(|_| TlsError::NoRoots)?;
+    let builder = if ca.is_some() {
+        let verifier = Arc::new(CaFileVerifier { certificates, chains });
+        builder.dangerous().with_custom_certificate_verifier(verifier)
+    } else {
+        builder.with_webpki_verifier(chains)
+    };
+    Ok(Arc::new(builder.with_no_client_auth()))
 }
 
-/// What a broker's certificate has to be signed by.
-fn roots(ca: Option<&Path>) -> Result<RootCertStore, TlsError> {
+/// Reads the certificates of the CA file, or else those that the system trusts.
+fn trusted(ca: Option<&Path>) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let system = || TRUSTED.iter().map(PathBuf::from).find(|file| file.exists());
     let file = ca.map(Path::to_owned).or_else(system).ok_or(TlsError::NoRoots)?;
     let text = std::fs::read(&file)
         .map_err(|error| TlsError::Ca { file: file.display().to_string(), error })?;
-    let mut roots = RootCertStore::empty();
     // A byte-order mark would hide the first certificate.
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
-    for certificate in CertificateDer::pem_slice_iter(text).filter_map(Result::ok) {
-        // What is not understood is not trusted.
-        let _ = roots.add(certificate);
-    }
-    if roots.is_empty() { Err(TlsError::NoRoots) } else { Ok(roots) }
+    Ok(CertificateDer::pem_slice_iter(text).filter_map(Result::ok).collect())
 }
