@@ -37,6 +37,24 @@ pub(crate) fn is_marked_utf16(bytes: &[u8]) -> bool {
     bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff")
 }
 
+/// Appends the likely cause to a parser's error, if `text` has a flaw that is hard to see.
+pub(crate) fn with_hint(error: &str, text: &str) -> String {
+    let error = error.trim_end();
+    let line = |has_flaw: fn(&str) -> bool| text.lines().position(has_flaw).map(|index| index + 1);
+    let hint = if text.trim().is_empty() {
+        "the file is empty".to_owned()
+    } else if let Some(number) = line(|line| line.starts_with("```")) {
+        format!("line {number} is a Markdown fence; remove it")
+    } else if let Some(number) = line(|line| line.contains('\u{a0}')) {
+        format!("line {number} contains a no-break space (U+00A0); replace it with a space")
+    } else if let Some(number) = line(|line| line.trim_start().starts_with("//")) {
+        format!("line {number} starts with //, which is not a comment in this format")
+    } else {
+        return error.to_owned();
+    };
+    format!("{error}\nhint: {hint}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,6 @@
 
 use std::process::ExitCode;
 
-mod base64;
 mod cli;
 mod clock;
 mod config;
@@ -13,6 +12,8 @@ mod encoding;
 mod import;
 mod quantity;
 mod serve;
+mod shell;
+mod visible;
 
 /// Runs the command that the arguments of this process name, and returns its exit code.
 pub fn run() -> ExitCode {

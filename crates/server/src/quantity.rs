@@ -1,34 +1,13 @@
-//! Sizes and times as people write them, with a unit: the same in a file, in a flag and on a page.
+//! Formats sizes and durations, and parses them for flags with [`courant_wire::quantity`].
 
 use std::time::Duration;
 
-/// Units of sizes, the largest first. `M` alone is none: half of the world's programs take it for
-/// `MB`, the others for `MiB`.
-const SIZES: &[(&str, u64)] = &[
-    ("TiB", 1 << 40),
-    ("TB", 1_000_000_000_000),
-    ("GiB", 1 << 30),
-    ("GB", 1_000_000_000),
-    ("MiB", 1 << 20),
-    ("MB", 1_000_000),
-    ("KiB", 1 << 10),
-    ("kB", 1000),
-    ("B", 1),
-];
-
-/// `64 MiB`, `64MiB`, `64mb`, or bytes without a unit.
-pub(crate) fn bytes(text: &str) -> Option<u64> {
-    let (number, unit) = number_and_unit(text)?;
-    let factor = match unit {
-        "" => 1,
-        unit => SIZES.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?.1,
-    };
-    number.checked_mul(factor)
-}
+pub(crate) use courant_wire::quantity::bytes;
+use courant_wire::quantity::{SIZE_UNITS, duration};
 
 /// A size in the largest unit that leaves no rest.
 pub(crate) fn bytes_text(bytes: u64) -> String {
-    let fits = SIZES.iter().find(|(_, factor)| bytes > 0 && bytes.is_multiple_of(*factor));
+    let fits = SIZE_UNITS.iter().find(|(_, factor)| bytes > 0 && bytes.is_multiple_of(*factor));
     let (unit, factor) = fits.copied().unwrap_or(("B", 1));
     format!("{} {unit}", bytes / factor)
 }
@@ -37,11 +16,10 @@ pub(crate) fn bytes_text(bytes: u64) -> String {
 const TIMES: &[(&str, u64)] =
     &[("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
-/// `500ms`, `10s`, `5m`, `1h` or `30d`. A number without a unit is a guess, and none.
+/// Parses a duration and rounds it up to whole milliseconds, which is the broker's resolution.
 pub(crate) fn time(text: &str) -> Option<Duration> {
-    let (number, unit) = number_and_unit(text)?;
-    let factor = TIMES.iter().find(|(name, _)| *name == unit)?.1;
-    number.checked_mul(factor).map(Duration::from_millis)
+    let ms = duration(text)?.as_nanos().div_ceil(1_000_000);
+    u64::try_from(ms).ok().map(Duration::from_millis)
 }
 
 /// A time in the largest unit that leaves no rest.
@@ -52,11 +30,13 @@ pub(crate) fn time_text(time: Duration) -> String {
     format!("{}{unit}", ms / factor)
 }
 
-fn number_and_unit(text: &str) -> Option<(u64, &str)> {
-    let text = text.trim();
-    let end = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(end);
-    Some((number.parse().ok()?, unit.trim_start_matches(' ')))
+/// Parses the interval of a flag, from one second to `seconds_max`. A bare number is in seconds.
+pub(crate) fn parse_seconds(typed: &str, seconds_max: u64) -> Result<u64, String> {
+    let with_unit = || time(typed).filter(|time| time.subsec_nanos() == 0);
+    let seconds = typed.parse().ok().or_else(|| Some(with_unit()?.as_secs()));
+    seconds.filter(|seconds| (1..=seconds_max).contains(seconds)).ok_or_else(|| {
+        format!("write whole seconds from 1 to {seconds_max}, as in 5, 30s or 1m30s")
+    })
 }
 
 /// A time of a flag, in milliseconds; the error is a sentence for its author.
@@ -107,6 +87,8 @@ mod tests {
             ("10s", 10_000, "10s"),
             ("10 s", 10_000, "10s"),
             ("300s", 300_000, "5m"),
+            ("1h30m", 5_400_000, "90m"),
+            ("1500us", 2, "2ms"),
             ("2h", 7_200_000, "2h"),
             ("24h", 86_400_000, "1d"),
             ("30d", 2_592_000_000, "30d"),
@@ -114,7 +96,7 @@ mod tests {
             assert_eq!(time(text), Some(Duration::from_millis(ms)), "{text}");
             assert_eq!(time_text(Duration::from_millis(ms)), shown);
         }
-        for text in ["", "10", "s", "1.5s", "10 sec", "-1s", "99999999999999999h"] {
+        for text in ["", "10", "s", "10 sec", "-1s", "99999999999999999h"] {
             assert_eq!(time(text), None, "{text}");
         }
     }

@@ -8,6 +8,8 @@ use std::fmt;
 use courant_wire::text::DestinationKind;
 use courant_wire::{Text, escape};
 
+use crate::visible::percent_encoded;
+
 /// What may stand before a name, with a colon between them.
 pub(crate) const KINDS: &[&str] = &["queue", "topic", "exchange", "namespace"];
 
@@ -91,7 +93,7 @@ impl fmt::Display for Escaped<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut name = Vec::new();
         escape(&mut name, self.0.as_bytes());
-        formatter.write_str(&String::from_utf8_lossy(&name))
+        formatter.write_str(&percent_encoded(&String::from_utf8_lossy(&name)))
     }
 }
 

@@ -3,16 +3,19 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use clap::Args;
 use clap::builder::FalseyValueParser;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, FromArgMatches};
 use courant_client::{Login, Options, Tls, TlsError};
 use courant_wire::text;
 use rustls::ClientConfig;
 
-use crate::cli::destination::parse_name_of;
+use crate::cli::destination::{Escaped, parse_name_of};
+use crate::config::Environment;
+use crate::shell;
 
 /// A broker and the credentials for it.
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Endpoint {
     /// The broker's address: HOST or HOST:PORT
@@ -59,6 +62,38 @@ impl Endpoint {
         &self.namespace
     }
 
+    /// Returns the same broker and credentials with another namespace.
+    pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
+        Self { namespace: namespace.to_owned(), ..self.clone() }
+    }
+
+    /// Returns the quoted value for `--namespace`, unless it is the default.
+    pub(crate) fn namespace_argument(&self) -> Option<String> {
+        let escaped = Escaped(&self.namespace).to_string().replace(':', "%3A");
+        (self.namespace != "/").then(|| shell::word(&escaped))
+    }
+
+    /// Returns the flags that point a suggested command at this broker and namespace, each with a
+    /// leading space. Credentials are never included.
+    pub(crate) fn flags(&self) -> String {
+        let environment = Environment::read();
+        let inherited = |name: &str| environment.get(name).filter(|value| !value.is_empty());
+        let root = inherited("COURANT_NAMESPACE").filter(|it| *it != "/").map(|_| "/".to_owned());
+        let mut flags = Vec::new();
+        flags.extend(self.namespace_argument().or(root).map(|it| format!(" --namespace {it}")));
+        if inherited("COURANT_ADDR").map_or(self.addr != ADDRESS_DEFAULT, |it| *it != *self.addr) {
+            flags.push(format!(" --addr {}", shell::word(&self.addr)));
+        }
+        match &self.ca {
+            Some(ca) if inherited("COURANT_CA").is_none_or(|it| it != ca.as_os_str()) => {
+                flags.push(format!(" --ca {}", shell::path(ca)));
+            }
+            None if self.tls && inherited("COURANT_TLS").is_none() => flags.push(" --tls".into()),
+            _ => {}
+        }
+        flags.concat()
+    }
+
     /// How to connect to `address`, and as whom.
     pub(crate) fn options(&self, address: &str, client_id: &str) -> anyhow::Result<Options> {
         let mut options = Options::new(address).client_id(client_id).namespace(&self.namespace);
@@ -100,6 +135,12 @@ impl Endpoint {
 
     /// A token goes before user and password.
     fn credentials(&self) -> anyhow::Result<Option<Login>> {
+        // Later errors print the address, which would reveal the password of a URL.
+        anyhow::ensure!(
+            !self.addr.contains('@'),
+            "the address must be HOST or HOST:PORT. Pass credentials with --user and \
+             COURANT_PASSWORD"
+        );
         Ok(match (&self.token, &self.user, &self.password) {
             (Some(token), _, _) => Some(Login::Token(token.clone())),
             (None, Some(user), Some(password)) => {
@@ -113,6 +154,32 @@ impl Endpoint {
             }
             (None, None, None) => None,
         })
+    }
+}
+
+/// Where the address of an [`Endpoint`] was set, or `None` if it is the default.
+#[derive(Debug)]
+pub(crate) struct AddressGiven(pub(crate) Option<ValueSource>);
+
+impl FromArgMatches for AddressGiven {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let source = matches.value_source("addr");
+        Ok(Self(source.filter(|source| *source != ValueSource::DefaultValue)))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for AddressGiven {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        command
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        command
     }
 }
 

@@ -7,6 +7,7 @@ use courant::{MessageId, QueuePolicies};
 use serde_json::{Value, json};
 
 use crate::cli::item;
+use crate::visible;
 
 /// A message id as clients see it.
 pub(crate) fn id(id: MessageId) -> String {
@@ -38,10 +39,21 @@ pub(crate) fn policies(options: &QueuePolicies) -> Vec<(&'static str, String)> {
     options.chosen().map(|(policy, value)| (policy.name, policy.text(&value))).collect()
 }
 
-/// Writes to stdout. Nobody reading it is no error.
+/// Writes text or JSON to stdout, with terminal control characters escaped. A closed pipe is not
+/// an error.
 pub(crate) fn print(text: &str) -> anyhow::Result<()> {
+    print_verbatim(&visible::lines(text))
+}
+
+/// Writes to stdout without escaping. A closed pipe is not an error.
+pub(crate) fn print_verbatim(text: &str) -> anyhow::Result<()> {
     let mut out = io::stdout().lock();
     unless_left(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
+}
+
+/// Writes a warning to stderr. A command continues even if nobody reads its warnings.
+pub(crate) fn warn(sentence: &str) {
+    let _ = writeln!(io::stderr(), "courant: warning: {}", visible::one_line(sentence));
 }
 
 /// A reader that leaves has seen enough.

@@ -1,10 +1,12 @@
 //! The forms in which messages and confirms go to stdout, one a line.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use courant_client::{Confirm, Header, Message, Property, Returned, Value};
 use courant_wire::text::DestinationKind;
 
-use crate::base64;
 use crate::cli::destination::Destination;
+use crate::visible;
 
 /// How a message is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +130,7 @@ fn json_body(out: &mut Vec<u8>, body: &[u8]) {
         json_string(out, body);
     } else {
         out.extend_from_slice(b",\"body_base64\":\"");
-        base64::encode(out, body);
+        out.extend_from_slice(BASE64.encode(body).as_bytes());
         out.push(b'"');
     }
 }
@@ -250,6 +252,11 @@ fn json_text(out: &mut Vec<u8>, text: Option<&str>) {
 }
 
 fn json_string(out: &mut Vec<u8>, text: &str) {
+    if !text.is_ascii() || text.contains('\x7f') {
+        let json = serde_json::Value::from(text).to_string();
+        out.extend_from_slice(visible::lines(&json).as_bytes());
+        return;
+    }
     // Writing a string into memory can't fail; an empty one would still be valid JSON.
     if serde_json::to_writer(&mut *out, text).is_err() {
         out.extend_from_slice(b"\"\"");

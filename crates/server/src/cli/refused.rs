@@ -8,6 +8,7 @@ use std::fmt;
 use courant_client::Refusal;
 
 use crate::cli::destination::{Escaped, KINDS};
+use crate::shell;
 
 /// The broker said no.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,17 +16,29 @@ pub(crate) struct Refused {
     refusal: Refusal,
     /// The command that was refused has a flag `--declare`.
     has_declare: bool,
+    /// The flags to append to a suggested command.
+    flags: String,
 }
 
 impl Refused {
     /// The refusal of a command without a flag `--declare`.
     pub(crate) fn of(refusal: Refusal) -> Self {
-        Self { refusal, has_declare: false }
+        Self { refusal, has_declare: false, flags: String::new() }
     }
 
     /// The refusal of `courant pub` or `courant sub`.
     pub(crate) fn with_declare(refusal: Refusal) -> Self {
-        Self { refusal, has_declare: true }
+        Self { refusal, has_declare: true, flags: String::new() }
+    }
+
+    /// Points the suggested command at the broker and namespace that `flags` name.
+    pub(crate) fn on(self, flags: &str) -> Self {
+        Self { flags: flags.to_owned(), ..self }
+    }
+
+    /// Returns the number of the error.
+    pub(crate) fn number(&self) -> u16 {
+        self.refusal.number
     }
 
     /// What is wrong, and the command that declares what is missing.
@@ -34,21 +47,14 @@ impl Refused {
         let (kind, name) = command.split_once(':')?;
         let command = match self.refusal.name.as_str() {
             "no-such-subscriber" => "courant declare subscriber TOPIC NAME".to_owned(),
-            _ if KINDS.contains(&kind) => format!("courant declare {}", argument(kind, name)),
+            _ if KINDS.contains(&kind) => {
+                format!("courant declare {}", shell::word(&format!("{kind}:{}", Escaped(name))))
+            }
             _ => return None,
         };
         let flag = if self.has_declare && kind != "exchange" { ", or add --declare" } else { "" };
-        Some((wrong, format!("{command}{flag}")))
+        Some((wrong, format!("{command}{}{flag}", self.flags)))
     }
-}
-
-/// Returns `kind:name` as one shell argument.
-fn argument(kind: &str, name: &str) -> String {
-    let text = format!("{kind}:{}", Escaped(name));
-    if text.chars().all(|c| c.is_alphanumeric() || "-_./:%".contains(c)) {
-        return text;
-    }
-    format!("'{}'", text.replace('\'', "%27"))
 }
 
 impl fmt::Display for Refused {
@@ -84,11 +90,6 @@ mod tests {
         assert_eq!(Refused::of(missing.clone()).to_string(), shown);
         let with_flag = format!("{shown}, or add --declare");
         assert_eq!(Refused::with_declare(missing).to_string(), with_flag);
-    }
-
-    #[test]
-    fn a_suggested_name_is_quoted_for_the_shell() {
-        assert_eq!(argument("queue", "$(x)'"), "'queue:$(x)%27'");
     }
 
     #[test]

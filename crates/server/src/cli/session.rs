@@ -14,12 +14,15 @@ use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::item::Item;
 use crate::cli::refused::Refused;
+use crate::shell;
 
 /// A session.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) address: String,
+    /// The flags that a suggested command needs to reach the same broker and namespace.
+    pub(crate) flags: String,
 }
 
 /// The answer to a command, and what came before it.
@@ -44,7 +47,7 @@ impl Session {
         let address = with_port(&endpoint.addr);
         let options = change(endpoint.options(&address, client_id)?);
         match Client::connect(options).await {
-            Ok(client) => Ok(Self { client, address }),
+            Ok(client) => Ok(Self { client, address, flags: endpoint.flags() }),
             Err(ConnectError::Io(error))
                 if endpoint.is_tls() && error.kind() == ErrorKind::InvalidData =>
             {
@@ -95,7 +98,7 @@ impl Session {
     /// Why something was not done.
     pub(crate) fn failed(&self, error: RequestError) -> anyhow::Error {
         match error {
-            RequestError::Refused(refusal) => Refused::of(refusal).into(),
+            RequestError::Refused(refusal) => Refused::of(refusal).on(&self.flags).into(),
             RequestError::Unknown | RequestError::Closed => self.lost(),
             error @ (RequestError::Unsayable | RequestError::AnswerTooLarge) => error.into(),
         }
@@ -172,7 +175,7 @@ fn serve_command(address: &str) -> String {
     if address == crate::cli::endpoint::ADDRESS_DEFAULT {
         "courant serve".to_owned()
     } else {
-        format!("courant serve --native {address}")
+        format!("courant serve --native {}", shell::word(address))
     }
 }
 

@@ -2,6 +2,10 @@
 
 use std::io;
 
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
+
+use crate::visible::one_line;
+
 /// How many characters fit on a line; `None` if stdout is no terminal, and has no limit.
 pub(crate) fn terminal_width() -> Option<usize> {
     let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
@@ -79,15 +83,19 @@ impl Table {
     }
 }
 
-/// A text as it may stand on a line of a terminal: control characters, which could do anything
-/// there, are spaces.
-pub(crate) fn one_line(text: &str) -> String {
-    text.replace(char::is_control, " ")
+/// Returns the number of terminal columns that a cell takes after it is escaped.
+pub(crate) fn width(cell: &str) -> usize {
+    one_line(cell).width()
 }
 
-/// How many characters a cell takes.
-pub(crate) fn width(cell: &str) -> usize {
-    cell.chars().count()
+/// Returns the longest start of a line that fits into `columns`.
+pub(crate) fn cut(line: &str, columns: usize) -> &str {
+    let mut used = 0;
+    let end = line.find(|c: char| {
+        used += c.width().unwrap_or(0);
+        used > columns
+    });
+    &line[..end.unwrap_or(line.len())]
 }
 
 #[cfg(test)]
@@ -98,7 +106,12 @@ mod tests {
     fn what_somebody_wrote_stays_on_its_line() {
         let mut text = String::new();
         Table::plain(&[Align::Left]).write(&mut text, &[["a\u{1b}[2J\nb".to_owned()]]);
-        assert_eq!(text, "a [2J b\n");
+        assert_eq!(text, "a\\u001b[2J\\nb\n");
+    }
+
+    #[test]
+    fn a_line_is_cut_by_columns() {
+        assert_eq!([cut("队列a", 3), cut("队列a", 5)], ["队", "队列a"]);
     }
 
     #[test]

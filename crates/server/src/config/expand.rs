@@ -89,10 +89,12 @@ fn one(inner: &str, environment: &Environment) -> Result<String, String> {
     let is_name = name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
         && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
     if !is_name {
-        return Err(format!(
-            "${{{inner}}} is neither ${{VAR}} nor ${{VAR:-x}} nor ${{file:PATH}}; \
-             write $${{ for the two characters alone"
-        ));
+        // The text is not repeated, because it may be part of a secret.
+        return Err(
+            "${…} is neither ${VAR} nor ${VAR:-x} nor ${file:PATH}; write $${ for the two \
+                    characters alone"
+                .to_owned(),
+        );
     }
     let value = environment.text(name).map_err(|fault| fault.to_string())?;
     let value = value.filter(|value| !value.is_empty() || instead.is_none());

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use crate::visible::one_line;
+
 /// One thing that is wrong.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
@@ -43,7 +45,7 @@ pub(crate) enum Fault {
         reason: String,
     },
     /// A key that nobody knows.
-    #[error("{place}: unknown key {key}{}", meant(nearest.as_deref()))]
+    #[error("{place}: unknown key {}{}", one_line(key), meant(nearest.as_deref()))]
     UnknownKey {
         /// The file.
         place: String,
@@ -53,7 +55,7 @@ pub(crate) enum Fault {
         nearest: Option<String>,
     },
     /// A value that its key does not take.
-    #[error("{place}: {key} = {value}: must be {allowed}")]
+    #[error("{place}: {key} = {}: must be {allowed}", one_line(value))]
     Value {
         /// Where it was set.
         place: String,
@@ -65,7 +67,7 @@ pub(crate) enum Fault {
         allowed: String,
     },
     /// `${…}` in a value that leads nowhere.
-    #[error("{}: {key}: {reason}", path.display())]
+    #[error("{}: {}: {}", path.display(), one_line(key), one_line(reason))]
     Expansion {
         /// The file.
         path: PathBuf,

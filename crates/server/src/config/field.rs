@@ -29,7 +29,7 @@ pub(crate) enum Field {
     List(fn(&mut Settings) -> &mut Vec<String>),
     /// A list that is never shown.
     Secrets(fn(&mut Settings) -> &mut Vec<String>),
-    /// A URL, or nothing.
+    /// A URL, or nothing. Its credentials and query are never shown.
     Url(fn(&mut Settings) -> &mut String),
     /// A size with a unit: `64 MiB`.
     Bytes(fn(&mut Settings) -> &mut u64, u64, u64),
@@ -51,6 +51,8 @@ pub(crate) struct Wrong;
 
 /// Closes a door.
 const OFF: &str = "off";
+/// Replaces a secret in output.
+const HIDDEN: &str = "(hidden)";
 const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
 const FORMATS: &[&str] = &["human", "json"];
 
@@ -108,8 +110,8 @@ impl Field {
                 at(from).as_ref().map_or_else(|| OFF.to_owned(), ToString::to_string)
             }
             Self::List(at) => at(from).join(","),
-            Self::Secrets(at) => vec!["(hidden)"; at(from).len()].join(","),
-            Self::Url(at) => at(from).clone(),
+            Self::Secrets(at) => vec![HIDDEN; at(from).len()].join(","),
+            Self::Url(at) => without_secrets(at(from)),
             Self::Bytes(at, ..) => bytes_text(*at(from)),
             Self::Share(at, ..) => match *at(from) {
                 Share::Bytes(bytes) => bytes_text(bytes),
@@ -171,6 +173,23 @@ impl Field {
             Self::Level(_) => "LEVEL",
             Self::Format(_) => "FORMAT",
         }
+    }
+}
+
+/// Masks the credentials and the query of a URL, which need not be valid.
+fn without_secrets(url: &str) -> String {
+    let is_scheme = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphabetic());
+    let scheme_end = url.find("://").filter(|end| is_scheme(&url[..*end]));
+    let (scheme, rest) = url.split_at(scheme_end.map_or(0, |end| end + 3));
+    // An unescaped password can contain any character, and a user name alone can be a token.
+    let (credentials, rest) = match rest.rsplit_once('@') {
+        Some((before, _)) if before.contains(['?', '#']) => return format!("{scheme}{HIDDEN}"),
+        Some((_, rest)) => (format!("{HIDDEN}@"), rest),
+        None => (String::new(), rest),
+    };
+    match rest.find(['?', '#']) {
+        Some(at) => format!("{scheme}{credentials}{}{HIDDEN}", &rest[..=at]),
+        None => format!("{scheme}{credentials}{rest}"),
     }
 }
 

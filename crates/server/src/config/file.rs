@@ -3,10 +3,11 @@
 use std::io::Read;
 use std::path::Path;
 
-use super::FILE_BYTES_MAX;
 use super::fault::Fault;
+use super::field::Field;
 use super::node::Node;
-use crate::encoding;
+use super::{FILE_BYTES_MAX, OPTIONS};
+use crate::encoding::{self, NotUtf8};
 
 /// Lists and tables inside each other, at most.
 const DEPTH_MAX: usize = 64;
@@ -21,17 +22,25 @@ pub(crate) struct Parsed {
 
 /// Reads and parses a file.
 pub(crate) fn read(path: &Path) -> Result<Parsed, Fault> {
+    read_with(path, json)
+}
+
+/// Reads and parses a file, with another parser for JSON.
+pub(crate) fn read_with(
+    path: &Path,
+    json: fn(&str) -> Result<Node, String>,
+) -> Result<Parsed, Fault> {
     let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
     let parse = match ending.to_ascii_lowercase().as_str() {
         "toml" => toml,
-        "json" => |text: &str| serde_json::from_str(text).map_err(|error| error.to_string()),
+        "json" => json,
         "yaml" | "yml" => yaml,
         _ => return Err(Fault::Extension { path: path.to_owned() }),
     };
     let text = text(path)?;
     let syntax = |reason: String| Fault::Syntax {
         path: path.to_owned(),
-        reason: reason.trim_end().to_owned(),
+        reason: encoding::with_hint(&reason, &text),
     };
     let table = match parse(&text).map_err(syntax)? {
         Node::Table(table) => table,
@@ -43,21 +52,38 @@ pub(crate) fn read(path: &Path) -> Result<Parsed, Fault> {
     Ok(Parsed { table, is_blank: text.trim().is_empty() })
 }
 
-/// Who knows YAML leaves out quotes that TOML needs, and is told of `inf` and `nan` by the parser.
+/// Parses JSON.
+pub(crate) fn json(text: &str) -> Result<Node, String> {
+    serde_json::from_str(text).map_err(|error| error.to_string())
+}
+
+/// Parses TOML. An error gives the position but not the line, which may contain a secret.
 fn toml(text: &str) -> Result<Node, String> {
     toml::from_str(text).map_err(|error: toml::de::Error| {
         let span = error.span().unwrap_or_default();
-        let before = text.get(..span.start).unwrap_or_default().trim_end_matches([' ', '\t']);
+        let before = text.get(..span.start).unwrap_or_default();
+        let line = before.rsplit('\n').next().unwrap_or_default();
+        let (number, column) = (before.matches('\n').count() + 1, line.chars().count() + 1);
+        let error = format!("line {number}, column {column}: {}", error.message().trim_end());
+        // People who know YAML leave out the quotes that TOML needs.
         let value = text.get(span).unwrap_or_default().trim();
-        let is_bare = before.ends_with('=') && !value.starts_with(['"', '\'', '[', '{']);
+        let is_bare = line.trim_end().ends_with('=') && !value.starts_with(['"', '\'', '[', '{']);
         let advice = match value {
-            _ if !is_bare || value.is_empty() => return error.to_string(),
+            _ if !is_bare || value.is_empty() => return error,
             "yes" | "on" => "write true".to_owned(),
             "no" | "off" => "write false".to_owned(),
+            _ if !is_public_assignment(line) => "text needs quotes".to_owned(),
             value => format!("text, sizes and times need quotes: \"{value}\""),
         };
-        format!("{}\n{advice}", error.to_string().trim_end())
+        format!("{error}\n{advice}")
     })
+}
+
+/// Returns true if `line` starts the assignment of an option that is never a secret.
+fn is_public_assignment(line: &str) -> bool {
+    let name = line.trim_end().trim_end_matches('=').rsplit('.').next().unwrap_or_default().trim();
+    let is_secret = |field| matches!(field, Field::Url(_) | Field::Secrets(_));
+    OPTIONS.iter().any(|it| it.key.rsplit('.').next() == Some(name) && !is_secret(it.field))
 }
 
 /// The parser's work grows with the square of the depth, so that is looked at first. Brackets in
@@ -74,11 +100,46 @@ fn yaml(text: &str) -> Result<Node, String> {
             return Err(format!("it nests deeper than {DEPTH_MAX} levels (recursion)"));
         }
     }
-    yaml_serde::from_str(text).map_err(|error| error.to_string())
+    yaml_serde::from_str(text).map_err(|error| {
+        match text.lines().position(|line| line.trim_start_matches(' ').starts_with('\t')) {
+            Some(index) => {
+                format!("{error}\nhint: indent line {} with spaces, not tabs", index + 1)
+            }
+            None => error.to_string(),
+        }
+    })
 }
 
 /// A file as text, at most so long as one may be.
 pub(crate) fn text(path: &Path) -> Result<String, Fault> {
+    let text = encoding::text(&bytes(path)?).map(str::to_owned);
+    text.map_err(|reason| Fault::Encoding { path: path.to_owned(), reason })
+}
+
+/// Returns the trimmed lines of a file with their numbers, without blank lines and `#` comments.
+/// Lines can end in LF, CRLF or CR, and comments need not be UTF-8.
+pub(crate) fn lines(path: &Path) -> Result<Vec<(usize, String)>, Fault> {
+    let failed = |reason| Fault::Encoding { path: path.to_owned(), reason };
+    let bytes = bytes(path)?;
+    if encoding::text(&bytes) == Err(NotUtf8::Utf16) {
+        return Err(failed(NotUtf8::Utf16));
+    }
+    let all = encoding::without_mark(&bytes).split(|byte| *byte == b'\n');
+    let all = all.flat_map(|it| it.strip_suffix(b"\r").unwrap_or(it).split(|byte| *byte == b'\r'));
+    let mut lines = Vec::new();
+    for (number, line) in (1..).zip(all) {
+        let text = String::from_utf8_lossy(line);
+        let text = text.trim();
+        if text.is_empty() || text.starts_with('#') {
+            continue;
+        }
+        std::str::from_utf8(line).map_err(|_| failed(NotUtf8::Line(number)))?;
+        lines.push((number, text.to_owned()));
+    }
+    Ok(lines)
+}
+
+fn bytes(path: &Path) -> Result<Vec<u8>, Fault> {
     let failed = |reason| Fault::File { path: path.to_owned(), reason };
     let file = std::fs::File::open(path).map_err(failed)?;
     let mut bytes = Vec::new();
@@ -86,6 +147,5 @@ pub(crate) fn text(path: &Path) -> Result<String, Fault> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(Fault::TooLong { path: path.to_owned() });
     }
-    let text = encoding::text(&bytes);
-    text.map(str::to_owned).map_err(|reason| Fault::Encoding { path: path.to_owned(), reason })
+    Ok(bytes)
 }

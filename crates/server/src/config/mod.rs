@@ -80,8 +80,13 @@ pub(crate) struct Config {
 impl Config {
     /// Returns true if somebody set the option.
     pub(crate) fn is_set(&self, key: &str) -> bool {
-        let rows = OPTIONS.iter().zip(&self.origins);
-        rows.into_iter().any(|(option, origin)| option.key == key && *origin != Origin::Default)
+        *self.origin(key) != Origin::Default
+    }
+
+    /// Returns where the option was set.
+    pub(crate) fn origin(&self, key: &str) -> &Origin {
+        let row = OPTIONS.iter().zip(&self.origins).find(|(option, _)| option.key == key);
+        row.map_or(&Origin::Default, |(_, origin)| origin)
     }
 
     /// Users and roles, checked.
@@ -161,6 +166,8 @@ impl<'a> Load<'a> {
                 self.config.is_file_blank = is_blank;
                 expand::all(&mut table, path, self.environment, &mut self.faults);
                 self.table(path, "", &table);
+                // Variables and flags are applied later, so their paths are not affected.
+                self.config.settings.resolve_tls_files(path.parent().unwrap_or(Path::new("")));
             }
             Err(fault) => self.faults.push(fault),
         }

@@ -6,6 +6,8 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
+use crate::visible::one_line;
+
 /// One value of a file.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Node {
@@ -110,7 +112,10 @@ impl<'de> Visitor<'de> for NodeVisitor {
         let mut names = std::collections::BTreeSet::new();
         while let Some((name, node)) = map.next_entry::<String, Node>()? {
             if !names.insert(name.clone()) {
-                return Err(A::Error::custom(format_args!("the key {name} is there twice")));
+                return Err(A::Error::custom(format_args!(
+                    "the key {} is there twice",
+                    one_line(&name)
+                )));
             }
             table.push((name, node));
         }

@@ -365,14 +365,16 @@ pub(crate) const OPTIONS: &[Row] = &[
         alias: None,
         field: Field::Secrets(|settings| &mut settings.otel_headers),
         change: Change::Restart,
-        about: "Headers of each request to it, each as `NAME=VALUE`; never shown",
+        about: "Headers for each request to the collector, each as `NAME=VALUE`. Values are \
+                percent-decoded, and never shown",
     },
     Row {
         key: "otel.attributes",
         alias: None,
         field: Field::List(|settings| &mut settings.otel_attributes),
         change: Change::Restart,
-        about: "What describes this broker there, each as `NAME=VALUE`, as in `service.name=shop`",
+        about: "Resource attributes, each as `NAME=VALUE`, as in `service.name=shop`. Values are \
+                percent-decoded",
     },
     Row {
         key: "otel.traces",

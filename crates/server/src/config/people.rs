@@ -75,12 +75,12 @@ pub(super) const ROLES: &[Column<RoleOptions>] = &[
     Column {
         name: "consume",
         cell: Cell::List(|role| &mut role.consume),
-        about: "Patterns of names to read from",
+        about: "Patterns of names to consume from, purge and rewind",
     },
     Column {
         name: "configure",
         cell: Cell::List(|role| &mut role.configure),
-        about: "Patterns of names to declare, bind, purge and delete",
+        about: "Patterns of names to declare, bind and delete",
     },
     Column {
         name: "inspect",

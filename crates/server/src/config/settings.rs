@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use courant::{AccessOptions, Limits, Options, memory};
@@ -54,7 +54,7 @@ pub(crate) struct Address {
 
 impl Address {
     /// Looks a name up; `None` if it has no address.
-    pub(super) fn resolve(typed: &str) -> Option<Self> {
+    pub(crate) fn resolve(typed: &str) -> Option<Self> {
         let typed = typed.trim();
         if let Ok(address) = typed.parse::<SocketAddr>() {
             return Some(address.into());
@@ -324,6 +324,24 @@ impl Settings {
         let http = self.http_address.iter().map(|address| ("http.address", address));
         let native = std::iter::once(("native.address", &self.native_address));
         native.chain(amqp).chain(mqtt).chain(http)
+    }
+
+    /// Returns the files from which [`Self::certificate`] is loaded.
+    pub(crate) fn tls_files(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.tls_certificate, &self.tls_key, &self.tls_client_authorities].into_iter().flatten()
+    }
+
+    /// Resolves relative TLS paths from `directory`, except for a file that exists only relative to
+    /// the working directory, where earlier versions looked for it.
+    pub(super) fn resolve_tls_files(&mut self, directory: &Path) {
+        let files =
+            [&mut self.tls_certificate, &mut self.tls_key, &mut self.tls_client_authorities];
+        for file in files.into_iter().flatten() {
+            let resolved = directory.join(&*file);
+            if resolved.exists() || !file.exists() {
+                *file = resolved;
+            }
+        }
     }
 
     /// Reads the certificate, if there is to be one.

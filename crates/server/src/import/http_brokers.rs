@@ -1,12 +1,15 @@
 //! The configurations of `BlockQueue` (YAML) and pub-sub (`.env`), two brokers that speak HTTP, as
 //! files of ours. No key is dropped without a word.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::config::node::Node;
 use crate::config::{Fault, file};
-use crate::import::polestar::{ImportError, quoted, shown};
+use crate::import::output::quoted;
+use crate::import::polestar::ImportError;
+use crate::visible::one_line;
 
 const DATABASE: &str = "messages are in the data folder, without a database";
 const ENGINE: &str = "it is not needed here";
@@ -20,7 +23,9 @@ pub(crate) fn import_blockqueue(path: &Path) -> Result<String, ImportError> {
         match (key.to_ascii_lowercase().as_str(), value.as_str()) {
             ("http.port", port) => page.port("http.port", port)?,
             ("logging.level", level) => page.log.push(("level", level.to_ascii_lowercase())),
-            ("logging.type", "json") => page.log.push(("format", "json".to_owned())),
+            ("logging.type", kind) if kind.eq_ignore_ascii_case("json") => {
+                page.log.push(("format", "json".to_owned()));
+            }
             ("logging.type", _) => page.leave(&key, "the usual format is for reading"),
             ("http.shutdown", _) => page.leave(&key, "it ends within ten seconds"),
             ("http.driver", _) => page.leave(&key, DATABASE),
@@ -31,21 +36,16 @@ pub(crate) fn import_blockqueue(path: &Path) -> Result<String, ImportError> {
             }
         }
     }
-    Ok(page.finish())
+    page.finish()
 }
 
 /// The environment of a pub-sub, as the text of a file in TOML.
 pub(crate) fn import_pub_sub(path: &Path) -> Result<String, ImportError> {
-    let text = file::text(path)?.replace("\r\n", "\n").replace('\r', "\n");
     let mut page = Page::new(path, "pub-sub");
-    for (number, line) in text.lines().enumerate() {
-        let line = line.trim();
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let line = line.strip_prefix("export ").unwrap_or(line);
+    for (number, line) in file::lines(path)? {
+        let line = line.strip_prefix("export ").unwrap_or(&line);
         let Some((key, value)) = line.split_once('=') else {
-            let reason = format!("line {}: NAME=VALUE is expected", number + 1);
+            let reason = format!("line {number}: NAME=VALUE is expected");
             return Err(Fault::Syntax { path: path.to_owned(), reason }.into());
         };
         let (key, value) = (key.trim(), unquoted(value));
@@ -64,7 +64,7 @@ pub(crate) fn import_pub_sub(path: &Path) -> Result<String, ImportError> {
             _ => page.leave(key, "no variable of pub-sub"),
         }
     }
-    Ok(page.finish())
+    page.finish()
 }
 
 /// Keys of tables in tables, with dots.
@@ -101,7 +101,7 @@ struct Page {
 impl Page {
     fn new(path: &Path, from: &str) -> Self {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let text = format!("# Made from {} by `courant config import {from}`.\n", shown(&name));
+        let text = format!("# Made from {} by `courant config import {from}`.\n", one_line(&name));
         Self { text, http: Vec::new(), log: Vec::new(), left: String::new() }
     }
 
@@ -114,11 +114,14 @@ impl Page {
 
     /// Notes a key that is not imported. Its value is left out, because it may be a secret.
     fn leave(&mut self, key: &str, reason: &str) {
-        let _ = writeln!(self.left, "#   {}: {reason}", shown(key));
+        let _ = writeln!(self.left, "#   {}: {reason}", one_line(key));
     }
 
-    fn finish(self) -> String {
+    fn finish(self) -> Result<String, ImportError> {
         let Self { mut text, http, log, left } = self;
+        if http.is_empty() && log.is_empty() && left.is_empty() {
+            return Err(ImportError::Empty);
+        }
         for (section, options) in [("http", http), ("log", log)] {
             if options.is_empty() {
                 continue;
@@ -130,14 +133,15 @@ impl Page {
                  see docs/reference/config.md.\n",
                 );
             }
-            for (name, value) in options {
+            // If a variable is set twice, its last value counts.
+            for (name, value) in options.into_iter().collect::<BTreeMap<_, _>>() {
                 let _ = writeln!(text, "{name} = {}", quoted(&value));
             }
         }
         if !left.is_empty() {
             let _ = write!(text, "\n# Not taken:\n{left}");
         }
-        text
+        Ok(text)
     }
 }
 

@@ -2,5 +2,6 @@
 
 pub(crate) mod http_brokers;
 pub(crate) mod mosquitto;
+mod output;
 pub(crate) mod polestar;
 pub(crate) mod rabbitmq;

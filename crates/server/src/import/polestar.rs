@@ -2,8 +2,8 @@
 //!
 //! A hub's file becomes options. Publishers and consumers are clients and have no options of a
 //! broker: what they need is written as commands, in comments. No key is dropped without a word:
-//! each is taken, or named with the reason why it is not. Names of keys are compared without case,
-//! as Polestar does. `${VAR}` stays as it is, because our files know it too.
+//! each is taken, or named with the reason why it is not. Names of keys are compared without case
+//! and underscores. `${VAR}` stays as it is, because our files know it too.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -11,6 +11,8 @@ use std::path::Path;
 use crate::config::fault::nearest;
 use crate::config::node::Node;
 use crate::config::{Fault, file};
+use crate::import::output::quoted;
+use crate::visible::one_line;
 
 /// Whose file it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +93,9 @@ pub(crate) enum ImportError {
     /// It can't be read.
     #[error("{0}")]
     File(#[from] Fault),
+    /// It contains no settings, as after a failed export.
+    #[error("the file contains no settings")]
+    Empty,
     /// It has none of the keys that say whose it is.
     #[error("no hub's file (ip), no consumer's (hubAddress) and no publisher's (address)")]
     Nobody,
@@ -111,7 +116,7 @@ pub(crate) enum ImportError {
 
 /// The file at `path`, as the text of a file in TOML.
 pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
-    let keys = Keys(file::read(path)?.table);
+    let keys = Keys(file::read_with(path, json_with_comments)?.table);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let role = keys.role().ok_or(ImportError::Nobody)?;
     let known = match role {
@@ -124,7 +129,8 @@ pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
             return Err(ImportError::Missing(key));
         }
     }
-    let mut text = format!("# Made from {} by `courant config import polestar`.\n", shown(&name));
+    let mut text =
+        format!("# Made from {} by `courant config import polestar`.\n", one_line(&name));
     let also_left = match role {
         Role::Hub => hub(&keys, &mut text)?,
         Role::Publisher => {
@@ -144,20 +150,34 @@ struct Keys(Vec<(String, Node)>);
 
 impl Keys {
     fn get(&self, key: &str) -> Option<&Node> {
-        self.0.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, node)| node)
+        self.0.iter().find(|(name, _)| is_same_key(name, key)).map(|(_, node)| node)
     }
 
     fn role(&self) -> Option<Role> {
-        let roles =
-            [("ip", Role::Hub), ("hubAddress", Role::Consumer), ("address", Role::Publisher)];
+        let roles = [
+            ("ip", Role::Hub),
+            ("hubAddress", Role::Consumer),
+            ("hubPort", Role::Consumer),
+            ("topics", Role::Consumer),
+            ("address", Role::Publisher),
+        ];
         roles.into_iter().find(|(key, _)| self.get(key).is_some()).map(|(_, role)| role)
+    }
+
+    /// Returns a port, which can also be a variable. It is empty if the key is missing.
+    fn port(&self, key: &'static str) -> Result<String, ImportError> {
+        let port = self.plain(key)?.trim().to_owned();
+        if self.get(key).is_none() || port.contains("${") || port.parse::<u16>().is_ok() {
+            return Ok(port);
+        }
+        Err(ImportError::Value { key, what: "another value", expected: "a port number" })
     }
 
     /// A plain value as text; empty if it is not there.
     fn plain(&self, key: &'static str) -> Result<String, ImportError> {
         match self.get(key) {
             None => Ok(String::new()),
-            Some(node @ (Node::Text(_) | Node::Whole(_))) => Ok(node.to_text()),
+            Some(node @ (Node::Text(_) | Node::Whole(_) | Node::Real(_))) => Ok(node.to_text()),
             Some(other) => {
                 let expected = "text or a number";
                 Err(ImportError::Value { key, what: other.kind(), expected })
@@ -171,7 +191,7 @@ fn hub(
     keys: &Keys,
     text: &mut String,
 ) -> Result<Option<(&'static str, &'static str)>, ImportError> {
-    let address = joined(&keys.plain("ip")?, &keys.plain("port")?);
+    let address = joined(&keys.plain("ip")?, &keys.port("port")?);
     let _ = write!(text, "\n[native]\n# ip and port\naddress = {}\n", quoted(&address));
     if !address.starts_with("127.") && !address.starts_with("[::1]") {
         text.push_str(
@@ -179,9 +199,9 @@ fn hub(
                  see docs/reference/config.md.\n",
         );
     }
-    match keys.get("readTimeout") {
+    match keys.get("readTimeout").map(|node| node.to_text().trim().parse::<u64>()) {
         None => Ok(None),
-        Some(Node::Whole(ms)) if (20..=7_200_000).contains(ms) => {
+        Some(Ok(ms @ 20..=7_200_000)) => {
             text.push_str("# readTimeout: a silent connection is closed after twice this\n");
             let _ = writeln!(text, "ping_every = \"{}ms\"", ms / 2);
             Ok(None)
@@ -191,7 +211,7 @@ fn hub(
 }
 
 fn publisher(keys: &Keys, text: &mut String) -> Result<(), ImportError> {
-    let port = keys.plain("port")?;
+    let port = keys.port("port")?;
     let port = if port.is_empty() { PORT_DEFAULT } else { port.as_str() };
     let address = joined(&keys.plain("address")?, port);
     text.push_str("# A publisher needs no options of a broker. It publishes with:\n#\n");
@@ -201,7 +221,7 @@ fn publisher(keys: &Keys, text: &mut String) -> Result<(), ImportError> {
 }
 
 fn consumer(keys: &Keys, text: &mut String) -> Result<(), ImportError> {
-    let address = joined(&keys.plain("hubAddress")?, &keys.plain("hubPort")?);
+    let address = joined(&keys.plain("hubAddress")?, &keys.port("hubPort")?);
     let name = keys.plain("name")?;
     let (address, name) = (shell_word(&address), shell_word(&escaped(&name)));
     let expected = "a list of text";
@@ -237,23 +257,26 @@ fn left(
 ) {
     let mut lines = String::new();
     for (name, node) in &keys.0 {
-        let row = known.iter().find(|(key, _)| name.eq_ignore_ascii_case(key));
+        let row = known.iter().find(|(key, _)| is_same_key(name, key));
         let reason = match row {
             Some((key, _)) if also.is_some_and(|(left, _)| left == *key) => {
                 also.map_or("", |(_, reason)| reason).to_owned()
             }
             Some((_, Left(reason))) => (*reason).to_owned(),
             Some((_, Needed | Taken)) => continue,
-            None => match nearest(name, known.iter().map(|(key, _)| *key)) {
-                Some(meant) => format!("no key of Polestar; perhaps {meant} was meant"),
-                None => "no key of Polestar".to_owned(),
-            },
+            None => {
+                // The value of an unknown key may be a secret.
+                let meant = nearest(name, known.iter().map(|(key, _)| *key));
+                let meant = meant.map(|it| format!("; did you mean {it}?")).unwrap_or_default();
+                let _ = writeln!(lines, "#   {}: not a Polestar key{meant}", one_line(name));
+                continue;
+            }
         };
         let value = match node {
             Node::List(_) | Node::Table(_) | Node::Null => node.kind().to_owned(),
             plain => plain.to_text(),
         };
-        let _ = writeln!(lines, "#   {} = {}: {reason}", shown(name), shown(&value));
+        let _ = writeln!(lines, "#   {} = {}: {reason}", one_line(name), one_line(&value));
     }
     if !lines.is_empty() {
         let _ = write!(text, "\n# Not taken:\n{lines}");
@@ -269,11 +292,6 @@ fn joined(host: &str, port: &str) -> String {
     }
 }
 
-/// As text in TOML.
-pub(super) fn quoted(text: &str) -> String {
-    toml::Value::from(text).to_string()
-}
-
 /// A name as the commands take it.
 fn escaped(name: &str) -> String {
     let mut escaped = Vec::new();
@@ -283,8 +301,8 @@ fn escaped(name: &str) -> String {
 
 /// As one word of a shell, which expands `${VAR}` as Polestar does.
 fn shell_word(text: &str) -> String {
-    let text = shown(text);
-    let is_plain = |letter: char| letter.is_alphanumeric() || "_-./:%@+=,[]".contains(letter);
+    let text = one_line(text);
+    let is_plain = |letter: char| letter.is_alphanumeric() || "_-./:%@+=,".contains(letter);
     if text.chars().all(is_plain) {
         return text;
     }
@@ -292,9 +310,40 @@ fn shell_word(text: &str) -> String {
     format!("\"{}\"", text.replace('$', "\\$").replace("\\${", "${"))
 }
 
-/// In a comment, where a line end would begin something else.
-pub(super) fn shown(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
+/// Returns true if two keys differ only in letter case or underscores, as in `hub_port`.
+fn is_same_key(one: &str, other: &str) -> bool {
+    one.replace('_', "").eq_ignore_ascii_case(&other.replace('_', ""))
+}
+
+/// Parses JSON with comments and trailing commas, which the examples of Polestar contain. Both are
+/// replaced with spaces, so that errors keep their positions.
+fn json_with_comments(text: &str) -> Result<Node, String> {
+    let mut json = text.as_bytes().to_vec();
+    let (mut at, mut is_in_string, mut comma) = (0, false, None);
+    while let Some(byte) = json.get(at).copied() {
+        let rest = text.get(at..).filter(|_| !is_in_string).unwrap_or_default();
+        let comment_bytes = match rest.get(..2) {
+            Some("//") => Some(rest.find(['\n', '\r']).unwrap_or(rest.len())),
+            Some("/*") => rest[2..].find("*/").map(|end| end + 4),
+            _ => None,
+        };
+        if let Some(length) = comment_bytes {
+            json[at..at + length].iter_mut().filter(|it| **it != b'\n').for_each(|it| *it = b' ');
+            at += length;
+            continue;
+        }
+        match (byte, comma) {
+            (b'\\', _) if is_in_string => at += 1,
+            (b'"', _) => is_in_string = !is_in_string,
+            (b'}' | b']', Some(comma)) => json[comma] = b' ',
+            _ => {}
+        }
+        if !byte.is_ascii_whitespace() {
+            comma = (byte == b',' && !is_in_string).then_some(at);
+        }
+        at += 1;
+    }
+    file::json(&String::from_utf8_lossy(&json))
 }
 
 #[cfg(test)]
@@ -336,7 +385,7 @@ mod tests {
             let is_named = text.to_lowercase().contains(&format!("#   {} = ", key.to_lowercase()));
             assert!(is_named || *key == "clientQueueFullBehaviour", "{key}: {text}");
         }
-        assert!(text.contains("#   colour = red [log]: no key of Polestar"), "{text}");
+        assert!(text.contains("#   colour: not a Polestar key"), "{text}");
         assert!(text.contains("workerCount = 100: messages are handed over"), "{text}");
     }
 
@@ -364,15 +413,15 @@ mod tests {
             assert!(text.contains(line), "{text}");
         }
         let text = imported(r#"{"address": "::1", "queueSize": 5, "queueSiz": 5}"#).unwrap();
-        assert!(text.contains("--addr [::1]:24353"), "{text}");
-        assert!(text.contains("queueSiz = 5: no key of Polestar; perhaps queueSize"), "{text}");
+        assert!(text.contains("--addr \"[::1]:24353\""), "{text}");
+        assert!(text.contains("queueSiz: not a Polestar key; did you mean queueSize?"), "{text}");
         assert_eq!(value(&text, "data", &Environment::default()), "./courant-data");
     }
 
     #[test]
     fn words_of_a_shell_are_quoted() {
         for (text, word) in [
-            ("[::1]:5", "[::1]:5"),
+            ("hub:5", "hub:5"),
             ("a b", "\"a b\""),
             ("${HUB}:5", "\"${HUB}:5\""),
             ("$(ls) \"`\\", "\"\\$(ls) \\\"\\`\\\\\""),

@@ -10,3 +10,4 @@ pub(crate) mod reload;
 pub(crate) mod signals;
 #[cfg(feature = "testing")]
 pub(crate) mod test_clock;
+pub(crate) mod tls_files;

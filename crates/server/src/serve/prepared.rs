@@ -87,13 +87,20 @@ impl Config {
     }
 }
 
-/// Names and values of a list of `NAME=VALUE`.
+/// Splits a list of `NAME=VALUE`, and decodes the values as OpenTelemetry specifies.
 fn pairs(key: &'static str, list: &[String]) -> Result<Vec<(String, String)>, Fault> {
     let pairs = list.iter().map(|pair| {
         let (name, value) = pair.split_once('=').filter(|(name, _)| !name.is_empty())?;
-        Some((name.trim().to_owned(), value.trim().to_owned()))
+        Some((name.trim().to_owned(), percent_decoded(value.trim())))
     });
     pairs.collect::<Option<_>>().ok_or(Fault::Conflict { key, reason: "write each as NAME=VALUE" })
+}
+
+/// Returns the value unchanged if it is not validly encoded, so that `100%` keeps its meaning.
+fn percent_decoded(value: &str) -> String {
+    let mut bytes = Vec::new();
+    let decoded = courant_wire::unescape_into(value.as_bytes(), &mut bytes).ok();
+    decoded.and_then(|()| String::from_utf8(bytes).ok()).unwrap_or_else(|| value.to_owned())
 }
 
 /// Fails if the folder can be neither written to nor created.

@@ -6,14 +6,18 @@
 //!    restarts the broker.
 //! 2. What can be changed while the broker runs is changed; nothing of that can fail any more.
 //! 3. What was changed is logged, and what needs a restart is named, now and at every later SIGHUP.
+//!
+//! The TLS files are also reloaded without a signal when their content changes.
 
 use courant::AccessOptions;
 use courant::access::Revoked;
+use courant_protocols::Certificate;
 
 use crate::config::{Change, Config, Fault, Faults, OPTIONS, Row, Sources};
 use crate::serve::assemble::Assembly;
 use crate::serve::log::Log;
 use crate::serve::prepared::Prepared;
+use crate::serve::tls_files::TlsFiles;
 
 /// A configuration in force, and where it is read again.
 #[derive(Debug)]
@@ -21,6 +25,8 @@ pub(crate) struct Reload {
     sources: Sources,
     in_force: Config,
     log: Log,
+    /// The TLS files as they were at the last attempt to load them.
+    tls_files: TlsFiles,
 }
 
 /// What a new configuration differs in: rows, with the old and the new text.
@@ -32,24 +38,53 @@ struct Differences {
 
 impl Reload {
     /// With the configuration that the broker was started with.
-    pub(crate) fn new(sources: Sources, in_force: Config, log: Log) -> Self {
-        Self { sources, in_force, log }
+    pub(crate) fn new(sources: Sources, in_force: Config, log: Log, tls_files: TlsFiles) -> Self {
+        Self { sources, in_force, log, tls_files }
+    }
+
+    /// Loads the TLS files if they have changed. If they are invalid, the broker logs that once and
+    /// keeps its certificate.
+    pub(crate) fn check_tls_files(&mut self, assembly: &Assembly) {
+        let files = TlsFiles::read(&self.in_force.settings);
+        if files == self.tls_files {
+            return;
+        }
+        self.tls_files = files;
+        match self.in_force.settings.certificate() {
+            Ok(certificate) => {
+                if self.set_tls(assembly, certificate.as_ref()) {
+                    tracing::info!("reloaded the TLS files because they changed");
+                }
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot load the changed TLS files; keeping the old ones");
+            }
+        }
+    }
+
+    /// Applies the certificate to all listeners. Returns false after an error, which it logs.
+    fn set_tls(&self, assembly: &Assembly, certificate: Option<&Certificate>) -> bool {
+        let is_required = self.in_force.settings.native_tls_required;
+        let set = assembly.doors().try_for_each(|it| it.set_tls(certificate.cloned(), is_required));
+        set.inspect_err(|error| tracing::error!(%error, "configuration: TLS was not changed"))
+            .is_ok()
     }
 
     /// Everything that can fail.
-    fn read(&self) -> Result<(Config, Prepared), Faults> {
+    fn read(&self) -> Result<(Config, Prepared, TlsFiles), Faults> {
         let new = self.sources.load()?;
         if let Some(what) = lost(&self.in_force, &new) {
             let path = new.file.unwrap_or_default();
             return Err(Faults(vec![Fault::Lost { path, what }]));
         }
+        let tls_files = TlsFiles::read(&new.settings);
         let prepared = new.prepare()?;
-        Ok((new, prepared))
+        Ok((new, prepared, tls_files))
     }
 
     /// Reads again. Says in the log what became of it.
     pub(crate) fn run(&mut self, assembly: &Assembly) {
-        let (new, Prepared { access, certificate, .. }) = match self.read() {
+        let (new, Prepared { access, certificate, .. }, tls_files) = match self.read() {
             Ok(read) => read,
             Err(faults) => {
                 for fault in &faults.0 {
@@ -71,14 +106,9 @@ impl Reload {
             let (users, roles) = (users.len(), roles.len());
             tracing::info!(users, roles, changed, closed, "configuration: users and roles");
         }
-        let has_certificate = certificate.is_some();
-        let is_required = self.in_force.settings.native_tls_required;
-        let mut doors = assembly.doors();
-        match doors.try_for_each(|door| door.set_tls(certificate.clone(), is_required)) {
-            Ok(()) if has_certificate => tracing::info!("configuration: read the certificate"),
-            Ok(()) => {}
-            // Reading made sure of a certificate where TLS is required.
-            Err(error) => tracing::error!(%error, "configuration: TLS was not changed"),
+        self.tls_files = tls_files;
+        if self.set_tls(assembly, certificate.as_ref()) && certificate.is_some() {
+            tracing::info!("configuration: read the certificate");
         }
         assembly.broker().set_limits(self.in_force.settings.limits());
         assembly.broker().set_live_wait(self.in_force.settings.limits_live_wait);

@@ -8,10 +8,11 @@ use clap::{Args, Subcommand};
 use courant::AccessOptions;
 use serde_json::json;
 
-use crate::cli::folder_report::{plural, print, size};
+use crate::cli::cmd::import::import_mosquitto;
+use crate::cli::folder_report::{plural, print, size, warn};
 use crate::cli::table::{Align, Table};
 use crate::config::{self, Change, Config, Environment, Flags, OPTIONS, Sources};
-use crate::import::{http_brokers, mosquitto, polestar};
+use crate::import::{http_brokers, polestar};
 
 const HELP: &str = "\
 docs/reference/config.md describes the options and the format of a file.
@@ -91,6 +92,9 @@ impl Configuration {
                 let sources = Sources { flags: Flags::of_file(check.file), environment };
                 let config = sources.load().context(wrong)?;
                 config.prepare().and_then(|_| config.check_resources()).context(wrong)?;
+                if config.is_file_blank {
+                    warn("the file is empty, so it sets no options and defines no users");
+                }
                 print(&said)
             }
             Command::Import(import) => {
@@ -99,7 +103,7 @@ impl Configuration {
                     Import::BlockQueue(Check { file }) => {
                         (file.clone(), http_brokers::import_blockqueue(&file))
                     }
-                    Import::Mosquitto(Check { file }) => (file.clone(), mosquitto::import(&file)),
+                    Import::Mosquitto(Check { file }) => return import_mosquitto(&file),
                     Import::PubSub(Check { file }) => {
                         (file.clone(), http_brokers::import_pub_sub(&file))
                     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use courant_wire::text::{DestinationKind, Line};
+use courant_wire::text::{DestinationKind, HeaderForm, Line};
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
@@ -270,6 +270,16 @@ fn row(item: &Item) -> [String; 6] {
     [id, said("cause"), said("attempts"), time, said("error"), line.collect()]
 }
 
+/// Returns the label and the value of a message's field. A header is labeled with its name.
+fn field_row(key: &str, value: &str) -> [String; 2] {
+    let is_header = HeaderForm::ALL.iter().any(|form| form.key() == key);
+    match value.split_once('=').filter(|_| is_header) {
+        Some((name @ "dead-letter-time", ms)) => [format!("header {name}"), shown("since", ms)],
+        Some((name, value)) => [format!("header {name}"), value.to_owned()],
+        None => [key.to_owned(), shown(key, value)],
+    }
+}
+
 impl Show {
     async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant dlq").await?;
@@ -282,7 +292,7 @@ impl Show {
                 return print(&format!("{}\n", item.json()));
             }
             let mut text = String::new();
-            let rows = item.iter().map(|(key, value)| [key.to_owned(), shown(key, value)]);
+            let rows = item.iter().map(|(key, value)| field_row(key, value));
             Table::plain(&[Align::Left; 2]).write(&mut text, &rows.collect::<Vec<_>>());
             return print(&text);
         }

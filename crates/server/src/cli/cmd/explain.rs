@@ -9,7 +9,7 @@ use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::cli::session::Session;
-use crate::cli::table::one_line;
+use crate::visible::{one_line, percent_encoded};
 
 const HELP: &str = "\
 Of a queue it says what its messages, consumers and publishers wait for; with a
@@ -69,7 +69,7 @@ impl Explain {
                 text.push_str(&one_line(item.get("sentence").unwrap_or_default()));
                 if let Some(command) = item.get("command") {
                     text.push_str("\n    ");
-                    text.push_str(&one_line(command));
+                    text.push_str(&percent_encoded(command));
                 }
             }
             text.push('\n');

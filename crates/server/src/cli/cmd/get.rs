@@ -14,6 +14,7 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::unless_left;
 use crate::cli::form::Form;
 use crate::cli::session::Session;
+use crate::shell;
 
 /// Messages that are taken at a time: all of them are in memory at once.
 const BATCH: u16 = 16;
@@ -78,8 +79,9 @@ impl Get {
                     let Destination { name, .. } = &self.queue;
                     bail!(
                         "refused: 402 nothing-waiting: queue {name} has no message ready; to wait \
-                         for one: courant sub {} -n 1",
-                        self.queue
+                         for one: courant sub {} -n 1{}",
+                        shell::word(&self.queue),
+                        session.flags
                     );
                 }
                 break;

@@ -1,4 +1,4 @@
-//! `courant health`: asks the broker of this machine how it is, where there is no `curl`.
+//! `courant health`: checks a broker on hosts that have no `curl`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -6,26 +6,37 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
+use clap::parser::ValueSource;
+use courant_wire::text::Line;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::cli::endpoint::{AddressGiven, Endpoint};
 use crate::cli::folder_report::print;
-use crate::config::Sources;
+use crate::cli::refused::Refused;
+use crate::cli::session::{Session, with_port};
+use crate::config::{Address, Config, Origin, Sources};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
+/// The numbers of the errors about logins and permissions.
+const ACCESS_ERRORS: std::ops::Range<u16> = 300..400;
 
 const HELP: &str = "\
-It finds the HTTP door in the configuration and the environment, as the broker
-does, and asks /readyz. It needs no login.
+By default, this command finds the HTTP listener of the local broker in the
+configuration and the environment, and requests /readyz. That needs no login.
+
+If --addr or COURANT_ADDR names another broker, the command checks that broker
+over the native protocol. It then needs a login, except with --live. --config
+takes precedence over COURANT_ADDR.
 
 Exit codes:
   0  the broker takes messages
   1  it does not, or does not answer; the reason is on stderr
   2  wrong usage";
 
-/// Ask whether the broker of this machine is well
+/// Check whether a broker is healthy
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Health {
@@ -36,6 +47,12 @@ pub(crate) struct Health {
     /// Ask /livez: only a broker that needs a restart fails, not one that is full
     #[arg(long)]
     live: bool,
+
+    #[command(flatten)]
+    address_given: AddressGiven,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
 }
 
 #[derive(Deserialize)]
@@ -44,26 +61,77 @@ struct Answer {
 }
 
 impl Health {
-    /// Fails with what is wrong.
+    /// Prints `ok`, or fails with the broker's problems.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let config = Sources::of_file(self.config).load().context("invalid configuration")?;
-        let door =
-            config.settings.http_address.context("the HTTP door is off: see http.address")?;
-        let mut address = door.first;
+        let sources = Sources::of_file(self.config.clone());
+        let is_addressed = match self.address_given.0 {
+            Some(ValueSource::CommandLine) => true,
+            Some(_) if self.config.is_none() => {
+                !sources.load().is_ok_and(|config| self.is_address_of(&config))
+            }
+            _ => false,
+        };
+        let problems = if is_addressed {
+            self.check_native().await?
+        } else {
+            self.check_http(&sources).await?
+        };
+        if !problems.is_empty() {
+            bail!("{}", problems.join("; "));
+        }
+        print("ok\n")
+    }
+
+    /// Returns true if `COURANT_ADDR` is the configured broker, which can be checked without a
+    /// login. For a local address, an explicit `COURANT_HTTP_ADDRESS` also identifies the broker.
+    fn is_address_of(&self, config: &Config) -> bool {
+        let Some(address) = Address::resolve(&with_port(&self.endpoint.addr)) else { return false };
+        let native = &config.settings.native_address;
+        let is_same = |address: SocketAddr, own: SocketAddr| {
+            let is_covered = own.ip().is_unspecified() && address.ip().is_loopback();
+            address == own || is_covered && address.port() == own.port()
+        };
+        let is_http_explicit = matches!(config.origin("http.address"), Origin::Variable(_));
+        address.all().any(|address| native.all().any(|own| is_same(address, own)))
+            || is_http_explicit && address.first.ip().is_loopback()
+    }
+
+    async fn check_http(&self, sources: &Sources) -> anyhow::Result<Vec<String>> {
+        let config = sources.load().context("invalid configuration")?;
+        let listener = config.settings.http_address;
+        let mut address = listener.context("the HTTP door is off: see http.address")?.first;
         match address.ip() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
             _ => {}
         }
         let path = if self.live { "/livez" } else { "/readyz" };
-        let answer = tokio::time::timeout(ANSWER_WITHIN, ask(address, path)).await;
-        let answer = answer.unwrap_or_else(|_| Err(anyhow!("no answer within {ANSWER_WITHIN:?}")));
-        let Answer { problems } = answer.with_context(|| format!("cannot ask {address}"))?;
-        if !problems.is_empty() {
-            bail!("{}", problems.join("; "));
-        }
-        print("ok\n")
+        let answer = in_time(ask(address, path)).await;
+        Ok(answer.with_context(|| format!("cannot ask {address}"))?.problems)
     }
+
+    async fn check_native(&self) -> anyhow::Result<Vec<String>> {
+        let problems = in_time(async {
+            let session = Session::open(&self.endpoint, "courant health").await?;
+            let overview = session.ask(|out| Line::new(out, b"LIST overview").end()).await?;
+            let problems = overview.items.iter().filter_map(|item| item.get("problem"));
+            Ok(problems.map(str::to_owned).collect())
+        });
+        let is_denied = |error: &anyhow::Error| {
+            error.downcast_ref::<Refused>().is_some_and(|it| ACCESS_ERRORS.contains(&it.number()))
+        };
+        match problems.await {
+            // A broker that needs a restart exits, so one that responds is alive.
+            Ok(_) if self.live => Ok(Vec::new()),
+            Err(error) if self.live && is_denied(&error) => Ok(Vec::new()),
+            problems => problems.context("the health check failed"),
+        }
+    }
+}
+
+async fn in_time<T>(request: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let response = tokio::time::timeout(ANSWER_WITHIN, request).await;
+    response.unwrap_or_else(|_| Err(anyhow!("no answer within {ANSWER_WITHIN:?}")))
 }
 
 /// In HTTP/1.0, whose answer ends with the connection.

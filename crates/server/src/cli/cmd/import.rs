@@ -1,22 +1,23 @@
 //! `courant import`: what another broker has, made here.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::print;
+use crate::cli::folder_report::{plural, print, warn};
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::encoding;
-use crate::import::rabbitmq::users;
-
+use crate::import::mosquitto;
 use crate::import::rabbitmq::definitions::Definitions;
 use crate::import::rabbitmq::plan::Plan;
+use crate::import::rabbitmq::users;
+use crate::visible::one_line;
 
 const HELP: &str = "\
 On RabbitMQ, 'rabbitmqctl export_definitions FILE' writes the file; its management page
@@ -67,11 +68,11 @@ struct Rabbitmq {
     /// The file, as `RabbitMQ` exported it
     file: PathBuf,
 
-    /// Write users and what they may do there, as a part of the configuration
+    /// Write the users, roles and limits to this new configuration file
     #[arg(long, value_name = "FILE")]
     users: Option<PathBuf>,
 
-    /// Only say what would be done
+    /// Only report what would be imported, with the policies of each queue
     #[arg(long)]
     dry_run: bool,
 
@@ -88,12 +89,18 @@ impl Import {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.from {
             From::Rabbitmq(import) => import.run().await,
-            From::Mosquitto(Mosquitto { file }) => {
-                let text = crate::import::mosquitto::import(&file);
-                print(&text.with_context(|| format!("cannot import {}", file.display()))?)
-            }
+            From::Mosquitto(Mosquitto { file }) => import_mosquitto(&file),
         }
     }
+}
+
+/// Prints the converted configuration. Warnings also go to stderr, because stdout is usually
+/// redirected to a file.
+pub(super) fn import_mosquitto(file: &Path) -> anyhow::Result<()> {
+    let imported = mosquitto::import(file);
+    let imported = imported.with_context(|| format!("cannot import {}", file.display()))?;
+    imported.warnings.iter().for_each(|warning| warn(warning));
+    print(&imported.text)
 }
 
 impl Rabbitmq {
@@ -108,10 +115,12 @@ impl Rabbitmq {
                 write_new(file, &configuration)?;
             }
         } else if !definitions.users.is_empty() {
-            let count = definitions.users.len();
-            plan.left_out.push(format!("{count} users: --users FILE writes them as configuration"));
+            let users = plural(definitions.users.len() as u64, "user", "users");
+            plan.left_out.push(format!("{users}: --users FILE writes them as configuration"));
         }
-        if !self.dry_run {
+        if self.dry_run {
+            plan.policies.append(&mut plan.without_policy);
+        } else {
             self.carry_out(&mut plan).await?;
         }
         self.report(&plan)?;
@@ -130,10 +139,11 @@ impl Rabbitmq {
         }
         let bytes = std::fs::read(&self.file).with_context(|| format!("cannot read {file}"))?;
         let text = encoding::text(&bytes).with_context(|| format!("cannot read {file}"))?;
-        let definitions: Definitions = serde_json::from_str(text).with_context(|| {
-            format!(
-                "{file} is no definitions.json of RabbitMQ: export it with 'rabbitmqctl \
-                 export_definitions FILE'"
+        let definitions: Definitions = serde_json::from_str(text).map_err(|error| {
+            let error = encoding::with_hint(&error.to_string(), text);
+            anyhow!(
+                "cannot read the definitions in {file}: {error}\n\
+                 to export them from RabbitMQ: rabbitmqctl export_definitions FILE"
             )
         })?;
         if definitions.is_empty() {
@@ -157,11 +167,8 @@ impl Rabbitmq {
             {
                 open
             } else {
-                let namespace = step.namespace.clone();
-                Session::open_with(&self.endpoint, "courant import", |options| {
-                    options.once().namespace(&namespace)
-                })
-                .await?
+                let endpoint = self.endpoint.in_namespace(&step.namespace);
+                Session::open(&endpoint, "courant import").await?
             };
             let asked = open.ask(|out| out.extend_from_slice(&step.line)).await;
             session = Some((step.namespace.clone(), open));
@@ -192,7 +199,10 @@ impl Rabbitmq {
             return print(&format!("{}\n", serde_json::Value::Object(object)));
         }
         let verb = if self.dry_run { "would import" } else { "imported" };
-        let counts: Vec<_> = counts.iter().map(|(what, count)| format!("{count} {what}")).collect();
+        let counts: Vec<_> = counts
+            .iter()
+            .map(|(what, count)| plural(*count as u64, what.trim_end_matches('s'), what))
+            .collect();
         let mut text = format!("{verb} {}\n", counts.join(", "));
         let sections = [
             ("policies", &plan.policies),
@@ -204,7 +214,7 @@ impl Rabbitmq {
                 text.push_str(title);
                 text.push_str(":\n");
                 for line in lines {
-                    let _ = writeln!(text, "  {}", line.replace(char::is_control, " "));
+                    let _ = writeln!(text, "  {}", one_line(line));
                 }
             }
         }
@@ -213,7 +223,7 @@ impl Rabbitmq {
 }
 
 /// Writes a file that only its owner can read, and that was not there.
-fn write_new(file: &std::path::Path, text: &str) -> anyhow::Result<()> {
+fn write_new(file: &Path, text: &str) -> anyhow::Result<()> {
     use std::io::Write as _;
     use std::os::unix::fs::OpenOptionsExt;
     let mut options = std::fs::OpenOptions::new();

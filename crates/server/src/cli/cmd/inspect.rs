@@ -13,6 +13,7 @@ use crate::cli::cmd::check;
 use crate::cli::folder_report::{self, id, size};
 use crate::cli::item;
 use crate::cli::table::{Align, Table};
+use crate::visible::one_line;
 
 const HELP: &str = "\
 The broker must be stopped; nothing is changed. To find all damage, use courant
@@ -60,7 +61,7 @@ impl Inspect {
         let mut outcome = Ok(());
         inspection.records(&mut |record| {
             let line = if self.json { folder_report::record_json(&record) } else { line(&record) };
-            outcome = writeln!(out, "{line}");
+            outcome = writeln!(out, "{}", one_line(&line));
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         folder_report::unless_left(outcome.and_then(|()| out.flush()))

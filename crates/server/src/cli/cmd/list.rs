@@ -13,6 +13,7 @@ use crate::cli::folder_report::print;
 use crate::cli::item::{Item, align, shown};
 use crate::cli::session::{Answer, Session};
 use crate::cli::table::{self, Align, Table, terminal_width};
+use crate::shell;
 
 /// The most that the broker gives at a time.
 const PAGE: u64 = 1000;
@@ -136,8 +137,9 @@ impl List {
         }
         let left_out = columns.as_ref().and_then(Columns::left_out);
         if let Some(left_out) = left_out {
-            let of = self.of.as_ref().map(|of| format!(" {of}")).unwrap_or_default();
-            let command = format!("courant ls {}{of}", self.what.name());
+            let of = self.of.as_ref().map(|of| format!(" {}", shell::word(of))).unwrap_or_default();
+            let slow = if self.slow { " --slow" } else { "" };
+            let command = format!("courant ls {}{of}{slow}{}", self.what.name(), session.flags);
             print(&format!("no room for {left_out}; to see everything: {command} | less -S\n"))?;
         }
         if columns.is_none() && !self.json {

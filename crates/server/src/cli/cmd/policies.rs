@@ -8,7 +8,8 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_pars
 use courant::{POLICIES, Policy, PolicyForm, PolicyValue};
 use courant_wire::text::Line;
 
-use crate::quantity::{parse_bytes, parse_ms, time_text};
+use crate::cli::cmd::set::quantity_of;
+use crate::quantity::time_text;
 
 /// Stands for `durable:no`: durable is the usual.
 const TRANSIENT: &str = "transient";
@@ -42,11 +43,12 @@ fn flag(policy: &'static Policy) -> Arg {
     };
     let arg = Arg::new(policy.name).long(policy.name.replace('_', "-")).help(help);
     let (min, max) = policy.range;
+    let quantity = move |typed: &str| quantity_of(policy, typed);
     match policy.form {
         PolicyForm::YesNo => arg.action(ArgAction::SetTrue),
         PolicyForm::Count => arg.value_name("N").value_parser(value_parser!(u64).range(min..=max)),
-        PolicyForm::Bytes => arg.value_name("SIZE").value_parser(parse_bytes),
-        PolicyForm::Milliseconds => arg.value_name("TIME").value_parser(parse_ms),
+        PolicyForm::Bytes => arg.value_name("SIZE").value_parser(quantity),
+        PolicyForm::Milliseconds => arg.value_name("TIME").value_parser(quantity),
         PolicyForm::Text => arg.value_name("TEXT"),
         PolicyForm::Word(words) => {
             let words = words.iter().map(|(word, about)| PossibleValue::new(*word).help(*about));

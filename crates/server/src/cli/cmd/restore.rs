@@ -13,6 +13,7 @@ use crate::cli::cmd::check;
 use crate::cli::folder_report::{plural, print};
 use crate::cli::moment::{moment_text, parse_past};
 use crate::cli::progress::Progress;
+use crate::shell;
 
 const HELP: &str = "\
 The folder must be new or empty. Everything in it is verified before this says
@@ -58,7 +59,7 @@ impl Restore {
             print(&self.said(&report, &restored))?;
         }
         if !report.is_whole() {
-            let data = self.data.display();
+            let data = shell::path(&self.data);
             bail!("the backup is damaged; `courant check {data}` says what can be saved of it");
         }
         Ok(())
@@ -106,15 +107,15 @@ impl Restore {
         }
         let queues = plural(report.queues.len() as u64, "queue", "queues");
         let messages = plural(ready, "message", "messages");
-        let data = self.data.display();
+        let (data, argument) = (self.data.display(), shell::path(&self.data));
         let with = match config {
             Some(config) => format!(
                 "its configuration is {}; look at it, then start the broker:\n    \
-                 courant serve --config {} --data {data}\n",
+                 courant serve --config {} --data {argument}\n",
                 config.display(),
-                config.display()
+                shell::path(config)
             ),
-            None => format!("start the broker:\n    courant serve --data {data}\n"),
+            None => format!("start the broker:\n    courant serve --data {argument}\n"),
         };
         format!("restored the backup of {created} into {data}: {queues}, {messages}\n{with}")
     }

@@ -7,12 +7,16 @@ use crate::cli::cmd::move_messages::parse_id;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::warn;
 use crate::cli::moment::{moment_text, parse_past};
-use crate::cli::session::Session;
+use crate::cli::session::{Answer, Session};
 
 const HELP: &str = "\
 A queue keeps acknowledged messages for as long as its policy retain says, and as many
 bytes of them as retain-bytes says; without either it keeps none.
+
+Replayed messages are subject to the queue's message-ttl, and to its limits if overflow is
+drop-oldest. The command prints a warning before it acts on such a queue.
 
 Examples:
   courant set queue:orders retain=7d
@@ -114,7 +118,9 @@ impl Of {
         Start { since_ms, message }: Start<'_>,
     ) -> anyhow::Result<String> {
         let client_id = format!("courant {}", verb.to_lowercase());
-        let answer = Session::once(endpoint, &client_id, |out| {
+        let session = Session::open(endpoint, &client_id).await?;
+        self.warn_of_losses(&session).await;
+        let answer = session.ask(|out| {
             let (kind, name) = (self.of.kind, self.of.name.as_bytes());
             let mut line = Line::new(out, verb.as_bytes()).destination(kind, name);
             if let Some(new) = new {
@@ -127,7 +133,36 @@ impl Of {
             line = message.into_iter().fold(line, |line, id| line.token("msg_id", id.as_bytes()));
             line.end();
         });
-        Ok(answer.await?.get("messages").unwrap_or("0").to_owned())
+        Ok(answer.await?.item.get("messages").unwrap_or("0").to_owned())
+    }
+
+    /// Warns if the queue's settings can discard replayed messages. A fork has the same settings.
+    async fn warn_of_losses(&self, session: &Session) {
+        let queue = match &self.subscriber {
+            Some(subscriber) => format!("{}/{subscriber}", self.of.name),
+            None => self.of.name.clone(),
+        };
+        let stats = session.ask(|out| {
+            Line::new(out, b"STATS").destination(DestinationKind::Queue, queue.as_bytes()).end();
+        });
+        // Replaying does not need the inspect permission, and reports other errors itself.
+        let Ok(Answer { item, .. }) = stats.await else { return };
+        if let Some(ttl) = item.shown("message_ttl") {
+            warn(&format!(
+                "queue {queue} has a message_ttl of {ttl}. Replayed messages that are older than \
+                 that expire immediately"
+            ));
+        }
+        let limits = ["max_length", "max_bytes"].into_iter();
+        let limits: Vec<_> =
+            limits.filter_map(|key| Some(format!("{key} {}", item.shown(key)?))).collect();
+        if item.get("overflow") == Some("drop-oldest") && !limits.is_empty() {
+            warn(&format!(
+                "queue {queue} has {} with overflow drop-oldest. If the queue fills up, replayed \
+                 messages are dropped first",
+                limits.join(" and ")
+            ));
+        }
     }
 
     fn name(&self) -> String {

@@ -13,6 +13,7 @@ use clap::Args;
 use courant::{Broker, Opened};
 use sd_notify::NotifyState;
 use tokio::io::AsyncWriteExt;
+use tokio::time::MissedTickBehavior;
 
 use crate::config::{Environment, Flags, Sources};
 use crate::serve::assemble::{Addresses, Assembly};
@@ -20,6 +21,8 @@ use crate::serve::descriptors;
 use crate::serve::log::Log;
 use crate::serve::reload::Reload;
 use crate::serve::signals::{Hangups, Signals};
+use crate::serve::tls_files::{self, TlsFiles};
+use crate::shell;
 
 const HELP: &str = "\
 A flag overrides the environment, which overrides the file (docs/reference/config.md).
@@ -52,6 +55,7 @@ impl Serve {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let sources = Sources { flags: self.flags, environment: Environment::read() };
         let config = sources.load().context("invalid configuration")?;
+        let tls_files = TlsFiles::read(&config.settings);
         let prepared = config.prepare().context("invalid configuration")?;
         let mut settings = config.settings.clone();
         let no_color = sources.environment.get("NO_COLOR").map(OsString::as_os_str);
@@ -69,7 +73,9 @@ impl Serve {
         report(&settings.data, assembly.broker().opened());
         // Without systemd nobody listens.
         let _ = sd_notify::notify(&[NotifyState::Ready]);
-        let mut reload = Reload::new(sources, config, log);
+        let mut reload = Reload::new(sources, config, log, tls_files);
+        let mut tls_checks = tokio::time::interval(tls_files::CHECK_EVERY);
+        tls_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut announced = pin!(announce(assembly.addresses()));
         let mut owner = pin!(owner_gone(self.until_stdin_ends));
         let is_failed = loop {
@@ -79,6 +85,7 @@ impl Serve {
                 () = assembly.broker().failed() => break true,
                 () = &mut announced => {}
                 () = hangups.wait() => reload.run(&assembly),
+                _ = tls_checks.tick() => reload.check_tls_files(&assembly),
             }
         };
         tracing::info!("closing");
@@ -154,7 +161,7 @@ fn announcement(Addresses { native, amqp, mqtt, http }: Addresses) -> String {
     let option = if address == crate::cli::endpoint::ADDRESS_DEFAULT {
         String::new()
     } else {
-        format!(" --addr {address}")
+        format!(" --addr {}", shell::word(&address))
     };
     let http = http.map(|http| format!("http door ready on {http}: see http://{http}/docs\n"));
     let http = http.unwrap_or_default();
@@ -175,7 +182,7 @@ mod tests {
         for (native, typed) in [
             ("127.0.0.1:7530", "--declare\n"),
             ("127.0.0.1:4000", "--declare --addr 127.0.0.1:4000\n"),
-            ("[::1]:7530", "--declare --addr [::1]:7530\n"),
+            ("[::1]:7530", "--declare --addr '[::1]:7530'\n"),
         ] {
             let native_address = native.parse().unwrap();
             let (amqp, mqtt, http) = (None, None, None);

@@ -8,7 +8,7 @@ use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::session::Session;
-use crate::quantity::{parse_bytes, parse_ms};
+use crate::quantity::{bytes, parse_bytes, parse_ms, time};
 
 /// Stands for the usual value.
 const USUAL: &str = "default";
@@ -69,11 +69,19 @@ fn parse_change(typed: &str) -> Result<Change, String> {
 /// The value of a policy as the broker reads it, from how people write it.
 pub(crate) fn value_of(policy: &Policy, typed: &str) -> Result<String, String> {
     Ok(match policy.form {
-        PolicyForm::Milliseconds => parse_ms(typed)?.to_string(),
-        PolicyForm::Bytes => parse_bytes(typed)?.to_string(),
+        PolicyForm::Milliseconds | PolicyForm::Bytes => quantity_of(policy, typed)?.to_string(),
         PolicyForm::Text => typed.to_owned(),
         _ => typed.to_lowercase(),
     })
+}
+
+/// Parses the duration or size of a queue setting. Zero needs no unit if the setting allows it.
+pub(super) fn quantity_of(policy: &Policy, typed: &str) -> Result<u64, String> {
+    let (is_zero, parsed) = match policy.form {
+        PolicyForm::Bytes => (bytes(typed) == Some(0), parse_bytes(typed)),
+        _ => (typed.trim() == "0" || time(typed).is_some_and(|it| it.is_zero()), parse_ms(typed)),
+    };
+    if is_zero && policy.range.0 == 0 { Ok(0) } else { parsed }
 }
 
 /// Stop the deliveries of a queue, or let them go on

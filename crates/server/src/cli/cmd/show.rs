@@ -14,6 +14,7 @@ use crate::cli::folder_report::print;
 use crate::cli::item::{self, Item, shown};
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table, terminal_width};
+use crate::shell;
 
 /// Bindings, or subscriptions, that are shown; `courant ls` has all of them.
 const SHOWN_MAX: usize = 1000;
@@ -65,8 +66,8 @@ impl Show {
         }
         let mut text = String::new();
         if shown.tables(&mut text, terminal_width()) {
-            let _ =
-                writeln!(text, "\nto see everything: courant show {} | less -S", self.destination);
+            let (name, flags) = (shell::word(&self.destination), &session.flags);
+            let _ = writeln!(text, "\nto see everything: courant show {name}{flags} | less -S");
         }
         print(&text)
     }

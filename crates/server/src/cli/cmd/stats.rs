@@ -13,11 +13,12 @@ use serde_json::Value;
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::{print, size};
+use crate::cli::folder_report::{print, print_verbatim, size};
 use crate::cli::item::{self, Item, align};
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table};
 use crate::clock;
+use crate::quantity::parse_seconds;
 use crate::serve::signals::Signals;
 
 const SECONDS_MAX: u64 = 3600;
@@ -43,7 +44,7 @@ Examples:
 pub(crate) struct Stats {
     /// Print them again every SECONDS [default: 2]
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
+    #[arg(value_parser = |typed: &str| parse_seconds(typed, SECONDS_MAX))]
     watch: Option<u64>,
 
     /// Print the counters as a line of JSON
@@ -64,7 +65,11 @@ impl Stats {
             let counters = session.ask(|out| Line::new(out, b"STATS").end()).await?.item;
             let mut text = self.page(before.as_ref(), &counters);
             if !self.json {
-                slow_clients(&slow_sessions(&session).await?, &mut text);
+                slow_clients(&slow_sessions(&session).await?, &session.flags, &mut text);
+            }
+            if before.is_some() && !self.json {
+                // On a terminal, each page replaces the previous one.
+                print_verbatim(if io::stdout().is_terminal() { "\x1b[H\x1b[J" } else { "\n" })?;
             }
             print(&text)?;
             let Some(seconds) = self.watch else {
@@ -79,18 +84,13 @@ impl Stats {
         }
     }
 
-    /// One printing; on a screen it takes the place of the one before.
+    /// Formats the counters, with their increase since `before`.
     fn page(&self, before: Option<&Item>, counters: &Item) -> String {
         if self.json {
             return json(counters);
         }
-        let between = match before {
-            Some(_) if io::stdout().is_terminal() => "\x1b[H\x1b[J",
-            Some(_) => "\n",
-            None => "",
-        };
         let before = before.map(|before| (before, self.watch.unwrap_or(1)));
-        format!("{between}{}", table(counters, before))
+        table(counters, before)
     }
 }
 
@@ -104,7 +104,7 @@ async fn slow_sessions(session: &Session) -> anyhow::Result<Vec<Item>> {
 }
 
 /// Appends those for which most was dropped, then those for which most is held.
-fn slow_clients(sessions: &[Item], text: &mut String) {
+fn slow_clients(sessions: &[Item], flags: &str, text: &mut String) {
     let number = |item: &Item, key| item.get(key).and_then(|value| value.parse::<u64>().ok());
     let mut worst: Vec<&Item> = sessions.iter().collect();
     worst.sort_by_key(|item| Reverse((number(item, "dropped"), number(item, "held_bytes"))));
@@ -118,7 +118,7 @@ fn slow_clients(sessions: &[Item], text: &mut String) {
     Table::new(columns.map(|key| (key, align(key)))).write(text, &rows);
     if sessions.len() > rows.len() {
         let more = sessions.len() - rows.len();
-        let _ = writeln!(text, "and {more} more: see courant ls sessions --slow");
+        let _ = writeln!(text, "and {more} more: see courant ls sessions --slow{flags}");
     }
 }
 
@@ -225,9 +225,9 @@ mod tests {
             item(&line)
         };
         let mut text = String::new();
-        slow_clients(&[], &mut text);
+        slow_clients(&[], "", &mut text);
         assert_eq!(text, "");
-        slow_clients(&[slow(7), slow(8)], &mut text);
+        slow_clients(&[slow(7), slow(8)], "", &mut text);
         assert_eq!(
             text,
             "\nslow clients\n\
@@ -236,7 +236,7 @@ mod tests {
              7.0      c7                             7     1.0 KiB\n"
         );
         text.clear();
-        slow_clients(&(0..12).map(slow).collect::<Vec<_>>(), &mut text);
+        slow_clients(&(0..12).map(slow).collect::<Vec<_>>(), "", &mut text);
         assert!(text.contains("c11 ") && !text.contains("c1 "), "{text}");
         assert!(text.ends_with("and 2 more: see courant ls sessions --slow\n"), "{text}");
     }

@@ -1,341 +1,169 @@
-//! Mosquitto's files as a file of ours: `mosquitto.conf` with what it includes, its passwords and
-//! its access lists (`mosquitto/people.rs`). `mosquitto/options.rs` has what it knows.
+//! Converts `mosquitto.conf`, with its included, password and ACL files, to a configuration.
 //!
-//! Nothing is dropped without a word: what has no counterpart here is named at the end, with the
-//! line and the reason. No credential is, but for the hashes of passwords, which go on.
+//! `source.rs` parses the options, `listener.rs` selects the listeners to import, and `people.rs`
+//! converts users and ACLs. If a restriction cannot be converted, the import grants less and adds
+//! a warning. Other unsupported options are listed in comments. The only credentials in the
+//! output are password hashes.
 
+mod listener;
 mod options;
 mod people;
+mod source;
 
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use crate::config::fault::nearest;
+use self::listener::{Listener, Selection};
+use self::people::People;
+use self::source::{Rule, Source};
 use crate::config::{Fault, file};
-use crate::import::mosquitto::options::{BRIDGE, BRIDGES, LEFT, PLUGIN, TAKEN};
-use crate::import::mosquitto::people::People;
-use crate::import::polestar::{ImportError, quoted, shown};
+use crate::import::output::{comments, literal};
+use crate::import::polestar::ImportError;
+use crate::visible::one_line;
 
-/// Files that include others, inside each other.
-const DEPTH_MAX: usize = 10;
-/// Connections that a door may have.
-const CONNECTIONS_MAX: u64 = 1_000_000;
-
-/// The file at `path`, as the text of a file in TOML.
-pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
-    let folder = path.parent().unwrap_or(Path::new("")).to_owned();
-    let mut import = Import { folder, ..Import::default() };
-    import.listeners.push(Listener::default());
-    import.read(path, 0)?;
-    if !import.is_known {
-        let reason = "it has no option of Mosquitto".to_owned();
-        return Err(Fault::Syntax { path: path.to_owned(), reason }.into());
-    }
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    Ok(import.finish(&shown(&name)))
+/// The result of an import.
+#[derive(Debug)]
+pub(crate) struct Imported {
+    /// The configuration in TOML.
+    pub(crate) text: String,
+    /// The differences that affect who can connect, or what clients may do.
+    pub(crate) warnings: Vec<String>,
 }
 
-/// Where Mosquitto listens. The first one is what stands before all others.
-#[derive(Default)]
-struct Listener {
-    /// What it is called at the end.
-    place: String,
-    host: Option<String>,
-    port: Option<u16>,
-    is_websocket: bool,
-    certificate: Option<String>,
-    key: Option<String>,
-    authorities: Option<String>,
-    needs_certificate: bool,
-    /// Whether the certificate of a client says who it is.
-    is_identity: bool,
+/// The differences from the original configuration.
+#[derive(Debug, Default)]
+struct Report {
+    warnings: Vec<String>,
+    ignored: Vec<String>,
 }
 
-impl Listener {
-    fn has_tls(&self) -> bool {
-        self.certificate.is_some() && self.key.is_some()
+impl Report {
+    fn warn(&mut self, place: &str, consequence: &str) {
+        self.warnings.push(format!("{place}: {consequence}"));
     }
 
-    fn address(&self) -> String {
-        let host = self.host.as_deref().unwrap_or("0.0.0.0");
-        let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-        format!("{host}:{}", self.port.unwrap_or(1883))
-    }
-
-    fn is_local(&self) -> bool {
-        let host = self.host.as_deref().unwrap_or_default();
-        host == "localhost" || host == "::1" || host.starts_with("127.")
+    fn ignore(&mut self, place: &str, reason: &str) {
+        self.ignored.push(format!("{place}: {reason}"));
     }
 }
 
-#[derive(Default)]
-struct Import {
-    folder: PathBuf,
-    /// Whether some option was one of Mosquitto's.
-    is_known: bool,
-    listeners: Vec<Listener>,
-    people: People,
-    connections_max: u64,
-    is_anonymous: bool,
-    /// What was not taken, and why.
-    left: String,
+/// Converts the configuration at `path`.
+pub(crate) fn import(path: &Path) -> Result<Imported, ImportError> {
+    let mut report = Report::default();
+    let source = Source::read(path, &mut report)?;
+    let selection = Selection::new(&source.listeners, &mut report);
+    let main = selection.main().unwrap_or(&source.global);
+    let people = people(&source, main, &selection, &mut report)?;
+
+    let name = one_line(&path.file_name().unwrap_or_default().to_string_lossy());
+    let mut text = format!("# Made from {name} by `courant config import mosquitto`.\n");
+    let limits = [main.connections_max, source.connections_max];
+    let connections_max = limits.into_iter().flatten().min();
+    if main.has_tls() || connections_max.is_some() {
+        text.push_str("\n[native]\n# These options apply to all protocols.\n");
+        if let Some(max) = connections_max {
+            let _ = writeln!(text, "connections_max = {max}");
+        }
+        if main.has_tls() {
+            text.push_str("tls_required = true\n");
+        }
+    }
+    selection.write(people.has_users(), &mut text, &mut report);
+    write_tls(&source, main, &selection, &mut text, &mut report);
+    people.write(&mut text, &mut report);
+    text.push_str(&comments("Warnings", &report.warnings));
+    text.push_str(&comments("Not taken", &report.ignored));
+    Ok(Imported { text, warnings: report.warnings })
 }
 
-impl Import {
-    fn read(&mut self, path: &Path, depth: usize) -> Result<(), ImportError> {
-        for (place, line) in lines(path)? {
-            let (key, value) = line.split_once(char::is_whitespace).unwrap_or((&line, ""));
-            let (key, value) = (key.to_ascii_lowercase(), value.trim());
-            let place = format!("{place}: {key}");
-            if key != "include_dir" {
-                self.option((&key, value), &place)?;
-                continue;
+/// Reads the users and ACLs of the main listener. Those of other listeners are not merged in,
+/// because they would then apply on a port where they did not before.
+fn people(
+    source: &Source,
+    main: &Listener,
+    selection: &Selection<'_>,
+    report: &mut Report,
+) -> Result<People, Fault> {
+    let mut people = People::new(main.is_client_id_the_user);
+    let mut needs_login = main.needs_certificate || main.allows_anonymous == Some(false);
+    let acl_count = main.rules.iter().filter(|rule| matches!(rule, Rule::Acl(_))).count();
+    for rule in &main.rules {
+        // With only a password file, anonymous clients may do as much as any user.
+        needs_login |= main.allows_anonymous != Some(true) || !matches!(rule, Rule::Passwords(_));
+        match rule {
+            Rule::Passwords(path) => people.read_passwords(&source.find(path), report)?,
+            Rule::Acl(path) if acl_count == 1 => people.read_acl(&source.find(path), report)?,
+            Rule::Acl(path) => {
+                people.restrict();
+                report.warn(path, "several ACL files cannot be combined, so users have no roles");
             }
-            if depth == DEPTH_MAX {
-                self.leave(&place, value, "too many files include each other");
-                continue;
-            }
-            for file in included(&self.find(value))? {
-                self.read(&file, depth + 1)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// A file that Mosquitto was told of: where it says, or else beside its configuration, where
-    /// who copied that will have put it.
-    fn find(&self, named: &str) -> PathBuf {
-        let path = self.folder.join(named);
-        let beside = path.file_name().map(|name| self.folder.join(name));
-        beside.filter(|beside| !path.exists() && beside.exists()).unwrap_or(path)
-    }
-
-    fn leave(&mut self, place: &str, value: &str, reason: &str) {
-        let space = if value.is_empty() { "" } else { " " };
-        let _ = writeln!(self.left, "#   {}{space}{}: {reason}", shown(place), shown(value));
-    }
-
-    fn option(&mut self, (key, value): (&str, &str), place: &str) -> Result<(), ImportError> {
-        let is_on = ["true", "1", "yes"].iter().any(|word| value.eq_ignore_ascii_case(word));
-        if !TAKEN.contains(&key) {
-            self.unknown((key, value), place);
-            return Ok(());
-        }
-        self.is_known = true;
-        match key {
-            "acl_file" => self.people.read_acl(&self.find(value))?,
-            "password_file" => self.people.read_passwords(&self.find(value))?,
-            "allow_anonymous" => self.is_anonymous = is_on,
-            "max_connections" => match value.parse::<u64>() {
-                Ok(max @ 1..=CONNECTIONS_MAX) => {
-                    self.connections_max = self.connections_max.max(max);
-                }
-                _ => self.leave(place, value, "there is always a limit"),
-            },
-            "persistence" if !is_on => {
-                self.leave(
-                    place,
-                    value,
-                    "sessions that are kept, and what is retained, are on disk",
-                );
-            }
-            "per_listener_settings" if is_on => {
-                self.leave(place, value, "users and roles are the same everywhere");
-            }
-            "listener" => self.listener(value, place),
-            _ => self.of_listener((key, value, is_on), place),
-        }
-        Ok(())
-    }
-
-    fn listener(&mut self, value: &str, place: &str) {
-        let (port, host) = value.split_once(char::is_whitespace).unwrap_or((value, ""));
-        let (port, host) = (port.parse().ok(), host.trim());
-        if port.is_none_or(|port| port == 0) {
-            self.leave(place, value, "an address has a port: there are no sockets in folders");
-        }
-        let host = Some(host.to_owned()).filter(|host| !host.is_empty());
-        let port = port.filter(|port| *port > 0);
-        self.listeners.push(Listener {
-            place: place.to_owned(),
-            host,
-            port,
-            ..Listener::default()
-        });
-    }
-
-    /// An option of the last listener.
-    fn of_listener(&mut self, (key, value, is_on): (&str, &str, bool), place: &str) {
-        let first = key == "port" || key == "bind_address";
-        let Some(listener) =
-            (if first { self.listeners.first_mut() } else { self.listeners.last_mut() })
-        else {
-            return;
-        };
-        if listener.place.is_empty() {
-            place.clone_into(&mut listener.place);
-        }
-        let text = Some(value.to_owned());
-        match key {
-            "port" => listener.port = value.parse().ok(),
-            "bind_address" => {
-                listener.host = text;
-                listener.port = listener.port.or(Some(1883));
-            }
-            "certfile" => listener.certificate = text,
-            "keyfile" => listener.key = text,
-            "cafile" => listener.authorities = text,
-            "require_certificate" => listener.needs_certificate = is_on,
-            "use_identity_as_username" => listener.is_identity = is_on,
-            "protocol" if value.eq_ignore_ascii_case("websockets") => listener.is_websocket = true,
-            "protocol" if !value.eq_ignore_ascii_case("mqtt") => {
-                self.leave(place, value, "there are `mqtt` and `websockets`");
-            }
-            _ => {}
-        }
-    }
-
-    /// An option that is not taken.
-    fn unknown(&mut self, (key, value): (&str, &str), place: &str) {
-        let of_bridge = ["bridge_", "local_", "remote_", "notification"];
-        if let Some((_, reason)) = LEFT.iter().find(|(known, _)| *known == key) {
-            self.is_known = true;
-            self.leave(place, value, reason);
-        } else if BRIDGES.contains(&key) || of_bridge.iter().any(|begin| key.starts_with(begin)) {
-            // There may be a password in it.
-            self.is_known = true;
-            self.leave(place, "", BRIDGE);
-        } else if ["auth_opt_", "plugin_opt_"].iter().any(|begin| key.starts_with(begin)) {
-            self.is_known = true;
-            self.leave(place, "", PLUGIN);
-        } else {
-            let known = LEFT.iter().map(|(known, _)| *known).chain(TAKEN.iter().copied());
-            let meant = nearest(key, known).map(|meant| format!("; perhaps {meant} was meant"));
-            let reason = format!("no option of Mosquitto{}", meant.unwrap_or_default());
-            self.leave(place, "", &reason);
-        }
-    }
-
-    fn finish(mut self, name: &str) -> String {
-        if self.listeners.iter().any(|it| it.needs_certificate && it.is_identity) {
-            self.people.take_certified();
-            if !self.people.has_users() {
-                let reason = "name each common name as a user: see docs/guides/tls.md";
-                self.leave("use_identity_as_username", "true", reason);
-            }
-        }
-        let has_users = self.people.has_users();
-        match (has_users, self.is_anonymous) {
-            (true, true) => self.leave("allow_anonymous", "true", "with users, everybody logs in"),
-            (false, false) => {
-                let reason = "without users, everybody on this machine is let in";
-                self.leave("allow_anonymous", "false", reason);
-            }
-            _ => {}
-        }
-        let mut listeners = std::mem::take(&mut self.listeners);
-        listeners.retain(|listener| listener.port.is_some());
-        let mut text = format!("# Made from {name} by `courant config import mosquitto`.\n");
-        let is_sealed = !listeners.is_empty() && listeners.iter().all(Listener::has_tls);
-        if is_sealed || self.connections_max > 0 {
-            text.push_str("\n[native]\n# Both are for all doors.\n");
-            if self.connections_max > 0 {
-                let _ = writeln!(text, "connections_max = {}", self.connections_max);
-            }
-            if is_sealed {
-                text.push_str("tls_required = true\n");
-            }
-        }
-        for (section, is_websocket) in [("mqtt", false), ("http", true)] {
-            let of_door = listeners.iter().filter(|it| it.is_websocket == is_websocket);
-            self.door(section, &of_door.collect::<Vec<_>>(), &mut text);
-        }
-        self.tls(&listeners, &mut text);
-        self.people.write(&mut text, &mut self.left);
-        if !self.left.is_empty() {
-            let _ = write!(text, "\n# Not taken:\n{}", self.left);
-        }
-        text
-    }
-
-    /// Writes where a door listens: at one address, rather at one that others can reach.
-    fn door(&mut self, section: &str, listeners: &[&Listener], text: &mut String) {
-        let Some(chosen) = listeners.iter().find(|it| !it.is_local()).or(listeners.first()) else {
-            return;
-        };
-        let _ = write!(text, "\n[{section}]\n");
-        if section == "http" {
-            text.push_str("# The WebSocket is /mqtt there.\n");
-        }
-        let mut address = chosen.address();
-        if !self.people.has_users() && !chosen.is_local() {
-            let _ = writeln!(text, "# {address}, once there are users to let in from elsewhere.");
-            address = format!("127.0.0.1:{}", chosen.port.unwrap_or(1883));
-        }
-        let _ = writeln!(text, "address = {}", written(&address));
-        for other in listeners.iter().filter(|it| !std::ptr::eq(**it, *chosen)) {
-            // The port for TLS is opened beside the usual one.
-            let is_beside =
-                (chosen.port, other.port) == (Some(1883), Some(8883)) && other.has_tls();
-            if !is_beside {
-                let reason = "a door has one address, for clients with TLS and without";
-                self.leave(&other.place, &other.address(), reason);
+            Rule::Plugin(path) => {
+                people.restrict();
+                let consequence = if acl_count == 1 {
+                    "this plugin is not supported, so only the ACL file restricts users"
+                } else {
+                    "this plugin is not supported and may restrict access, so users have no roles"
+                };
+                report.warn(&format!("plugin {path}"), consequence);
             }
         }
     }
+    if selection.verifier().is_some_and(|listener| listener.is_identity) {
+        people.add_certificate_users();
+    }
+    if people.has_users() && main.allows_anonymous == Some(true) {
+        report.warn("allow_anonymous true", "once users are defined, every client must log in");
+    }
+    if needs_login && !people.has_users() {
+        people.add_placeholder();
+        let consequence = "Mosquitto restricts access, but no user could be imported. Nobody can \
+                           log in until you replace the user \"placeholder\"";
+        report.warn("users", consequence);
+    }
+    Ok(people)
+}
 
-    fn tls(&mut self, listeners: &[Listener], text: &mut String) {
-        let mut all = listeners.iter().filter(|listener| listener.has_tls());
-        let Some(first) = all.next() else { return };
-        let path = |named: &Option<String>| {
-            let named = named.as_deref().unwrap_or_default();
-            written(&self.find(named).display().to_string())
-        };
-        let (certificate, key) = (path(&first.certificate), path(&first.key));
-        let _ = write!(text, "\n[tls]\ncertificate = {certificate}\nkey = {key}\n");
-        if let Some(asking) = listeners.iter().find(|it| it.needs_certificate) {
-            text.push_str(
-                "# Who has a certificate needs no password: its common name is the user.\n",
-            );
-            let _ = writeln!(text, "client_authorities = {}", path(&asking.authorities));
-            if listeners.iter().all(|listener| listener.needs_certificate) {
-                text.push_str("client_certificate_required = true\n");
-            }
+fn write_tls(
+    source: &Source,
+    main: &Listener,
+    selection: &Selection<'_>,
+    text: &mut String,
+    report: &mut Report,
+) {
+    let mut secure = std::iter::once(main).chain(&source.listeners).filter(|it| it.has_tls());
+    let Some(first) = secure.next() else { return };
+    let path = |named: &Option<String>| {
+        let path = source.find(named.as_deref().unwrap_or_default());
+        // A relative path would be resolved from wherever the result is saved.
+        literal(&std::path::absolute(&path).unwrap_or(path).display().to_string())
+    };
+    let (certificate, key) = (path(&first.certificate), path(&first.key));
+    let _ = write!(text, "\n[tls]\ncertificate = {certificate}\nkey = {key}\n");
+    if let Some(verifier) = selection.verifier() {
+        let _ = writeln!(text, "client_authorities = {}", path(&verifier.ca_file));
+        if main.needs_certificate {
+            text.push_str("client_certificate_required = true\n");
         }
-        for other in all.filter(|other| other.certificate != first.certificate) {
-            let certificate = other.certificate.as_deref().unwrap_or_default();
-            self.leave(&other.place, certificate, "there is one certificate for all doors");
+        if verifier.ca_file.is_none() {
+            let consequence = "has no cafile. Set tls.client_authorities to one file with all CAs";
+            report.warn(&verifier.name(), consequence);
         }
+        if !verifier.is_identity {
+            let consequence = "a client whose certificate has a user's name as its common name \
+                               now logs in as that user without a password";
+            report.warn(&verifier.name(), consequence);
+        }
+    }
+    for other in secure.filter(|other| other.certificate != first.certificate) {
+        report.ignore(&other.name(), "its certificate is not used, because listeners share one");
     }
 }
 
-/// A text in TOML, in which nothing is a variable.
-fn written(text: &str) -> String {
-    quoted(&text.replace("${", "$${"))
-}
-
-/// The lines of a file that say something, and what they are called.
+/// Returns the lines of a file that are not comments, each with its file name and number.
 fn lines(path: &Path) -> Result<Vec<(String, String)>, Fault> {
-    let text = file::text(path)?.replace("\r\n", "\n").replace('\r', "\n");
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let lines = text.lines().enumerate().map(|(index, line)| (index, line.trim()));
-    let said = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    Ok(said.map(|(index, line)| (format!("{name} {}", index + 1), line.to_owned())).collect())
-}
-
-/// The files of a folder that Mosquitto reads, in its order.
-fn included(folder: &Path) -> Result<Vec<PathBuf>, Fault> {
-    let failed = |reason| Fault::File { path: folder.to_owned(), reason };
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(failed)? {
-        let path = entry.map_err(failed)?.path();
-        let is_conf = path.extension().is_some_and(|it| it.eq_ignore_ascii_case("conf"));
-        if is_conf && path.is_file() {
-            files.push(path);
-        }
-    }
-    files.sort_unstable();
-    Ok(files)
+    let lines = file::lines(path)?.into_iter();
+    Ok(lines.map(|(number, line)| (format!("{name} {number}"), line)).collect())
 }
 
 #[cfg(test)]
@@ -343,6 +171,7 @@ mod tests {
     use super::*;
     use crate::config::{Environment, Settings, check};
     use courant::AccessOptions;
+    use std::path::PathBuf;
 
     /// As `mosquitto_passwd` of Mosquitto 2 writes it, and that of version 1.
     const PASSWORDS: &str = "\
@@ -360,7 +189,7 @@ sCq3PsiYgGQ==
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        let text = import(&folder.path().join(files[0].0)).unwrap();
+        let text = import(&folder.path().join(files[0].0)).unwrap().text;
         let ours = folder.path().join("courant.toml");
         std::fs::write(&ours, &text).unwrap();
         let config = check(&ours, &Environment::default());
@@ -368,7 +197,7 @@ sCq3PsiYgGQ==
     }
 
     #[test]
-    fn listeners_become_doors() {
+    fn one_listener_is_imported_for_each_protocol() {
         let conf = "\
 per_listener_settings false
 listener 1883 localhost
@@ -400,8 +229,8 @@ remotepassword 53cret
             "mosquitto.conf 5: listener 0.0.0.0:8883",
             "mosquitto.conf 10: listener 0 /run/mosquitto.sock",
             "mosquitto.conf 14: max_queued_messages 7: each client has a queue",
-            "mosquitto.conf 15: connection: this broker connects",
-            "mosquitto.conf 17: remotepassword: no option",
+            "mosquitto.conf 15: connection: bridges",
+            "mosquitto.conf 17: remotepassword: not a Mosquitto option",
         ] {
             assert!(text.contains(&format!("#   {left}")), "{left}: {text}");
         }
@@ -473,18 +302,18 @@ pattern read %c/x%u
         assert_eq!(
             lists,
             [
-                ("home.%u.#", "home.%u.#"),
-                ("sensors.*.temperature v1/0.x", "sensors.*.temperature"),
+                ("$exchange:home.%u.#", "home.%u.#"),
+                ("$exchange:sensors.*.temperature $exchange:v1/0.x", "sensors.*.temperature"),
                 ("", "b"),
             ]
         );
         for left in [
-            "acl 1: as long as there are users",
-            "acl 4: no pattern means the same as v1.0/*",
-            "acl 7: a role cannot leave out a/secret",
-            "acl 10: so this user",
+            "acl 1: anonymous clients",
+            "acl 4: ann loses all of v1.0/*",
+            "acl 7: bob loses all of a/#, because a role cannot deny a/secret",
+            "acl 10: bob loses all `pattern` lines",
             "acl 12: the user carl has no password",
-            "acl 14: no pattern",
+            "acl 14: every user loses",
         ] {
             assert!(text.contains(&format!("#   {left}")), "{left}: {text}");
         }

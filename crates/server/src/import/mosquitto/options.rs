@@ -1,33 +1,39 @@
-//! The options of `mosquitto.conf`: those that are taken, and why the others are not.
+//! The options of `mosquitto.conf`, and why some of them are not imported.
 
-pub(super) const BRIDGE: &str = "this broker connects to no others";
-const CLIENTS: &str = "the client says it";
-const DATABASE: &str = "what was confirmed is on disk, in the folder `data`";
-const LOG: &str = "the log goes to stderr: see [log]";
-pub(super) const PLUGIN: &str = "there are no plug-ins";
-const PSK: &str = "TLS needs certificates";
+pub(super) const BRIDGE: &str = "bridges are not supported";
+const CLIENTS: &str = "each client chooses this value";
+const CLIENT_IDS: &str = "the broker chooses the IDs that it assigns";
+const FIXED: &str = "this is not configurable";
+const KEY: &str = "the key must be the PEM file tls.key";
+const LOG: &str = "the log goes to stderr; see [log]";
+pub(super) const PLUGIN: &str = "plugins are not supported";
+const PSK: &str = "pre-shared keys are not supported";
+const QOS: &str = "all QoS levels are always available";
 const QUEUES: &str = "each client has a queue with limits: courant set queue:mqtt/ID max_length=N";
-const SERVICE: &str = "whoever starts the broker sees to it";
-const TLS: &str = "TLS 1.2 and 1.3 are spoken, with the ciphers that are safe today";
-const USUAL: &str = "it is always so";
+const SERVICE: &str = "set this in the service manager";
+const SIZE: &str = "the limit is always 16 MiB";
+const STORAGE: &str = "sessions and retained messages are always stored in the data directory";
+const TLS: &str = "the broker always offers TLS 1.2 and 1.3 with current cipher suites";
 
-/// Options without a counterpart, and why.
-pub(super) const LEFT: &[(&str, &str)] = &[
-    ("allow_duplicate_messages", "a client gets one copy"),
-    ("allow_zero_length_clientid", USUAL),
-    ("auto_id_prefix", "the broker chooses"),
-    ("autosave_interval", DATABASE),
-    ("autosave_on_changes", DATABASE),
-    ("bind_interface", "name an address: mqtt.address"),
-    ("capath", "tls.client_authorities is one file: put them together"),
-    ("check_retain_source", "who could retain a message when it came is believed"),
+/// The options that are ignored, each with the reason.
+pub(super) const UNSUPPORTED: &[(&str, &str)] = &[
+    ("accept_protocol_versions", "all MQTT versions are accepted"),
+    ("allow_duplicate_messages", FIXED),
+    ("allow_zero_length_clientid", "an empty client ID is always accepted"),
+    ("auth_plugin_deny_special_chars", PLUGIN),
+    ("auto_id_prefix", CLIENT_IDS),
+    ("autosave_interval", STORAGE),
+    ("autosave_on_changes", STORAGE),
+    ("capath", "put all CAs into the one file tls.client_authorities"),
+    ("check_retain_source", "permissions are checked only when a message is published"),
     ("ciphers", TLS),
     ("ciphers_tls1.3", TLS),
-    ("clientid_prefixes", "`%c` in a role says what a client may do"),
     ("connection_messages", LOG),
-    ("crlfile", "take the user out of the list instead"),
     ("dhparamfile", TLS),
-    ("http_dir", "the HTTP door serves no files"),
+    ("disable_client_cert_date_checks", "the dates of certificates are always checked"),
+    ("enable_control_api", "use the HTTP API instead"),
+    ("http_dir", "the HTTP listener does not serve files"),
+    ("listener_auto_id_prefix", CLIENT_IDS),
     ("log_dest", LOG),
     ("log_facility", LOG),
     ("log_timestamp", LOG),
@@ -36,48 +42,54 @@ pub(super) const LEFT: &[(&str, &str)] = &[
     ("max_inflight_bytes", CLIENTS),
     ("max_inflight_messages", CLIENTS),
     ("max_keepalive", CLIENTS),
-    ("max_packet_size", "a packet has at most 16 MiB"),
-    ("max_qos", "all three qualities are there"),
+    ("max_packet_size", SIZE),
+    ("max_qos", QOS),
     ("max_queued_bytes", QUEUES),
     ("max_queued_messages", QUEUES),
-    ("max_topic_alias", "a client may have 64"),
-    ("maximum_qos", "all three qualities are there"),
+    ("max_topic_alias", "a client can use 64 aliases"),
+    ("max_topic_alias_broker", FIXED),
+    ("maximum_qos", QOS),
     ("memory_limit", "see limits.memory_max_bytes"),
-    ("message_size_limit", "a packet has at most 16 MiB"),
-    ("mount_point", "a role can say which topics somebody has: home.%u.#"),
-    ("persistence_file", DATABASE),
-    ("persistence_location", DATABASE),
-    ("persistent_client_expiration", "the client says it, in version 5"),
+    ("message_size_limit", SIZE),
+    ("packet_buffer_size", FIXED),
+    ("persistence", STORAGE),
+    ("persistence_file", STORAGE),
+    ("persistence_location", STORAGE),
+    ("persistent_client_expiration", "MQTT 5 clients set their own session expiry"),
     ("pid_file", SERVICE),
-    ("plugin", PLUGIN),
-    ("auth_plugin", PLUGIN),
-    ("auth_plugin_deny_special_chars", PLUGIN),
-    ("global_plugin", PLUGIN),
-    ("plugin_load", PLUGIN),
-    ("plugin_use", PLUGIN),
     ("psk_file", PSK),
-    ("psk_hint", PSK),
-    ("queue_qos0_messages", "messages of quality 0 are for those who are there"),
-    ("retain_available", USUAL),
-    ("retain_expiry_interval", "the message says it"),
-    ("set_tcp_nodelay", USUAL),
-    ("socket_domain", "name an address: mqtt.address"),
-    ("sys_interval", "`$SYS` is published every ten seconds"),
-    ("tls_engine", "the key is a file: tls.key"),
-    ("tls_engine_kpass_sha1", "the key is a file: tls.key"),
-    ("tls_keyform", "the key is a file: tls.key"),
+    ("queue_qos0_messages", "QoS 0 messages are not queued for offline clients"),
+    ("retain_available", "retained messages are always available"),
+    ("retain_expiry_interval", "each message sets its own expiry"),
+    ("retained_persistence", STORAGE),
+    ("retry_interval", FIXED),
+    ("set_tcp_nodelay", FIXED),
+    ("socket_domain", "set mqtt.address instead"),
+    ("sys_interval", "$SYS is published every ten seconds"),
+    ("tls_engine", KEY),
+    ("tls_engine_kpass_sha1", KEY),
+    ("tls_keyform", KEY),
     ("tls_version", TLS),
-    ("upgrade_outgoing_qos", "a message comes with the lower quality of the two sides"),
-    ("use_subject_as_username", "the common name of a certificate is the user"),
-    ("use_username_as_clientid", "`%u` in a role says what a user may do"),
+    ("upgrade_outgoing_qos", "messages are delivered with the lower QoS"),
     ("user", SERVICE),
-    ("websockets_headers_size", USUAL),
+    ("websockets_headers_size", FIXED),
     ("websockets_log_level", LOG),
     ("websockets_origin", "see http.origins"),
 ];
 
-/// Options of a bridge to another broker, beside those that begin with `bridge_`, `local_`,
-/// `remote_` and `notification`.
+/// The options that restrict a listener in a way that cannot be imported.
+pub(super) const RESTRICTIONS: &[&str] = &[
+    "bind_interface",
+    "crlfile",
+    "enable_proxy_protocol",
+    "mount_point",
+    "proxy_protocol_v2_require_tls",
+    "psk_hint",
+    "use_subject_as_username",
+];
+
+/// The options of a bridge, except for those that start with `bridge_`, `local_`, `remote_` or
+/// `notification`.
 pub(super) const BRIDGES: &[&str] = &[
     "address",
     "addresses",
@@ -96,22 +108,31 @@ pub(super) const BRIDGES: &[&str] = &[
     "username",
 ];
 
-/// Options that are taken, or looked at.
-pub(super) const TAKEN: &[&str] = &[
+/// The options that are imported, for suggestions after a typo.
+pub(super) const IMPORTED: &[&str] = &[
     "acl_file",
     "allow_anonymous",
+    "auth_plugin",
     "bind_address",
     "cafile",
     "certfile",
+    "clientid_prefixes",
+    "global_max_clients",
+    "global_max_connections",
+    "global_plugin",
     "include_dir",
     "keyfile",
     "listener",
+    "listener_allow_anonymous",
     "max_connections",
     "password_file",
     "per_listener_settings",
-    "persistence",
+    "plugin",
+    "plugin_load",
+    "plugin_use",
     "port",
     "protocol",
     "require_certificate",
     "use_identity_as_username",
+    "use_username_as_clientid",
 ];

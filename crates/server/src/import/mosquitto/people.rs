@@ -1,20 +1,24 @@
-//! Who may do what with Mosquitto, as users and roles: its password files and access lists.
+//! Converts Mosquitto's password and ACL files to users and roles.
 //!
-//! A role has no `deny`. What it would have taken something away from is not permitted at all, and
-//! named: nobody may do more than before.
+//! A role cannot deny anything. If a `deny` line restricts a grant, the whole grant is omitted with
+//! a warning, so that no user may do more than before.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use courant::{Access, AccessOptions, UserOptions};
+use courant::{Access, AccessOptions, Pattern, UserOptions};
 
+use super::{Report, lines};
 use crate::config::Fault;
-use crate::import::mosquitto::{lines, shown, written};
+use crate::import::output::{list, literal};
 
-/// The role for the lines that are about every user.
+/// The role for the lines that apply to every user.
 const EVERYBODY: &str = "everybody";
+/// Like MQTT's `#`, and unlike a role's `#`, this does not match names that start with `$`.
+const ALL_TOPICS: &str = "*.#";
 
-/// Whom a line of an access list is about.
+/// The clients that an ACL line applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Who {
     Anonymous,
@@ -22,7 +26,6 @@ enum Who {
     Everybody,
 }
 
-/// What a line of an access list says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     Permit { read: bool, write: bool },
@@ -37,53 +40,91 @@ struct Line {
     topic: String,
 }
 
-/// All users, and what they may do.
+#[derive(Debug)]
+enum Login {
+    PasswordHash(String),
+    Certificate,
+    /// A token that nobody has.
+    Impossible,
+}
+
+/// The users and their ACLs.
 #[derive(Debug, Default)]
 pub(super) struct People {
-    /// Names and hashes; none for who comes with a certificate.
-    users: Vec<(String, Option<String>)>,
+    users: Vec<(String, Login)>,
+    names: BTreeSet<String>,
     lines: Vec<Line>,
-    has_list: bool,
-    left: String,
+    /// Whether users may use only the topics in `lines`.
+    is_restricted: bool,
+    is_client_id_the_user: bool,
 }
 
 impl People {
+    pub(super) fn new(is_client_id_the_user: bool) -> Self {
+        Self { is_client_id_the_user, ..Self::default() }
+    }
+
     pub(super) fn has_users(&self) -> bool {
         !self.users.is_empty()
     }
 
-    fn leave(&mut self, place: &str, reason: &str) {
-        let _ = writeln!(self.left, "#   {}: {reason}", shown(place));
+    /// Grants only what an ACL file permits, which is nothing if none is read.
+    pub(super) fn restrict(&mut self) {
+        self.is_restricted = true;
+    }
+
+    /// Returns false if the user exists already.
+    fn add(&mut self, name: &str, login: Login) -> bool {
+        let is_new = self.names.insert(name.to_owned());
+        if is_new {
+            self.users.push((name.to_owned(), login));
+        }
+        is_new
+    }
+
+    /// Adds a user who cannot log in, because a broker without users grants everything.
+    pub(super) fn add_placeholder(&mut self) {
+        self.add("placeholder", Login::Impossible);
+    }
+
+    /// Adds the users that the ACL file names. They log in with a certificate.
+    pub(super) fn add_certificate_users(&mut self) {
+        for who in self.lines.iter().map(|line| line.who.clone()).collect::<Vec<_>>() {
+            if let Who::User(name) = who {
+                self.add(&name, Login::Certificate);
+            }
+        }
     }
 
     /// Reads lines such as `ann:$7$101$…`.
-    pub(super) fn read_passwords(&mut self, path: &Path) -> Result<(), Fault> {
+    pub(super) fn read_passwords(&mut self, path: &Path, report: &mut Report) -> Result<(), Fault> {
         for (place, line) in lines(path)? {
             let (name, hash) = line.split_once(':').unwrap_or((&line, ""));
-            let (name, hash) = (name.trim().to_owned(), hash.trim().to_owned());
+            let (name, hash) = (name.trim(), hash.trim());
             let user = UserOptions {
-                name: name.clone(),
-                password_hash: Some(hash.clone()),
+                name: name.to_owned(),
+                password_hash: Some(hash.to_owned()),
                 ..UserOptions::default()
             };
             let options = AccessOptions { users: vec![user], ..AccessOptions::default() };
-            if self.users.iter().any(|(there, _)| *there == name) {
-                self.leave(&place, "this user is there twice");
-            } else if hash.is_empty() {
-                self.leave(&place, "this user has no password, and could never log in");
+            if hash.is_empty() {
+                report.warn(&place, "the user is omitted, because the line has no password hash");
             } else if Access::new(options).is_err() {
-                let reason = "no hash of Mosquitto: make one with `courant user hash`";
-                self.leave(&format!("{place}: the password of {name}"), reason);
-            } else {
-                self.users.push((name, Some(hash)));
+                let consequence = format!(
+                    "user {name} is omitted, because the name or the hash is not valid. Create a \
+                     hash with `courant user hash`"
+                );
+                report.warn(&place, &consequence);
+            } else if !self.add(name, Login::PasswordHash(hash.to_owned())) {
+                report.warn(&place, &format!("user {name} is listed twice; the first line counts"));
             }
         }
         Ok(())
     }
 
     /// Reads lines such as `user ann`, `topic read a/#` and `pattern write home/%u/#`.
-    pub(super) fn read_acl(&mut self, path: &Path) -> Result<(), Fault> {
-        self.has_list = true;
+    pub(super) fn read_acl(&mut self, path: &Path, report: &mut Report) -> Result<(), Fault> {
+        self.restrict();
         let mut user = Who::Anonymous;
         for (place, line) in lines(path)? {
             let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((&line, ""));
@@ -93,113 +134,99 @@ impl People {
                     user = Who::User(rest.to_owned());
                     continue;
                 }
-                "topic" => user.clone(),
-                "pattern" => Who::Everybody,
-                _ => {
-                    self.leave(&place, "there are `user`, `topic` and `pattern`");
-                    continue;
-                }
+                "topic" => Some(user.clone()),
+                "pattern" => Some(Who::Everybody),
+                _ => None,
             };
             let (rule, topic) = match rest.split_once(char::is_whitespace) {
                 None => (Some(Rule::Permit { read: true, write: true }), rest),
                 Some((rule, topic)) => (rule_of(rule), topic.trim()),
             };
-            match rule {
-                Some(rule) if !topic.is_empty() => {
-                    self.lines.push(Line { place, who, rule, topic: topic.to_owned() });
-                }
-                _ => self.leave(
-                    &place,
-                    "`read`, `write`, `readwrite` or `deny` is expected, and a topic",
-                ),
-            }
+            // Skipping a misspelled `user` or `deny` line would grant too much.
+            let Some((who, rule)) = who.zip(rule).filter(|_| !topic.is_empty()) else {
+                let reason = format!(
+                    "{place}: expected `user NAME`, or `topic` or `pattern` followed by \
+                     `[read|write|readwrite|deny] TOPIC`"
+                );
+                return Err(Fault::Syntax { path: path.to_owned(), reason });
+            };
+            // Courant lets clients choose their IDs, so `%c` would no longer identify the user.
+            let is_pinned = self.is_client_id_the_user && who == Who::Everybody;
+            let topic = if is_pinned { topic.replace("%c", "%u") } else { topic.to_owned() };
+            self.lines.push(Line { place, who, rule, topic });
+        }
+        if self.lines.is_empty() {
+            report.warn(&path.display().to_string(), "has no rules, so users have no roles");
         }
         Ok(())
     }
 
-    /// Takes those for users whom the access lists name: each comes with a certificate.
-    pub(super) fn take_certified(&mut self) {
-        for line in &self.lines {
-            if let Who::User(name) = &line.who
-                && !self.users.iter().any(|(there, _)| there == name)
-            {
-                self.users.push((name.clone(), None));
-            }
-        }
-    }
-
-    /// Writes users and roles, and adds what is left out to `left`.
-    pub(super) fn write(&mut self, text: &mut String, left: &mut String) {
+    /// Appends the users and roles.
+    pub(super) fn write(&self, text: &mut String, report: &mut Report) {
         let mut roles = String::new();
-        let everybody = if self.has_list {
-            self.name_strangers();
-            self.role(EVERYBODY, &Who::Everybody, &mut roles)
+        let everybody = if self.is_restricted {
+            self.report_unused_lines(report);
+            self.role(EVERYBODY, &Who::Everybody, &mut roles, report)
         } else if self.has_users() {
-            write_role(&mut roles, EVERYBODY, &["#".to_owned()], &["#".to_owned()]);
+            let consume = [ALL_TOPICS.to_owned(), "$SYS.#".to_owned()];
+            write_role(&mut roles, EVERYBODY, &consume[..1], &consume);
             Some(EVERYBODY.to_owned())
         } else {
             None
         };
-        for (name, hash) in self.users.clone() {
+        for (name, login) in &self.users {
             let who = Who::User(name.clone());
-            let own = self.role(&format!("topics of {name}"), &who, &mut roles);
-            let shared = everybody.clone().filter(|_| !self.is_shut_out(&who));
-            let names: Vec<_> = own.iter().chain(&shared).map(|role| written(role)).collect();
-            let _ = writeln!(text, "\n[[users]]\nname = {}", written(&name));
-            if let Some(hash) = hash {
-                let _ = writeln!(text, "password_hash = {}", written(&hash));
-            }
-            let _ = writeln!(text, "roles = [{}]", names.join(", "));
+            let own = self.role(&format!("topics of {name}"), &who, &mut roles, report);
+            let shared = everybody.clone().filter(|_| !self.is_denied_shared(name, report));
+            let names: Vec<_> = own.into_iter().chain(shared).collect();
+            let credential = match login {
+                Login::PasswordHash(hash) => format!("password_hash = {}\n", literal(hash)),
+                Login::Certificate => String::new(),
+                Login::Impossible => format!("token_hashes = {}\n", list(&["0".repeat(64)])),
+            };
+            let (name, names) = (literal(name), list(&names));
+            let _ = writeln!(text, "\n[[users]]\nname = {name}\n{credential}roles = {names}");
         }
         if !roles.is_empty() {
             text.push_str(
-                "\n# Clients subscribe to what `consume` covers. Mosquitto lets them subscribe to \
-                 more,\n# and sends only what they may read.\n",
+                "\n# A subscription must be covered by one `consume` pattern. Mosquitto accepts \
+                 wider\n# subscriptions, and delivers only the permitted topics.\n",
             );
             text.push_str(&roles);
         }
-        left.push_str(&self.left);
     }
 
-    /// Names the lines that are about nobody who can log in.
-    fn name_strangers(&mut self) {
-        let mut strangers = Vec::new();
+    /// Reports the lines that apply to nobody who can log in.
+    fn report_unused_lines(&self, report: &mut Report) {
         for Line { place, who, .. } in &self.lines {
-            let reason = match who {
-                Who::Anonymous => "as long as there are users, nobody comes without one".to_owned(),
-                Who::User(name) if !self.users.iter().any(|(there, _)| there == name) => {
-                    format!("the user {name} has no password")
+            match who {
+                Who::Anonymous => report.ignore(place, "anonymous clients cannot log in"),
+                Who::User(name) if !self.names.contains(name) => {
+                    report.ignore(place, &format!("the user {name} has no password"));
                 }
-                _ => continue,
-            };
-            strangers.push((place.clone(), reason));
-        }
-        for (place, reason) in strangers {
-            self.leave(&place, &reason);
-        }
-    }
-
-    /// Writes the role of what some lines permit. `None` if that is nothing.
-    fn role(&mut self, name: &str, who: &Who, out: &mut String) -> Option<String> {
-        let (mut publish, mut consume, mut left) = (Vec::new(), Vec::new(), Vec::new());
-        for Line { place, rule, topic, .. } in self.lines.iter().filter(|line| line.who == *who) {
-            let Rule::Permit { read, write } = *rule else { continue };
-            if let Some(denied) = self.denied(who).find(|denied| overlap(&denied.topic, topic)) {
-                let denied = &denied.topic;
-                let reason = format!("a role cannot leave out {denied}: write narrower patterns");
-                left.push((place.clone(), reason));
-            } else if let Some(pattern) = pattern(topic, *who == Who::Everybody) {
-                for (list, is_permitted) in [(&mut publish, write), (&mut consume, read)] {
-                    if is_permitted && !list.contains(&pattern) {
-                        list.push(pattern.clone());
-                    }
-                }
-            } else {
-                left.push((place.clone(), format!("no pattern means the same as {topic}")));
+                _ => {}
             }
         }
-        for (place, reason) in left {
-            self.leave(&place, &reason);
+    }
+
+    /// Appends the role for the lines of `who`. Returns its name, unless it would be empty.
+    fn role(&self, name: &str, who: &Who, out: &mut String, report: &mut Report) -> Option<String> {
+        let (mut publish, mut consume) = (Vec::new(), Vec::new());
+        for Line { place, rule, topic, .. } in self.lines.iter().filter(|line| line.who == *who) {
+            let Rule::Permit { read, write } = *rule else { continue };
+            let pattern = match self.convert(who, topic) {
+                Ok(pattern) => pattern,
+                Err(reason) => {
+                    let loser = if let Who::User(user) = who { user } else { "every user" };
+                    report.warn(place, &format!("{loser} loses all of {topic}, because {reason}"));
+                    continue;
+                }
+            };
+            for (list, is_permitted) in [(&mut publish, write), (&mut consume, read)] {
+                if is_permitted && !list.contains(&pattern) {
+                    list.push(pattern.clone());
+                }
+            }
         }
         if publish.is_empty() && consume.is_empty() {
             return None;
@@ -208,19 +235,44 @@ impl People {
         Some(name.to_owned())
     }
 
+    /// Returns the pattern for a permitted topic filter, or the reason why there is no safe one.
+    fn convert(&self, who: &Who, topic: &str) -> Result<String, String> {
+        if let Some(denied) = self.denied(who).find(|denied| overlap(&denied.topic, topic)) {
+            let denied = &denied.topic;
+            return Err(format!("a role cannot deny {denied}. Grant narrower patterns instead"));
+        }
+        let pattern = pattern(topic, *who == Who::Everybody);
+        let pattern = pattern.ok_or("no pattern matches the same topics")?;
+        let is_harmless_user = !self.names.contains("amq") && !self.names.contains("topic");
+        let filled = if is_harmless_user { topic.replace("%u", "user") } else { topic.to_owned() };
+        // A client can choose any ID, so `%c/#` already reaches every topic.
+        if overlap(&filled, "amq/topic") && !["#", "+/#", "%c/#"].contains(&topic) {
+            return Err("its pattern would match amq.topic, which grants every topic".to_owned());
+        }
+        if pattern.starts_with("mqtt/") {
+            return Err("its pattern would match the queue of an MQTT session".to_owned());
+        }
+        Ok(pattern)
+    }
+
     fn denied(&self, who: &Who) -> impl Iterator<Item = &Line> {
         self.lines.iter().filter(move |line| line.who == *who && line.rule == Rule::Deny)
     }
 
-    /// Returns true if a user is denied something that everybody else may do; that is named.
-    fn is_shut_out(&mut self, who: &Who) -> bool {
-        let shared = self.lines.iter().filter(|line| line.who == Who::Everybody);
-        let shared: Vec<_> = shared.map(|line| &line.topic).collect();
-        let is_shared = |denied: &&Line| shared.iter().any(|topic| overlap(&denied.topic, topic));
-        let Some(place) = self.denied(who).find(is_shared).map(|line| line.place.clone()) else {
+    /// Returns true, with a warning, if a user is denied a topic that the shared role grants.
+    fn is_denied_shared(&self, user: &str, report: &mut Report) -> bool {
+        let shared = self.lines.iter().filter(|line| {
+            let is_grant = line.who == Who::Everybody && line.rule != Rule::Deny;
+            is_grant && self.convert(&line.who, &line.topic).is_ok()
+        });
+        let is_shared = |denied: &&Line| shared.clone().any(|it| overlap(&denied.topic, &it.topic));
+        let who = Who::User(user.to_owned());
+        let Some(Line { place, topic, .. }) = self.denied(&who).find(is_shared) else {
             return false;
         };
-        self.leave(&place, "so this user does not have the role that everybody else has");
+        let consequence =
+            format!("{user} loses all `pattern` lines, because a role cannot deny {topic}");
+        report.warn(place, &consequence);
         true
     }
 }
@@ -237,7 +289,7 @@ fn rule_of(word: &str) -> Option<Rule> {
 
 /// Returns true if a topic may match both filters.
 fn overlap(one: &str, other: &str) -> bool {
-    let is_any = |level: &str| level == "+" || level == "%u" || level == "%c";
+    let is_any = |level: &str| level == "+" || level.contains("%u") || level.contains("%c");
     let (mut one, mut other) = (one.split('/'), other.split('/'));
     loop {
         match (one.next(), other.next()) {
@@ -248,26 +300,27 @@ fn overlap(one: &str, other: &str) -> bool {
     }
 }
 
-/// The pattern for the same topics. `None` if there is none.
+/// Returns the pattern that matches the same topics, if there is one.
 fn pattern(topic: &str, has_names: bool) -> Option<String> {
+    if topic == "#" {
+        return Some(ALL_TOPICS.to_owned());
+    }
     let levels = topic.split('/').map(|level| match level {
         "+" => Some("*".to_owned()),
-        "#" => Some("#".to_owned()),
+        "#" if !topic.contains("#/") => Some("#".to_owned()),
         "%u" | "%c" if has_names => Some(level.to_owned()),
         _ if level.contains(['+', '#', '*']) => None,
         _ if level.contains("%u") || level.contains("%c") => None,
         _ => Some(level.replace('.', "/")),
     });
-    let levels: Option<Vec<_>> = levels.collect();
-    levels.map(|levels| levels.join("."))
+    let pattern = levels.collect::<Option<Vec<_>>>()?.join(".");
+    Pattern::new(&pattern).is_ok().then_some(pattern)
 }
 
 fn write_role(out: &mut String, name: &str, publish: &[String], consume: &[String]) {
-    let list = |patterns: &[String]| {
-        let patterns: Vec<_> = patterns.iter().map(|pattern| written(pattern)).collect();
-        patterns.join(", ")
-    };
-    let (name, publish, consume) = (written(name), list(publish), list(consume));
+    // Without the prefix, a pattern would also permit publishing to queues with matching names.
+    let publish: Vec<_> = publish.iter().map(|pattern| format!("$exchange:{pattern}")).collect();
+    let (name, publish, consume) = (literal(name), list(&publish), list(consume));
     let _ = writeln!(out, "\n[[roles]]\nname = {name}\nnamespace = \"/\"");
-    let _ = writeln!(out, "publish = [{publish}]\nconsume = [{consume}]");
+    let _ = writeln!(out, "publish = {publish}\nconsume = {consume}");
 }

@@ -1,18 +1,24 @@
 //! What a definitions.json says, as far as it means something here. Fields that are not known are
 //! passed over: every version has some more.
 
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
+
+/// The exchanges that every virtual host has, and that an export leaves out.
+pub(super) const BUILT_IN_EXCHANGES: [&str; 5] =
+    ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
 
 /// The whole file. That of a single virtual host has no users, and names none.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Definitions {
     pub(crate) rabbit_version: Option<String>,
+    pub(crate) rabbitmq_version: Option<String>,
     pub(crate) users: Vec<User>,
     pub(crate) vhosts: Vec<Vhost>,
     pub(crate) permissions: Vec<Permission>,
-    pub(crate) topic_permissions: Vec<Value>,
+    pub(crate) topic_permissions: Vec<TopicPermission>,
     pub(crate) parameters: Vec<Parameter>,
     pub(crate) policies: Vec<Policy>,
     pub(crate) queues: Vec<Queue>,
@@ -24,6 +30,7 @@ impl Definitions {
     /// Puts everything that names no virtual host into `namespace`.
     pub(crate) fn default_to(&mut self, namespace: &str) {
         let vhosts = (self.permissions.iter_mut().map(|it| &mut it.vhost))
+            .chain(self.topic_permissions.iter_mut().map(|it| &mut it.vhost))
             .chain(self.parameters.iter_mut().map(|it| &mut it.vhost))
             .chain(self.policies.iter_mut().map(|it| &mut it.vhost))
             .chain(self.queues.iter_mut().map(|it| &mut it.vhost))
@@ -34,7 +41,8 @@ impl Definitions {
 
     /// Returns the major version of the `RabbitMQ` that wrote the file, if the file states it.
     pub(crate) fn major_version(&self) -> Option<u32> {
-        self.rabbit_version.as_deref()?.split('.').next()?.parse().ok()
+        let version = self.rabbit_version.as_ref().or(self.rabbitmq_version.as_ref())?;
+        version.split('.').next()?.parse().ok()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -56,11 +64,15 @@ pub(crate) struct User {
     /// A list, or words between commas in old versions.
     #[serde(default)]
     pub(crate) tags: Value,
+    #[serde(default)]
+    pub(crate) limits: Value,
 }
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Vhost {
     pub(crate) name: String,
+    #[serde(default)]
+    pub(crate) limits: Value,
 }
 
 #[derive(Debug, Deserialize)]
@@ -69,6 +81,17 @@ pub(crate) struct Permission {
     #[serde(default)]
     pub(crate) vhost: String,
     pub(crate) configure: String,
+    pub(crate) write: String,
+    pub(crate) read: String,
+}
+
+/// The routing keys that a user may use with one topic exchange.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct TopicPermission {
+    pub(crate) user: String,
+    pub(crate) vhost: String,
+    pub(crate) exchange: String,
     pub(crate) write: String,
     pub(crate) read: String,
 }
@@ -97,7 +120,7 @@ pub(crate) struct Policy {
     pub(crate) apply_to: String,
     #[serde(default)]
     pub(crate) definition: Map<String, Value>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "priority")]
     pub(crate) priority: i64,
 }
 
@@ -108,7 +131,7 @@ pub(crate) struct Queue {
     pub(crate) vhost: String,
     #[serde(rename = "type")]
     pub(crate) kind: Option<String>,
-    #[serde(default)]
+    #[serde(default = "durable_by_default")]
     pub(crate) durable: bool,
     #[serde(default)]
     pub(crate) auto_delete: bool,
@@ -139,6 +162,14 @@ pub(crate) struct Exchange {
     pub(crate) arguments: Map<String, Value>,
 }
 
+impl Exchange {
+    /// Returns the type by which the exchange routes, which a delayed exchange has as an argument.
+    pub(crate) fn routing_kind(&self) -> &str {
+        let delayed = self.arguments.get("x-delayed-type").and_then(Value::as_str);
+        delayed.filter(|_| self.kind == "x-delayed-message").unwrap_or(&self.kind)
+    }
+}
+
 #[derive(Debug, Deserialize)]
 pub(crate) struct Binding {
     #[serde(default)]
@@ -152,4 +183,19 @@ pub(crate) struct Binding {
     pub(crate) routing_key: String,
     #[serde(default)]
     pub(crate) arguments: Map<String, Value>,
+}
+
+/// Reads a whole number, also in the forms `5.0` and `"5"` that templates produce.
+pub(super) fn integer(value: &Value) -> Option<i64> {
+    let text = value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_owned());
+    text.strip_suffix(".0").unwrap_or(&text).parse().ok()
+}
+
+fn priority<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
+    let priority = integer(&Value::deserialize(deserializer)?);
+    priority.ok_or_else(|| D::Error::custom("the priority of a policy must be a whole number"))
+}
+
+fn durable_by_default() -> bool {
+    true
 }

@@ -16,7 +16,20 @@ pub(super) fn patterns(regex: &str) -> Option<Vec<String>> {
     for part in alternatives(regex)? {
         found.extend(Some(one(&part)?).filter(|pattern| !pattern.is_empty()));
     }
-    Some(found)
+    Some(found).filter(|found| found.iter().all(|it| courant::Pattern::new(it).is_ok()))
+}
+
+/// Returns true if the expression has a dot that [`patterns`] takes literally.
+pub(super) fn has_wildcard_dot(regex: &str) -> bool {
+    regex.replace(r"\.", "").replace(".*", "").contains('.')
+}
+
+/// Returns true if `name` can be used as a pattern that matches only itself.
+pub(super) fn is_literal(name: &str) -> bool {
+    !name.contains(['*', '#'])
+        && !name.contains("%u")
+        && !name.contains("%c")
+        && courant::Pattern::new(name).is_ok()
 }
 
 /// The parts of `a|b`, and of `^(a|b)$` with its ends at each.

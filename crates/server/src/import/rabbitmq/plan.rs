@@ -7,8 +7,11 @@ use courant_protocols::amqp::{STAND_IN, queue_policies};
 use courant_wire::text::{DestinationKind, HeaderForm, Line, request};
 use serde_json::{Map, Value};
 
-use crate::import::rabbitmq::definitions::{Binding, Definitions, Exchange, Queue};
-use crate::import::rabbitmq::policy::{OPERATOR_POLICY, Policies};
+use crate::import::rabbitmq::definitions::{
+    BUILT_IN_EXCHANGES, Binding, Definitions, Exchange, Queue,
+};
+use crate::import::rabbitmq::limits::VHOST_LIMITS;
+use crate::import::rabbitmq::policy::{ALTERNATE, OPERATOR_POLICY, Policies};
 
 /// Kinds of what is made, in the order in which it is.
 const KINDS: [&str; 4] = ["namespaces", "exchanges", "queues", "bindings"];
@@ -33,6 +36,8 @@ pub(crate) struct Plan {
     pub(crate) refused: Vec<String>,
     /// The policies that were applied to each queue.
     pub(crate) policies: Vec<String>,
+    /// The queues to which no policy applies, in the same format.
+    pub(crate) without_policy: Vec<String>,
     /// The queues and exchanges that are not imported, by type, namespace and name.
     skipped: BTreeSet<(&'static str, String, String)>,
 }
@@ -57,7 +62,7 @@ impl Plan {
         let kinds: BTreeMap<_, _> = definitions
             .exchanges
             .iter()
-            .map(|it| ((it.vhost.as_str(), it.name.as_str()), it.kind.as_str()))
+            .map(|it| ((it.vhost.as_str(), it.name.as_str()), it.routing_kind()))
             .collect();
         for binding in definitions.bindings.iter().filter(|binding| !binding.source.is_empty()) {
             let kind = kinds.get(&(binding.vhost.as_str(), binding.source.as_str()));
@@ -67,14 +72,11 @@ impl Plan {
             };
             plan.binding(binding, is_headers);
         }
-        for parameter in definitions.parameters.iter().filter(|it| it.component != OPERATOR_POLICY)
-        {
+        for parameter in &definitions.parameters {
             let (component, name) = (&parameter.component, &parameter.name);
-            plan.left_out.push(if component == "vhost-limits" {
-                format!("the limits of virtual host {}: they are not enforced", parameter.vhost)
-            } else {
-                format!("{component} {name}: this plugin is not supported")
-            });
+            if ![OPERATOR_POLICY, VHOST_LIMITS].contains(&component.as_str()) {
+                plan.left_out.push(format!("{component} {name}: this plugin is not supported"));
+            }
         }
         // A session is kept as long as the namespace stays the same.
         plan.steps.sort_by_key(|step| {
@@ -118,11 +120,12 @@ impl Plan {
         }
         for exchange in &all {
             let Exchange { name, vhost, kind, .. } = exchange;
-            let word = match kind.as_str() {
+            let is_known = |key: &&String| [ALTERNATE, "x-delayed-type"].contains(&key.as_str());
+            for key in exchange.arguments.keys().filter(|key| !is_known(key)) {
+                self.left_out.push(format!("exchange {name}: ignored unsupported argument {key}"));
+            }
+            let word = match exchange.routing_kind() {
                 "x-consistent-hash" => "hash",
-                "x-delayed-message" => {
-                    exchange.arguments.get("x-delayed-type").and_then(Value::as_str).unwrap_or(kind)
-                }
                 kind => kind,
             };
             let Some(kind) = ExchangeKind::from_word(word) else {
@@ -147,7 +150,9 @@ impl Plan {
             });
         }
         for (vhost, name) in &alternates {
-            if all.iter().any(|it| it.vhost == *vhost && it.name == *name) {
+            if BUILT_IN_EXCHANGES.contains(&name.as_str())
+                || all.iter().any(|it| it.vhost == *vhost && it.name == *name)
+            {
                 let from = format!("{STAND_IN}{name}");
                 self.add(vhost, (KINDS[3], String::new()), |out| {
                     Line::new(out, b"BIND")
@@ -170,7 +175,9 @@ impl Plan {
                 return;
             }
         };
-        if !applied.policies.is_empty() {
+        if applied.policies.is_empty() {
+            self.without_policy.push(format!("queue {name} in {vhost}: no policy"));
+        } else {
             self.policies.push(format!("queue {name} in {vhost}: {}", applied.policies.join(", ")));
         }
         self.add(vhost, (KINDS[2], format!("queue {name}")), |out| {
@@ -186,7 +193,7 @@ impl Plan {
     fn binding(&mut self, binding: &Binding, is_headers: bool) {
         let Binding { source, vhost, destination, destination_type, routing_key, arguments } =
             binding;
-        let to = match destination_type.as_str() {
+        let to = match destination_type.trim().to_lowercase().as_str() {
             "exchange" => DestinationKind::Exchange,
             _ => DestinationKind::Queue,
         };

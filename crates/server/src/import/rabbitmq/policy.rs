@@ -1,9 +1,10 @@
 //! Applies the policies of a definitions file to its queues and exchanges, as `RabbitMQ` would.
 
+use courant_protocols::amqp::is_argument;
 use fancy_regex::Regex;
 use serde_json::{Map, Value};
 
-use super::definitions::{Definitions, Exchange, Policy, Queue};
+use super::definitions::{Definitions, Exchange, Policy, Queue, integer};
 
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
 pub(super) const ALTERNATE: &str = "alternate-exchange";
@@ -20,7 +21,7 @@ type Compiled = (Policy, Option<Regex>);
 pub(super) struct Policies {
     user: Vec<Compiled>,
     operator: Vec<Compiled>,
-    has_default_delivery_limit: bool,
+    major_version: Option<u32>,
 }
 
 /// The arguments of a queue after its policies have been applied.
@@ -43,7 +44,7 @@ impl Policies {
             }
         }
         let user = definitions.policies.iter().map(|it| compile(it.clone(), notes)).collect();
-        Self { user, operator, has_default_delivery_limit: definitions.major_version() >= Some(4) }
+        Self { user, operator, major_version: definitions.major_version() }
     }
 
     /// Returns the name of an exchange's alternate exchange.
@@ -58,37 +59,60 @@ impl Policies {
     /// Applies the policies to a queue, and adds any difference from `RabbitMQ` to `notes`.
     pub(super) fn apply(&self, queue: &Queue, notes: &mut Vec<String>) -> Applied {
         let (mut arguments, mut policies) = (queue.arguments.clone(), Vec::new());
-        let find = |among| winner(among, &queue.vhost, &queue.name, queue.kind());
+        let name = &queue.name;
+        for key in arguments.keys().filter(|key| !is_argument(key)) {
+            notes.push(format!("queue {name}: ignored unsupported argument {key}"));
+        }
+        let find = |among| winner(among, &queue.vhost, name, queue.kind());
         for policy in [find(&self.user), find(&self.operator)].into_iter().flatten() {
             policies.push(policy.name.clone());
             for (key, value) in &policy.definition {
                 let argument = format!("x-{key}");
-                let Some(current) = arguments.get(&argument) else {
-                    arguments.insert(argument, value.clone());
-                    continue;
-                };
-                if !LIMITS.contains(&key.as_str()) || limit(value) >= limit(current) {
+                let is_lower = |current| LIMITS.contains(&&**key) && limit(value) < limit(current);
+                let applies = key != "delivery-limit" || queue.kind() == "quorum";
+                if !applies || !arguments.get(&argument).is_none_or(is_lower) {
                     continue;
                 }
-                if queue.arguments.contains_key(&argument) {
-                    // With the lower value, the application could not declare its queue again.
+                if let Some(declared) = queue.arguments.get(&argument) {
                     notes.push(format!(
-                        "queue {}: keeps its argument {argument} of {current}, although RabbitMQ \
-                         uses the lower {value} of policy {}",
-                        queue.name, policy.name
+                        "queue {name}: uses the lower {key} {value} of policy {}, as RabbitMQ \
+                         does. A client that declares the queue with {argument} {declared} gets \
+                         error 406 until you remove or lower that argument",
+                        policy.name
                     ));
-                } else {
-                    arguments.insert(argument, value.clone());
                 }
+                arguments.insert(argument, value.clone());
             }
+        }
+        for key in LIMITS.into_iter().chain(["max-priority"]) {
+            if let Some(value) = arguments.get_mut(&format!("x-{key}"))
+                && let Some(number) = integer(value)
+            {
+                *value = number.into();
+            }
+        }
+        if !arguments.contains_key("x-dead-letter-exchange") {
+            // The key has no effect without an exchange, and would make the queue invalid.
+            arguments.remove("x-dead-letter-routing-key");
+        }
+        if arguments.get("x-overflow").is_some_and(|it| it == "reject-publish-dlx") {
+            notes.push(format!(
+                "queue {name}: reject-publish-dlx rejects messages, but does not dead-letter them"
+            ));
         }
         let key = "x-delivery-limit";
         let is_quorum = queue.kind() == "quorum";
-        if is_quorum && self.has_default_delivery_limit {
-            arguments.entry(key).or_insert(DELIVERY_LIMIT_DEFAULT.into());
+        match self.major_version {
+            _ if !is_quorum || arguments.contains_key(key) => {}
+            Some(4..) => _ = arguments.insert(key.to_owned(), DELIVERY_LIMIT_DEFAULT.into()),
+            Some(_) => {}
+            None => notes.push(format!(
+                "queue {name}: has no delivery limit, because the file does not state its \
+                 version. RabbitMQ 4 uses {DELIVERY_LIMIT_DEFAULT} by default"
+            )),
         }
         let is_unlimited = arguments.get(key).and_then(Value::as_i64).is_some_and(|it| it < 0);
-        if is_unlimited || !is_quorum && !queue.arguments.contains_key(key) {
+        if is_unlimited {
             arguments.remove(key);
         }
         arguments.insert("x-queue-type".to_owned(), queue.kind().into());
@@ -98,11 +122,18 @@ impl Policies {
 
 /// A negative number means no limit.
 fn limit(value: &Value) -> u64 {
-    value.as_u64().unwrap_or(u64::MAX)
+    integer(value).and_then(|number| u64::try_from(number).ok()).unwrap_or(u64::MAX)
 }
 
-fn compile(policy: Policy, notes: &mut Vec<String>) -> Compiled {
-    let Policy { name, pattern, definition, .. } = &policy;
+fn compile(mut policy: Policy, notes: &mut Vec<String>) -> Compiled {
+    policy.apply_to = policy.apply_to.trim().to_lowercase();
+    let Policy { name, pattern, definition, apply_to, .. } = &policy;
+    if applies(apply_to, "classic").is_none() {
+        notes.push(format!(
+            "policy {name}: apply-to '{apply_to}' is not valid, so neither this policy nor those \
+             with a lower priority are applied to matching names"
+        ));
+    }
     let regex = Regex::new(pattern).ok();
     if regex.is_none() {
         notes.push(format!(
@@ -110,34 +141,39 @@ fn compile(policy: Policy, notes: &mut Vec<String>) -> Compiled {
              policy nor those with a lower priority are applied"
         ));
     }
-    let is_known =
-        |key: &str| key == ALTERNATE || courant_protocols::amqp::is_argument(&format!("x-{key}"));
+    let is_known = |key: &str| key == ALTERNATE || is_argument(&format!("x-{key}"));
     for key in definition.keys().filter(|key| !is_known(key)) {
         notes.push(format!("policy {name}: ignored unsupported key {key}"));
     }
     (policy, regex)
 }
 
-/// Returns the matching policy with the highest priority. `kind` is `exchange` or a queue type.
-///
-/// If a pattern cannot be evaluated, no lower policy is used in its place, because that one might
-/// drop messages that `RabbitMQ` keeps.
-fn winner<'a>(policies: &'a [Compiled], vhost: &str, name: &str, kind: &str) -> Option<&'a Policy> {
-    let applies = |policy: &Policy| match policy.apply_to.as_str() {
+/// Returns whether a policy is for an exchange or a queue type, or `None` if `apply_to` is invalid.
+fn applies(apply_to: &str, kind: &str) -> Option<bool> {
+    Some(match apply_to {
         "" | "all" => true,
         "exchanges" => kind == "exchange",
         "queues" => kind != "exchange",
         "classic_queues" => kind == "classic",
         "quorum_queues" => kind == "quorum",
         "streams" => kind == "stream",
-        _ => false,
-    };
-    let candidates = policies.iter().filter(|(policy, _)| policy.vhost == vhost && applies(policy));
+        _ => return None,
+    })
+}
+
+/// Returns the matching policy with the highest priority. `kind` is `exchange` or a queue type.
+///
+/// If a policy cannot be evaluated, no lower policy is used in its place, because that one might
+/// drop messages that `RabbitMQ` keeps.
+fn winner<'a>(policies: &'a [Compiled], vhost: &str, name: &str, kind: &str) -> Option<&'a Policy> {
+    let candidates = policies.iter().filter(|(policy, _)| {
+        policy.vhost == vhost && applies(&policy.apply_to, kind) != Some(false)
+    });
     let (policy, matches) = candidates
         .map(|(policy, regex)| (policy, regex.as_ref().and_then(|it| it.is_match(name).ok())))
         .filter(|(_, matches)| *matches != Some(false))
         .max_by_key(|(policy, _)| policy.priority)?;
-    matches.map(|_| policy)
+    matches.and(applies(&policy.apply_to, kind)).map(|_| policy)
 }
 
 #[cfg(test)]
@@ -189,15 +225,15 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_policy_lowers_a_limit_and_a_kept_argument_is_reported() {
+    fn the_lowest_limit_wins_and_a_replaced_argument_is_reported() {
         let operator = policy(".*", "queues", 0, &json!({"max-length": 10, "message-ttl": 1}));
         let file = json!({
             "policies": [policy(".*", "queues", 0, &json!({"max-length": 50}))],
             "parameters": [{"component": OPERATOR_POLICY, "name": "cap", "value": operator}],
         });
         let (arguments, notes) = applied(file, &json!({"x-message-ttl": 9}));
-        assert_eq!(arguments, json!({"x-max-length": 10, "x-message-ttl": 9}));
-        assert!(notes.contains("x-message-ttl of 9") && notes.contains("policy cap"), "{notes}");
+        assert_eq!(arguments, json!({"x-max-length": 10, "x-message-ttl": 1}));
+        assert!(notes.contains("x-message-ttl 9") && notes.contains("policy cap"), "{notes}");
     }
 
     #[test]

@@ -100,6 +100,6 @@ pub(crate) fn print_error(error: &str) {
         let line = tracing_subscriber::registry().with(layer(LogFormat::Json, false, io::stderr));
         tracing::subscriber::with_default(line, || tracing::error!(error, "the broker ends"));
     } else {
-        let _ = writeln!(stderr.lock(), "courant: {error}");
+        let _ = writeln!(stderr.lock(), "courant: {}", crate::visible::lines(error));
     }
 }

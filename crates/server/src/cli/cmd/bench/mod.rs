@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::builder::ValueParser;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, FromArgMatches, Subcommand, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use courant_load::courant::Door;
 use courant_load::figure::whole;
 use courant_load::machine;
@@ -18,11 +18,12 @@ use courant_load::table::table;
 use courant_load::watch::Watch;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::{AddressGiven, Endpoint};
 use crate::cli::folder_report::print;
 use crate::cli::session::with_port;
 use crate::clock;
-use crate::quantity::parse_bytes;
+use crate::quantity::{parse_bytes, time};
+use crate::shell;
 
 mod compare;
 mod own_broker;
@@ -152,32 +153,6 @@ enum Load {
     Latency,
 }
 
-/// Where somebody said which broker is meant.
-#[derive(Debug)]
-struct AddressGiven(Option<ValueSource>);
-
-impl FromArgMatches for AddressGiven {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let source = matches.value_source("addr");
-        Ok(Self(source.filter(|source| *source != ValueSource::DefaultValue)))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
-impl Args for AddressGiven {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        command
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        command
-    }
-}
-
 fn count(max: u64) -> ValueParser {
     clap::value_parser!(u64).range(1..=max).into()
 }
@@ -188,7 +163,8 @@ fn parse_size(typed: &str) -> Result<u64, String> {
 }
 
 fn parse_seconds(typed: &str) -> Result<f64, String> {
-    let seconds = typed.parse().ok().filter(|seconds| (0.05..=3600.0).contains(seconds));
+    let seconds = typed.parse().ok().or_else(|| Some(time(typed)?.as_secs_f64()));
+    let seconds = seconds.filter(|seconds| (0.05..=3600.0).contains(seconds));
     seconds.ok_or_else(|| "write seconds, from 0.05 to 3600".to_owned())
 }
 
@@ -413,9 +389,10 @@ impl Bench {
         add("rate", (!rates.is_empty()).then(|| rates.join(",")));
         add("seconds", Some(self.seconds.to_string()));
         add("rounds", number(Some(self.rounds)));
-        add("data", self.data.as_ref().map(|data| data.display().to_string()));
+        add("data", self.data.as_ref().map(|data| shell::path(data)));
         let is_given = self.address_given.0.is_some() && self.data.is_none();
-        add("addr", is_given.then(|| self.endpoint.addr.clone()));
+        add("addr", is_given.then(|| shell::word(&self.endpoint.addr)));
+        add("namespace", self.endpoint.namespace_argument());
         if self.text {
             words.push("--text".to_owned());
         }

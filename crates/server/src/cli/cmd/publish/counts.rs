@@ -7,6 +7,7 @@ use crate::cli::cmd::list::Pages;
 use crate::cli::destination::Destination;
 use crate::cli::folder_report::plural;
 use crate::cli::session::Session;
+use crate::shell;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
@@ -60,7 +61,8 @@ pub(super) async fn why_unqueued(session: &Session, to: &Destination, key: Optio
     if !has_bindings {
         return format!("{to} has no bindings; add one with courant bind");
     }
-    let see = format!("to see its bindings: courant ls bindings {to}");
+    let see =
+        format!("to see its bindings: courant ls bindings {}{}", shell::word(to), session.flags);
     match (stats.item.get("kind"), key) {
         (Some("direct" | "topic"), Some(key)) => {
             format!("no binding of {to} matches the key \"{key}\"; {see}")

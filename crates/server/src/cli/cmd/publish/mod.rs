@@ -36,6 +36,7 @@ use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::quantity::parse_ms;
 use crate::serve::signals::Signals;
+use crate::visible::one_line;
 
 mod counts;
 
@@ -225,7 +226,7 @@ impl Publish {
             bail!("{}", counts.back(&why));
         }
         if is_shown {
-            let _ = writeln!(io::stderr(), "{}", counts.outcome(&why));
+            let _ = writeln!(io::stderr(), "{}", one_line(&counts.outcome(&why)));
         }
         Ok(())
     }
@@ -391,7 +392,7 @@ impl<'a> Run<'a> {
     /// Says that this waits, and for what.
     fn say_waiting(&mut self, reason: &str) {
         if !std::mem::replace(&mut self.has_said_why, true) {
-            let _ = writeln!(io::stderr(), "waiting: {reason}");
+            let _ = writeln!(io::stderr(), "waiting: {}", one_line(reason));
         }
     }
 
@@ -434,7 +435,7 @@ impl<'a> Run<'a> {
     fn failed(&self, error: PublishError, number: u64) -> anyhow::Error {
         let error = match error {
             PublishError::Refused(refusal) => {
-                anyhow!(Refused::with_declare(refusal))
+                anyhow!(Refused::with_declare(refusal).on(&self.session.flags))
             }
             PublishError::Unknown | PublishError::Closed => return self.session.lost(),
             error => anyhow!(error),

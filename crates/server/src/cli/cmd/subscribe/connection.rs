@@ -9,6 +9,7 @@ use courant_client::{Event, Events, Retry};
 use tokio::time::timeout;
 
 use crate::cli::refused::Refused;
+use crate::visible::one_line;
 
 /// How long the broker may take to answer at the end.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -93,5 +94,5 @@ impl Connection {
 
 fn print_note(sentence: &str) {
     // Nobody reading it is no reason to stop.
-    let _ = writeln!(io::stderr(), "courant: {sentence}");
+    let _ = writeln!(io::stderr(), "courant: {}", one_line(sentence));
 }

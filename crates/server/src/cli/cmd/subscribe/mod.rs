@@ -172,7 +172,9 @@ impl Subscribe {
             session.declare(&self.destination).await?;
         }
         let subscription = match session.client.subscribe(self.subscribe()?).await {
-            Err(RequestError::Refused(refusal)) => bail!(Refused::with_declare(refusal)),
+            Err(RequestError::Refused(refusal)) => {
+                bail!(Refused::with_declare(refusal).on(&session.flags))
+            }
             subscribed => subscribed.map_err(|error| session.failed(error))?,
         };
         let verdicts = self.manual_ack.then(|| Lines::new(tokio::io::stdin(), VERDICT_BYTES_MAX));
@@ -348,7 +350,9 @@ impl Run {
             Err(end) => {
                 let reason = match end {
                     EndOfSubscription::Closed => self.session.lost(),
-                    EndOfSubscription::Refused(refusal) => Refused::with_declare(refusal).into(),
+                    EndOfSubscription::Refused(refusal) => {
+                        Refused::with_declare(refusal).on(&self.session.flags).into()
+                    }
                     end @ EndOfSubscription::Cancelled(_) => anyhow!(end),
                 };
                 return self.stop(Some(reason)).await;

@@ -16,9 +16,11 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{print, size};
 use crate::cli::item::Item;
 use crate::cli::session::Session;
-use crate::cli::table::{Align, Table, one_line};
+use crate::cli::table::{Align, Table};
 use crate::clock;
+use crate::quantity::parse_seconds;
 use crate::serve::signals::Signals;
+use crate::visible::{one_line, percent_encoded};
 
 /// Queues that are shown where there is no screen to fill.
 const QUEUES_SHOWN: usize = 20;
@@ -46,7 +48,7 @@ pub(crate) struct Top {
 
     /// Draw it again every SECONDS
     #[arg(long, value_name = "SECONDS", default_value = "2")]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(value_parser = |typed: &str| parse_seconds(typed, 3600))]
     every: u64,
 
     /// Print it once as a line of JSON
@@ -97,6 +99,8 @@ struct Overview {
     problems: Vec<Item>,
     stuck: Vec<Item>,
     queues: Vec<Item>,
+    /// The flags to append to a suggested command.
+    flags: String,
 }
 
 impl Overview {
@@ -105,7 +109,7 @@ impl Overview {
             let line = Line::new(out, b"LIST overview").token("sort", sort.as_str().as_bytes());
             line.number("count", count as u64).end();
         };
-        Ok(Self::of(session.ask(write).await?.items))
+        Ok(Self { flags: session.flags.clone(), ..Self::of(session.ask(write).await?.items) })
     }
 
     fn of(items: Vec<Item>) -> Self {
@@ -144,10 +148,15 @@ impl Overview {
         for stuck in &self.stuck {
             let said = |key| one_line(stuck.get(key).unwrap_or_default());
             let _ = writeln!(text, "  {}: {}", said("stuck"), said("sentence"));
-            let _ = writeln!(text, "      {}", said("command"));
+            let _ = writeln!(
+                text,
+                "      {}",
+                percent_encoded(stuck.get("command").unwrap_or_default())
+            );
         }
         if self.queues.is_empty() {
-            text.push_str("\nThere is no queue yet: courant declare queue:NAME makes one.\n");
+            let command = format!("courant declare queue:NAME{}", self.flags);
+            let _ = writeln!(text, "\nThere is no queue yet: {command} makes one.");
             return text;
         }
         text.push('\n');

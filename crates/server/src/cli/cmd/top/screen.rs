@@ -7,7 +7,7 @@ use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
 
-use crate::cli::table::terminal_width;
+use crate::cli::table::{cut, terminal_width};
 
 /// To another page of the terminal, without a cursor; and back.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
@@ -41,7 +41,7 @@ impl Screen {
         let width = terminal_width().unwrap_or(80);
         let mut page = String::from("\x1b[H");
         for line in text.lines().take(lines().saturating_sub(1)).chain([last]) {
-            page.extend(line.chars().take(width));
+            page.push_str(cut(line, width));
             page.push_str("\x1b[K\r\n");
         }
         // The cursor stays on the last line, or all would move up.

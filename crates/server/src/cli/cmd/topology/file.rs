@@ -6,12 +6,15 @@ use std::fmt;
 use anyhow::{Context, anyhow, bail};
 use courant::{POLICIES, Policy, PolicyForm, PolicyValue, QueuePolicies};
 use courant_wire::text::{DestinationKind, HeaderForm, Line};
-use serde::{Deserialize, Serialize};
+use serde::de::IntoDeserializer as _;
+use serde::{Deserialize, Deserializer, Serialize};
 use toml::Value;
 
 use crate::cli::cmd::set::value_of;
 use crate::cli::destination::{Destination, Escaped};
+use crate::encoding::with_hint;
 use crate::quantity::{bytes_text, time_text};
+use crate::visible;
 
 /// Queues, exchanges and bindings.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -25,7 +28,7 @@ pub(super) struct Topology {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Exchange {
-    #[serde(default)]
+    #[serde(default, alias = "type", deserialize_with = "kind_in_any_case")]
     pub(super) kind: Kind,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) internal: bool,
@@ -44,6 +47,10 @@ pub(super) enum Kind {
     Topic,
     Headers,
     Hash,
+}
+
+fn kind_in_any_case<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Kind, D::Error> {
+    Kind::deserialize(String::deserialize(deserializer)?.to_lowercase().into_deserializer())
 }
 
 /// Where an exchange leads, by which rule: keys and values of BIND.
@@ -97,7 +104,8 @@ fn word(value: &Value) -> anyhow::Result<String> {
 impl Topology {
     /// Reads a file.
     pub(super) fn read(text: &str) -> anyhow::Result<Self> {
-        let file: File = toml::from_str(text)?;
+        let file: File =
+            toml::from_str(text).map_err(|error| anyhow!(with_hint(&error.to_string(), text)))?;
         let mut read = Self { exchanges: file.exchanges, ..Self::default() };
         for (name, policies) in file.queues {
             if let Some((rest, _)) = policies.iter().find(|(_, value)| value.is_table()) {
@@ -126,7 +134,11 @@ impl Topology {
             exchanges: self.exchanges.clone(),
             bindings: self.bindings.iter().map(Binding::filed).collect(),
         };
-        toml::to_string(&file).unwrap_or_default()
+        let text = toml::to_string(&file).unwrap_or_default();
+        // An escape would change a literal string, and the file must keep its meaning.
+        let escaped = visible::lines(&text).into_owned();
+        let parse = |text: &str| toml::from_str::<toml::Table>(text).ok();
+        if escaped == text || parse(&escaped) == parse(&text) { escaped } else { text }
     }
 }
 
@@ -200,7 +212,10 @@ impl Binding {
         let (is_queue, name) = &self.to;
         let kind = if *is_queue { "queue" } else { "exchange" };
         let to = format!("{kind}:{}", Escaped(name));
-        let mut filed = FiledBinding { from: self.from.clone(), to, ..FiledBinding::default() };
+        // Reading strips one such prefix, so a name that starts with one needs another.
+        let has_prefix = ["exchange:", "topic:"].iter().any(|it| self.from.starts_with(it));
+        let from = format!("{}{}", if has_prefix { "exchange:" } else { "" }, self.from);
+        let mut filed = FiledBinding { from, to, ..FiledBinding::default() };
         for (key, value) in &self.rule {
             let (name, text) = value.split_once('=').unwrap_or((value, ""));
             let header = match key.as_str() {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::print;
+use crate::cli::folder_report::{print, print_verbatim};
 use crate::cli::session::Session;
 use crate::encoding;
 
@@ -20,6 +20,7 @@ mod there;
 use crate::cli::cmd::topology::changes::Plan;
 use crate::cli::cmd::topology::file::Topology;
 use crate::cli::cmd::topology::there::There;
+use crate::shell;
 
 const HELP: &str = "\
 The file says which queues, exchanges and bindings there are to be. A policy that it
@@ -99,7 +100,7 @@ impl Export {
     /// Prints the file.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant export").await?;
-        print(&There::read(&session).await?.lasting().toml())
+        print_verbatim(&There::read(&session).await?.lasting().toml())
     }
 }
 
@@ -113,12 +114,12 @@ impl Compare {
         }
         let mut text = plan.to_string();
         if !plan.steps.is_empty() {
-            let (file, id) = (self.wanted.file.display(), plan.id());
-            let delete = if self.wanted.delete { " --delete" } else { "" };
-            let empty = if self.wanted.allow_empty { " --allow-empty" } else { "" };
+            let (file, id) = (shell::path(&self.wanted.file), plan.id());
+            let delete = self.wanted.delete_flags();
             let _ = writeln!(
                 text,
-                "\nto do just this: courant apply {file}{delete}{empty} --plan {id}"
+                "\nto do just this: courant apply {file}{delete} --plan {id}{}",
+                session.flags
             );
         }
         print(&text)
@@ -133,8 +134,10 @@ impl Apply {
         if let Some(id) = self.plan.as_ref().filter(|id| **id != plan.id()) {
             bail!(
                 "the plan {id} is overtaken: the broker or the file has changed since\n\
-                 to see what there is to do now: courant plan {}",
-                self.wanted.file.display()
+                 to see what there is to do now: courant plan {}{}{}",
+                shell::path(&self.wanted.file),
+                self.wanted.delete_flags(),
+                session.flags
             );
         }
         for (done, step) in plan.steps.iter().enumerate() {
@@ -155,6 +158,14 @@ impl Apply {
 }
 
 impl Wanted {
+    fn delete_flags(&self) -> &'static str {
+        match (self.delete, self.allow_empty) {
+            (true, true) => " --delete --allow-empty",
+            (true, false) => " --delete",
+            (false, _) => "",
+        }
+    }
+
     async fn plan(&self, session: &Session) -> anyhow::Result<Plan> {
         let file = self.file.display();
         let bytes = if self.file == Path::new("-") {

@@ -1,0 +1,28 @@
+//! Writes the strings and comments of a generated configuration.
+
+use crate::visible::one_line;
+
+/// Returns a TOML string in which `${VAR}` is still expanded when the configuration is loaded.
+pub(super) fn quoted(text: &str) -> String {
+    format!("\"{}\"", one_line(&text.replace('\\', "\\\\").replace('"', "\\\"")))
+}
+
+/// Returns a TOML string that is loaded as exactly `text`.
+pub(super) fn literal(text: &str) -> String {
+    quoted(&text.replace("${", "$${"))
+}
+
+/// Returns a TOML array of [`literal`] strings.
+pub(super) fn list(items: &[String]) -> String {
+    let items: Vec<_> = items.iter().map(|item| literal(item)).collect();
+    format!("[{}]", items.join(", "))
+}
+
+/// Returns a block of comments under a heading, or nothing if there are no lines.
+pub(super) fn comments(heading: &str, lines: &[String]) -> String {
+    if lines.is_empty() {
+        return String::new();
+    }
+    let lines: Vec<_> = lines.iter().map(|line| format!("#   {}\n", one_line(line))).collect();
+    format!("\n# {heading}:\n{}", lines.concat())
+}
