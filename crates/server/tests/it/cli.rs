@@ -5,7 +5,7 @@ use std::time::Duration;
 use courant_e2e::broker::{Broker, until};
 use courant_e2e::cli::Ended;
 use courant_e2e::client::{Client, field};
-use courant_e2e::server::{DRAINED_WITHIN, Server};
+use courant_e2e::server::{DRAINED_WITHIN, Launch, Server};
 use rustix::process::Signal;
 
 /// Publishes to a topic until a message reaches a queue.
@@ -427,4 +427,99 @@ fn a_second_broker_on_the_folder_is_refused() {
     assert!(error.contains("ended before it was ready"), "{error}");
     broker.done(&["pub", "queue:still", "there", "--declare"]);
     assert_eq!(broker.done(&["sub", "queue:still", "--count", "1"]), "there\n");
+}
+
+#[test]
+fn a_suggested_declaration_is_safe_to_paste_and_has_the_namespace() {
+    let broker = Broker::start();
+    broker.done(&["declare", "namespace", "my shop;"]);
+    let (queue, namespace) = ("queue:a$(id>ran)'", "my%20shop;");
+    let error = broker.refused(&["show", queue, "--namespace", namespace], "201 ");
+    broker.shell(error.split_once("declare it first: ").unwrap().1).success().unwrap();
+    assert!(!broker.folder().join("ran").exists());
+    broker.done(&["show", queue, "--namespace", namespace]);
+}
+
+#[test]
+fn other_suggested_commands_are_quoted_and_have_the_namespace() {
+    let broker = Broker::start();
+    broker.done("declare namespace shop");
+    broker.done("declare queue:a$(x) --namespace shop");
+    let suggestion = "courant sub 'queue:a$(x)' -n 1 --namespace shop\n";
+    broker.refused("get queue:a$(x) --namespace shop", suggestion);
+
+    std::fs::write(broker.folder().join("my file.toml"), "[queues.new]").unwrap();
+    let line = "addr=$COURANT_ADDR; COURANT_ADDR=127.0.0.1:0 \
+                courant plan 'my file.toml' --namespace shop --addr $addr";
+    let plan = broker.shell(line).success().unwrap();
+    let command = plan.split_once("to do just this: ").unwrap().1;
+    broker.shell(&format!("COURANT_ADDR=127.0.0.1:0 {command}")).success().unwrap();
+    broker.done("show queue:new --namespace shop");
+}
+
+#[test]
+fn health_checks_the_broker_that_the_address_names() {
+    let local = Broker::launched(Launch::http);
+    let (native, http) = (local.address(), local.server().http_address().unwrap());
+    let config = local.folder().join("c.toml");
+    std::fs::write(&config, format!("native.address = '{native}'\nhttp.address = '{http}'"))
+        .unwrap();
+    let health = format!("COURANT_CONFIG={} courant health", config.display());
+
+    let full =
+        Broker::launched(|launch| launch.with("COURANT_LIMITS_DISK_FREE_MIN_BYTES", &"999TiB"));
+    until("the alarm is reported", || full.shell(&health).stderr.contains("disk"));
+    assert_eq!(full.shell(&format!("{health} --live")).success().unwrap(), "ok\n");
+    full.shell(&format!("{health} --config {}", config.display())).success().unwrap();
+    full.shell(&format!("{health} --addr {native}")).success().unwrap();
+    local.shell(&health).success().unwrap();
+
+    let users = format!("[[users]]\nname = 'a'\ntoken_hashes = ['{}']", "ab".repeat(32));
+    let file = local.folder().join("users.toml");
+    std::fs::write(&file, users).unwrap();
+    let guarded = Broker::launched(|launch| launch.with("COURANT_CONFIG", &file.display()));
+    guarded.shell(&format!("{health} --live")).success().unwrap();
+    assert!(guarded.shell(&health).stderr.contains("303 "));
+}
+
+#[test]
+fn rewind_warns_if_the_queue_can_discard_the_messages() {
+    let broker = Broker::start();
+    for (queue, flags, warning) in [
+        ("ttl", "--message-ttl 1h", "has a message_ttl of 1h"),
+        ("full", "--max-length 1 --overflow drop-oldest", "max_length 1 with overflow drop-oldest"),
+        ("safe", "--max-length 1", ""),
+    ] {
+        broker.done(&format!("declare queue:{queue} --retain 1d {flags}"));
+        let ended = broker.run(&format!("rewind queue:{queue} --all"));
+        assert_eq!(ended.code(), Some(0), "{ended:?}");
+        assert!(ended.stderr.contains(warning), "{ended:?}");
+        assert_eq!(ended.stderr.is_empty(), warning.is_empty(), "{ended:?}");
+    }
+}
+
+#[test]
+fn deduplication_can_be_turned_off() {
+    let broker = Broker::start();
+    broker.done("declare queue:a --dedup-window 0");
+    broker.done("declare queue:b --dedup-window 1h");
+    broker.done("set queue:b dedup-window=0s");
+    assert!(broker.json("ls queues --json").iter().all(|queue| queue["dedup_window"] == 0));
+    let plan = broker.shell("courant export | courant plan -").success().unwrap();
+    assert!(plan.starts_with("nothing to do"), "{plan}");
+    assert_eq!(broker.run("set queue:b retain=0").code(), Some(2));
+}
+
+#[test]
+fn dlq_show_labels_headers_by_name() {
+    let broker = Broker::start();
+    broker.done("declare queue:q --message-ttl 1ms --max-attempts 1 --dead-letter queue:q/dead");
+    broker.done("declare queue:q/dead");
+    broker.done("pub queue:q body -H color=red");
+    until("it expires", || !broker.json("dlq ls queue:q --json").is_empty());
+    let id = broker.json("dlq ls queue:q --json")[0]["msg_id"].as_str().unwrap().to_owned();
+    let shown = broker.done(&format!("dlq show queue:q {id}"));
+    let rows: Vec<Vec<_>> = shown.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert!(rows.contains(&vec!["header", "color", "red"]), "{shown}");
+    assert!(rows.iter().all(|row| !["h", "hi"].contains(&row[0])), "{shown}");
 }

@@ -607,3 +607,138 @@ fn options_that_do_not_go_together_stop_the_start() {
     }
     assert!(!folder.data().exists(), "nothing was begun");
 }
+
+#[test]
+fn checking_an_empty_file_prints_a_warning() {
+    let folder = Folder::new();
+    let ended = run(&["config", "check", &folder.file("empty.toml", "\n")], &[]);
+    assert!(ended.code() == Some(0) && ended.stderr.contains("the file is empty"), "{ended:?}");
+}
+
+#[test]
+fn secrets_are_masked_in_output_and_errors() {
+    let folder = Folder::new();
+    for text in [
+        "otel.endpoint = 'https://me:s3cret@localhost:4318'",
+        "otel.endpoint = 'https://me:a/s3cret@x?@localhost'",
+        "otel.endpoint = 'localhost:4318/?token=s3cret'",
+        "otel.headers = ['key=s3cret]",
+        "otel.headers = ['key=${s3cret!}']",
+        "[[users]]\npassword_hash = s3cret",
+    ] {
+        let file = folder.file("c.toml", text);
+        for flags in [&["show", "--config"][..], &["show", "--json", "--config"], &["check"]] {
+            let ended = run(&[&["config"], flags, &[&file]].concat(), &[]);
+            assert!(!format!("{ended:?}").contains("s3cret"), "{text}: {ended:?}");
+        }
+    }
+    let ended = run(&["ls", "queues", "--addr", "me:s3cret@127.0.0.1:99999"], &[]);
+    assert!(ended.code() == Some(1) && !ended.stderr.contains("s3cret"), "{ended:?}");
+}
+
+/// The export to a collector that answers as a test specifies.
+mod otlp {
+    use std::io::{BufRead, BufReader, Read, Write};
+    use std::net::TcpListener;
+    use std::sync::mpsc::{Receiver, sync_channel};
+    use std::time::{Duration, Instant};
+
+    use courant_e2e::broker::{Broker, until};
+
+    struct Request {
+        at: Instant,
+        head: String,
+        body: Vec<u8>,
+    }
+
+    /// Starts a broker that exports metrics. The collector returns the given status and headers
+    /// with `body` to the first request, and success to the next one.
+    fn export(head: &str, body: &[u8]) -> (Broker, Receiver<Request>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let responses = [(head.to_owned(), body.to_vec()), ("200 OK".to_owned(), Vec::new())];
+        let (sender, requests) = sync_channel(2);
+        std::thread::spawn(move || {
+            for (head, body) in responses {
+                let mut stream = BufReader::new(listener.accept().unwrap().0);
+                let _ = sender.send(read(&mut stream));
+                let length = body.len();
+                let head = format!("HTTP/1.1 {head}\r\nconnection: close\r\n");
+                let head = format!("{head}content-length: {length}\r\n\r\n");
+                let _ = stream.get_mut().write_all(&[head.as_bytes(), &body].concat());
+            }
+        });
+        let broker = Broker::launched(|launch| {
+            launch
+                .with("COURANT_OTEL_ENDPOINT", &endpoint)
+                .with("COURANT_OTEL_HEADERS", &"Authorization=Basic%20czNjcmV0,x-share=100%")
+                .with("COURANT_OTEL_METRICS_EVERY", &"50ms")
+        });
+        (broker, requests)
+    }
+
+    fn read(stream: &mut impl BufRead) -> Request {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).unwrap() > 0 {}
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        let mut body = Vec::new();
+        stream.take(length.unwrap().parse().unwrap()).read_to_end(&mut body).unwrap();
+        Request { at: Instant::now(), head, body }
+    }
+
+    fn next(requests: &Receiver<Request>) -> Request {
+        requests.recv_timeout(Duration::from_secs(30)).unwrap()
+    }
+
+    /// Returns the first line that the broker logs about its collector.
+    fn logged(broker: &Broker) -> String {
+        let line = || {
+            broker.server().stderr().lines().find(|it| it.contains("collector")).map(str::to_owned)
+        };
+        until("the failure is logged", || line().is_some());
+        line().unwrap()
+    }
+
+    #[test]
+    fn header_values_are_percent_decoded() {
+        let (_broker, requests) = export("200 OK", b"");
+        let head = next(&requests).head;
+        assert!(head.contains(": Basic czNjcmV0\r\n") && head.contains(": 100%\r\n"), "{head}");
+    }
+
+    #[test]
+    fn the_body_of_an_error_is_logged_safely() {
+        let (broker, _requests) = export("400 Bad Request", b"\x08\x03\x12\x0bout of time");
+        assert!(logged(&broker).contains("400 Bad Request: out of time"), "{}", logged(&broker));
+
+        let text = format!("bad key czNjcmV0\u{202e}{}", "x".repeat(100_000));
+        let (broker, _requests) = export("429 Too Many Requests", text.as_bytes());
+        let line = logged(&broker);
+        assert!(line.contains("bad key (hidden)") && line.len() < 1000, "{line}");
+        assert!(!line.contains('\u{202e}'), "{line}");
+    }
+
+    #[test]
+    fn a_success_with_another_body_is_a_failure() {
+        let (broker, _requests) = export("200 OK\r\ncontent-type: text/html", b"<p>Log in</p>");
+        assert!(logged(&broker).contains("without a valid OTLP response"), "{}", logged(&broker));
+    }
+
+    #[test]
+    fn metrics_are_retried_after_the_requested_pause() {
+        let (_broker, requests) = export("503 Unavailable\r\nretry-after: 2", b"");
+        let (first, second) = (next(&requests), next(&requests));
+        assert!(second.at - first.at >= Duration::from_secs(2));
+        assert_eq!(first.body, second.body);
+    }
+
+    #[test]
+    fn the_pause_can_be_a_date() {
+        let (start, date) = (Instant::now(), jiff::Timestamp::now() + Duration::from_secs(4));
+        let date = date.strftime("%a, %d %b %Y %H:%M:%S GMT");
+        let (_broker, requests) = export(&format!("429 Slow Down\r\nretry-after: {date}"), b"");
+        next(&requests);
+        // The date is rounded down to a second.
+        assert!(next(&requests).at - start >= Duration::from_millis(2900));
+    }
+}

@@ -29,23 +29,242 @@ fn an_empty_permission_grants_nothing_and_a_plain_password_works() {
     imported.refused("declare queue:payroll --user worker --password pw", "300 ");
 }
 
+/// Imports the definitions. Returns the report, and the lines of `config show --json` for the file
+/// that `--users` wrote.
+fn import(broker: &Broker, definitions: &Value) -> (String, Vec<Value>) {
+    let file = write(broker, definitions);
+    let users = broker.folder().join("users.toml").display().to_string();
+    let report = broker.done(&format!("import rabbitmq {file} --users {users}"));
+    let shown = broker.json(&format!("config show --json --config {users}"));
+    std::fs::remove_file(users).unwrap();
+    (report, shown)
+}
+
+fn find<'a>(shown: &'a [Value], key: &str, name: &str) -> &'a Value {
+    shown.iter().find(|line| line[key] == name).unwrap_or(&Value::Null)
+}
+
+/// Returns the report and the role for one permission, with the rest of the file in `definitions`.
+fn role(mut definitions: Value, [configure, write, read]: [&str; 3]) -> (String, Value) {
+    definitions["vhosts"] = json!([{"name": "/"}]);
+    definitions["permissions"] =
+        json!([{"user": "u", "vhost": "/", "configure": configure, "write": write, "read": read}]);
+    let (report, shown) = import(&Broker::start(), &definitions);
+    (report, find(&shown, "role", "u@/").clone())
+}
+
+fn queue(name: &str, arguments: &Value) -> Value {
+    json!({"name": name, "vhost": "/", "durable": true, "arguments": arguments})
+}
+
+fn policy(pattern: &str, apply_to: &str, priority: u8, definition: &Value) -> Value {
+    json!({"vhost": "/", "name": format!("p{priority}"), "pattern": pattern, "apply-to": apply_to,
+           "priority": priority, "definition": definition})
+}
+
+/// Returns a setting of a queue, which is null if it has its default.
+fn setting(broker: &Broker, queue: &str, key: &str) -> Value {
+    find(&broker.json("ls queues --json"), "queue", queue).get(key).cloned().unwrap_or_default()
+}
+
 #[test]
-fn the_report_explains_the_default_exchange() {
-    let broker = Broker::start();
-    let permission = |user, write| {
-        json!({"user": user, "configure": "", "write": write,
-                                          "read": ""})
+fn only_the_default_exchange_permits_publishing_to_queues() {
+    for (write, publish) in [
+        (r"^amq\.default$", json!(["$queue:#"])),
+        (r"^app\.", json!(["$exchange:app.*.#"])),
+        (r"^(amq\.default|logs)$", json!(["$exchange:logs", "$queue:#"])),
+        (r"^amq\.", json!(["$exchange:amq.*.#", "$queue:#"])),
+        (r"^amq\.defaul[t]$", json!(["$queue:#"])),
+        (".*", json!(["#"])),
+        ("", json!([])),
+    ] {
+        assert_eq!(role(json!({}), ["", write, ""]).1["publish"], publish, "{write}");
+    }
+}
+
+#[test]
+fn an_inexact_permission_covers_the_matching_names_of_the_file() {
+    let queues = ["my.app.a", "my-app", "q7", "qx", "a${HOME}7"].map(|it| queue(it, &json!({})));
+    let (report, role) = role(json!({"queues": queues}), ["[0-9]$", "", "^my.app.*"]);
+    assert_eq!(role["consume"], json!(["my.app*.#", "my-app"]));
+    assert_eq!(role["configure"], json!(["a${HOME}7", "q7"]));
+    assert!(report.contains("cannot express the configure permission"), "{report}");
+}
+
+#[test]
+fn a_topic_permission_is_not_widened_to_the_whole_exchange() {
+    let definitions = json!({
+        "exchanges": [{"name": "app.events", "vhost": "/", "type": "topic"},
+                      {"name": "app.logs", "vhost": "/", "type": "topic"}],
+        "topic_permissions": [{"user": "u", "vhost": "/", "exchange": "app.events",
+                               "write": "^eu", "read": ".*"}],
+    });
+    let (report, role) = role(definitions, ["", "^app", "^app"]);
+    assert_eq!(role["publish"], json!(["$exchange:app.logs"]));
+    assert_eq!(role["consume"], json!(["app*.#"]));
+    assert!(report.contains("omits exchange app.events"), "{report}");
+}
+
+#[test]
+fn guest_is_not_opened_to_the_network() {
+    let hash = "YWJjZCUocPu+lAjLXU4Se7RFyins8lJaz+A5gv/b19IpfqUF";
+    let user = |name| json!({"name": name, "password_hash": hash});
+    let all = |name| json!({"user": name, "configure": ".*", "write": ".*", "read": ".*"});
+    let definitions =
+        json!({"users": [user("guest"), user("app")], "permissions": [all("guest"), all("app")]});
+    let (report, shown) = import(&Broker::start(), &definitions);
+    assert!(find(&shown, "user", "guest").is_null() && !find(&shown, "user", "app").is_null());
+    assert!(report.contains("user guest: "), "{report}");
+}
+
+#[test]
+fn the_limits_of_virtual_hosts_are_imported() {
+    let limits = |vhost, value| {
+        json!({"component": "vhost-limits", "name": "limits",
+               "vhost": vhost, "value": value})
     };
-    let file = write(
-        &broker,
+    let (report, shown) = import(
+        &Broker::start(),
         &json!({
-            "vhosts": [{"name": "/"}],
-            "permissions": [permission("a", r"^amq\.default$"), permission("b", r"^app\.")],
+            "vhosts": [{"name": "a"}, {"name": "b"}, {"name": "closed"}],
+            "parameters": [limits("a", json!({"max-queues": 50, "max-connections": -1})),
+                           limits("b", json!({"max-queues": 70, "max-connections": 200})),
+                           limits("closed", json!({"max-connections": 0}))],
+            "permissions": [{"user": "u", "vhost": "closed", "configure": ".*", "write": ".*",
+                             "read": ".*"}],
         }),
     );
+    assert_eq!(find(&shown, "key", "limits.queues_per_namespace_max")["value"], "50");
+    assert_eq!(find(&shown, "key", "limits.sessions_per_namespace_max")["value"], "200");
+    assert!(find(&shown, "role", "u@closed").is_null());
+    assert!(report.contains("applies to every namespace"), "{report}");
+}
+
+#[test]
+fn a_policy_applies_only_to_its_queue_type() {
+    let broker = Broker::start();
+    let policies = [
+        policy("^jobs", "quorum_queues", 0, &json!({"message-ttl": 1000})),
+        policy("^audit", "streams", 0, &json!({"max-length-bytes": 1000})),
+    ];
+    let queues = ["jobs", "audit"].map(|it| queue(it, &json!({"x-queue-type": "classic"})));
+    import(&broker, &json!({"policies": policies, "queues": queues}));
+    assert_eq!(setting(&broker, "jobs", "message_ttl"), Value::Null);
+    assert_eq!(setting(&broker, "audit", "max_bytes"), Value::Null);
+}
+
+#[test]
+fn the_highest_policy_wins_whatever_its_regular_expression() {
+    let broker = Broker::start();
+    let policies = [
+        policy("^shop.[a-z]+$", "queues", 1, &json!({"dead-letter-exchange": "failed"})),
+        policy(".*", "queues", 0, &json!({"message-ttl": 5000})),
+    ];
+    let queues = ["shop.orders", "mail"].map(|it| queue(it, &json!({})));
+    let exchanges = json!([{"name": "failed", "vhost": "/", "type": "fanout"}]);
+    import(&broker, &json!({"policies": policies, "queues": queues, "exchanges": exchanges}));
+    assert_eq!(setting(&broker, "shop.orders", "message_ttl"), Value::Null);
+    assert_eq!(setting(&broker, "shop.orders", "dead_letter"), "exchange:failed");
+    assert_eq!(setting(&broker, "mail", "message_ttl"), 5000);
+}
+
+#[test]
+fn a_misspelled_target_does_not_let_a_lower_policy_apply() {
+    for (apply_to, max_length) in [("Queues ", json!(7)), ("queus", Value::Null)] {
+        let broker = Broker::start();
+        let policies = [
+            policy("^q", apply_to, 1, &json!({"max-length": 7})),
+            policy(".*", "queues", 0, &json!({"message-ttl": 5000})),
+        ];
+        import(&broker, &json!({"policies": policies, "queues": [queue("q", &json!({}))]}));
+        assert_eq!(setting(&broker, "q", "message_ttl"), Value::Null);
+        assert_eq!(setting(&broker, "q", "max_length"), max_length);
+    }
+}
+
+#[test]
+fn a_delivery_limit_policy_does_not_apply_to_a_classic_queue() {
+    let broker = Broker::start();
+    let policies = [policy(".*", "queues", 0, &json!({"delivery-limit": 3}))];
+    let queues = [queue("classic", &json!({})), queue("q", &json!({"x-queue-type": "quorum"}))];
+    import(&broker, &json!({"policies": policies, "queues": queues}));
+    assert_eq!(setting(&broker, "classic", "max_attempts"), Value::Null);
+    assert_eq!(setting(&broker, "q", "max_attempts"), 4);
+}
+
+#[test]
+fn a_quorum_queue_of_version_4_has_its_default_delivery_limit() {
+    for key in ["rabbit_version", "rabbitmq_version"] {
+        let broker = Broker::start();
+        let queues = [queue("q", &json!({"x-queue-type": "quorum"}))];
+        import(&broker, &json!({key: "4.1.0", "queues": queues}));
+        assert_eq!(setting(&broker, "q", "max_attempts"), 21, "{key}");
+    }
+}
+
+#[test]
+fn the_lower_of_an_argument_and_a_policy_wins() {
+    let broker = Broker::start();
+    let policies = [policy(".*", "all", 0, &json!({"max-length": 10, "message-ttl": 9000}))];
+    let queues = [queue("q", &json!({"x-max-length": 50, "x-message-ttl": 5000}))];
+    let (report, _) = import(&broker, &json!({"policies": policies, "queues": queues}));
+    assert_eq!(setting(&broker, "q", "max_length"), 10);
+    assert_eq!(setting(&broker, "q", "message_ttl"), 5000);
+    assert!(report.contains("uses the lower max-length 10 of policy p0"), "{report}");
+}
+
+#[test]
+fn an_operator_policy_lowers_a_limit() {
+    let broker = Broker::start();
+    let cap = json!({"component": "operator_policy", "vhost": "/", "name": "cap",
+                     "value": policy(".*", "queues", 0, &json!({"max-length": 7}))});
+    import(&broker, &json!({"parameters": [cap], "queues": [queue("q", &json!({}))]}));
+    assert_eq!(setting(&broker, "q", "max_length"), 7);
+}
+
+#[test]
+fn a_dry_run_lists_the_policy_of_every_queue() {
+    let broker = Broker::start();
+    let policies = [policy("^a", "all", 0, &json!({"max-length": 10}))];
+    let queues = ["a", "b"].map(|it| queue(it, &json!({})));
+    let file = write(&broker, &json!({"policies": policies, "queues": queues}));
     let report = broker.done(&format!("import rabbitmq {file} --dry-run"));
-    assert!(report.contains("amq.default in role a@/"), "{report}");
-    assert!(report.contains("role b@/ can also publish directly"), "{report}");
+    assert!(report.contains("queue a in /: p0\n  queue b in /: no policy\n"), "{report}");
+}
+
+#[test]
+fn a_hand_written_file_keeps_its_queues_and_limits() {
+    let broker = Broker::start();
+    let definition = json!({"max-length": 10.0, "dead-letter-routing-key": "unused"});
+    import(
+        &broker,
+        &json!({
+            "policies": [{"pattern": ".*", "priority": "1", "definition": definition}],
+            "queues": [{"name": "q", "arguments": {"x-message-ttl": "5000"}}],
+        }),
+    );
+    assert_eq!(setting(&broker, "q", "max_length"), 10);
+    assert_eq!(setting(&broker, "q", "message_ttl"), 5000);
+    assert_ne!(setting(&broker, "q", "durable"), false);
+}
+
+#[test]
+fn built_in_alternates_and_delayed_headers_exchanges_keep_their_routes() {
+    let broker = Broker::start();
+    import(
+        &broker,
+        &json!({
+            "exchanges": [{"name": "x", "type": "x-delayed-message", "arguments":
+                           {"x-delayed-type": "headers", "alternate-exchange": "amq.fanout"}}],
+            "queues": [queue("eu", &json!({})), queue("rest", &json!({}))],
+            "bindings": [{"source": "x", "destination": "eu", "arguments": {"region": "eu"}},
+                         {"source": "amq.fanout", "destination": "rest"}],
+        }),
+    );
+    broker.done("pub exchange:x first -H region=us");
+    broker.done("pub exchange:x second -H region=eu");
+    assert_eq!(broker.done("get queue:eu"), "second\n");
+    assert_eq!(broker.done("get queue:rest"), "first\n");
 }
 
 #[test]

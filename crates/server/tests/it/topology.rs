@@ -95,3 +95,13 @@ fn an_export_needs_no_change_whatever_the_names_are() {
     let file = write(broker.folder(), "[queues.orders.created]\n");
     broker.refused(&format!("plan {file}"), "[queues.\"orders.created\"]");
 }
+
+#[test]
+fn an_exchange_type_can_have_any_case_and_a_name_any_prefix() {
+    let broker = Broker::start();
+    let text = "[queues.q]\n[exchanges.\"topic:x\"]\ntype = \"FANOUT\"\n\
+                [[bindings]]\nfrom = \"exchange:topic:x\"\nto = \"queue:q\"\n";
+    broker.done(&format!("apply {}", write(broker.folder(), text)));
+    let file = write(broker.folder(), &broker.done("export"));
+    assert_eq!(broker.json(&format!("apply {file} --delete --json"))[0]["changes"], 0);
+}
