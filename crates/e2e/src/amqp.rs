@@ -79,8 +79,13 @@ impl Amqp {
 
     /// Opens a connection to `/` as `guest`, and channel 1.
     pub fn open(address: SocketAddr) -> Result<Self> {
-        let mut client = Self::raw(address)?;
-        client.greet()?;
+        Self::raw(address)?.open_as("guest", "guest")
+    }
+
+    /// Logs in on this connection, and opens `/` and channel 1.
+    pub fn open_as(self, user: &str, password: &str) -> Result<Self> {
+        let mut client = self;
+        client.greet_as(user, password)?;
         client.call(0, MethodId(10, 40), |it| it.short(b"/").short(b"").u8(0))?;
         client.call(1, MethodId(20, 10), |it| it.short(b""))?;
         Ok(client)
@@ -88,6 +93,10 @@ impl Amqp {
 
     /// Logs in and agrees on frames, without heartbeats.
     pub fn greet(&mut self) -> Result<()> {
+        self.greet_as("guest", "guest")
+    }
+
+    fn greet_as(&mut self, user: &str, password: &str) -> Result<()> {
         self.send(&GREETING)?;
         self.expect(id::START)?;
         self.call(0, MethodId(10, 11), |it| {
@@ -103,7 +112,7 @@ impl Amqp {
                 });
             })
             .short(b"PLAIN")
-            .long(b"\0guest\0guest")
+            .long(format!("\0{user}\0{password}").as_bytes())
             .short(b"en_US")
         })?;
         self.say(0, MethodId(10, 31), |it| it.u16(2047).u32(FRAME_MAX).u16(0))

@@ -115,6 +115,37 @@ impl Mqtt {
         Ok((client, said.body.first() == Some(&1)))
     }
 
+    /// Logs in on this connection. Returns the reason code, and whether a session was resumed.
+    pub fn log_in(&mut self, hello: &Hello<'_>, user: &str, password: &str) -> Result<(u8, bool)> {
+        let plain = hello.packet(self.version);
+        let Read::Packet(connect) = packet::read(&plain, BYTES_MAX) else { bail!("not a packet") };
+        let mut body = connect.body.to_vec();
+        // The flags follow the protocol's name and level.
+        body[7] |= 0xc0;
+        self.send(&packet(0x10, &[&body, &text(user), &text(password)]))?;
+        let said = self.expect(PacketKind::ConnAck)?;
+        Ok((said.body[1], said.body[0] == 1))
+    }
+
+    /// Publishes at QoS 1, and returns the reason code of the PUBACK. `properties` are those of MQTT 5.
+    pub fn publish_acked(
+        &mut self,
+        (topic, payload): (&str, &str),
+        is_retained: bool,
+        properties: &[u8],
+    ) -> Result<u8> {
+        let length = if self.version == Version::V5 {
+            vec![u8::try_from(properties.len())?]
+        } else {
+            Vec::new()
+        };
+        self.send(&packet(
+            0x32 | u8::from(is_retained),
+            &[&text(topic), &[0, 1], &length, properties, payload.as_bytes()],
+        ))?;
+        Ok(self.expect(PacketKind::PubAck)?.body.get(2).copied().unwrap_or(0))
+    }
+
     /// Sends bytes.
     pub fn send(&mut self, bytes: &[u8]) -> Result<()> {
         Ok(self.stream.write_all(bytes)?)

@@ -3,6 +3,7 @@
 //! A [`Principal`] holds grants: operations on the names that a [`Pattern`] matches, in one
 //! namespace or in all. What no grant names is refused. Nothing is allocated by asking.
 
+use crate::exchange::ALL_TOPICS;
 use crate::exchange::{Step, steps};
 use crate::internal;
 use crate::name::{Name, NameError};
@@ -153,8 +154,9 @@ impl Pattern {
                 filled.push_str(&name);
             }
             filled.push_str(rest);
-            // Nobody becomes part of the broker's own names by what he is called.
-            if segments.is_empty() && filled.starts_with('$') && !segment.starts_with('$') {
+            // A user name or client ID must not lead into the broker's own names.
+            let is_reserved = |name: &str| name.starts_with('$') || name == "amq";
+            if segments.is_empty() && is_reserved(&filled) && !is_reserved(segment) {
                 return None;
             }
             segments.push(filled.into());
@@ -182,6 +184,10 @@ impl Pattern {
             if !is_named || operation == Operation::Publish && internal::holds_records(name) {
                 return false;
             }
+        }
+        // A permission on `amq.topic` covers every topic, so a pattern such as `*.*` must not match it by chance.
+        if name == ALL_TOPICS && operation != Operation::Inspect && self.begins_with_wildcard() {
+            return self.has_every_name();
         }
         self.matches(name)
     }

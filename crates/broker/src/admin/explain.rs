@@ -132,8 +132,7 @@ impl Session {
             return None;
         }
         if counts.subscriptions == 0 {
-            let sentence =
-                "No consumer is subscribed, and none has polled the queue in the last minute.";
+            let sentence = "Nothing is delivered: no consumer is subscribed or polls the queue.";
             return Some(Finding::new(sentence, messages));
         }
         let (consumers, _) =

@@ -301,8 +301,8 @@ impl History {
 impl Row {
     /// Returns true if messages were there a round ago and none of them went, or if publishers find
     /// no room.
-    fn is_stuck(&self, time_ms: u64) -> bool {
-        let has_waited = self.since_ms.is_some_and(|since_ms| since_ms < time_ms);
+    fn is_stuck(&self, sample: &Sample) -> bool {
+        let has_waited = self.queue.oldest.is_some_and(|seq| seq < sample.next_seq_before);
         !self.is_dead
             && (has_waited && self.rates.delivered == 0.0 && !self.queue.is_polled
                 || self.queue.is_full)
@@ -390,8 +390,7 @@ impl Session {
 
     /// Says of queues that do not move why that is, the fullest first.
     async fn stuck(&mut self, view: &View) -> Vec<Stuck> {
-        let time_ms = view.sample.time_ms;
-        let mut rows: Vec<_> = view.rows().filter(|row| row.is_stuck(time_ms)).collect();
+        let mut rows: Vec<_> = view.rows().filter(|row| row.is_stuck(&view.sample)).collect();
         rows.sort_by_key(|row| Reverse(row.queue.counts.ready));
         let mut stuck = Vec::new();
         for row in rows.into_iter().take(STUCK_MAX) {

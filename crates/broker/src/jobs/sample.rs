@@ -95,6 +95,9 @@ pub(crate) struct Sample {
     /// Of the whole broker, also what reached live subscribers.
     pub(crate) rates: Rates,
     totals: Totals,
+    /// The next sequence number at this round, and at the one before it.
+    next_seq: u64,
+    pub(crate) next_seq_before: u64,
 }
 
 impl Sample {
@@ -209,7 +212,8 @@ impl Sampler {
             return;
         }
 
-        let mut sample = Sample { time_ms, ..Sample::default() };
+        let (next_seq, next_seq_before) = (shard.lock().engine.next_seq(), before.next_seq);
+        let mut sample = Sample { time_ms, next_seq, next_seq_before, ..Sample::default() };
         sample.rows.reserve(before.rows.len());
         let dead = self.see_queues(&before, &mut sample);
         for row in &mut sample.rows {

@@ -205,7 +205,7 @@ impl ClientState {
                     );
                 }
                 Ok(SessionRecord::Received { packet_id, seq }) => {
-                    drop(self.received.insert(packet_id, (seq, id)))
+                    self.received.insert(packet_id, (seq, id));
                 }
                 Err(error) => {
                     tracing::warn!(queue = self.state_queue, %error, "cannot read a session record")

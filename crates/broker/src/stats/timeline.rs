@@ -36,12 +36,15 @@ impl Timeline {
     fn push(&mut self, mark: Mark) {
         if self.marks.len() >= MARKS_MAX {
             let mut kept: Vec<Mark> = Vec::with_capacity(MARKS_MAX);
-            // The messages of a dropped entry get the time of the next newer one.
-            for older in self.marks.iter().rev() {
-                let age_ms = mark.time_ms.saturating_sub(older.time_ms);
+            // The messages of a dropped entry get the time of the next newer one. They arrived after the
+            // entry before it, which limits the error.
+            for (index, older) in self.marks.iter().enumerate().rev() {
+                let earliest_ms =
+                    index.checked_sub(1).map_or(0, |before| self.marks[before].time_ms);
+                let error_max_ms = mark.time_ms.saturating_sub(older.time_ms) / 16;
                 if kept
                     .last()
-                    .is_none_or(|newer| newer.time_ms.saturating_sub(older.time_ms) > age_ms / 16)
+                    .is_none_or(|newer| newer.time_ms.saturating_sub(earliest_ms) > error_max_ms)
                 {
                     kept.push(*older);
                 }

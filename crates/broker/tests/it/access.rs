@@ -343,7 +343,12 @@ async fn a_queue_that_was_given_needs_no_grant_and_one_of_its_own_name_does() {
     assert_eq!(guest.line.wait(1).await, [Event::Cancelled(2, Cause::NotAllowed)]);
     assert!(hall.broker.queues().iter().any(|(name, _)| name == "mine"), "it is still there");
     publish(&mut host, Destination::Topic("t")).await.unwrap();
-    guest.take(1).await;
+    let counts = guest.session.inspect(&given).unwrap();
+    assert_eq!(
+        (counts.ready + counts.leased, counts.subscriptions),
+        (0, 1),
+        "only its binding has ended"
+    );
     let (if_empty, if_unused) = (false, false);
     let delete = Topology::DeleteQueue { name: &given, if_empty, if_unused };
     let refused = hall.guest().await.session.change(delete).await;

@@ -9,7 +9,7 @@ use crate::access::{Operation, Principal};
 use crate::delivery::{Cause, Lease, Outcome, ReturnCause};
 use crate::effect::{Cancelled, Effects};
 use crate::engine::Engine;
-use crate::exchange::ALL_TOPICS;
+
 use crate::exchange::Target;
 use crate::id::{SessionId, SubscriptionId};
 use crate::limits::STEP_MESSAGES_MAX;
@@ -36,7 +36,7 @@ impl Engine {
         let Some(who) = self.volatile.sessions.get_mut(id.0) else { return false };
         let before = std::mem::replace(&mut who.principal, principal);
         let now = Arc::clone(&who.principal);
-        who.principal_before.get_or_insert_with(|| Arc::clone(&before));
+
         let (claims, subscriptions) = (who.claims, who.subscriptions.clone());
         if who.is_limited() {
             self.volatile.change_user(&before.name, &now.name);
@@ -59,22 +59,15 @@ impl Engine {
 
     /// Ends the bindings of a session's exclusive queues to exchanges that it may no longer consume from.
     fn revoke_bindings(&mut self, session: SessionId) {
-        let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
-        let before = who.principal_before.take();
         let Some(who) = self.volatile.sessions.get(session.0) else { return };
-        let could_consume = |name: &str, key: &[u8]| {
-            before.as_ref().is_some_and(|it| {
-                it.may(Operation::Consume, &who.namespace_name, name)
-                    || name == ALL_TOPICS && it.may_hear(&who.namespace_name, key)
-            })
-        };
         let mut revoked = Vec::new();
-        for target in who.owned.iter().copied().map(Target::Queue) {
+        for queue in who.owned.iter().filter_map(|id| self.queues.get(*id)) {
+            let target = Target::Queue(queue.id);
+            // These are the rules for making the binding.
+            let is_named = !queue.name.as_str().starts_with('$');
             for (exchange, key) in self.volatile.bindings.leading_to(target) {
                 let Some(name) = self.exchange_name(exchange).map(Name::as_str) else { continue };
-                // The configure permission also allows a binding, unless consume is what was taken away.
-                let is_configured =
-                    who.may(Operation::Configure, name) && !could_consume(name, key);
+                let is_configured = is_named && who.may(Operation::Configure, name);
                 if !who.may_hear(name, key) && !is_configured {
                     revoked.push((exchange, key.clone(), target));
                 }

@@ -311,4 +311,19 @@ mod tests {
         assert_eq!(keys.find(DEDUP_KEYS_MAX as u128, 1), Some(DEDUP_KEYS_MAX as u64));
         assert!(keys.forgotten > 0 && keys.parts.len() * PART_KEYS <= DEDUP_KEYS_MAX);
     }
+
+    #[test]
+    fn at_the_limit_only_the_largest_holder_loses_keys() {
+        let hash = |seq: u64| u128::from(seq.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let mut keys = UsedKeys::default();
+        let last = DEDUP_KEYS_MAX as u64 + 5000;
+        for seq in 1..=last {
+            let queue = QueueId(if seq % 1000 == 1 { 1 } else { 2 });
+            assert!(keys.add(UsedKey { hash: held_by(hash(seq), queue), seq, until_ms: 10 }, 0));
+        }
+        assert!((1..=last).step_by(1000).all(|seq| keys.find(hash(seq), 0) == Some(seq)));
+        assert_eq!((keys.find(hash(2), 0), keys.find(hash(last), 0)), (None, Some(last)));
+        let kept: usize = keys.parts.iter().map(|part| part.keys.len()).sum();
+        assert!(kept <= DEDUP_KEYS_MAX && keys.forgotten + kept as u64 == last);
+    }
 }

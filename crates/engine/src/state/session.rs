@@ -30,8 +30,7 @@ pub enum Presence {
 pub(crate) struct Session {
     pub(crate) presence: Presence,
     pub(crate) last_denial: LastDenial,
-    /// The former permissions, while a change of them is applied in steps.
-    pub(crate) principal_before: Option<Arc<Principal>>,
+
     /// The sessions that were started beside this one, such as AMQP channels.
     pub(crate) channels: Vec<Key>,
     pub(crate) namespace: NamespaceId,
@@ -69,7 +68,7 @@ impl Session {
         Self {
             presence,
             last_denial: LastDenial::default(),
-            principal_before: None,
+
             channels: Vec::new(),
             namespace,
             namespace_name,
@@ -158,11 +157,18 @@ impl Session {
                 self.allow(Operation::Configure, name)?;
                 Name::check(name.as_bytes()).map_err(|_| Refusal::BadName).map(drop)
             }
-            Topology::Unbind { to: BindTo::Queue(to), .. } if self.has_own(to) => Ok(()),
+            Topology::Unbind { to: BindTo::Queue(to), .. } if self.has_own(to) || is_own(to) => {
+                Ok(())
+            }
             Topology::Bind { exchange, to, key } | Topology::Unbind { exchange, to, key } => {
                 let (BindTo::Queue(to) | BindTo::Exchange(to)) = to;
 
-                self.allow_binding_from(exchange, key)?;
+                // The session can read its own queue without a permission, so it needs one for the source.
+                if is_own(to) || self.has_own(to) {
+                    self.allow_hearing(exchange, key)?;
+                } else {
+                    self.allow_binding_from(exchange, key)?;
+                }
                 if is_own(to) { Ok(()) } else { self.allow(Operation::Configure, to) }
             }
         }

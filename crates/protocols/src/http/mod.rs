@@ -76,7 +76,7 @@ impl Default for HttpOptions {
 }
 
 /// Settings for an HTTP listener behind a reverse proxy or a load balancer.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProxyOptions {
     /// A path prefix such as `/mq` under which all routes are also served. Empty means none.

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 /// The reason in the log for a PROXY header from any other address.
 pub(crate) const UNTRUSTED: &str =
-    "a PROXY header came from an address that is not in trusted_proxies";
+    "a PROXY header came from an address that is not in proxy.trusted";
 
 const V1_PREFIX: &[u8] = b"PROXY ";
 const V1_BYTES_MAX: usize = 107;

@@ -352,7 +352,6 @@ impl Signer for PssSigner {
 }
 
 /// Explains why a client's TLS handshake failed, for the log.
-#[allow(dead_code)]
 pub(crate) fn handshake_failure(error: &std::io::Error) -> String {
     let Some(cause) = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) else {
         return error.to_string();

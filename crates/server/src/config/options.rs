@@ -183,6 +183,24 @@ pub(crate) const OPTIONS: &[Row] = &[
         about: "Origins such as https://example.com whose pages may use the broker; `*` allows all",
     },
     Row {
+        key: "http.base_path",
+        alias: None,
+        field: Field::Url(|settings| &mut settings.http_proxy.base_path),
+        change: Change::Restart,
+        about: "Path prefix such as `/mq` under which a reverse proxy forwards requests",
+    },
+    Row {
+        key: "http.idle_timeout",
+        alias: None,
+        field: Field::Time(
+            |settings| &mut settings.http_proxy.idle_timeout,
+            MS.saturating_mul(100),
+            HOUR,
+        ),
+        change: Change::Restart,
+        about: "Closes idle HTTP connections; keep it above the idle timeout of a load balancer",
+    },
+    Row {
         key: "http.requests_per_second",
         alias: None,
         field: Field::Count(|settings| &mut settings.http_requests_per_second, 0, 1_000_000),
@@ -351,6 +369,14 @@ pub(crate) const OPTIONS: &[Row] = &[
         field: Field::Time(|settings| &mut settings.limits_live_wait, Duration::ZERO, HOUR),
         change: Change::Reload,
         about: "How long publishers wait for a live subscriber that lags; 0ms: they never do",
+    },
+    Row {
+        key: "proxy.trusted",
+        alias: None,
+        field: Field::List(|settings| &mut settings.proxy_trusted),
+        change: Change::Reload,
+        about: "Addresses or networks of load balancers that may send a PROXY header or \
+                `X-Forwarded-*` headers",
     },
     Row {
         key: "otel.endpoint",

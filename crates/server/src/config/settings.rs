@@ -1,5 +1,7 @@
 //! What the options mean, as the parts of the program want it. The defaults are those of the parts.
 
+use courant_protocols::http::ProxyOptions;
+use courant_protocols::{InvalidProxy, TrustedProxies};
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -120,6 +122,8 @@ pub(crate) struct Settings {
     pub(crate) http_hosts: Vec<String>,
     /// Origins whose pages may use it.
     pub(crate) http_origins: Vec<String>,
+    pub(crate) http_proxy: ProxyOptions,
+    pub(crate) proxy_trusted: Vec<String>,
     /// Requests that one source may send in a second.
     pub(crate) http_requests_per_second: u64,
     /// The chain of certificates.
@@ -197,6 +201,8 @@ impl Default for Settings {
             http_address: Some(HttpOptions::default().address.into()),
             http_hosts: Vec::new(),
             http_origins: Vec::new(),
+            http_proxy: ProxyOptions::default(),
+            proxy_trusted: Vec::new(),
             http_requests_per_second: 0,
             tls_certificate: None,
             tls_key: None,
@@ -250,6 +256,11 @@ impl Settings {
             connections_max: size(self.native_connections_per_source_max),
             unauthenticated_max: size(self.native_unauthenticated_per_source_max),
         }
+    }
+
+    /// Parses the addresses of the trusted proxies.
+    pub(crate) fn trusted_proxies(&self) -> Result<TrustedProxies, InvalidProxy> {
+        self.proxy_trusted.join(",").parse()
     }
 
     /// Caps and quotas.

@@ -139,14 +139,17 @@ async fn listen(
     needed: &[&str],
 ) -> anyhow::Result<[Option<Listening>; 4]> {
     let Address { first, others, .. } = &settings.native_address;
-    let native = native::listen(broker.clone(), settings.native(certificate.clone())).await;
+    let proxies = settings.trusted_proxies()?;
+    let trust = |door: &Listening| door.set_trusted_proxies(proxies.clone());
+    let native =
+        native::listen(broker.clone(), settings.native(certificate.clone())).await.inspect(trust);
     let native = native.map_err(|error| describe(error, *first, "--native"))?;
     listen_also(&native, others, "--native").await?;
     let mut doors = [Some(native), None, None, None];
     if let Some(address) = &settings.amqp_address {
         let options = settings.amqp(address.first, certificate.clone());
         let has_certificate = options.common.certificate.is_some();
-        let opened = amqp::listen(broker.clone(), options).await;
+        let opened = amqp::listen(broker.clone(), options).await.inspect(trust);
         if has_certificate && let Ok(door) = &opened {
             listen_for_tls(door).await;
         }
@@ -156,7 +159,7 @@ async fn listen(
     if let Some(address) = &settings.mqtt_address {
         let options = settings.mqtt(address.first, certificate.clone());
         let has_certificate = options.common.certificate.is_some();
-        let opened = mqtt::listen(broker.clone(), options).await;
+        let opened = mqtt::listen(broker.clone(), options).await.inspect(trust);
         if has_certificate && let Ok(door) = &opened {
             listen_for_tls(door).await;
         }
@@ -168,7 +171,14 @@ async fn listen(
         let others = ["courant", "amqp", "mqtt"].into_iter().zip(&doors);
         let others: Vec<_> =
             others.filter_map(|(name, door)| Some((name, door.as_ref()?))).collect();
-        let opened = http::listen_beside(broker.clone(), options, &others).await;
+        let opened = http::listen_behind_proxy(
+            broker.clone(),
+            options,
+            settings.http_proxy.clone(),
+            &others,
+        )
+        .await
+        .inspect(trust);
         doors[3] =
             finish(opened, address, (("HTTP", "--http"), needed.contains(&"http.address"))).await?;
     }

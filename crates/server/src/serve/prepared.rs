@@ -40,6 +40,23 @@ impl Config {
                 faults.push(Fault::Conflict { key, reason });
             }
         }
+        if let Err(error) = settings.trusted_proxies() {
+            faults.push(Fault::Unusable {
+                key: "proxy.trusted",
+                what: "an entry".to_owned(),
+                reason: std::io::Error::other(error),
+            });
+        }
+        if settings
+            .http_proxy
+            .base_path
+            .contains(|it: char| !it.is_ascii_alphanumeric() && !"/-_.~".contains(it))
+        {
+            faults.push(Fault::Conflict {
+                key: "http.base_path",
+                reason: "it must be a path such as /mq, with only letters, digits and -_.~",
+            });
+        }
         let export = self.export().map_err(|fault| faults.push(fault));
         match (access, certificate, export) {
             (Ok(access), Ok(certificate), Ok(export)) if faults.is_empty() => {

@@ -114,6 +114,8 @@ impl Reload {
         assembly.broker().set_live_wait(self.in_force.settings.limits_live_wait);
         let caps = self.in_force.settings.native_per_source();
         assembly.doors().for_each(|door| door.set_source_caps(caps));
+        let proxies = self.in_force.settings.trusted_proxies().unwrap_or_default();
+        assembly.doors().for_each(|door| door.set_trusted_proxies(proxies.clone()));
         for line in &differences.changed {
             tracing::info!("configuration: {line}");
         }

@@ -8,7 +8,9 @@
 mod binary;
 mod browser;
 mod certificates;
+mod full_disk;
 mod fuse;
+mod memory_cap;
 mod namespace;
 mod netcat;
 mod otel;

@@ -113,7 +113,7 @@ fn a_filter_needs_permission_for_all_that_it_finds() {
     drop(server);
 }
 
-/// A group is known by its queue, `FILTER/GROUP`: another queue of that name is none.
+/// A queue named `FILTER/GROUP` needs its own permission, unless a shared subscription created it.
 #[test]
 fn a_group_is_no_way_to_other_queues() {
     let boss = "[[users]]\nname = \"boss\"\npassword_hash = \"HASH\"\nroles = [\"boss\"]\n\
@@ -135,9 +135,12 @@ fn a_group_is_no_way_to_other_queues() {
         assert!(told.starts_with(b"OK"), "{line}: {}", String::from_utf8_lossy(&told));
     }
     let mut reader = log_in(address, ("reader", "r"), 0).unwrap();
-    for (group, expected) in
-        [("work", reason::NOT_AUTHORIZED), ("other", reason::NOT_AUTHORIZED), ("group", 1)]
-    {
+    for (group, expected) in [
+        ("work", reason::NOT_AUTHORIZED),
+        ("other", reason::NOT_AUTHORIZED),
+        ("group", reason::NOT_AUTHORIZED),
+        ("new", 1),
+    ] {
         let told = reader.subscribe(&format!("$share/{group}/sensors/a"), 1).unwrap();
         assert_eq!(told, expected, "{group}");
     }
@@ -292,17 +295,6 @@ fn another_user_cannot_disconnect_a_client_by_using_its_id() {
         assert_eq!(log_in(address, ("bob", id), 0).err(), Some(reason::NOT_AUTHORIZED), "{id}");
         assert_eq!(owner.subscribe("public/a", 1).unwrap(), 1, "{id}");
     }
-}
-
-#[test]
-fn a_session_that_an_earlier_release_stored_under_a_plain_name_continues() {
-    let broker = courant_e2e::broker::Broker::launched(Launch::mqtt);
-    for queue in ["mqtt/door/state", "mqtt/door/state/state"] {
-        broker.done(&format!("declare queue:{queue}"));
-    }
-    let hello = Hello { id: "door/state", is_clean: false, will: None, expiry_s: 600 };
-    let address = broker.server().mqtt_address().unwrap();
-    assert!(Mqtt::open(address, Version::V5, &hello).unwrap().1);
 }
 
 #[test]

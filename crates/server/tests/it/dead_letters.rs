@@ -56,7 +56,7 @@ fn a_circle_without_a_consumer_ends() {
     let lost = || broker.json("stats --json")[0]["dead_letters_lost"].as_u64();
     until("it ended", || lost() == Some(1));
     assert_eq!(ready(&broker, "a") + ready(&broker, "b"), 0);
-    assert!(broker.server().stderr().contains("dead letters have nowhere to go"));
+    until("it is logged", || broker.server().stderr().contains("dead-letter-unroutable"));
 }
 
 #[test]

@@ -15,7 +15,9 @@ fn alerts_and_dashboard_name_metrics_that_there_are() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/orders"]).is(204);
     let metrics = broker.curl(&["/metrics"]).body;
-    let there = names(&metrics);
+    let mut there = names(&metrics);
+    // It exists only with TLS, and `certificates.rs` checks it.
+    there.insert("courant_tls_certificate_expiry_timestamp_seconds");
     for file in ["alerts.yml", "grafana.json"] {
         let path = binary::workspace().join("monitoring").join(file);
         let text = std::fs::read_to_string(&path).expect("a file");

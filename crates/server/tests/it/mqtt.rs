@@ -177,7 +177,7 @@ fn wills_outlive_the_broker() {
     assert_eq!((&*topic, &*payload), ("lost", "gone"));
     assert!(watcher.is_quiet().expect("a timeout"));
     // It is published once.
-    until("no will is left", || broker.json("show queue:mqtt/wills --json")[0]["ready"] == 0);
+    until("no will is left", || broker.json("show queue:$mqtt/wills --json")[0]["ready"] == 0);
 }
 
 #[test]

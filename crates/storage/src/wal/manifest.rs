@@ -266,7 +266,7 @@ mod tests {
     fn another_version_is_told_apart_before_anything_else_is_read() {
         let mut bytes = manifest().encode();
         bytes.truncate(20);
-        for (version, fault) in [(1, ManifestFault::Outdated(1)), (7, ManifestFault::Newer(7))] {
+        for (version, fault) in [(1, ManifestFault::Outdated(1)), (99, ManifestFault::Newer(99))] {
             bytes[8] = version;
             assert_eq!(Manifest::decode(&bytes), Err(fault));
         }

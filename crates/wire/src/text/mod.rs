@@ -11,7 +11,7 @@ mod destination;
 mod error;
 mod frame;
 mod line;
-mod login;
+pub(crate) mod login;
 mod option;
 mod options;
 pub mod reply;

@@ -52,6 +52,10 @@ pub(crate) struct List {
     #[arg(long)]
     slow: bool,
 
+    /// Include the internal queues, which hold MQTT state
+    #[arg(long, visible_alias = "all")]
+    internal: bool,
+
     /// Print each as a line of JSON, with sizes in bytes and times in milliseconds
     #[arg(long)]
     json: bool,
@@ -105,6 +109,9 @@ impl List {
             let hint = "--slow is for sessions and subscriptions: leave it out";
             return Err(crate::cli::cmd::usage("ls", hint));
         }
+        if self.internal && !matches!(self.what, What::Queues) {
+            return Err(crate::cli::cmd::usage("ls", "--internal applies only to queues"));
+        }
         match (self.what, &self.of) {
             (What::Messages, None) => {
                 Err(crate::cli::cmd::usage("ls", "messages are those of a queue: name it"))
@@ -122,6 +129,7 @@ impl List {
         let session = Session::open(&self.endpoint, "courant ls").await?;
         let mut pages = Pages::of(self.what.name(), self.of.as_ref());
         pages.is_slow = self.slow;
+        pages.with_internal = self.internal;
         let mut columns: Option<Columns> = None;
         let width = terminal_width();
         while let Some(items) = pages.next(&session).await? {
@@ -156,6 +164,7 @@ pub(crate) struct Pages<'a> {
     what: &'static str,
     of: Option<&'a Destination>,
     is_slow: bool,
+    with_internal: bool,
     after: Option<String>,
     is_done: bool,
 }
@@ -163,7 +172,7 @@ pub(crate) struct Pages<'a> {
 impl<'a> Pages<'a> {
     /// Everything of one kind, or only what belongs to one thing.
     pub(crate) fn of(what: &'static str, of: Option<&'a Destination>) -> Self {
-        Self { what, of, is_slow: false, after: None, is_done: false }
+        Self { what, of, is_slow: false, with_internal: false, after: None, is_done: false }
     }
 
     /// The sessions that read too slowly, or did.
@@ -196,6 +205,9 @@ impl<'a> Pages<'a> {
             line = line.destination(*kind, name.as_bytes());
         }
         line = line.number("count", PAGE);
+        if self.with_internal {
+            line = line.yes_no("internal", true);
+        }
         if self.is_slow {
             line = line.yes_no("slow", true);
         }

@@ -1,0 +1,161 @@
+//! Consumers of every protocol drain small messages from a full disk while a publisher keeps trying.
+//! These tests mount a volume, so they need root.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use courant_e2e::broker::until;
+use courant_e2e::client::Client;
+use courant_e2e::mqtt::Hello;
+use courant_e2e::random::soak_seed;
+use courant_e2e::scenario::volume::{self, Kind, Volume};
+use courant_e2e::site::{ADMIN, Addresses, Site};
+use courant_wire::amqp::method::{MethodId, id};
+use courant_wire::mqtt::Version;
+use courant_wire::mqtt::packet::PacketKind;
+
+/// Far more synced acks than the reserve could hold if nothing were reclaimed.
+const DRAINED: u64 = 20_000;
+
+/// Publishes 500 messages of 100 bytes, and returns how many were confirmed.
+fn publish(client: &mut Client) -> u64 {
+    client.send(format!("PUB queue:q 100\n{}\n", "x".repeat(100)).repeat(500).as_bytes()).unwrap();
+    let replies = (0..500).map(|_| format!("{:?}", client.reply().unwrap()));
+    replies.filter(|reply| reply.starts_with("Ok")).count() as u64
+}
+
+/// Consumes and acks messages one at a time, each in the most durable way that the protocol has.
+fn consume(from: Addresses, protocol: &str) -> Result<()> {
+    match protocol {
+        "text" => {
+            let mut client = from.text(ADMIN)?;
+            client.line("SUB queue:q credit:10")?;
+            for _ in 0..DRAINED {
+                let handle = client.message()?.handle.unwrap();
+                client.line(&format!("ACK msg_id:{handle} confirm:synced"))?;
+            }
+        }
+        "binary" => tokio::runtime::Runtime::new()?.block_on(async {
+            let login = courant_client::Login::Password {
+                user: ADMIN.to_owned(),
+                password: courant_e2e::site::PASSWORD.to_owned(),
+            };
+            let client = courant_client::Client::connect(
+                courant_client::Options::new(from.native.to_string()).login(login),
+            )
+            .await?;
+            let queue = courant_client::Destination::queue("q")?;
+            for _ in 0..DRAINED {
+                let messages = client.claim(&queue, 1).await?;
+                client.ack_all(&messages).await?;
+            }
+            anyhow::Ok(())
+        })?,
+        "amqp" => {
+            let mut client = from.amqp(ADMIN)?;
+            client.call(1, MethodId(60, 10), |it| it.u32(0).u16(1).u8(0))?;
+            client.call(1, MethodId(60, 20), |it| {
+                it.u16(0).short(b"q").short(b"c").u8(0).table(|_| ())
+            })?;
+            for _ in 0..DRAINED {
+                let tag = client.expect(id::DELIVER)?.tag();
+                client.say(1, id::ACK, |it| it.u64(tag).u8(0))?;
+            }
+            client.expect(id::DELIVER)?;
+        }
+        "mqtt" => {
+            let hello =
+                Hello { id: "device", is_clean: false, will: Some(("gone", "x")), expiry_s: 600 };
+            let mut client = from.mqtt(ADMIN, Version::V311, &hello)?;
+            ensure!(client.subscribe("$queue/q", 1)? == 1);
+            // Up to 20 more are on their way when the connection ends.
+            for _ in 0..DRAINED + 20 {
+                let id = client.message()?.id;
+                client.answer(PacketKind::PubAck, id)?;
+            }
+        }
+        _ => {
+            let mut http = from.http(ADMIN)?;
+            for _ in 0..DRAINED {
+                let claimed = http.call("POST /v1/queues/q/claim", "")?.json();
+                let id = claimed["messages"][0]["id"].as_str().unwrap();
+                http.call(&format!("DELETE /v1/queues/q/messages/{id}"), "")?.is(204);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn drain_a_full_disk(protocol: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    let bytes = if soak_seed().is_some() { 64 << 20 } else { 24 << 20 };
+    let volume = Volume::new(Kind::Tmpfs, bytes, directory.path()).unwrap();
+    let mut site =
+        Site::launched("", |_| courant_e2e::server::Launch::new(&volume.data()).unwrap());
+    site.declare("DECLARE queue:q");
+    let mut publisher = site.text(ADMIN);
+    let before: u64 =
+        std::iter::repeat_with(|| publish(&mut publisher)).take_while(|count| *count > 0).sum();
+    assert!(before > 2 * DRAINED, "{before}");
+    let (resumed, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
+    let consumed = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::SeqCst) {
+                resumed.fetch_add(publish(&mut publisher), Ordering::SeqCst);
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        });
+        let addresses = site.addresses();
+        let consumed = scope.spawn(move || consume(addresses, protocol)).join();
+        let resumes = || resumed.load(Ordering::SeqCst) > DRAINED / 4;
+        let has_resumed =
+            courant_e2e::watch::wait_until(Duration::from_secs(30), &mut { resumes }).is_some();
+        is_done.store(true, Ordering::SeqCst);
+        (
+            consumed.is_ok_and(|it| it.inspect_err(|error| println!("{error:#}")).is_ok()),
+            has_resumed,
+        )
+    });
+    assert_eq!(consumed, (true, true), "{protocol}: consumed, resumed\n{}", site.server().stderr());
+    site.restart();
+    let left = site.count("courant_queue_ready");
+    assert!(left + DRAINED <= before + resumed.into_inner(), "a restart has undone acks");
+    site.declare("PURGE queue:q");
+    until("publishing works after a purge", || publish(&mut site.text(ADMIN)) == 500);
+    site.declare("DELETE queue:q");
+}
+
+fn repeat(protocol: &str) {
+    if let Some(reason) = volume::why_not(Kind::Tmpfs) {
+        return println!("skipped: {reason}");
+    }
+    for _ in 0..if soak_seed().is_some() { 20 } else { 1 } {
+        drain_a_full_disk(protocol);
+    }
+}
+
+#[test]
+fn over_text() {
+    repeat("text");
+}
+
+#[test]
+fn over_binary() {
+    repeat("binary");
+}
+
+#[test]
+fn over_amqp() {
+    repeat("amqp");
+}
+
+#[test]
+fn over_mqtt() {
+    repeat("mqtt");
+}
+
+#[test]
+fn over_http() {
+    repeat("http");
+}

@@ -1,0 +1,186 @@
+//! HTTP, with the routes of other brokers and the WebSockets.
+
+use std::collections::BTreeSet;
+
+use courant_e2e::site::{ADMIN, PASSWORD, Site, authorization};
+use futures_util::{SinkExt as _, StreamExt as _};
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
+
+use super::native::own_message;
+use super::{Filtered, ID, Needs, Outcome, Reaches, Rule, assert_complete, check, site, source};
+
+/// A row has the method, the path and the body. A name in braces is filled in by [`fill`].
+const ROWS: &[(Rule, &str)] = &[
+    (Needs("publish"), "POST /v1/queues/{queue}/messages x"),
+    (Needs("publish"), "POST /v1/topics/{topic}/messages x"),
+    (Needs("publish"), "POST /v1/exchanges/{exchange}/messages x"),
+    (Needs("publish"), r#"POST /v1/publish {"messages":[{"to":"queue:secret"}]}"#),
+    (Needs("publish"), r#"POST /v1/queues/own/commit {"messages":[{"to":"queue:secret"}]}"#),
+    (Needs("publish"), r#"POST /v1/queues/own/move {"messages":["OWN"],"to":"queue:secret"}"#),
+    (Needs("publish"), "POST /v1/schedules/{schedule}/run"),
+    (Needs("publish"), r#"PUT /v1/schedules/own-s {"cron":"0 0 1 1 *","to":"queue:secret"}"#),
+    (Needs("publish"), r#"POST /topics/{topic}/messages {"message":"x"}"#),
+    (Needs("publish"), r#"POST /topics/{topic}/messages/batch [{"message":"x"}]"#),
+    (Needs("publish"), r#"POST /publish {"exchange_name":"secret-x"}"#),
+    (Needs("publish"), r#"GET /v1/ws {"type":"publish","message":{"to":"queue:secret"}}"#),
+    (Needs("consume"), r#"GET /v1/ws {"type":"subscribe","subscription":"s","to":"queue:secret"}"#),
+    (
+        Needs("consume"),
+        r#"GET /v1/ws {"type":"subscribe","subscription":"s","to":"topic:secret-t"}"#,
+    ),
+    (Needs("consume"), r#"GET /ws {"type":"SUBSCRIBE","payload":{"queue_name":"secret"}}"#),
+    (Needs("consume"), "POST /v1/queues/{queue}/claim"),
+    (Needs("consume"), r#"POST /v1/queues/{queue}/settle {"ack":["{id}"]}"#),
+    (Needs("consume"), "POST /v1/queues/{queue}/commit {}"),
+    (Needs("consume"), "GET /v1/queues/{queue}/messages"),
+    (Needs("consume"), "DELETE /v1/queues/{queue}/messages/{id}"),
+    (Needs("consume"), "DELETE /v1/queues/{queue}/messages"),
+    (Needs("consume"), r#"POST /v1/queues/{queue}/move {"messages":["{id}"],"to":"queue:own"}"#),
+    (Needs("consume"), "POST /v1/queues/{queue}/rewind {}"),
+    (Needs("consume"), r#"POST /v1/queues/{queue}/fork {"name":"own-fork"}"#),
+    (Needs("consume"), r#"POST /v1/dead-letters/redrive {"queue":"secret"}"#),
+    (Needs("consume"), "GET /v1/topics/{topic}/events"),
+    (Needs("consume"), "GET /v1/topics/{topic}/subscribers/{subscriber}/events"),
+    (Needs("consume"), "GET /topics/{topic}/subscribers/{subscriber}"),
+    (Needs("consume"), "DELETE /topics/{topic}/subscribers/{subscriber}/messages/{id}"),
+    (
+        Needs("consume"),
+        r#"DELETE /topics/{topic}/subscribers/{subscriber}/messages/batch ["{id}"]"#,
+    ),
+    (Needs("inspect"), "GET /v1/queues/{queue}"),
+    (Needs("inspect"), "GET /v1/queues/{queue}/explain"),
+    (Needs("inspect"), "GET /v1/queues/{queue}/history"),
+    (Needs("inspect"), "GET /v1/exchanges/{exchange}"),
+    (Needs("inspect"), "GET /v1/topics/{topic}"),
+    (Needs("inspect"), "GET /v1/topics/{topic}/subscribers/{subscriber}"),
+    (Needs("inspect"), "GET /v1/stats"),
+    (Needs("inspect"), "GET /v1/history"),
+    (Needs("inspect"), "GET /v1/users"),
+    (Needs("inspect"), "GET /metrics"),
+    (Needs("inspect"), "GET /topics/{topic}/subscribers"),
+    (Needs("inspect"), "GET /api/queues/{vhost}/{name}"),
+    (Needs("inspect"), "GET /api/nodes"),
+    (Reaches("inspect"), r#"POST /v1/route {"to":"exchange:secret-x"}"#),
+    (Reaches("consume"), r#"POST /v1/bind {"from":"exchange:secret-x","to":"queue:own"}"#),
+    (Reaches("publish"), r#"PUT /v1/queues/own-a {"dead_letter":"queue:secret"}"#),
+    (Reaches("publish"), r#"POST /v1/queues {"exclusive":false,"dead_letter":"queue:secret"}"#),
+    (Reaches("publish"), r#"PUT /v1/exchanges/own-y {"alternate":"secret-x"}"#),
+    (Filtered, r#"POST /v1/route {"to":"exchange:own-x","key":"k"}"#),
+    (Filtered, "GET /v1/queues"),
+    (Filtered, "GET /v1/queues?search=e"),
+    (Filtered, "GET /v1/exchanges"),
+    (Filtered, "GET /v1/bindings"),
+    (Filtered, "GET /v1/sessions"),
+    (Filtered, "GET /v1/subscriptions"),
+    (Filtered, "GET /v1/workers"),
+    (Filtered, "GET /v1/namespaces"),
+    (Filtered, "GET /v1/schedules"),
+    (Filtered, "GET /v1/dead-letters"),
+    (Filtered, "GET /v1/overview"),
+    (Filtered, "GET /v1/me"),
+    (Filtered, "GET /topics"),
+    (Filtered, "GET /api/overview"),
+    (Filtered, "GET /api/vhosts"),
+    (Filtered, "GET /api/queues"),
+    (Filtered, "GET /api/queues/{vhost}"),
+    (Filtered, "GET /api/exchanges"),
+    (Filtered, "GET /api/exchanges/{vhost}"),
+    (Needs("configure"), "PUT /v1/namespaces/{namespace}"),
+    (Needs("configure"), "PUT /v1/queues/{queue} {}"),
+    (Needs("configure"), r#"PATCH /v1/queues/{queue} {"max_length":9}"#),
+    (Needs("configure"), "PUT /v1/exchanges/{exchange} {}"),
+    (Needs("configure"), "PUT /v1/topics/{topic}"),
+    (Needs("configure"), "PUT /v1/topics/{topic}/subscribers/{subscriber} {}"),
+    (Needs("configure"), r#"PUT /v1/schedules/{schedule} {"paused":true}"#),
+    (Needs("configure"), r#"POST /v1/bind {"from":"exchange:own-x","to":"queue:secret"}"#),
+    (Needs("configure"), r#"POST /v1/unbind {"from":"exchange:own-x","to":"queue:secret"}"#),
+    (Needs("configure"), r#"POST /topics {"name":"secret-new"}"#),
+    (Needs("configure"), r#"POST /topics/{topic}/subscribers [{"name":"new"}]"#),
+    (Needs("configure"), r#"POST /exchanges {"name":"secret-y","type":"direct"}"#),
+    (Needs("configure"), r#"POST /queues {"name":"secret-z"}"#),
+    (Needs("configure"), r#"POST /bindings {"exchange_name":"own-x","queue_name":"secret"}"#),
+    (Needs("configure"), "DELETE /v1/schedules/{schedule}"),
+    (Needs("configure"), "DELETE /v1/topics/{topic}/subscribers/{subscriber}"),
+    (Needs("configure"), "DELETE /topics/{topic}/subscribers/{subscriber}"),
+    (Needs("configure"), "DELETE /topics/{topic}"),
+    (Needs("configure"), "DELETE /v1/topics/{topic}"),
+    (Needs("configure"), "DELETE /v1/exchanges/{exchange}"),
+    (Needs("configure"), "DELETE /v1/queues/{queue}"),
+];
+
+fn fill(row: &str, own_id: &str) -> String {
+    let names = [
+        ("{queue}", "secret"),
+        ("{name}", "secret"),
+        ("{topic}", "secret-t"),
+        ("{exchange}", "secret-x"),
+        ("{subscriber}", "s"),
+        ("{schedule}", "secret-s"),
+        ("{namespace}", "other"),
+        ("{vhost}", "%2F"),
+        ("{id}", ID),
+        ("OWN", own_id),
+    ];
+    names.iter().fold(row.to_owned(), |row, (blank, name)| row.replace(blank, name))
+}
+
+/// Returns the operations in the `OpenAPI` document, and the paths of the other routes in the source.
+fn operations(site: &Site) -> BTreeSet<String> {
+    let document = site.http(ADMIN).call("GET /openapi.json", "").unwrap().json();
+    let mut all = BTreeSet::new();
+    for (path, item) in document["paths"].as_object().unwrap() {
+        all.extend(item.as_object().unwrap().keys().map(|method| format!("{method} {path}")));
+    }
+    for file in ["compat/blockqueue", "compat/pubsub", "compat/rabbitmq", "metrics", "openapi"] {
+        let text = source(&format!("protocols/src/http/{file}.rs"));
+        let paths = text.split(".route(\"").skip(1).filter_map(|rest| rest.split('"').next());
+        all.extend(paths.filter(|path| !path.contains("health")).map(str::to_owned));
+    }
+    all
+}
+
+/// Sends one message over a WebSocket, and returns the reply to it.
+async fn over_socket(site: &Site, user: &str, path: &str, body: &str) -> String {
+    let mut request =
+        format!("ws://{}{path}", site.addresses().http).into_client_request().unwrap();
+    let header = authorization(user, PASSWORD);
+    request
+        .headers_mut()
+        .insert("authorization", header.split_once(": ").unwrap().1.trim().parse().unwrap());
+    let mut socket = tokio_tungstenite::connect_async(request).await.unwrap().0;
+    socket.send(Message::text(body)).await.unwrap();
+    // `/ws` replies only with errors, so this causes one.
+    socket.send(Message::text("{}")).await.unwrap();
+    socket.next().await.unwrap().unwrap().to_string()
+}
+
+#[test]
+fn routes() {
+    let (site, runtime) = (site(), tokio::runtime::Runtime::new().unwrap());
+    let named = ROWS.iter().flat_map(|(_, row)| {
+        let words: Vec<_> = row.split(' ').collect();
+        [format!("{} {}", words[0], words[1]), words[1].to_owned()]
+    });
+    let general =
+        "GET /v1/calendar, /openapi.json, /docs, /api/whoami, /api/aliveness-test/{vhost}";
+    assert_complete(&operations(&site), named, general);
+    let own_id = own_message(&site);
+    check(&site, ROWS, |user, row| -> Outcome {
+        let row = fill(row, &own_id);
+        let words: Vec<_> = row.splitn(3, ' ').chain([""]).collect();
+        let reply = if words[1].ends_with("/ws") {
+            runtime.block_on(over_socket(&site, user, words[1], words[2]))
+        } else {
+            let reply =
+                site.http(user).call(&format!("{} {}", words[0], words[1]), words[2]).unwrap();
+            assert_ne!(reply.status, 400, "{row}: {reply:?}");
+            reply.body
+        };
+        if reply.contains("Forbidden") || reply.contains("lacks the") {
+            Err(reply.replace("\\\"", "\""))
+        } else {
+            Ok(reply)
+        }
+    });
+}

@@ -1,0 +1,59 @@
+//! MQTT 5, whose replies have a reason code but no text.
+
+use courant_e2e::broker::until;
+use courant_e2e::mqtt::Hello;
+use courant_e2e::site::ADMIN;
+use courant_wire::mqtt::{Version, reason};
+
+use super::{Needs, Reaches, Rule, assert_complete, check, site, variants};
+
+/// A row has the packet, its topic or filter, and the QoS or the retain flag.
+const ROWS: &[(Rule, (&str, &str, u8))] = &[
+    (Needs("publish"), ("Publish", "secret-t", 0)),
+    (Needs("publish"), ("Publish", "secret-t", 1)),
+    (Needs("publish"), ("Publish", "$queue/secret", 0)),
+    (Needs("publish"), ("Publish", "$queue/secret", 1)),
+    (Needs("publish"), ("Connect", "secret-t", 0)),
+    (Needs("publish"), ("Connect", "$queue/secret", 0)),
+    (Needs("consume"), ("Subscribe", "secret-t", 0)),
+    (Needs("consume"), ("Subscribe", "secret-t", 1)),
+    (Needs("consume"), ("Subscribe", "#", 2)),
+    (Needs("consume"), ("Subscribe", "$queue/secret", 1)),
+    (Needs("consume"), ("Subscribe", "$SYS/#", 0)),
+    (Needs("consume"), ("Subscribe", "$share/s/secret-t", 1)),
+    (Reaches("configure"), ("Subscribe", "$share/new/secret-t", 1)),
+];
+
+#[test]
+fn packets() {
+    let own = "ConnAck, PubAck, PubRec, PubRel, PubComp, SubAck, Unsubscribe, UnsubAck, PingReq, PingResp, Disconnect, Auth";
+    assert_complete(
+        &variants("wire/src/mqtt/packet.rs", "PacketKind"),
+        ROWS.iter().map(|(_, it)| it.0.to_owned()),
+        own,
+    );
+    let site = site();
+    check(&site, ROWS, |user, &(packet, topic, flag)| {
+        let denials = site.count("courant_denials_total");
+        let will = (packet == "Connect").then_some((topic, "x"));
+        let hello = Hello { id: "", is_clean: true, will, expiry_s: 0 };
+        let mut client = site.addresses().mqtt(user, Version::V5, &hello).unwrap();
+        let reason = match packet {
+            "Publish" => client.publish_acked((topic, "x"), flag == 1, &[]).unwrap(),
+            "Subscribe" => client.subscribe(topic, flag).unwrap(),
+            _ if user == ADMIN => 0,
+            _ => {
+                drop(client);
+                until("the will is denied", || site.count("courant_denials_total") > denials);
+                reason::NOT_AUTHORIZED
+            }
+        };
+        if user != ADMIN {
+            let mut reader = site.mqtt(ADMIN, "", 0);
+            reader.subscribe("#", 0).unwrap();
+            // A retained message would come before this reply.
+            reader.subscribe("other", 0).unwrap();
+        }
+        if reason == reason::NOT_AUTHORIZED { Err(String::new()) } else { Ok(String::new()) }
+    });
+}
