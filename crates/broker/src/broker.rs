@@ -361,8 +361,8 @@ impl Broker {
         self.attach_as(namespace, principal, outlet, Presence::Connection)
     }
 
-    /// Like [`Self::attach`], for a session that serves single requests, as in HTTP. It counts toward
-    /// the session limits but is not listed as a connection.
+    /// Like [`Self::attach`], for a session that serves single requests, as in HTTP. It counts
+    /// toward the session limits but is not listed as a connection.
     pub fn attach_for_request(
         &self,
         namespace: &str,
@@ -505,7 +505,8 @@ impl Broker {
         Metrics::gather(&self.inner.shard, &self.inner.jobs.samples.last())
     }
 
-    /// Records when the certificate of the listeners expires, in seconds since 1970, for the metrics.
+    /// Records when the certificate of the listeners expires, in seconds since 1970, for the
+    /// metrics.
     pub fn set_certificate_expiry(&self, expires_s: Option<u64>) {
         self.inner
             .certificate_expiry_s

@@ -116,7 +116,8 @@ impl Refused {
     /// Returns the error for a user who has no permission at all in a namespace.
     pub fn namespace_denied(user: &str, namespace: &str) -> Self {
         let sentence = format!(
-            "user {user:?} has no permission in namespace {namespace:?}; use another namespace, or give the user a role for this one"
+            "user {user:?} has no permission in namespace {namespace:?}; use another namespace, or \
+             give the user a role for this one"
         );
         Self { refusal: Refusal::NotAllowed, sentence }
     }

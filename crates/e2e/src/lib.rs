@@ -29,7 +29,6 @@ pub mod progress;
 pub mod random;
 pub mod scenario;
 pub mod server;
-pub mod site;
 pub mod stamp;
 pub mod traffic;
 pub mod transcript;

@@ -127,7 +127,8 @@ impl Mqtt {
         Ok((said.body[1], said.body[0] == 1))
     }
 
-    /// Publishes at QoS 1, and returns the reason code of the PUBACK. `properties` are those of MQTT 5.
+    /// Publishes at `QoS` 1, and returns the reason code of the PUBACK. `properties` are those of
+    /// MQTT 5.
     pub fn publish_acked(
         &mut self,
         (topic, payload): (&str, &str),

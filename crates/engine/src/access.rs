@@ -185,7 +185,8 @@ impl Pattern {
                 return false;
             }
         }
-        // A permission on `amq.topic` covers every topic, so a pattern such as `*.*` must not match it by chance.
+        // A permission on `amq.topic` covers every topic, so a pattern such as `*.*` must not match
+        // it by chance.
         if name == ALL_TOPICS && operation != Operation::Inspect && self.begins_with_wildcard() {
             return self.has_every_name();
         }

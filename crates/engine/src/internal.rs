@@ -15,7 +15,7 @@ pub const WILLS: &str = "$mqtt/wills";
 /// The prefix of the queue that holds a client's messages.
 pub const SESSION: &str = "$mqtt/session/";
 
-/// The prefix of the queue that holds a client's subscriptions and QoS 2 state.
+/// The prefix of the queue that holds a client's subscriptions and `QoS` 2 state.
 pub const STATE: &str = "$mqtt/state/";
 
 /// Returns true for the name of an internal queue.

@@ -76,7 +76,8 @@ impl Session {
         let id = state.engine.queue_of(self.id, Operation::Inspect, name);
         if id.is_ok_and(|id| state.transient.full.contains(&id)) {
             let sentence = format!(
-                "Queue {name} is not durable and has used up its share of memory, so its publishers are blocked."
+                "Queue {name} is not durable and has used up its share of memory, so its \
+                 publishers are blocked."
             );
             return Some(Finding::new(sentence, format!("courant ls messages {place}")));
         }

@@ -37,7 +37,7 @@ impl Session {
     /// are. Needs the permission to consume from the one, and to configure the other.
     pub async fn fork(&mut self, queue: &str, since: Since, name: &str) -> Result<u64, Refusal> {
         self.prepare_internal_queue(|shard, engine, open| {
-            shard.protect_from_migration(engine, name, open)
+            shard.protect_from_migration(engine, name, open);
         })
         .await?;
         let ticket = self.decide(|engine, session, effects| {

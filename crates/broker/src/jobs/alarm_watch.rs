@@ -103,8 +103,8 @@ impl Watch {
             tracing::warn!(
                 namespace = namespace.as_str(),
                 queue = queue.as_str(),
-                "a non-durable queue has used up its share of memory, so its publishers are blocked; \
-                 consume its messages, or give it a max_length"
+                "a non-durable queue has used up its share of memory, so its publishers are \
+                 blocked; consume its messages, or give it a max_length"
             );
         }
         for (namespace, queue) in self.full_queues.difference(&full) {

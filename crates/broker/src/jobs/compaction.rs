@@ -179,7 +179,8 @@ impl Upkeep {
             0 => self.bounds.segment_bytes,
             bytes => bytes,
         };
-        // As the disk fills, snapshots come sooner. The one that has to fit into the reserve is then small.
+        // As the disk fills, snapshots come sooner. The one that has to fit into the reserve is
+        // then small.
         let free_bytes =
             Some(Stats::get(&self.shard.stats.disk_free_bytes)).filter(|bytes| *bytes > 0);
         let half_free = free_bytes.map_or(u64::MAX, |bytes| (bytes / 2).max(DUE_SLOW_BYTES));

@@ -19,7 +19,7 @@ pub struct MqttExtension<'a> {
 impl<'a> MqttExtension<'a> {
     /// The number that identifies this extension.
     pub const PROTOCOL: u8 = 2;
-    /// The message was published at QoS 2.
+    /// The message was published at `QoS` 2.
     pub const QOS_2: u8 = 1;
     /// The publisher set the retain flag.
     pub const RETAIN: u8 = 2;
@@ -27,7 +27,7 @@ impl<'a> MqttExtension<'a> {
     pub const STORED: u8 = 4;
     /// The payload is UTF-8.
     pub const TEXT: u8 = 8;
-    /// The message was published at QoS 0, although it is stored.
+    /// The message was published at `QoS` 0, although it is stored.
     pub const QOS_0: u8 = 16;
 
     /// Reads the extension. A message from another protocol has the default.
@@ -52,7 +52,7 @@ impl<'a> MqttExtension<'a> {
         self.flags & flag != 0
     }
 
-    /// Returns the QoS of the publish. Messages from other protocols count as QoS 1.
+    /// Returns the `QoS` of the publish. Messages from other protocols count as `QoS` 1.
     pub fn qos(&self) -> u8 {
         match () {
             () if self.has(Self::QOS_0) => 0,

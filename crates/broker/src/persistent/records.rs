@@ -47,7 +47,7 @@ impl Session {
             match self.append_record(queue, body, deadline_ms, purpose) {
                 Err(Refusal::TooManyInFlight) => self.log_room().await,
                 Err(Refusal::DiskFull) if purpose != Purpose::Upkeep && self.fits_reserve(body) => {
-                    purpose = Purpose::Upkeep
+                    purpose = Purpose::Upkeep;
                 }
                 stored => return stored,
             }
@@ -78,7 +78,7 @@ impl Session {
             admitted = state.engine.admit(size);
             if let Ok(seq) = admitted {
                 shard.put_message(open, seq, (&route, &conditions, None), |out| {
-                    out.extend_from_slice(body)
+                    out.extend_from_slice(body);
                 });
                 state.engine.note_in_flight(size, &route.durable);
             }
@@ -132,7 +132,7 @@ impl Session {
             return Ok(());
         }
         self.prepare_internal_queue(|shard, engine, open| {
-            shard.put_internal_queue(engine, name, open)
+            shard.put_internal_queue(engine, name, open);
         })
         .await
     }

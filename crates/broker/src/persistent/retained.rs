@@ -152,12 +152,12 @@ impl Retained {
         Ok(retained)
     }
 
-    /// Publishes one message as [`Session::publish`] does, and retains it if it is accepted. An empty
-    /// payload deletes the topic's retained message. The change is on disk after the caller's next
-    /// [`Session::sync_settles`].
+    /// Publishes one message as [`Session::publish`] does, and retains it if it is accepted. An
+    /// empty payload deletes the topic's retained message. The change is on disk after the caller's
+    /// next [`Session::sync_settles`].
     ///
-    /// Nothing is published if the result is [`Refusal::DiskFull`], or [`Refusal::QueueFull`] for the
-    /// limit on retained messages.
+    /// Nothing is published if the result is [`Refusal::DiskFull`], or [`Refusal::QueueFull`] for
+    /// the limit on retained messages.
     pub async fn publish(
         &self,
         session: &mut Session,

@@ -1,9 +1,9 @@
 //! The session of an MQTT client.
 //!
 //! A persistent session has two queues. One holds the client's messages. The other holds one record
-//! for the owner, one for each subscription, one for each QoS 2 delivery that the client has
-//! received, and a copy of each QoS 2 message that the client has sent and not yet released. A change
-//! writes only its own record, and a later record replaces an earlier one.
+//! for the owner, one for each subscription, one for each `QoS` 2 delivery that the client has
+//! received, and a copy of each `QoS` 2 message that the client has sent and not yet released. A
+//! change writes only its own record, and a later record replaces an earlier one.
 
 use crate::persistent::client_ids::report_foreign_id;
 use std::collections::{BTreeMap, HashMap};
@@ -28,7 +28,7 @@ const LENGTH_MAX: u64 = 100_000;
 /// The options of a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilterOptions {
-    /// The highest QoS of its deliveries.
+    /// The highest `QoS` of its deliveries.
     pub qos: u8,
     /// Whether it excludes the client's own messages.
     pub no_local: bool,
@@ -92,8 +92,8 @@ pub fn session_settings(expiry_s: u32) -> QueuePolicies {
 }
 
 impl ClientState {
-    /// Resumes a client's session, or replaces it with a new one. The caller must hold the client ID.
-    /// Fails with [`Refusal::NotAllowed`] if the stored session belongs to another user.
+    /// Resumes a client's session, or replaces it with a new one. The caller must hold the client
+    /// ID. Fails with [`Refusal::NotAllowed`] if the stored session belongs to another user.
     pub async fn open(
         session: &mut Session,
         client_id: &str,
@@ -165,12 +165,12 @@ impl ClientState {
         self.filters.iter().map(|(filter, (options, _))| (&**filter, *options))
     }
 
-    /// Returns the packet ID and sequence number of each QoS 2 delivery that awaits its PUBCOMP.
+    /// Returns the packet ID and sequence number of each `QoS` 2 delivery that awaits its PUBCOMP.
     pub fn received(&self) -> impl Iterator<Item = (u16, u64)> {
         self.received.iter().map(|(packet_id, (seq, _))| (*packet_id, *seq))
     }
 
-    /// Takes the QoS 2 messages that the client had not released when the session was loaded.
+    /// Takes the `QoS` 2 messages that the client had not released when the session was loaded.
     pub fn take_unreleased(&mut self) -> HashMap<u16, MessageId> {
         std::mem::take(&mut self.unreleased)
     }
@@ -208,7 +208,7 @@ impl ClientState {
                     self.received.insert(packet_id, (seq, id));
                 }
                 Err(error) => {
-                    tracing::warn!(queue = self.state_queue, %error, "cannot read a session record")
+                    tracing::warn!(queue = self.state_queue, %error, "cannot read a session record");
                 }
             }
         }
@@ -271,7 +271,8 @@ impl ClientState {
         Ok(())
     }
 
-    /// Stores a subscription, unless it is unchanged. It is on disk once [`Session::published`] returns.
+    /// Stores a subscription, unless it is unchanged. It is on disk once [`Session::published`]
+    /// returns.
     pub async fn subscribe(
         &mut self,
         session: &mut Session,
@@ -299,8 +300,8 @@ impl ClientState {
         self.remove(session, removed.and_then(|(_, id)| id)).await
     }
 
-    /// Stores that the client has received a QoS 2 message, and waits until that is on disk. If the
-    /// disk's reserve is used up, the delivery continues without the record.
+    /// Stores that the client has received a `QoS` 2 message, and waits until that is on disk. If
+    /// the disk's reserve is used up, the delivery continues without the record.
     pub async fn note_received(
         &mut self,
         session: &mut Session,
@@ -317,7 +318,7 @@ impl ClientState {
         Ok(())
     }
 
-    /// Removes the record of a QoS 2 delivery whose message has been acked.
+    /// Removes the record of a `QoS` 2 delivery whose message has been acked.
     pub async fn note_completed(
         &mut self,
         session: &mut Session,
@@ -329,7 +330,8 @@ impl ClientState {
         self.remove(session, Some(record)).await
     }
 
-    /// Removes the copy of a QoS 2 message that the client has released, and waits until that is on disk.
+    /// Removes the copy of a `QoS` 2 message that the client has released, and waits until that is
+    /// on disk.
     pub async fn note_released(
         &self,
         session: &mut Session,

@@ -1,4 +1,5 @@
-//! The wills of connected clients. After a crash, those that remain are published at the next start.
+//! The wills of connected clients. After a crash, those that remain are published at the next
+//! start.
 
 use courant_engine::internal::WILLS;
 use courant_engine::{Header, MessageId, Properties, Refusal, Value};
@@ -78,8 +79,8 @@ impl Wills {
         Ok(())
     }
 
-    /// Returns the wills that the last run left behind, on the first call only. Records that are not
-    /// wills are reported and removed.
+    /// Returns the wills that the last run left behind, on the first call only. Records that are
+    /// not wills are reported and removed.
     pub async fn recover(&self) -> Result<Vec<(WillId, StoredWill)>, Refusal> {
         if self.is_recovered.swap(true, Ordering::SeqCst) {
             return Ok(Vec::new());

@@ -136,8 +136,8 @@ struct Definition {
     key: String,
     #[serde(default)]
     ttl_ms: Option<u64>,
-    /// The user who last changed it, with whose current permissions it runs. Without an owner, it runs
-    /// without restrictions.
+    /// The user who last changed it, with whose current permissions it runs. Without an owner, it
+    /// runs without restrictions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<Owner>,
 }

@@ -121,7 +121,10 @@ impl Agenda {
                     self.plan(key);
                 }
                 Some(None) => {
-                    tracing::warn!(schedule = key.1.as_str(), "cannot read a schedule's definition")
+                    tracing::warn!(
+                        schedule = key.1.as_str(),
+                        "cannot read a schedule's definition"
+                    );
                 }
                 _ => {}
             }
@@ -161,7 +164,9 @@ pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession
         agenda.update(shard, changed);
         if since_retry.passed_ms() >= AGAIN_MS {
             since_retry = Stopwatch::start();
-            std::mem::take(&mut agenda.rejected).into_iter().for_each(|key| agenda.plan(key));
+            for key in std::mem::take(&mut agenda.rejected) {
+                agenda.plan(key);
+            }
         }
         let now_ms = shard.clock.wall_ms();
         for (done_ms, key) in agenda.take_due(now_ms) {

@@ -420,8 +420,8 @@ impl Session {
         Ok(ticket)
     }
 
-    /// Like [`Self::settles_synced`], but waits for capacity in the log. On a full disk it also waits
-    /// for a write that it can share, and fails if no space is reclaimed within five seconds.
+    /// Like [`Self::settles_synced`], but waits for capacity in the log. On a full disk it also
+    /// waits for a write that it can share, and fails if no space is reclaimed within five seconds.
     pub async fn settles_logged(&mut self) -> Result<Ticket, Refusal> {
         let start = Stopwatch::start();
         while let Some(left_bytes) = self.shard.store.usage().left_bytes {

@@ -442,18 +442,12 @@ impl Session {
         state: &mut State,
         (known, route): (&CachedRoute, &Route),
         message: &Outgoing<'_>,
-        (stamp, log, transient): Sinks<'_>,
+        (stamp, mut log, transient): Sinks<'_>,
         buffers: &mut PublishBuffers,
     ) -> Result<Published, NoRoom> {
         let shard = &*self.shard;
         let is_plain = message.properties.is_empty();
-        if !is_plain {
-            buffers.envelope.clear();
-            let (text, properties) = (&known.text, message.properties);
-            let names = (text.exchange(), text.key());
-            envelope::encode(&mut buffers.envelope, names, text.publisher(), properties);
-        }
-        let envelope = if is_plain { known.text.envelope() } else { &buffers.envelope[..] };
+        let envelope = envelope_of(known, message, is_plain, &mut buffers.envelope);
         let size =
             size_of_message(envelope.len(), message.payload.len()).map_err(NoRoom::Refused)?;
         let conditions = if is_plain {
@@ -489,7 +483,6 @@ impl Session {
             out.extend_from_slice(message.payload);
         };
         let mut level = ConfirmLevel::Memory;
-        let mut log = log;
         if is_logged && let Some(log) = &mut log {
             shard.put_message(log, seq, (route, &conditions, None), write_body);
             if message.is_durable {
@@ -514,6 +507,23 @@ impl Session {
         }
         Ok(published(shard, route, seq, level))
     }
+}
+
+/// Returns the route's cached envelope for a plain message, or else encodes one into `buffer`.
+#[inline]
+fn envelope_of<'a>(
+    known: &'a CachedRoute,
+    message: &Outgoing<'_>,
+    is_plain: bool,
+    buffer: &'a mut Vec<u8>,
+) -> &'a [u8] {
+    let text = &known.text;
+    if is_plain {
+        return text.envelope();
+    }
+    buffer.clear();
+    envelope::encode(buffer, (text.exchange(), text.key()), text.publisher(), message.properties);
+    buffer
 }
 
 /// Fails if a message exceeds its namespace's memory, or needs the log while the disk is full.

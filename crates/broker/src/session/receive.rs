@@ -68,7 +68,12 @@ impl Session {
             };
             let _ = tokio::time::timeout(LOAD_WAIT, loaded).await;
         };
-        tokio::select! { biased; () = ready.notified() => {} () = self.outbox.closed() => {} () = waited => {} }
+        tokio::select! {
+            biased;
+            () = ready.notified() => {}
+            () = self.outbox.closed() => {}
+            () = waited => {}
+        }
         call.unsubscribe();
         match self.outbox.refusal() {
             Some(refusal) if call.received.is_empty() => Err(refusal),

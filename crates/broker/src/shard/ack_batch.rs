@@ -41,10 +41,11 @@ impl Pace {
         is_due
     }
 
-    /// Returns how long a synced ack has to wait on a full disk, or `None` if it may be written now.
+    /// Returns how long a synced ack has to wait on a full disk, or `None` if it may be written
+    /// now.
     ///
-    /// Each write takes at least one sector. The pause limits the writes of one second to an eighth of
-    /// the space that is left, so that compaction can reclaim it in time. All acks that arrive
+    /// Each write takes at least one sector. The pause limits the writes of one second to an eighth
+    /// of the space that is left, so that compaction can reclaim it in time. All acks that arrive
     /// during a pause share the next write.
     pub(crate) fn wait_for_sync(&mut self, now_ms: u64, left_bytes: u64) -> Option<Duration> {
         let now_us = now_ms.saturating_mul(1000);

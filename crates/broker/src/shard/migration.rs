@@ -2,8 +2,9 @@
 //!
 //! Those releases used names that clients could also choose: `mqtt/retained`, `mqtt/wills`, and
 //! `mqtt/ID` with `mqtt/ID/state` (or `mqtt:ID:` for some IDs). They are ordinary names now, so the
-//! migration must run only once. The internal queue of wills marks it as done. That queue is created
-//! last, and also before any client creates a queue that could be mistaken for old MQTT state.
+//! migration must run only once. The internal queue of wills marks it as done. That queue is
+//! created last, and also before any client creates a queue that could be mistaken for old MQTT
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

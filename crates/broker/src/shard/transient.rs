@@ -122,7 +122,8 @@ impl Transient {
     /// Returns true if a queue has reached its share of the memory.
     ///
     /// The share depends on the memory that is still free, so large queues always leave room for
-    /// small ones. Alone, a queue gets two thirds of the memory, and an MQTT client's queue one third.
+    /// small ones. Alone, a queue gets two thirds of the memory, and an MQTT client's queue one
+    /// third.
     pub(crate) fn is_over_share(&self, counts: &QueueCounts, is_mqtt_client: bool) -> bool {
         let free = self.bytes_max.saturating_sub(self.bytes);
         let share = if is_mqtt_client { free / 2 } else { free.saturating_mul(2) };

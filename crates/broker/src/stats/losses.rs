@@ -263,7 +263,8 @@ impl Reporter {
             None => (format!("all names in namespace {namespace:?}"), "#"),
         };
         format!(
-            "user {user:?} lacks the {permission} permission for {object}; add {pattern} to the {permission} patterns of the user's role"
+            "user {user:?} lacks the {permission} permission for {object}; add {pattern} to the \
+             {permission} patterns of the user's role"
         )
     }
 }

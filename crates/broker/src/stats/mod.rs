@@ -121,7 +121,8 @@ stats! {
 denied,
 /// Messages that were dropped without an ack, a dead letter or an error for the publisher.
 dropped,
-/// When a non-durable queue reached its share of memory, in milliseconds since 1970; 0 if none is at it.
+/// When a non-durable queue reached its share of memory, in milliseconds since 1970; 0 if none is
+/// at it.
 transient_alarm_since,
 }
 

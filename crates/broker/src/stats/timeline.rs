@@ -1,8 +1,8 @@
 //! Finds the approximate arrival time of a message from its sequence number.
 //!
 //! Queues do not keep a time for each message. Instead, this list records how far the sequence
-//! numbers had advanced at certain times. Older entries are thinned out, so that an age is too low by
-//! at most a sixteenth. A message from before the start counts as having arrived at the start.
+//! numbers had advanced at certain times. Older entries are thinned out, so that an age is too low
+//! by at most a sixteenth. A message from before the start counts as having arrived at the start.
 
 /// The number of entries at which the list is thinned out.
 const MARKS_MAX: usize = 1024;
@@ -27,7 +27,7 @@ impl Timeline {
         self.now_ms = time_ms;
         match self.marks.last_mut() {
             Some(last) if last.time_ms == time_ms || last.next_seq == next_seq => {
-                last.next_seq = next_seq
+                last.next_seq = next_seq;
             }
             _ => self.push(Mark { next_seq, time_ms }),
         }
@@ -36,8 +36,8 @@ impl Timeline {
     fn push(&mut self, mark: Mark) {
         if self.marks.len() >= MARKS_MAX {
             let mut kept: Vec<Mark> = Vec::with_capacity(MARKS_MAX);
-            // The messages of a dropped entry get the time of the next newer one. They arrived after the
-            // entry before it, which limits the error.
+            // The messages of a dropped entry get the time of the next newer one. They arrived
+            // after the entry before it, which limits the error.
             for (index, older) in self.marks.iter().enumerate().rev() {
                 let earliest_ms =
                     index.checked_sub(1).map_or(0, |before| self.marks[before].time_ms);

@@ -315,8 +315,8 @@ impl Engine {
     }
 }
 
-/// Returns true for the settings that an MQTT shared subscription gives its queue. A subscriber that
-/// was declared in any other way needs the permission for its own name, on every protocol.
+/// Returns true for the settings that an MQTT shared subscription gives its queue. A subscriber
+/// that was declared in any other way needs the permission for its own name, on every protocol.
 fn is_shared_subscription(policies: &QueuePolicies) -> bool {
     if policies.durable {
         policies.visibility_ms == VISIBILITY_MS_MAX

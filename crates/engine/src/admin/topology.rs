@@ -133,7 +133,8 @@ impl Engine {
         self.declare_durable(namespace, key.1, policies)
     }
 
-    /// Returns the record that creates a shared internal queue, unless it exists or is being created.
+    /// Returns the record that creates a shared internal queue, unless it exists or is being
+    /// created.
     pub fn declare_internal(&mut self, name: &str) -> Option<Record<'static>> {
         if self.find_queue(NamespaceId::DEFAULT, name).is_some() {
             return None;

@@ -57,7 +57,8 @@ impl Engine {
         false
     }
 
-    /// Ends the bindings of a session's exclusive queues to exchanges that it may no longer consume from.
+    /// Ends the bindings of a session's exclusive queues to exchanges that it may no longer consume
+    /// from.
     fn revoke_bindings(&mut self, session: SessionId) {
         let Some(who) = self.volatile.sessions.get(session.0) else { return };
         let mut revoked = Vec::new();

@@ -374,7 +374,8 @@ impl Queue {
         let key = if self.has_turns() { 0 } else { has.key };
         let not_before_ms = has.not_before_ms.max(past.not_before_ms);
         if key != 0 && past.not_before_ms > now_ms && self.ready.has_to_wait(key, entry.position) {
-            // After a restart, an earlier message can hold the key of a retry, which must not lose its turn.
+            // After a restart, an earlier message can hold the key of a retry, which must not lose
+            // its turn.
             self.ready.pass(rank);
             return false;
         }

@@ -160,10 +160,10 @@ impl Queue {
             Some(last)
                 if (last.namespace, &last.queue, last.cause) == (namespace, &self.name, cause) =>
             {
-                last.count += count
+                last.count += count;
             }
             _ => {
-                effects.dropped.push(Dropped { namespace, queue: self.name.clone(), cause, count })
+                effects.dropped.push(Dropped { namespace, queue: self.name.clone(), cause, count });
             }
         }
     }

@@ -130,8 +130,8 @@ impl UsedKeys {
         }
     }
 
-    /// Returns the fewest keys that a holder must have to lose some. The holders at or above this have
-    /// a quarter of all keys, which limits how often the others are moved.
+    /// Returns the fewest keys that a holder must have to lose some. The holders at or above this
+    /// have a quarter of all keys, which limits how often the others are moved.
     fn least_evicted(&self) -> usize {
         let mut counts: Vec<usize> = self.held.values().copied().collect();
         counts.sort_unstable();

@@ -163,7 +163,8 @@ impl Session {
             Topology::Bind { exchange, to, key } | Topology::Unbind { exchange, to, key } => {
                 let (BindTo::Queue(to) | BindTo::Exchange(to)) = to;
 
-                // The session can read its own queue without a permission, so it needs one for the source.
+                // The session can read its own queue without a permission, so it needs one for the
+                // source.
                 if is_own(to) || self.has_own(to) {
                     self.allow_hearing(exchange, key)?;
                 } else {

@@ -42,8 +42,8 @@ impl Allowed {
         let Some(origin) = request.headers().get(ORIGIN) else { return Ok(Origin(None)) };
         let text = origin.to_str().unwrap_or_default();
         let (_, place) = text.split_once("://").unwrap_or_default();
-        // A proxy may have replaced `Host`. Pages cannot set `Sec-Fetch-Site`, but without users it could
-        // come from a rebound name that the proxy has hidden.
+        // A proxy may have replaced `Host`. Pages cannot set `Sec-Fetch-Site`, but without users it
+        // could come from a rebound name that the proxy has hidden.
         let is_same_site = !is_open
             && request.headers().get("sec-fetch-site").is_some_and(|it| it == "same-origin");
         if is_same_site || !host.is_empty() && place.eq_ignore_ascii_case(host) {

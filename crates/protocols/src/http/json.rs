@@ -1,7 +1,7 @@
 //! Checks a JSON body in one pass before it is parsed.
 //!
-//! A parsed value takes far more memory than its text, so values are counted first. Message payloads
-//! stay text, and their contents do not count.
+//! A parsed value takes far more memory than its text, so values are counted first. Message
+//! payloads stay text, and their contents do not count.
 
 use courant::Refusal;
 
@@ -11,8 +11,8 @@ use super::problem::Problem;
 const VALUES_MAX: usize = 1_000_000;
 
 /// Counts the values of a body, and calls `see_key` with the range of each object key outside of
-/// payloads. `payload_depth` is the nesting depth of the objects whose `payload` is not parsed, or 0.
-/// Syntax errors are left to the parser.
+/// payloads. `payload_depth` is the nesting depth of the objects whose `payload` is not parsed, or
+/// 0. Syntax errors are left to the parser.
 pub(crate) fn scan(
     text: &[u8],
     payload_depth: usize,
@@ -47,7 +47,8 @@ pub(crate) fn scan(
                 };
                 if values > VALUES_MAX {
                     let detail = format!(
-                        "the body has more than {VALUES_MAX} JSON values; split it into several requests"
+                        "the body has more than {VALUES_MAX} JSON values; split it into \
+                         several requests"
                     );
                     return Err(Problem::new(Refusal::MessageTooLarge, detail));
                 }

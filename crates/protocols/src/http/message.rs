@@ -251,7 +251,8 @@ pub(crate) struct Received<'a> {
     /// 1 for the first delivery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) attempt: Option<u16>,
-    /// `yes` if it has been delivered before, or `maybe` if that could have happened before a crash.
+    /// `yes` if it has been delivered before, or `maybe` if that could have happened before a
+    /// crash.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) redelivered: Option<&'static str>,
     /// The exchange or topic it was published to; none for a queue.

@@ -121,6 +121,24 @@ fn of_memory() -> OpenApiRouter {
         .routes(routes!(commit::commit))
 }
 
+/// Adds the rules that the library cannot express: a message has one payload and one time, and no
+/// key if it goes to a queue.
+fn add_exclusions(json: &mut serde_json::Value) {
+    let there = json!({"not": {"type": "null"}});
+    let both = |one: &str, other: &str| {
+        let properties = json!({one: there, other: there});
+        json!({"required": [one, other], "properties": properties})
+    };
+    let schemas = &mut json["components"]["schemas"];
+    schemas["Said"]["not"] = both("delay", "deliver_at");
+    schemas["Start"]["not"] = both("since", "message");
+    schemas["NewFork"]["not"] = both("since", "message");
+    let message = &mut schemas["NewMessage"];
+    message["not"] = both("payload", "payload_base64");
+    message["if"] = json!({"properties": {"to": {"pattern": "^queue:"}}});
+    message["then"] = json!({"properties": {"key": {"maxLength": 0}}});
+}
+
 pub(crate) fn routes() -> Router {
     let (router, mut api) = OpenApiRouter::with_openapi(Api::openapi())
         .routes(routes!(publish::many))
@@ -164,20 +182,7 @@ pub(crate) fn routes() -> Router {
         .split_for_parts();
     complete(&mut api);
     let mut json = serde_json::to_value(&api).unwrap_or_default();
-    // A message has one payload and one time, and to a queue no key; the library cannot say that.
-    let there = json!({"not": {"type": "null"}});
-    let both = |one: &str, other: &str| {
-        let properties = json!({one: there, other: there});
-        json!({"required": [one, other], "properties": properties})
-    };
-    let schemas = &mut json["components"]["schemas"];
-    schemas["Said"]["not"] = both("delay", "deliver_at");
-    schemas["Start"]["not"] = both("since", "message");
-    schemas["NewFork"]["not"] = both("since", "message");
-    let message = &mut schemas["NewMessage"];
-    message["not"] = both("payload", "payload_base64");
-    message["if"] = json!({"properties": {"to": {"pattern": "^queue:"}}});
-    message["then"] = json!({"properties": {"key": {"maxLength": 0}}});
+    add_exclusions(&mut json);
     let json = json.to_string();
     let page = [
         (CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8")),

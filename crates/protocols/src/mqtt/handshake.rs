@@ -193,12 +193,9 @@ async fn open(
         state,
         error: None,
         has_queue: false,
-
         subscriptions: BTreeMap::new(),
-
         sys: None,
         sent: HashMap::new(),
-
         aliases: Vec::new(),
         last_topic: None,
         next_tag: 0,

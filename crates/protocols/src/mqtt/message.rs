@@ -32,8 +32,8 @@ pub(super) struct PublishProperties<'a> {
 }
 
 impl<'a> PublishProperties<'a> {
-    /// `None` if it says nothing beside topic and payload. `flags` are those of [`MqttExtension`] beside
-    /// what the message says itself; with a topic it is a copy for one client.
+    /// `None` if it says nothing beside topic and payload. `flags` are those of [`MqttExtension`]
+    /// beside what the message says itself; with a topic it is a copy for one client.
     pub(super) fn read(
         publish: &Publish<'a>,
         (flags, topic): (u8, &str),

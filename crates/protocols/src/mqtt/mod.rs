@@ -2,8 +2,9 @@
 //!
 //! `handshake.rs` turns CONNECT into a session, and `handler.rs` dispatches the later packets.
 //! `publish.rs` handles incoming messages, and `subscribe.rs` and `retained.rs` subscriptions.
-//! `deliveries.rs` and `outlet.rs` send messages. `message.rs` and `topic.rs` translate properties and
-//! names. Sessions, retained messages, wills and client IDs are stored by [`courant::persistent`].
+//! `deliveries.rs` and `outlet.rs` send messages. `message.rs` and `topic.rs` translate properties
+//! and names. Sessions, retained messages, wills and client IDs are stored by
+//! [`courant::persistent`].
 
 mod deliveries;
 mod handler;

@@ -113,10 +113,9 @@ impl Outlet for MqttOutlet {
         room.ids.push(wanted.id);
         let qos = if message.is_transient { 0 } else { wanted.qos.min(own.qos()) };
         room.properties.clear();
-        if agreed.version == Version::V5 {
-            for packet_id in room.ids.iter().filter(|packet_id| **packet_id > 0) {
-                property::put(&mut room.properties, id::SUBSCRIPTION_ID, Value::Number(*packet_id));
-            }
+        let is_v5 = agreed.version == Version::V5;
+        if is_v5 {
+            put_subscription_ids(&mut room.properties, &room.ids);
             if let Some(said) = &said {
                 write_properties(&mut room.properties, said, clock::wall_ms());
             }
@@ -131,7 +130,6 @@ impl Outlet for MqttOutlet {
             properties: None,
             payload: message.payload,
         };
-        let is_v5 = agreed.version == Version::V5;
         let properties = is_v5.then_some(&room.properties[..]);
         let size = Publication { topic: &room.topic, properties, ..bare }.size();
         if size > agreed.packet_bytes_max || room.topic.is_empty() {
@@ -139,8 +137,8 @@ impl Outlet for MqttOutlet {
             if tag != OWN {
                 return deliveries.done(handle, Verdict::Reject);
             }
-            deliveries
-                .report(if topic.is_empty() { "invalid-topic" } else { "packet-too-large" }, topic);
+            let reason = if topic.is_empty() { "invalid-topic" } else { "packet-too-large" };
+            deliveries.report(reason, topic);
             return deliveries.done(handle, Verdict::Ack);
         }
         let id = match qos {
@@ -194,6 +192,13 @@ impl Outlet for MqttOutlet {
 
     fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         self.sending.writable()
+    }
+}
+
+/// Writes a Subscription Identifier property for each subscription that has one.
+fn put_subscription_ids(properties: &mut Vec<u8>, ids: &[u32]) {
+    for number in ids.iter().filter(|number| **number > 0) {
+        property::put(properties, id::SUBSCRIPTION_ID, Value::Number(*number));
     }
 }
 

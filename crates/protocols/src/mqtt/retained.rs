@@ -1,4 +1,5 @@
-//! Translates retained messages: stores those that are published, and sends them to new subscribers.
+//! Translates retained messages: stores those that are published, and sends them to new
+//! subscribers.
 
 use std::sync::Arc;
 
@@ -79,7 +80,7 @@ impl Handler {
         Ok(())
     }
 
-    /// Sends a retained message through the client's queue, or directly at QoS 0. It also goes
+    /// Sends a retained message through the client's queue, or directly at `QoS` 0. It also goes
     /// directly during an alarm, because a consumer must be able to subscribe then.
     async fn send_one(&mut self, message: &RetainedMessage, wanted: Wanted) -> Result<(), Refusal> {
         let mut headers = Vec::new();

@@ -262,8 +262,8 @@ impl Handler {
                 let (client_id, reason) = (&*self.client_id, refusal.explain(&filter));
                 tracing::warn!(client_id, filter, reason, "cannot resume a subscription");
                 if refusal.retry() != courant::Retry::Later {
-                    // Its binding would still fill the client's queue. If this fails too, the filters of
-                    // the other subscriptions still decide what the client receives.
+                    // Its binding would still fill the client's queue. If this fails too, the
+                    // filters of the other subscriptions still decide what the client receives.
                     let _ = self.want_no_more(&filter, Way::Queue).await;
                     self.state.unsubscribe(&mut self.session, &filter).await?;
                 }

@@ -116,7 +116,8 @@ impl Will {
     }
 
     /// Publishes the will in the background. Without a delay, the client ID stays locked until the
-    /// first attempt has ended, so that the will cannot overwrite what the next connection publishes.
+    /// first attempt has ended, so that the will cannot overwrite what the next connection
+    /// publishes.
     fn leave(
         self,
         door: &Arc<MqttDoor>,
@@ -146,7 +147,7 @@ impl Will {
                     Ok(()) => break,
                     Err(Refusal::Closing) => return,
                     Err(refusal) if refusal.retry() == Retry::Later && tries > 0 => {
-                        tokio::time::sleep(PAUSE).await
+                        tokio::time::sleep(PAUSE).await;
                     }
                     Err(refusal) => {
                         let reason = refusal.explain("the will's topic");

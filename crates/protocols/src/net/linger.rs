@@ -1,8 +1,8 @@
 //! Closes a connection so that the client can still read the error.
 //!
-//! If a socket is closed with unread input, the kernel sends a reset. A client that is still writing
-//! a large message then sees a broken pipe instead of the error. So the broker ends its own side
-//! first, and discards the input until the client closes or pauses.
+//! If a socket is closed with unread input, the kernel sends a reset. A client that is still
+//! writing a large message then sees a broken pipe instead of the error. So the broker ends its own
+//! side first, and discards the input until the client closes or pauses.
 
 use std::future::{Future, poll_fn};
 use std::io;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
 
 /// How long accepting waits after an error such as "too many open files", instead of spinning.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -22,7 +23,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// a burst of reconnects, and those clients stall for a second or more.
 const BACKLOG: u32 = 4096;
 
-/// The longest wait for the first bytes from a trusted proxy, which may open connections in advance.
+/// The longest wait for the first bytes from a trusted proxy, which may open connections in
+/// advance.
 const PROXY_HEADER_WITHIN: Duration = Duration::from_secs(75);
 
 /// Binds a listening socket.
@@ -79,7 +81,7 @@ async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
     let door = Arc::clone(door);
     tokio::spawn(async move {
         let header = tokio::select! {
-            header = tokio::time::timeout(PROXY_HEADER_WITHIN, proxy::read_header(&mut stream)) => header,
+            header = timeout(PROXY_HEADER_WITHIN, proxy::read_header(&mut stream)) => header,
             () = door.gate().stopped() => return,
         };
         let source = match header {
@@ -124,6 +126,6 @@ async fn enter(
 async fn refuse(stream: &TcpStream, door: &dyn Serve, source: IpAddr, refused: &Refused) {
     door.gate().log.refused(Stranger { source, user: None, client_id: None }, refused.refusal);
     // A fresh socket takes a line at once; nobody may hold up the others.
-    let _ = tokio::time::timeout(ACCEPT_PAUSE, stream.writable()).await;
+    let _ = timeout(ACCEPT_PAUSE, stream.writable()).await;
     let _ = stream.try_write(&door.refusal(refused));
 }

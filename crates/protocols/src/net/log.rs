@@ -124,7 +124,8 @@ impl ConnectionLog {
     /// Logs a failed TLS handshake, unless the client merely went away.
     pub(crate) fn tls_failed(&self, source: IpAddr, error: &std::io::Error) {
         if error.kind() == std::io::ErrorKind::InvalidData && self.refused.admit() {
-            tracing::info!(%source, error = crate::net::tls::handshake_failure(error), "TLS handshake failed");
+            let error = crate::net::tls::handshake_failure(error);
+            tracing::info!(%source, error, "TLS handshake failed");
         }
     }
 

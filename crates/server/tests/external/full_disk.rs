@@ -1,16 +1,16 @@
-//! Consumers of every protocol drain small messages from a full disk while a publisher keeps trying.
-//! These tests mount a volume, so they need root.
+//! Consumers of every protocol drain small messages from a full disk while a publisher keeps
+//! trying. These tests mount a volume, so they need root.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use courant_e2e::broker::site::{ADMIN, Addresses, Site};
 use courant_e2e::broker::until;
 use courant_e2e::client::Client;
 use courant_e2e::mqtt::Hello;
 use courant_e2e::random::soak_seed;
 use courant_e2e::scenario::volume::{self, Kind, Volume};
-use courant_e2e::site::{ADMIN, Addresses, Site};
 use courant_wire::amqp::method::{MethodId, id};
 use courant_wire::mqtt::Version;
 use courant_wire::mqtt::packet::PacketKind;
@@ -39,7 +39,7 @@ fn consume(from: Addresses, protocol: &str) -> Result<()> {
         "binary" => tokio::runtime::Runtime::new()?.block_on(async {
             let login = courant_client::Login::Password {
                 user: ADMIN.to_owned(),
-                password: courant_e2e::site::PASSWORD.to_owned(),
+                password: courant_e2e::broker::site::PASSWORD.to_owned(),
             };
             let client = courant_client::Client::connect(
                 courant_client::Options::new(from.native.to_string()).login(login),

@@ -3,10 +3,10 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
+use courant_e2e::broker::site::{ADMIN, Site};
 use courant_e2e::mqtt::{packet, text};
 use courant_e2e::random::soak_seed;
 use courant_e2e::scenario::memory_group::{self, MemoryGroup};
-use courant_e2e::site::{ADMIN, Site};
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::properties::Basic;
 use courant_wire::mqtt::packet::PacketKind;

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use anyhow::{Result, bail, ensure};
+use courant_e2e::broker::site::{ADMIN, Addresses, Site};
 use courant_e2e::broker::{bodies, until};
 use courant_e2e::mqtt::{Hello, text};
 use courant_e2e::random::Random;
 use courant_e2e::random::{seed, soak_seed};
-use courant_e2e::site::{ADMIN, Addresses, Site};
 use courant_wire::amqp::Field;
 use courant_wire::amqp::method::{MethodId, id};
 use courant_wire::amqp::properties::Basic;

@@ -1,9 +1,9 @@
 //! Every dropped message is counted and logged, and `/metrics` has what operators alert on.
 
+use courant_e2e::broker::site::{ADMIN, PASSWORD, Site, user};
 use courant_e2e::broker::until;
 use courant_e2e::client::ClientError;
 use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
-use courant_e2e::site::{ADMIN, PASSWORD, Site, user};
 use courant_wire::amqp::method::MethodId;
 use courant_wire::amqp::properties::Basic;
 use courant_wire::mqtt::Version;
@@ -26,7 +26,8 @@ fn a_queue_reports_what_it_drops_but_not_what_it_dead_letters() {
     site.declare(
         "DECLARE queue:short max_length:1 overflow:drop-oldest\nDECLARE queue:brief message_ttl:1
          DECLARE queue:picky\nDECLARE queue:careful message_ttl:1 dead_letter:queue:gone
-         DECLARE queue:kept message_ttl:1 dead_letter:queue:dead\nDECLARE queue:dead\nDECLARE queue:old",
+         DECLARE queue:kept message_ttl:1 dead_letter:queue:dead\n\
+          DECLARE queue:dead\nDECLARE queue:old",
     );
     let mut client = site.text(ADMIN);
     for queue in
@@ -55,7 +56,10 @@ fn a_queue_reports_what_it_drops_but_not_what_it_dead_letters() {
 #[test]
 fn a_publish_that_gets_no_error_reply_is_reported() {
     let site = Site::start(&user("reader", "consume = ['#']"));
-    site.declare("DECLARE queue:full max_length:1\nDECLARE queue:tiny max_message_bytes:1\nDECLARE exchange:empty");
+    site.declare(
+        "DECLARE queue:full max_length:1\nDECLARE queue:tiny max_message_bytes:1\n\
+     DECLARE exchange:empty",
+    );
     let mut amqp = site.amqp(ADMIN);
     for to in [("", "full"), ("", "full"), ("", "missing"), ("empty", "k")] {
         amqp.publish(to, Basic::default(), b"x").unwrap();

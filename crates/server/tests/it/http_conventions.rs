@@ -1,4 +1,4 @@
-//! A header means the same on every route, WebSockets close properly, and ordinary input works.
+//! A header means the same on every route, `WebSockets` close properly, and ordinary input works.
 
 use courant_e2e::broker::{Broker, bodies, until};
 use courant_e2e::http::Http;
@@ -140,7 +140,8 @@ async fn the_routes_of_go_brokers_ignore_the_case_of_keys_and_show_message_ids()
 #[test]
 fn deleting_a_blockqueue_topic_deletes_the_dead_letters_of_its_subscribers() {
     let (broker, mut http) = start(&[]);
-    let topic = r#"{"name":"cart","subscribers":[{"name":"counter","option":{"max_attempts":1,"visibility_duration":"100ms"}}]}"#;
+    let topic = r#"{"name":"cart","subscribers":[
+        {"name":"counter","option":{"max_attempts":1,"visibility_duration":"100ms"}}]}"#;
     http.call("POST /topics", topic).unwrap().is(200);
     http.call("POST /topics/cart/messages", r#"{"message":"x"}"#).unwrap().is(200);
     http.call("GET /topics/cart/subscribers/counter", "").unwrap().is(200);

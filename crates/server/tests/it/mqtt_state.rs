@@ -1,9 +1,10 @@
-//! MQTT sessions, retained messages and wills: out of reach of clients, and migrated from old names.
+//! MQTT sessions, retained messages and wills: out of reach of clients, and migrated from old
+//! names.
 
+use courant_e2e::broker::site::{ADMIN, Site, all_on, user};
 use courant_e2e::broker::{Broker, bodies, until};
 use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
 use courant_e2e::server::Launch;
-use courant_e2e::site::{ADMIN, Site, all_on, user};
 use courant_wire::mqtt::packet::PacketKind;
 use courant_wire::mqtt::{Version, reason};
 
@@ -49,7 +50,10 @@ fn only_a_pattern_with_their_prefix_reaches_internal_queues() {
     }
     assert_eq!(own.subscribe("$share/own/$mqtt.state", 1).unwrap(), reason::NOT_AUTHORIZED);
     // A message's own key cannot lead its dead letter there.
-    site.declare("DECLARE queue:brief message_ttl:1 dead_letter:exchange:\nDECLARE topic:in\nBIND exchange:in queue:brief");
+    site.declare(
+        "DECLARE queue:brief message_ttl:1 dead_letter:exchange:\n\
+     DECLARE topic:in\nBIND exchange:in queue:brief",
+    );
     site.text(ADMIN).put("exchange:in key:$mqtt/session/pump", b"x").unwrap();
     site.await_log(&["dead-letter-unroutable"]);
 }
@@ -148,8 +152,8 @@ fn an_undelayed_will_is_retained_before_the_next_connection_can_publish() {
 }
 
 /// Each fixture is a backup that was taken while the client `lost` was connected with a will. The
-/// persistent clients `pump`, `plant/7` and `a.b` subscribe to `for/ID` at QoS 1 and to `all` at QoS 0,
-/// and each has one queued message. The topic `kept/1` has a retained message.
+/// persistent clients `pump`, `plant/7` and `a.b` subscribe to `for/ID` at `QoS` 1 and to `all` at
+/// `QoS` 0, and each has one queued message. The topic `kept/1` has a retained message.
 #[test]
 fn the_state_of_earlier_formats_is_migrated() {
     let fixtures: [&[u8]; 2] = [
@@ -160,7 +164,7 @@ fn the_state_of_earlier_formats_is_migrated() {
         let mut broker = Broker::launched(Launch::mqtt);
         broker.terminate(std::time::Duration::from_secs(30));
         std::fs::write(broker.folder().join("old.tar"), fixture).unwrap();
-        broker.shell("rm -r data && courant restore old.tar data").success().unwrap();
+        broker.shell("rm -r data && courant restore old.tar --data data").success().unwrap();
         broker.start_again();
         let open = |broker: &Broker, id| {
             let hello = Hello { id, is_clean: false, will: None, expiry_s: 0 };

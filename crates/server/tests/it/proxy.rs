@@ -1,10 +1,10 @@
 //! Clients behind a load balancer or a reverse proxy keep their own addresses.
 
 use courant_e2e::amqp::Amqp;
+use courant_e2e::broker::site::{ADMIN, PASSWORD, Site, authorization};
 use courant_e2e::client::Client;
 use courant_e2e::http::Http;
 use courant_e2e::mqtt::{Hello, Mqtt};
-use courant_e2e::site::{ADMIN, PASSWORD, Site, authorization};
 use courant_wire::mqtt::Version;
 
 const TRUSTED: &str = "[proxy]\ntrusted = ['127.0.0.0/8', '10.0.0.1']";

@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
+use courant_e2e::broker::site::{ADMIN, Site};
 use courant_e2e::broker::until;
 use courant_e2e::client::ClientError;
 use courant_e2e::random::soak_seed;
-use courant_e2e::site::{ADMIN, Site};
 use courant_wire::amqp::method::{MethodId, id};
 use courant_wire::amqp::properties::Basic;
 
@@ -16,7 +16,7 @@ fn a_forgotten_non_durable_queue_blocks_only_its_own_publishers_and_raises_an_al
     let site = Site::start(SMALL_POOL);
     site.declare("DECLARE queue:forgotten durable:no\nDECLARE queue:busy durable:no");
     let mut text = site.text(ADMIN);
-    let error = (0..500).find_map(|_| text.put("queue:forgotten", &[0; 50_000]).err());
+    let error = (0..500).find_map(|_| text.put("queue:forgotten", &vec![0; 50_000]).err());
     assert!(
         matches!(&error, Some(ClientError::Refused(it)) if it.sentence.contains("forgotten")),
         "{error:?}"
@@ -130,7 +130,7 @@ fn a_subscription_costs_the_same_however_many_the_session_has() {
     let mut client = site.mqtt(ADMIN, "hub", 600);
     assert_linear(&site, total, |numbers| {
         numbers.for_each(|number| {
-            assert_eq!(client.subscribe(&format!("devices/{number}/+"), 1).unwrap(), 1)
+            assert_eq!(client.subscribe(&format!("devices/{number}/+"), 1).unwrap(), 1);
         });
     });
     let batches = site.count("courant_batches_committed_total");

@@ -1,7 +1,7 @@
 //! Only a message that has reached its consumer is acked, and a restart keeps the order.
 
+use courant_e2e::broker::site::{ADMIN, Site};
 use courant_e2e::http::Http;
-use courant_e2e::site::{ADMIN, Site};
 
 fn listen(site: &Site, last_id: &str) -> Http {
     let mut stream = site.http(ADMIN);
@@ -44,7 +44,8 @@ fn a_retry_keeps_its_place_in_its_ordering_key_across_a_restart() {
     site.declare("DECLARE queue:q");
     let mut http = site.http(ADMIN);
     let messages = [("0", "1500ms"), ("1", "0s"), ("2", "0s")].map(|(payload, delay)| {
-        serde_json::json!({"to": "queue:q", "payload": payload, "properties": {"ordering_key": "k", "delay": delay}})
+        let properties = serde_json::json!({"ordering_key": "k", "delay": delay});
+        serde_json::json!({"to": "queue:q", "payload": payload, "properties": properties})
     });
     http.call("POST /v1/publish", serde_json::json!({"messages": messages}).to_string())
         .unwrap()
@@ -88,7 +89,8 @@ fn a_claim_without_a_timeout_returns_messages_that_are_on_disk() {
     const MESSAGES: usize = 10_000;
     let mut site = Site::launched("", |launch| launch.segments(1 << 20));
     site.declare("DECLARE queue:q max_attempts:1");
-    let batch = serde_json::json!({"messages": vec![serde_json::json!({"to": "queue:q", "payload": "x".repeat(2000)}); MESSAGES]});
+    let message = serde_json::json!({"to": "queue:q", "payload": "x".repeat(2000)});
+    let batch = serde_json::json!({"messages": vec![message; MESSAGES]});
     site.http(ADMIN).call("POST /v1/publish", batch.to_string()).unwrap().is(200);
     site.await_log(&["snapshot"]);
     site.restart();

@@ -231,7 +231,8 @@ async fn delete_subscriber(
     Ok(success(None))
 }
 
-/// Deletes a subscriber with its dead letters, which `BlockQueue` clients have no other way to remove.
+/// Deletes a subscriber with its dead letters, which `BlockQueue` clients have no other way to
+/// remove.
 async fn remove_subscriber(session: &mut Session, topic: &str, name: &str) -> Result<(), Problem> {
     let delete = |what| AdminRequest::Delete { what, if_empty: false, if_unused: false };
     session.admin(delete(Resource::Subscriber(topic, name))).await?;

@@ -74,7 +74,8 @@ impl SentEvents {
             let sent = lock(sent);
             Some(sent[..sent.iter().position(|id| *id == last)?].to_vec())
         });
-        // If several streams have sent that message, only what all of them sent before it is certain.
+        // If several streams have sent that message, only what all of them sent before it is
+        // certain.
         let certain = prefixes.reduce(|mut certain, other| {
             let other: std::collections::HashSet<_> = other.into_iter().collect();
             certain.retain(|id| other.contains(id));

@@ -33,8 +33,7 @@ impl Handler {
                 Ok(())
             }
             Command::Credit { sub, messages, .. } => {
-                let sub_id = sub.to_string();
-                self.consumer.credit(&mut self.session, sub_id.as_bytes(), messages)
+                self.consumer.credit(&mut self.session, sub.to_string().as_bytes(), messages)
             }
             Command::Get(get) => match self.get(&get).await {
                 Ok(count) => {

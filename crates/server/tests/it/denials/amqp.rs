@@ -106,8 +106,9 @@ fn send(client: &mut Amqp, method: &str, words: &[&str]) -> anyhow::Result<Said>
 
 #[test]
 fn methods() {
-    let own = "StartOk, TuneOk, Open, Close, CloseOk, UpdateSecret, ChannelOpen, Flow, ChannelClose, ChannelCloseOk,
-               Access, Qos, Cancel, CancelOk, Ack, Nack, Reject, Recover, ConfirmSelect, TxSelect, TxRollback";
+    let own = "StartOk, TuneOk, Open, Close, CloseOk, UpdateSecret, ChannelOpen, Flow,
+               ChannelClose, ChannelCloseOk, Access, Qos, Cancel, CancelOk, Ack, Nack, Reject,
+               Recover, ConfirmSelect, TxSelect, TxRollback";
     let names = ROWS.iter().map(|(_, row)| row.split(' ').next().unwrap().to_owned());
     assert_complete(&variants("wire/src/amqp/method.rs", "Method<"), names, own);
     let site = site();

@@ -1,8 +1,8 @@
-//! HTTP, with the routes of other brokers and the WebSockets.
+//! HTTP, with the routes of other brokers and the `WebSockets`.
 
 use std::collections::BTreeSet;
 
-use courant_e2e::site::{ADMIN, PASSWORD, Site, authorization};
+use courant_e2e::broker::site::{ADMIN, PASSWORD, Site, authorization};
 use futures_util::{SinkExt as _, StreamExt as _};
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
@@ -125,7 +125,8 @@ fn fill(row: &str, own_id: &str) -> String {
     names.iter().fold(row.to_owned(), |row, (blank, name)| row.replace(blank, name))
 }
 
-/// Returns the operations in the `OpenAPI` document, and the paths of the other routes in the source.
+/// Returns the operations in the `OpenAPI` document, and the paths of the other routes in the
+/// source.
 fn operations(site: &Site) -> BTreeSet<String> {
     let document = site.http(ADMIN).call("GET /openapi.json", "").unwrap().json();
     let mut all = BTreeSet::new();

@@ -1,8 +1,8 @@
 //! Permissions on paths that outlive a request, and patterns that could match too much.
 
+use courant_e2e::broker::site::{ADMIN, Site, all_on, user};
 use courant_e2e::broker::{bodies, until};
 use courant_e2e::mqtt::Hello;
-use courant_e2e::site::{ADMIN, Site, all_on, user};
 use courant_wire::amqp::method::MethodId;
 use courant_wire::amqp::properties::Basic;
 use courant_wire::mqtt::{Version, reason};

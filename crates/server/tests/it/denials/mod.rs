@@ -1,8 +1,8 @@
 //! Every operation on every protocol, as a user who lacks its permission.
 //!
 //! Each protocol has a table. A denied row must fail, name the user and the permission, increment
-//! the counter and change nothing. A filtered row must not show the names that contain `secret`. The
-//! lists of operations come from the code, so an operation without a row fails the test.
+//! the counter and change nothing. A filtered row must not show the names that contain `secret`.
+//! The lists of operations come from the code, so an operation without a row fails the test.
 
 mod amqp;
 mod http;
@@ -13,7 +13,7 @@ mod native;
 use std::collections::BTreeSet;
 
 use courant_e2e::binary;
-use courant_e2e::site::{ADMIN, PERMISSIONS, Site, all_on, user};
+use courant_e2e::broker::site::{ADMIN, PERMISSIONS, Site, all_on, user};
 
 /// A message ID that no queue has.
 const ID: &str = "00000000000000000000000001";
@@ -23,8 +23,8 @@ const ID: &str = "00000000000000000000000001";
 enum Rule {
     /// It is denied to a user who has every permission except this one, and to `tenant`.
     Needs(&'static str),
-    /// It is denied to `tenant`, who may do everything with names that begin with `own`, and nothing
-    /// else. The error names this permission.
+    /// It is denied to `tenant`, who may do everything with names that begin with `own`, and
+    /// nothing else. The error names this permission.
     Reaches(&'static str),
     /// It works for `tenant`, but shows nothing else.
     Filtered,
@@ -44,7 +44,8 @@ fn site() -> Site {
     let site = Site::start(&(lacking.concat() + &user("tenant", &all_on("'own*', 'own*.#'"))));
     site.declare(
         "DECLARE queue:secret retain:60000\nDECLARE queue:own retain:60000
-         DECLARE exchange:secret-x\nDECLARE exchange:own-x\nDECLARE topic:secret-t\nDECLARE topic:own-t
+         DECLARE exchange:secret-x\nDECLARE exchange:own-x\n\
+          DECLARE topic:secret-t\nDECLARE topic:own-t
          DECLARE topic:secret-t name:s\nBIND exchange:secret-x queue:secret key:k
          BIND exchange:own-x queue:secret key:k\nBIND exchange:secret-x queue:own key:k
          DECLARE schedule:secret-s cron:0%200%201%201%20* to:queue:secret",
@@ -64,8 +65,9 @@ fn state(site: &Site) -> String {
     format!("{:?}", admin.told())
 }
 
-/// Checks a table. `run` sends a row's request as a user. The text of a denial is empty on a protocol
-/// that has none. Afterward the administrator runs every row, to show that the rows are valid.
+/// Checks a table. `run` sends a row's request as a user. The text of a denial is empty on a
+/// protocol that has none. Afterward the administrator runs every row, to show that the rows are
+/// valid.
 fn check<R: std::fmt::Debug>(site: &Site, rows: &[(Rule, R)], run: impl Fn(&str, &R) -> Outcome) {
     let before = state(site);
     let mut faults = Vec::new();

@@ -1,13 +1,13 @@
 //! MQTT 5, whose replies have a reason code but no text.
 
+use courant_e2e::broker::site::ADMIN;
 use courant_e2e::broker::until;
 use courant_e2e::mqtt::Hello;
-use courant_e2e::site::ADMIN;
 use courant_wire::mqtt::{Version, reason};
 
 use super::{Needs, Reaches, Rule, assert_complete, check, site, variants};
 
-/// A row has the packet, its topic or filter, and the QoS or the retain flag.
+/// A row has the packet, its topic or filter, and the `QoS` or the retain flag.
 const ROWS: &[(Rule, (&str, &str, u8))] = &[
     (Needs("publish"), ("Publish", "secret-t", 0)),
     (Needs("publish"), ("Publish", "secret-t", 1)),
@@ -26,7 +26,8 @@ const ROWS: &[(Rule, (&str, &str, u8))] = &[
 
 #[test]
 fn packets() {
-    let own = "ConnAck, PubAck, PubRec, PubRel, PubComp, SubAck, Unsubscribe, UnsubAck, PingReq, PingResp, Disconnect, Auth";
+    let own = "ConnAck, PubAck, PubRec, PubRel, PubComp, SubAck, Unsubscribe, UnsubAck, \
+     PingReq, PingResp, Disconnect, Auth";
     assert_complete(
         &variants("wire/src/mqtt/packet.rs", "PacketKind"),
         ROWS.iter().map(|(_, it)| it.0.to_owned()),

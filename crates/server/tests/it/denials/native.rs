@@ -1,8 +1,8 @@
 //! The text and binary protocols.
 
 use courant_client::{Destination, Login, Mode, Options, Subscribe, Transaction};
+use courant_e2e::broker::site::{PASSWORD, Site};
 use courant_e2e::client::ClientError;
-use courant_e2e::site::{PASSWORD, Site};
 
 use super::{Filtered, ID, Needs, Outcome, Reaches, Rule, assert_complete, check, site, variants};
 

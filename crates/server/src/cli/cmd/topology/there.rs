@@ -12,8 +12,8 @@ use crate::cli::cmd::topology::file::{Binding, Exchange, Kind, Topology};
 use crate::cli::item::Item;
 use crate::cli::session::Session;
 
-/// What begins so belongs to a protocol.
-const OWN: &[&str] = &["amq.", "mqtt/", "mqtt:"];
+/// Names with these prefixes belong to a protocol.
+const OWN: &[&str] = &["amq.", "mqtt/sys", "$mqtt/"];
 /// What a dead-letter queue that the broker made is called behind the name of its queue.
 const DEAD: &str = "/dead";
 

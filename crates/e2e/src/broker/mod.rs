@@ -3,6 +3,8 @@
 //!
 //! Only tests use it: what does not work as it should panics, and says what was asked for.
 
+pub mod site;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -31,7 +31,8 @@ const HASH: &str = "rabbitmq-sha256:73616c74\
 #[must_use]
 pub fn user(name: &str, grants: &str) -> String {
     format!(
-        "[[users]]\nname = '{name}'\npassword_hash = '{HASH}'\nroles = ['{name}']\n[[roles]]\nname = '{name}'\n{grants}\n"
+        "[[users]]\nname = '{name}'\npassword_hash = '{HASH}'\nroles = ['{name}']\n\
+         [[roles]]\nname = '{name}'\n{grants}\n"
     )
 }
 
