@@ -208,7 +208,8 @@ impl ClientState {
                     self.received.insert(packet_id, (seq, id));
                 }
                 Err(error) => {
-                    tracing::warn!(queue = self.state_queue, %error, "cannot read a session record");
+                    let queue = &self.state_queue;
+                    tracing::warn!(queue, %error, "cannot read a session record");
                 }
             }
         }

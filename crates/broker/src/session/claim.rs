@@ -104,6 +104,7 @@ impl Session {
             let effects = &mut state.effects;
             let claimed = state.engine.claim(self.id, id, options, now_ms, effects)?;
             Ok(claimed.map(|delivery| {
+                state.time_in_queue.observe(state.timeline.age_ms(delivery.seq) * 1000, 1);
                 let found = if delivery.durable {
                     shard.store.cached(shard.lane(), Seq(delivery.seq))
                 } else {

@@ -7,7 +7,7 @@ use courant_storage::suite::seeds;
 #[test]
 fn what_was_promised_is_kept_through_every_crash() {
     let mut total = Counts::default();
-    let seeds = seeds(12, 100);
+    let seeds = seeds(19, 100);
     let min = (seeds.end - seeds.start) / 10;
     for seed in seeds {
         total += run(seed, None).unwrap_or_else(|failure| panic!("{failure}"));

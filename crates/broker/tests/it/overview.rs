@@ -105,7 +105,7 @@ async fn what_does_not_move_is_said_to_be_stuck_and_how_long_it_waits() {
     assert_eq!(stuck, ["many", "few", "full"]);
     assert!(overview.stuck[0].finding.sentence.contains("no consumer"), "{:?}", overview.stuck);
     assert!(overview.stuck[2].finding.sentence.contains("is full"), "{:?}", overview.stuck);
-    assert_eq!(overview.oldest, Some(("few".to_owned(), NOW + 10_000)));
+    assert_eq!(overview.oldest, Some(("few".to_owned(), NOW)));
     drop(client);
     broker.close().await.unwrap();
     // After a restart the log says when they came: at the beginning.

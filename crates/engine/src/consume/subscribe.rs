@@ -277,6 +277,7 @@ impl Engine {
                 return if there.is_waiting() { Ok(None) } else { Err(Refusal::NothingWaiting) };
             };
             there.take(&taken, now_ms, &mut effects.wanted);
+            there.totals.delivered += 1;
             let mut lease = Lease::NONE;
             if settling == Settling::Manual {
                 let visibility_ms = visibility_ms.unwrap_or(there.policies.visibility_ms);

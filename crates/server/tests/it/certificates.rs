@@ -136,3 +136,15 @@ fn the_cli_accepts_a_self_signed_ca_certificate_as_curl_does() {
     }
     assert!(!connects(&ca(|_| ()), &ca(|_| ())), "another certificate");
 }
+
+#[test]
+fn the_expiry_of_the_certificate_is_a_metric() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("tls.pem");
+    std::fs::write(&file, self_signed(|it| it.not_after = date_time_ymd(2100, 1, 1))).unwrap();
+    let broker = start(&file, &[]);
+    let (port, ca) = (broker.server().http_address().unwrap().port(), file.display());
+    let ended = broker.shell(&format!("curl -fsS --cacert {ca} https://localhost:{port}/metrics"));
+    let expected = "courant_tls_certificate_expiry_timestamp_seconds 4102444800";
+    assert!(ended.stdout.contains(expected), "{ended:?}");
+}

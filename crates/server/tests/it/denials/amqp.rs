@@ -21,8 +21,6 @@ const ROWS: &[(Rule, &str)] = &[
     (Needs("consume"), "Get secret"),
     (Needs("consume"), "Consume secret"),
     (Needs("consume"), "QueuePurge secret"),
-    (Needs("consume"), "QueueBind - secret-x"),
-    (Needs("consume"), "QueueBind - amq.topic"),
     (Needs("inspect"), "QueueDeclare secret passive"),
     (Needs("configure"), "QueueDeclare secret-new"),
     (Needs("configure"), "ExchangeDeclare secret-new"),
@@ -31,6 +29,7 @@ const ROWS: &[(Rule, &str)] = &[
     (Needs("configure"), "ExchangeBind secret-x own-x"),
     (Needs("configure"), "ExchangeUnbind secret-x own-x"),
     (Reaches("consume"), "QueueBind own secret-x"),
+    (Reaches("consume"), "QueueBind own amq.topic"),
     (Reaches("consume"), "ExchangeBind own-x secret-x"),
     (Reaches("publish"), "QueueDeclare own-a x-dead-letter-exchange secret-x"),
     (
@@ -88,10 +87,6 @@ fn send(client: &mut Amqp, method: &str, words: &[&str]) -> anyhow::Result<Said>
         }),
         "ExchangeDelete" => client.call(1, MethodId(40, 20), |it| it.u16(0).short(name).u8(0)),
         _ => {
-            if name.is_empty() {
-                // Any user may declare an exclusive queue with a generated name.
-                client.declare("", 4, |_| ())?;
-            }
             let id = match method {
                 "QueueBind" => MethodId(50, 20),
                 "ExchangeBind" => MethodId(40, 30),

@@ -36,7 +36,7 @@ fn a_schedule_runs_with_the_current_permissions_of_its_owner() {
 
 #[test]
 fn revoking_consume_ends_the_bindings_of_an_exclusive_queue() {
-    let site = Site::start(&user("ann", "consume = ['news']\nconfigure = ['news']"));
+    let site = Site::start(&user("ann", "consume = ['news', 'amq.*']\nconfigure = ['amq.*']"));
     site.declare("DECLARE topic:news");
     let mut ann = site.amqp("ann");
     ann.declare("", 4, |_| ()).unwrap();
@@ -45,7 +45,7 @@ fn revoking_consume_ends_the_bindings_of_an_exclusive_queue() {
     })
     .unwrap();
     site.text(ADMIN).put("topic:news", b"before").unwrap();
-    site.reload(&user("ann", "configure = ['news']"));
+    site.reload(&user("ann", "consume = ['amq.*']\nconfigure = ['amq.*']"));
     site.text(ADMIN).put("topic:news", b"after").unwrap();
     assert_eq!(ann.get("").unwrap().unwrap().body(), "before");
     assert_eq!(ann.get("").unwrap(), None);
@@ -60,7 +60,9 @@ fn a_fork_cannot_inherit_a_dead_letter_destination_that_its_creator_may_not_use(
 
 #[test]
 fn a_pattern_that_matches_amq_topic_by_chance_does_not_cover_all_topics() {
-    let site = Site::start(&(user("pairs", &all_on("'*.*'")) + &user("device", &all_on("'%c.#'"))));
+    let site = Site::start(
+        &(user("pairs", &all_on("'*.*'")) + &user("device", &all_on("'%c.#', 'other'"))),
+    );
     for (name, id) in [("pairs", "a"), ("device", "amq")] {
         let mut client = site.mqtt(name, id, 0);
         assert_eq!(client.subscribe("#", 1).unwrap(), reason::NOT_AUTHORIZED, "{name}");

@@ -16,7 +16,7 @@ use courant_e2e::binary;
 use courant_e2e::broker::site::{ADMIN, PERMISSIONS, Site, all_on, user};
 
 /// A message ID that no queue has.
-const ID: &str = "00000000000000000000000001";
+const ID: &str = "zzzz";
 
 /// What a row expects.
 #[derive(Debug, Clone, Copy)]
