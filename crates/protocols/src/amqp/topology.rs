@@ -88,8 +88,9 @@ impl Channel {
         let what = Resource::Queue(&name);
         self.unsettled.is_deleting.store(!no_wait, Ordering::SeqCst);
         let deleted = self.session.admin(AdminRequest::Delete { what, if_empty, if_unused }).await;
-        match deleted.map_err(|refused| refused.refusal) {
+        match deleted.as_ref().map_err(|refused| refused.refusal) {
             Ok(_) | Err(Refusal::NoSuchQueue) => {}
+            Err(Refusal::NotAllowed) => return deleted.map(drop).map_err(Problem::from),
             Err(Refusal::QueueInUse) => {
                 let text = format!("queue '{name}' in use");
                 return Err(Problem::channel(code::PRECONDITION_FAILED, text));
@@ -108,7 +109,7 @@ impl Channel {
     pub(super) async fn purge(&mut self, name: &str, no_wait: bool) -> Result<(), Problem> {
         let name = self.queue_named(name)?;
         let purged = self.session.admin(AdminRequest::Purge(&name)).await;
-        let messages = match purged.map_err(|it| queue_problem(it.refusal, &name))? {
+        let messages = match purged.map_err(|refused| admin_problem(refused, &name))? {
             AdminAnswer::Purged(messages) => messages,
             _ => 0,
         };
@@ -285,7 +286,7 @@ impl Channel {
             Err(refused) => {
                 return Err(match refused.refusal {
                     Refusal::NoSuchExchange => exchange_problem(refused.refusal, bind.from),
-                    refusal => queue_problem(refusal, to.name()),
+                    _ => admin_problem(refused, to.name()),
                 });
             }
         }
@@ -323,6 +324,14 @@ pub(super) fn queue_problem(refusal: Refusal, name: &str) -> Problem {
             format!("cannot obtain exclusive access to locked queue '{name}'"),
         ),
         _ => Problem::about(refusal, name),
+    }
+}
+
+/// Like [`queue_problem`], but keeps the text of a denial, which names the user and the permission.
+fn admin_problem(refused: courant::Refused, queue: &str) -> Problem {
+    match refused.refusal {
+        Refusal::NotAllowed => refused.into(),
+        refusal => queue_problem(refusal, queue),
     }
 }
 

@@ -157,7 +157,14 @@ async fn ask_of_messages(
                 Resource::Topic(name) => Destination::Topic(name),
                 to => Destination::Exchange(to.name(), key.as_bytes()),
             });
-            session.admin(AdminRequest::Move(from, ids(options), to)).await
+            let moved = session.admin(AdminRequest::Move(from, ids(options), to)).await;
+            if let Ok(AdminAnswer::Moved(_, failed)) = &moved
+                && failed.iter().any(|(_, refusal)| *refusal == Refusal::NotAllowed)
+            {
+                // The reply lists each message. This counts and logs the denial.
+                let _ = session.reporter().denial();
+            }
+            moved
         }
         Command::Explain { destination, options } => {
             let request = match resource(destination, None, &mut buffer)? {

@@ -48,8 +48,11 @@ fn consume(from: Addresses, protocol: &str) -> Result<()> {
             let queue = courant_client::Destination::queue("q")?;
             for _ in 0..DRAINED {
                 let messages = client.claim(&queue, 1).await?;
+                ensure!(messages.len() == 1, "the queue seems empty");
                 client.ack_all(&messages).await?;
             }
+            // The last ack is only queued until the client is closed.
+            ensure!(client.close().await, "the connection did not close in order");
             anyhow::Ok(())
         })?,
         "amqp" => {
@@ -119,8 +122,8 @@ fn drain_a_full_disk(protocol: &str) {
     });
     assert_eq!(consumed, (true, true), "{protocol}: consumed, resumed\n{}", site.server().stderr());
     site.restart();
-    let left = site.count("courant_queue_ready");
-    assert!(left + DRAINED <= before + resumed.into_inner(), "a restart has undone acks");
+    let (left, published) = (site.count("courant_queue_ready"), before + resumed.into_inner());
+    assert!(left + DRAINED <= published, "a restart has undone acks: {left} of {published}");
     site.declare("PURGE queue:q");
     until("publishing works after a purge", || publish(&mut site.text(ADMIN)) == 500);
     site.declare("DELETE queue:q");

@@ -91,7 +91,7 @@ fn input_past_each_limit_is_rejected() {
     std::thread::scope(|scope| {
         for _ in 0..40 {
             scope.spawn(|| {
-                assert!(is_http_error("POST /v1/publish\nContent-Encoding: gzip", &bombs[8].1))
+                assert!(is_http_error("POST /v1/publish\nContent-Encoding: gzip", &bombs[8].1));
             });
         }
     });

@@ -60,7 +60,6 @@ const ROWS: &[(Rule, &str)] = &[
     (Needs("inspect"), "GET /metrics"),
     (Needs("inspect"), "GET /topics/{topic}/subscribers"),
     (Needs("inspect"), "GET /api/queues/{vhost}/{name}"),
-    (Needs("inspect"), "GET /api/nodes"),
     (Reaches("inspect"), r#"POST /v1/route {"to":"exchange:secret-x"}"#),
     (Reaches("consume"), r#"POST /v1/bind {"from":"exchange:secret-x","to":"queue:own"}"#),
     (Reaches("publish"), r#"PUT /v1/queues/own-a {"dead_letter":"queue:secret"}"#),
@@ -163,8 +162,8 @@ fn routes() {
         let words: Vec<_> = row.split(' ').collect();
         [format!("{} {}", words[0], words[1]), words[1].to_owned()]
     });
-    let general =
-        "GET /v1/calendar, /openapi.json, /docs, /api/whoami, /api/aliveness-test/{vhost}";
+    let general = "GET /v1/calendar, /openapi.json, /docs, /api/whoami, /api/nodes,
+                   /api/aliveness-test/{vhost}";
     assert_complete(&operations(&site), named, general);
     let own_id = own_message(&site);
     check(&site, ROWS, |user, row| -> Outcome {

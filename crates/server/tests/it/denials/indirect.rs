@@ -36,7 +36,8 @@ fn a_schedule_runs_with_the_current_permissions_of_its_owner() {
 
 #[test]
 fn revoking_consume_ends_the_bindings_of_an_exclusive_queue() {
-    let site = Site::start(&user("ann", "consume = ['news', 'amq.*']\nconfigure = ['amq.*']"));
+    let own = "configure = ['amq.#']\ninspect = ['amq.#']";
+    let site = Site::start(&user("ann", &format!("{own}\nconsume = ['news', 'amq.#']")));
     site.declare("DECLARE topic:news");
     let mut ann = site.amqp("ann");
     ann.declare("", 4, |_| ()).unwrap();
@@ -45,7 +46,7 @@ fn revoking_consume_ends_the_bindings_of_an_exclusive_queue() {
     })
     .unwrap();
     site.text(ADMIN).put("topic:news", b"before").unwrap();
-    site.reload(&user("ann", "consume = ['amq.*']\nconfigure = ['amq.*']"));
+    site.reload(&user("ann", &format!("{own}\nconsume = ['amq.#']")));
     site.text(ADMIN).put("topic:news", b"after").unwrap();
     assert_eq!(ann.get("").unwrap().unwrap().body(), "before");
     assert_eq!(ann.get("").unwrap(), None);

@@ -103,6 +103,10 @@ fn text_commands() {
             match client.line(command) {
                 Err(ClientError::Refused(it)) if it.number == 300 => return Err(it.sentence),
                 Err(ClientError::Refused(it)) if it.number >= 200 => return Ok(it.sentence),
+                // `MOVE` reports the result of each message in a successful reply.
+                Ok(reply) if format!("{reply:?}").contains(",not-allowed") => {
+                    return Err(String::new());
+                }
                 reply => reply.unwrap_or_else(|error| panic!("{command}: {error}")),
             };
         }
