@@ -120,5 +120,8 @@ test("a login is not sent to a broker under another base path", async (t) => {
   const sent = page.waitForRequest(`${proxy.url}/two/v1/me`);
   await page.goto(`${proxy.url}/two/`);
   assert.equal((await sent).headers().authorization, undefined);
+  // Without a login, the broker answers 401 and the page asks for one.
+  await page.getByLabel("Password").waitFor();
+  reader.errors = reader.errors.filter((text) => !text.startsWith("401 "));
   await leave(reader);
 });
