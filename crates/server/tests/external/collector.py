@@ -50,6 +50,12 @@ def points(body: bytes) -> Iterator[Line]:
                     "value": point.as_double or point.as_int,
                     **flat([*group.resource.attributes, *point.attributes]),
                 }
+            # A histogram becomes the series that Prometheus would make of it.
+            for histogram in metric.histogram.data_points:
+                assert len(histogram.bucket_counts) == len(histogram.explicit_bounds) + 1
+                series = [("bucket", count) for count in histogram.bucket_counts]
+                for suffix, value in [*series, ("sum", histogram.sum), ("count", histogram.count)]:
+                    yield {"name": f"{metric.name}_{suffix}", "counter": False, "value": value}
 
 
 def main() -> None:
