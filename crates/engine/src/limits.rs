@@ -2,6 +2,10 @@
 
 /// Longest name of a namespace, exchange, queue, topic or routing key, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
+/// The longest MQTT topic, and the longest pattern of a topic exchange, in bytes.
+pub const TOPIC_BYTES_MAX: usize = 65_535;
+/// The most levels of a topic pattern, which limits the depth of the index.
+pub const TOPIC_LEVELS_MAX: usize = 256;
 /// Entries of one chunk of a queue. The crate's own tests, the model among them, make do with few,
 /// so that short queues have many chunks.
 pub const CHUNK_ENTRIES: usize = if cfg!(test) { 128 } else { 4096 };

@@ -14,7 +14,7 @@ mod table;
 pub(crate) mod tally;
 mod trie;
 
-use crate::limits::NAME_BYTES_MAX;
+use crate::limits::{NAME_BYTES_MAX, TOPIC_BYTES_MAX, TOPIC_LEVELS_MAX};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use std::sync::Arc;
 pub use table::Table;
@@ -231,8 +231,10 @@ impl Endpoint for u32 {
 /// [`HeaderFilter`](headers::HeaderFilter) in writing.
 pub fn bindable(kind: ExchangeKind, key: &[u8]) -> bool {
     match kind {
-        ExchangeKind::Direct | ExchangeKind::Fanout | ExchangeKind::Topic => {
-            key.len() <= NAME_BYTES_MAX
+        ExchangeKind::Direct | ExchangeKind::Fanout => key.len() <= NAME_BYTES_MAX,
+        ExchangeKind::Topic => {
+            key.len() <= TOPIC_BYTES_MAX
+                && key.split(|byte| *byte == b'.').count() <= TOPIC_LEVELS_MAX
         }
         ExchangeKind::Hash => hash::weight(key).is_some(),
         ExchangeKind::Headers => headers::HeaderFilter::decode(key).is_some(),
