@@ -1,12 +1,34 @@
 //! Messages that are sent again: which one was the first with a deduplication key.
 
+use crate::session::Session;
+use crate::session::publish::Outgoing;
 use crate::session::route_cache::RouteKey;
 use crate::shard::Shard;
 use crate::shard::state::State;
 use courant_engine::exchange::ALL_TOPICS;
-use courant_engine::{Engine, Properties, Record, Route, UsedKey};
+use courant_engine::{Engine, MessageId, Properties, Record, Route, UsedKey};
 use courant_storage::OpenBatch;
 use sha2::{Digest, Sha256};
+
+impl Session {
+    /// Returns the ID of the message that has already been published with the deduplication key of
+    /// this one, and the number of queues on its route. That message may not be on disk yet.
+    pub fn original_of(&mut self, message: &Outgoing<'_>) -> Option<(MessageId, u32)> {
+        let shard = std::sync::Arc::clone(&self.shard);
+        let engine = &shard.lock().engine;
+        self.refresh(engine, message.to);
+        let known = self.known.get(message.to.0 as usize)?;
+        let by_headers = known.needs_headers().then(|| {
+            engine.resolve_with(self.id, known.publish(), Some(message.properties.headers))
+        });
+        let route = by_headers.as_ref().unwrap_or(&known.route).as_ref().ok()?;
+        let queues = u32::try_from(route.reach()).unwrap_or(u32::MAX);
+        match look_up(engine, &known.text, route, message.properties, shard.clock.now_ms())? {
+            Sent::Again(seq) => Some((MessageId { shard: shard.number, seq }, queues)),
+            Sent::First(_) => None,
+        }
+    }
+}
 
 /// What is known of a message with a deduplication key.
 pub(crate) enum Sent {

@@ -69,6 +69,29 @@ impl Session {
         Ok(results)
     }
 
+    /// Returns for each message whether it is still in a queue, either ready or unacked. Requires
+    /// the permission to consume. This loads the parts of the queue that have these messages.
+    pub async fn are_queued(
+        &mut self,
+        queue: &str,
+        messages: &[MessageId],
+    ) -> Result<Vec<bool>, Refusal> {
+        let shard = Arc::clone(&self.shard);
+        let numbers: Vec<_> = messages.iter().map(|id| id.seq).collect();
+        let deadline = tokio::time::Instant::now() + PAGE_PATIENCE;
+        loop {
+            let loaded = shard.loaded.notified();
+            let found = shard.update_with(&mut self.touched, |state| {
+                let id = state.engine.queue_of(self.id, Operation::Consume, queue)?;
+                state.engine.are_queued((self.id, id), &numbers, &mut state.effects)
+            })?;
+            if let Some(found) = found? {
+                return Ok(found);
+            }
+            tokio::time::timeout_at(deadline, loaded).await.map_err(|_| Refusal::BodyUnreadable)?;
+        }
+    }
+
     /// Acknowledges every message of a queue up to one, whoever holds them, or nobody.
     pub async fn acknowledge_up_to(&mut self, queue: &str, last: MessageId) -> Result<(), Refusal> {
         if last.shard != SHARD {

@@ -12,7 +12,7 @@ use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::QueueId;
 use crate::queue::chunks::{Entry, Next, Position};
 use crate::refusal::Refusal;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Where a message of a queue was found.
 enum Found {
@@ -76,8 +76,9 @@ impl Engine {
         Ok(results)
     }
 
-    /// Refused if a delivery of a queue is open no more, or this session may not settle it. Whose
-    /// delivery it is does not count.
+    /// Fails if a delivery has ended or the session may not consume from its queue. The delivery
+    /// can belong to any session. One that a restart has ended is accepted while its message is in
+    /// memory and has not been delivered again.
     pub fn may_settle_open(
         &self,
         (session, queue): (SessionId, QueueId),
@@ -85,8 +86,33 @@ impl Engine {
     ) -> Result<(), Refusal> {
         self.may_settle_in(session, queue)?;
         let open = self.volatile.leases.get(handle.lease, handle.seq);
-        let is_there = open.is_some_and(|open| open.queue == queue);
-        if is_there { Ok(()) } else { Err(Refusal::NotOpen) }
+        let is_valid = open.is_some_and(|open| open.queue == queue)
+            || !self.volatile.leases.is_of_this_run(handle.lease)
+                && matches!(self.find_waiting(queue, handle.seq), Found::Waiting(_));
+        if is_valid { Ok(()) } else { Err(Refusal::NotOpen) }
+    }
+
+    /// Returns for each message whether it is in the queue, either ready or unacked. Returns `None`
+    /// if the pages in [`Effects::wanted`] have to be installed first.
+    pub fn are_queued(
+        &self,
+        (session, queue): (SessionId, QueueId),
+        messages: &[u64],
+        effects: &mut Effects,
+    ) -> Result<Option<Vec<bool>>, Refusal> {
+        self.may_settle_in(session, queue)?;
+        let held: BTreeSet<_> = self.volatile.leases.of_queue(queue).map(|(seq, ..)| seq).collect();
+        let found = messages.iter().map(|seq| match self.find_waiting(queue, *seq) {
+            Found::Waiting(_) => Some(true),
+            Found::Nowhere => Some(held.contains(seq)),
+            Found::Cold(page) => {
+                effects.wanted.push(page);
+                None
+            }
+        });
+        // All missing pages are requested before the first one ends the search.
+        let found: Vec<_> = found.collect();
+        Ok(found.into_iter().collect())
     }
 
     fn may_settle_in(&self, session: SessionId, queue: QueueId) -> Result<(), Refusal> {

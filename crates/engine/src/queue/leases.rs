@@ -53,6 +53,11 @@ impl Leases {
         self.term = term;
     }
 
+    /// Returns true if a lease was issued since the last start.
+    pub(crate) fn is_of_this_run(&self, lease: Lease) -> bool {
+        lease.0 >> 48 == self.term & 0xffff
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.room() == 0
     }

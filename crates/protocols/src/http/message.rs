@@ -71,6 +71,9 @@ pub(crate) struct PublishProperties {
     /// queue says otherwise, is not published: the answer names the first.
     #[schema(schema_with = schema::some_text, required = false)]
     pub(crate) dedup_key: Option<String>,
+    /// The key that is derived from the request's `Idempotency-Key`, for a message without its own.
+    #[serde(skip)]
+    pub(crate) derived_key: Option<Vec<u8>>,
     /// Headers: text, numbers, truth values or null.
     #[schema(schema_with = schema::headers, required = false)]
     pub(crate) headers: BTreeMap<String, serde_json::Value>,
@@ -193,7 +196,7 @@ impl PublishProperties {
                 .or(self.delay.map(|delay| now_ms.saturating_add(delay.ms()))),
             priority: self.priority.map(|priority| u8::try_from(priority).unwrap_or(u8::MAX)),
             ordering_key: self.ordering_key.as_deref().map(str::as_bytes),
-            dedup_key: self.dedup_key.as_deref().map(str::as_bytes),
+            dedup_key: self.dedup_key.as_deref().map(str::as_bytes).or(self.derived_key.as_deref()),
             ..Properties::default()
         }
     }

@@ -13,6 +13,10 @@ use super::problem::Problem;
 /// The most bytes of header values that all messages of a request may get copies of.
 const COPIED_BYTES_MAX: usize = 32 << 20;
 
+/// Separates a request's key from the index of a message. This byte never occurs in UTF-8, so a
+/// derived key cannot equal a key that a client sends as text.
+const KEY_SEPARATOR: u8 = 0xff;
+
 /// The message properties in the head of a request.
 pub(crate) struct RequestHeaders(PublishProperties);
 
@@ -46,8 +50,10 @@ impl RequestHeaders {
         let Self(head) = self;
         // Each message needs its own key, and the same one when the request is repeated.
         let key = head.dedup_key.as_ref().filter(|key| !key.is_empty());
-        let key = key.map(|key| if index == 0 { key.clone() } else { format!("{key}#{index}") });
-        fill(&mut message.dedup_key, key.as_ref());
+        message.derived_key = key.map(|key| match index {
+            0 => key.clone().into_bytes(),
+            _ => [key.as_bytes(), &[KEY_SEPARATOR], index.to_string().as_bytes()].concat(),
+        });
         fill(&mut message.correlation_id, head.correlation_id.as_ref());
         fill(&mut message.reply_to, head.reply_to.as_ref());
         fill(&mut message.app_id, head.app_id.as_ref());

@@ -59,6 +59,55 @@ fn request_headers_apply_on_every_route_that_publishes() {
 }
 
 #[test]
+fn the_keys_of_a_batch_do_not_collide_with_the_keys_of_clients() {
+    let (broker, mut http) = start(&[]);
+    broker.done("declare queue:q");
+    let two = r#"{"messages":[{"to":"queue:q","payload":"a"},{"to":"queue:q","payload":"b"}]}"#;
+    http.call("POST /v1/publish\nIdempotency-Key: order", two).unwrap();
+    http.call("POST /v1/queues/q/messages\nIdempotency-Key: order#1", "c").unwrap();
+    assert_eq!(bodies(&broker.client().drain("q").unwrap()).concat(), "abc");
+}
+
+/// Publishes a message to the queue `in`, claims it, and returns a commit that acknowledges it.
+fn claim_for_commit(broker: &Broker, http: &mut Http) -> String {
+    broker.client().lines("DECLARE queue:in\nDECLARE queue:out").unwrap();
+    broker.done("pub queue:in work");
+    let claimed = http.call("POST /v1/queues/in/claim", "").unwrap().json();
+    let id = &claimed["messages"][0]["id"];
+    format!(r#"{{"ack":[{id}],"messages":[{{"to":"queue:out"}},{{"to":"queue:out"}}]}}"#)
+}
+
+#[test]
+fn the_retry_of_a_successful_commit_returns_its_result() {
+    let (mut broker, mut http) = start(&[]);
+    let body = claim_for_commit(&broker, &mut http);
+    let request = "POST /v1/queues/in/commit\nIdempotency-Key: k";
+    let first = http.call(request, &body).unwrap().json();
+    broker.kill();
+    let mut http = Http::connect(broker.server().http_address().unwrap()).unwrap();
+    let again = http.call(request, &body).unwrap().json();
+    assert_eq!(again["messages"][1]["duplicate"], true, "{again}");
+    assert_eq!(again["messages"][1]["id"], first["messages"][1]["id"]);
+    let other = http.call("POST /v1/queues/in/commit\nIdempotency-Key: other", &body).unwrap();
+    assert!(other.status == 409 && other.body.contains("no longer in the queue"), "{other:?}");
+    assert_eq!(broker.client().drain("out").unwrap().len(), 2);
+}
+
+#[test]
+fn a_claim_can_be_committed_after_a_restart() {
+    let (mut broker, mut http) = start(&[]);
+    let body = claim_for_commit(&broker, &mut http);
+    broker.restart();
+    let mut http = Http::connect(broker.server().http_address().unwrap()).unwrap();
+    for status in [200, 409] {
+        assert_eq!(http.call("POST /v1/queues/in/commit", &body).unwrap().status, status);
+    }
+    broker.kill();
+    let counts = ["in", "out"].map(|queue| broker.client().drain(queue).unwrap().len());
+    assert_eq!(counts, [0, 2]);
+}
+
+#[test]
 fn every_method_is_allowed_across_origins() {
     let (_broker, mut http) = start(&["--http-origins", "https://app.example"]);
     let paths = http.call("GET /openapi.json", "").unwrap().json()["paths"].clone();

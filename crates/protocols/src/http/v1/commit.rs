@@ -1,4 +1,4 @@
-//! Settling and publishing together, or not at all.
+//! Acknowledges claims and publishes messages in one transaction.
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path};
@@ -9,7 +9,7 @@ use crate::http::schema;
 use crate::http::schema::SETTLE_MAX;
 use crate::http::v1::publish::{Confirmed, NewMessage, Prepared};
 use axum::Json as Answer;
-use courant::{ConfirmLevel, Handle, Refusal, TransactionError, Verdict};
+use courant::{ConfirmLevel, Handle, Outgoing, Refusal, Session, TransactionError, Verdict};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -40,10 +40,11 @@ pub(crate) struct Committed {
     messages: Vec<Confirmed>,
 }
 
-/// Settle messages and publish others, all or nothing
+/// Acknowledge messages and publish others in one transaction
 ///
-/// For who publishes what was made of a message: neither is there without the other, whatever ends
-/// in between. If one claim is over, nothing is done. The answer comes when all is on disk.
+/// Either everything takes effect or nothing does. The request fails if one of its claims has
+/// expired. A retry with the same `Idempotency-Key` returns the IDs of the first attempt, marked as
+/// duplicates. The broker responds once the transaction is on disk.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/commit", tag = "messages",
     params(("queue" = String, Path, description = "Name of the queue of the claims")),
@@ -81,22 +82,65 @@ pub(crate) async fn commit(
     let pairs = all.iter().zip(&said);
     let batch: Vec<_> =
         pairs.map(|(prepared, said)| prepared.outgoing(said, ConfirmLevel::Committed)).collect();
-    let committed = session.commit_in(&batch, &queue, &verdicts).await;
+    let mut committed = session.commit_in(&batch, &queue, &verdicts).await;
+    let mut queued = Vec::new();
+    if committed.is_err_and(|error| error.refusal != Refusal::NotAllowed) {
+        let ids: Vec<_> = ack.iter().chain(&reject).map(|id| id.parts().0).collect();
+        queued = session.are_queued(&queue, &ids).await.map_err(|it| Problem::about(it, &queue))?;
+        if !queued.contains(&true)
+            && let Some(messages) = originals(&mut session, &queue, &batch).await?
+        {
+            return Ok(Answer(Committed { settled: verdicts.len(), messages }));
+        }
+        if committed.is_err_and(|error| error.refusal == Refusal::NotOpen) {
+            // A claim from before a restart is accepted only once its message has been loaded.
+            committed = session.commit_in(&batch, &queue, &verdicts).await;
+        }
+    }
     committed.map_err(|TransactionError { place, refusal }| {
-        let settled = place.saturating_sub(messages.len());
-        let subject = match (messages.get(place), ack.iter().chain(&reject).nth(settled)) {
+        let index = place.saturating_sub(messages.len());
+        let problem = match (messages.get(place), ack.iter().chain(&reject).nth(index)) {
             (Some(NewMessage { to, .. }), _) => {
-                to.split_once(':').map_or("", |(_, name)| name).to_owned()
+                Problem::about(refusal, to.split_once(':').map_or("", |(_, name)| name))
             }
-            (None, Some(id)) if refusal == Refusal::NotOpen => id.to_string(),
-            _ => queue.clone(),
+            (None, Some(id)) if refusal == Refusal::NotOpen => {
+                ended_claim(*id, queued.get(index) == Some(&true))
+            }
+            _ => Problem::about(refusal, &queue),
         };
-        let problem = Problem::about(refusal, &subject);
-        Problem { detail: format!("nothing was done: {}", problem.detail), ..problem }
+        Problem { detail: format!("this request changed nothing: {}", problem.detail), ..problem }
     })?;
     let messages = session.outcomes().iter().map(|outcome| Confirmed::new(&(*outcome)?));
     let messages = messages.collect::<Result<Vec<_>, Refusal>>()?;
     session.forget_destinations();
     caller.keep(session);
     Ok(Answer(Committed { settled: verdicts.len(), messages }))
+}
+
+/// Returns the confirms of an earlier attempt if all messages of the batch are duplicates.
+async fn originals(
+    session: &mut Session,
+    queue: &str,
+    batch: &[Outgoing<'_>],
+) -> Result<Option<Vec<Confirmed>>, Problem> {
+    let found = batch.iter().map(|message| session.original_of(message).map(Confirmed::duplicate));
+    let found = found.collect::<Option<Vec<_>>>().filter(|found| !found.is_empty());
+    if found.is_some() {
+        // The earlier attempt may still be on its way to the disk. This empty commit follows it.
+        let synced = session.commit_in(&[], queue, &[]).await;
+        synced.map_err(|error| Problem::about(error.refusal, queue))?;
+    }
+    Ok(found)
+}
+
+fn ended_claim(id: Id, is_queued: bool) -> Problem {
+    let detail = if is_queued {
+        format!("the claim {id} has ended, and its message was requeued; claim the message again")
+    } else {
+        format!(
+            "message {id} is no longer in the queue. If this request is a retry, an earlier \
+             attempt may have succeeded"
+        )
+    };
+    Problem::new(Refusal::NotOpen, detail)
 }

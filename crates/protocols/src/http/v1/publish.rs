@@ -221,6 +221,11 @@ pub(crate) async fn publish(
 }
 
 impl Confirmed {
+    /// Returns the confirm of a message that an earlier request has committed.
+    pub(crate) fn duplicate((id, queues): (courant::MessageId, u32)) -> Self {
+        Self { id: Id::new(id, Lease::NONE), confirm: Confirm::Committed, queues, duplicate: true }
+    }
+
     pub(crate) fn new(published: &Published) -> Result<Self, Refusal> {
         let id = published.id.ok_or(Refusal::Closing)?;
         let id = Id::new(id, Lease::NONE);
