@@ -118,6 +118,8 @@ pub struct ScheduleReport {
     pub ran_ms: Option<u64>,
     /// Why the last run has to wait, if it does.
     pub problem: Option<String>,
+    /// The user whose permissions it runs with. Without an owner, it runs unrestricted.
+    pub owner: Option<String>,
 }
 
 /// What stands in the log.
@@ -136,8 +138,8 @@ struct Definition {
     key: String,
     #[serde(default)]
     ttl_ms: Option<u64>,
-    /// The user who last changed it, with whose current permissions it runs. Without an owner, it
-    /// runs without restrictions.
+    /// The user who last set its message or destination, with whose current permissions it runs.
+    /// Without an owner, it runs without restrictions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<Owner>,
 }
@@ -194,7 +196,9 @@ impl Session {
         let there = self.schedule(name).map_err(about)?;
         let now_ms = self.shard.clock.wall_ms();
         let (mut definition, done_ms) = merge(there.as_ref(), change, now_ms)?;
-        definition.owner = self.as_owner();
+        if change.to.is_some() || change.message.is_some() || change.ttl_ms.is_some() {
+            definition.owner = self.as_owner();
+        }
         self.look_at(definition.to())?;
         let body = if let Some((properties, payload)) = change.message {
             template(&definition, properties, payload)
@@ -361,6 +365,7 @@ impl Session {
                 ttl_ms: of.ttl_ms,
                 ran_ms: (schedule.ran_ms > 0).then_some(schedule.ran_ms),
                 problem,
+                owner: of.owner.map(|owner| owner.user),
             })
         };
         Ok((all.into_iter().zip(problems).filter_map(report).collect(), has_more))

@@ -79,6 +79,9 @@ pub(crate) fn report<'o>(line: Line<'o>, report: &ScheduleReport) -> Line<'o> {
         .filter(|(_, text)| !text.is_empty())
         .fold(line, |line, (name, text)| line.text(name, text.as_bytes()));
     line = line.token("missed", report.missed.as_str().as_bytes());
+    if let Some(owner) = &report.owner {
+        line = line.text("owner", owner.as_bytes());
+    }
     if report.paused {
         line = line.yes_no("paused", true);
     }

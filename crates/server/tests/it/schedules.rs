@@ -151,3 +151,23 @@ fn a_schedule_is_changed_paused_run_and_ended() {
     broker.kill();
     assert_eq!(broker.done("schedule ls"), "no schedules\n");
 }
+
+#[test]
+fn only_setting_the_message_or_the_destination_changes_the_owner() {
+    use courant_e2e::broker::site::{ADMIN, PASSWORD, Site, all_on, user};
+    let site = Site::start(&user("ann", &all_on("'#'")));
+    let declare = "DECLARE queue:q\nDECLARE schedule:s cron:0%200%201%201%20* to:queue:q";
+    site.text("ann").lines(declare).unwrap();
+    let mut http = site.http(ADMIN);
+    for (change, owner) in [
+        (r#"{"paused":true}"#, "ann"),
+        (r#"{"paused":false,"cron":"0 0 2 1 *"}"#, "ann"),
+        (r#"{"payload":"new"}"#, ADMIN),
+    ] {
+        assert_eq!(http.call("PUT /v1/schedules/s", change).unwrap().status, 204);
+        assert_eq!(http.call("GET /v1/schedules", "").unwrap().json()["items"][0]["owner"], owner);
+    }
+    site.text("ann").line("DECLARE schedule:s to:queue:q").unwrap();
+    let listed = site.done(&format!("schedule ls --user {ADMIN} --password {PASSWORD}"));
+    assert!(listed.contains(" ann "), "{listed}");
+}

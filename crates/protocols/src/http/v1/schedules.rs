@@ -119,6 +119,9 @@ pub(crate) struct Schedule {
     /// Why its last run waits.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
+    /// The user whose permissions it runs with. It is absent if the schedule runs unrestricted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    owner: Option<String>,
 }
 
 impl Listed for Schedule {
@@ -137,6 +140,7 @@ impl Listed for Schedule {
             next: report.next_ms,
             ran: report.ran_ms,
             problem: report.problem,
+            owner: report.owner,
         })
     }
 }

@@ -191,7 +191,7 @@ impl List {
     async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant schedule").await?;
         let mut pages = Pages::of("schedules", None);
-        let titles = ["schedule", "due", "zone", "next", "ran", "to", "about"];
+        let titles = ["schedule", "due", "zone", "next", "ran", "to", "owner", "about"];
         let mut table = Table::new(titles.map(|title| (title, Align::Left)));
         let mut text = String::new();
         while let Some(items) = pages.next(&session).await? {
@@ -205,11 +205,13 @@ impl List {
     }
 }
 
-fn row(item: &Item) -> [String; 7] {
+fn row(item: &Item) -> [String; 8] {
     let said = |key| item.shown(key).unwrap_or_default();
     let next = if item.get("paused").is_some() { "paused".to_owned() } else { said("next") };
     let about = item.get("problem").map_or_else(|| said("about"), |why| format!("waits: {why}"));
-    [said("schedule"), said("cron"), said("zone"), next, said("ran"), said("to"), about]
+    let [name, cron, zone, ran, to, owner] =
+        ["schedule", "cron", "zone", "ran", "to", "owner"].map(said);
+    [name, cron, zone, next, ran, to, owner, about]
 }
 
 impl Set {
