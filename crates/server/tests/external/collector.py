@@ -22,7 +22,10 @@ Line = dict[str, object]
 
 
 def flat(attributes: Iterable[KeyValue]) -> Line:
-    return {it.key: it.value.string_value or it.value.int_value for it in attributes}
+    return {
+        it.key: it.value.string_value or it.value.bool_value or it.value.int_value
+        for it in attributes
+    }
 
 
 def spans(body: bytes) -> Iterator[Line]:
@@ -46,6 +49,7 @@ def points(body: bytes) -> Iterator[Line]:
             for point in [*metric.sum.data_points, *metric.gauge.data_points]:
                 yield {
                     "name": metric.name,
+                    "unit": metric.unit,
                     "counter": metric.sum.is_monotonic,
                     "value": point.as_double or point.as_int,
                     **flat([*group.resource.attributes, *point.attributes]),

@@ -201,6 +201,34 @@ fn metrics_come_over_tls_with_the_names_that_prometheus_sees() {
 }
 
 #[test]
+fn metrics_have_units() {
+    let collector = Collector::start(&[]);
+    let url = format!("http://127.0.0.1:{}", collector.port);
+    let arguments = ["--otel-endpoint", &url, "--otel-metrics-every", "200ms"];
+    let broker = Broker::launched(|launch| launch.arguments(&arguments));
+    broker.done("pub queue:q a --declare");
+    for (suffix, unit) in [("_bytes", "By"), ("_seconds", "s"), ("_ready", "")] {
+        let has_suffix = |point: &Value| point["name"].as_str().unwrap().ends_with(suffix);
+        let point = (0..10_000).map(|_| collector.next()).find(has_suffix).unwrap();
+        assert_eq!(point["unit"], unit, "{point}");
+    }
+}
+
+#[test]
+fn the_name_of_a_span_omits_a_temporary_queue() {
+    let collector = Collector::start(&[]);
+    let broker = collector.broker();
+    let mut client = broker.client();
+    let reply = client.line("DECLARE queue: exclusive:yes durable:no").unwrap();
+    let name = field(&reply, "queue").unwrap();
+    client.publish(&format!("queue:{name} h:traceparent={PARENT}"), b"reply").unwrap();
+    client.drain(name).unwrap();
+    for step in ["publish", "deliver"] {
+        collector.span(&json!({"name": step, "messaging.destination.temporary": true}));
+    }
+}
+
+#[test]
 fn wrong_options_are_named_and_secrets_are_not() {
     let broker = Broker::start();
     for (endpoint, header, said) in [

@@ -1,6 +1,9 @@
 //! `courant import rabbitmq`. The unit tests of `import/rabbitmq/` cover patterns and policies.
 
-use courant_e2e::broker::Broker;
+use courant_e2e::amqp::Amqp;
+use courant_e2e::broker::site::{ADMIN, Site};
+use courant_e2e::broker::{Broker, bodies};
+use courant_wire::amqp::{Basic, MethodId};
 use serde_json::{Value, json};
 
 fn write(broker: &Broker, definitions: &Value) -> String {
@@ -80,6 +83,28 @@ fn only_the_default_exchange_permits_publishing_to_queues() {
     ] {
         assert_eq!(role(json!({}), ["", write, ""]).1["publish"], publish, "{write}");
     }
+}
+
+#[test]
+fn a_user_of_the_default_exchange_publishes_to_a_queue_over_amqp() {
+    let broker = Broker::start();
+    let permission = json!({"user": "worker", "vhost": "/", "configure": "^$",
+                            "write": r"^amq\.default$", "read": "^$"});
+    let worker = json!({"name": "worker", "hashing_algorithm": "rabbit_password_hashing_sha256",
+                        "password_hash": "YWJjZCUocPu+lAjLXU4Se7RFyins8lJaz+A5gv/b19IpfqUF"});
+    let file = write(&broker, &json!({"users": [worker], "permissions": [permission]}));
+    let users = broker.folder().join("users.toml");
+    broker.done(&format!("import rabbitmq {file} --users {}", users.display()));
+
+    let site = Site::start(&std::fs::read_to_string(users).unwrap());
+    site.declare("DECLARE queue:jobs");
+    let mut amqp = Amqp::raw(site.addresses().amqp).unwrap().open_as("worker", "pw").unwrap();
+    amqp.call(1, MethodId(85, 10), |it| it.u8(0)).unwrap();
+    amqp.publish(("", "jobs"), Basic::default(), b"work").unwrap();
+    amqp.expect(MethodId(60, 80)).unwrap();
+    assert_eq!(bodies(&site.text(ADMIN).drain("jobs").unwrap()), ["work"]);
+    amqp.publish(("amq.direct", "jobs"), Basic::default(), b"work").unwrap();
+    assert_eq!(amqp.hear().unwrap().code(), 403);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use courant_e2e::binary;
 use courant_e2e::broker::Broker;
+use courant_e2e::broker::site::{Site, all_on, user};
 use courant_e2e::cli::{self, Ended, Running};
 use serde_json::{Value, json};
 
@@ -185,4 +186,16 @@ fn an_argon2id_hash_with_a_64_byte_salt_works() {
     let broker = import("password_file argon\n", &[("argon", passwords)]).start();
     broker.done("ls queues --user ann --password pw");
     broker.refused("ls queues --user ann --password wrong", "301 ");
+}
+
+#[test]
+fn the_hints_name_the_session_queue_and_the_trusted_proxies() {
+    let imported = import("listener 1883\nenable_proxy_protocol 2\nmax_queued_messages 7\n", &[]);
+    imported.assert_warns("proxy.trusted");
+    let text = std::fs::read_to_string(imported.directory.path().join("courant.toml")).unwrap();
+    let hint = text.lines().find_map(|line| line.split_once("limits: ")).unwrap().1;
+    let site = Site::start(&user("operator", &all_on("'#', '$mqtt/session/*'")));
+    let _session = site.mqtt("admin", "ID", 60);
+    let login = "--user operator --password secret";
+    site.shell(&format!("{} {login}", hint.replace("=N", "=7"))).success().unwrap();
 }

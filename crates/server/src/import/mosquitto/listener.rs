@@ -10,6 +10,9 @@ use super::Report;
 use super::source::Rule;
 use crate::import::output::literal;
 
+const PROXY_HINT: &str =
+    " (to accept the PROXY protocol, list the addresses of your load balancers in proxy.trusted)";
+
 /// A listener of Mosquitto.
 #[derive(Debug, Default)]
 pub(super) struct Listener {
@@ -140,7 +143,9 @@ impl<'a> Selection<'a> {
             let Some(listener) = listener else { continue };
             let name = listener.name();
             let obstacle = if !listener.restrictions.is_empty() {
-                Some(format!("Courant cannot enforce {}", listener.restrictions.join(" and ")))
+                let lines = listener.restrictions.join(" and ");
+                let hint = if lines.contains("proxy_protocol") { PROXY_HINT } else { "" };
+                Some(format!("Courant cannot enforce {lines}{hint}"))
             } else if listener.needs_certificate && !listener.has_tls() {
                 Some("it requires client certificates, but has no certificate of its own".into())
             } else if listener.is_stricter_than(main) {

@@ -9,7 +9,8 @@ const LOG: &str = "the log goes to stderr; see [log]";
 pub(super) const PLUGIN: &str = "plugins are not supported";
 const PSK: &str = "pre-shared keys are not supported";
 const QOS: &str = "all QoS levels are always available";
-const QUEUES: &str = "each client has a queue with limits: courant set queue:mqtt/ID max_length=N";
+const QUEUES: &str =
+    "each client has a queue with limits: courant set 'queue:$mqtt/session/ID' max_length=N";
 const SERVICE: &str = "set this in the service manager";
 const SIZE: &str = "the limit is always 16 MiB";
 const STORAGE: &str = "sessions and retained messages are always stored in the data directory";
