@@ -57,6 +57,10 @@ pub use courant_engine::Since;
 pub use courant_engine::Topology;
 pub use courant_engine::access::Pattern;
 pub use courant_engine::exchange::{ALL_TOPICS, Target, has_wildcard};
+pub use courant_engine::internal::REPLY as REPLY_ADDRESS_PREFIX;
+pub use courant_engine::{
+    AmqpOverflow, AppliedPolicies, ApplyTo, ExchangeExtras, PolicyRule, QueueType,
+};
 pub use courant_engine::{
     Backoff, BadValue, DeadLetters, MessageState, POLICIES, Policy, PolicyForm, PolicyValue,
     QueuePolicies, dead_letter_queue,
@@ -80,7 +84,9 @@ pub use error::{CloseError, OpenError};
 pub use jobs::history::Point;
 pub use jobs::report::WorkerReport;
 pub use jobs::sample::Rates;
+pub use message::amqp_extension::AmqpExtension;
 pub use message::confirm::{Confirm, ConfirmLevel};
+pub use message::dead_letter::DEAD_LETTER_HEADERS;
 pub use message::destination::Destination;
 pub use options::Options;
 pub use options::quota::Limits;

@@ -23,11 +23,20 @@ pub struct Conditions {
     pub key: u64,
     /// Up to [`PRIORITY_MAX`]; 0 where there is an ordering key.
     pub priority: u8,
+    /// The bytes in front of the body, or 0 if none of the message's queues counts bodies only.
+    pub head_bytes: u32,
 }
 
 impl Default for Conditions {
     fn default() -> Self {
-        Self { admitted_ms: 0, deadline_ms: NEVER, not_before_ms: 0, key: 0, priority: 0 }
+        Self {
+            admitted_ms: 0,
+            deadline_ms: NEVER,
+            not_before_ms: 0,
+            key: 0,
+            priority: 0,
+            head_bytes: 0,
+        }
     }
 }
 
@@ -46,7 +55,13 @@ impl Conditions {
         let until_ms = ttl_ms.map_or(NEVER, |ttl_ms| from_ms.saturating_add(ttl_ms));
         let priority = self.priority.min(policies.max_priority);
         let admitted_ms = if policies.retains() { self.admitted_ms } else { 0 };
-        Self { admitted_ms, deadline_ms: self.deadline_ms.min(until_ms), priority, ..self }
+        let deadline_ms = self.deadline_ms.min(until_ms);
+        Self { admitted_ms, deadline_ms, priority, head_bytes: 0, ..self }
+    }
+
+    /// Returns the size that a queue stores for this message.
+    pub(crate) fn size_in(&self, policies: &QueuePolicies, size: u32) -> u32 {
+        if policies.counts_bodies() { size.saturating_sub(self.head_bytes) } else { size }
     }
 
     /// Returns true if it says nothing but when the message was admitted.
@@ -58,6 +73,6 @@ impl Conditions {
     /// Returns true if it says something of order, or of the first moment.
     #[inline]
     pub fn is_special(&self) -> bool {
-        self.not_before_ms | self.key | u64::from(self.priority) != 0
+        self.not_before_ms | self.key | u64::from(self.priority) | u64::from(self.head_bytes) != 0
     }
 }

@@ -65,7 +65,7 @@ impl Engine {
             if queue.stored.suspect_below > 0 {
                 queue.stored.suspect_below.hash(&mut hasher);
             }
-            for (tag, value) in queue.policies.tags() {
+            for (tag, value) in queue.own_settings().tags() {
                 (tag, format!("{value:?}")).hash(&mut hasher);
             }
             queue.stored.each(queue.id, &mut load, &mut |seq, size, has| {
@@ -262,7 +262,7 @@ impl Engine {
         let (mut has_changed, may_repeat) = (false, targets.iter().len() > 1);
         for target in targets.iter() {
             self.queues.edit(target, |queue| {
-                queue.arrived(size);
+                queue.arrived(size.saturating_sub(conditions.head_bytes));
                 // Total also for a record that names a queue twice: it gets one.
                 if is_new && !(may_repeat && queue.stored.chunks.newest() == Some(seq)) {
                     queue.append(seq, size, conditions);
@@ -329,6 +329,7 @@ impl Engine {
                 self.volatile.workers.remove(&id);
             }
             Record::KeyUsed { ref key, .. } => self.volatile.keys.arrived(key),
+            Record::Defined(ref definition) => self.follow_definition(definition),
             _ => self.follow_topology(record, has_changed, effects),
         }
         for exchange in loose {
@@ -341,6 +342,9 @@ impl Engine {
     fn loosen(&mut self, record: &Record<'_>) -> Vec<ExchangeId> {
         let Record::ExchangeDeleted { id } = *record else { return Vec::new() };
         self.exchange_changed(id);
+        if let Some(queue) = self.holding_queue(id) {
+            self.mark_deleted(queue);
+        }
         let leading = self.durable.bindings.leading_to(Target::Exchange(id));
         leading.map(|(exchange, _)| exchange).collect()
     }

@@ -1,9 +1,9 @@
-//! The names of the queues in which the broker keeps MQTT state.
+//! The names of the queues in which the broker keeps MQTT state and delayed messages.
 //!
 //! Clients cannot declare a name that begins with `$`. A client ID is always the last part of a
 //! name, so no ID can produce the name of another client's queue or of a shared one.
 
-/// The prefix of every internal queue.
+/// The prefix of the internal queues for MQTT.
 pub const PREFIX: &str = "$mqtt/";
 
 /// The queue of retained messages.
@@ -18,12 +18,20 @@ pub const SESSION: &str = "$mqtt/session/";
 /// The prefix of the queue that holds a client's subscriptions and `QoS` 2 state.
 pub const STATE: &str = "$mqtt/state/";
 
+/// The prefix of the queue in which a delayed exchange holds its messages. The exchange's ID
+/// follows.
+pub const DELAYED: &str = "$delayed/";
+
+/// The prefix of a direct reply-to address. The rest of the name is a secret, so the address serves
+/// as the permission to reply.
+pub const REPLY: &str = "amq.rabbitmq.reply-to.";
+
 /// Returns true for the name of an internal queue.
 pub fn is_internal(name: &str) -> bool {
-    name.starts_with(PREFIX)
+    name.starts_with(PREFIX) || name.starts_with(DELAYED)
 }
 
 /// Returns true for an internal queue that holds the broker's records instead of deliveries.
 pub fn holds_records(name: &str) -> bool {
-    is_internal(name) && !name.starts_with(SESSION)
+    name.starts_with(PREFIX) && !name.starts_with(SESSION)
 }

@@ -60,7 +60,7 @@ pub use delivery::{Attempts, Cause, Handle, Lease, ReturnCause, Selector, Verdic
 pub use effect::{Cancelled, Delivery, DeliveryRun, Dropped, Effects};
 pub use engine::Engine;
 pub use exchange::headers::{HeaderFilter, HeaderMode};
-pub use exchange::{BindTo, ExchangeKind, ExchangeOptions, ExchangeSpec};
+pub use exchange::{BindTo, ExchangeExtras, ExchangeKind, ExchangeOptions, ExchangeSpec};
 pub use id::SessionId;
 pub use id::SubscriptionId;
 pub use id::WorkerId;
@@ -70,22 +70,24 @@ pub use maintenance::paging::Rebuilt;
 pub use message::{Header, MessageId, Properties, Value};
 pub use name::{ExchangeId, Name, NameError, NamespaceId, QueueId};
 pub use publish::cache_warming::AHEAD;
-pub use publish::capacity::NoRoom;
+pub use publish::capacity::{NoRoom, PartialRoute};
 pub use queue::page::{Cold, LoadError, Page, PageError};
 pub use queue::totals::Totals;
 pub use queue::{
-    Backoff, BadValue, DeadLetters, Leaving, Left, Overflow, POLICIES, Policy, PolicyForm,
-    PolicyValue, QueueCounts, QueueOptions, QueuePolicies,
+    AmqpOverflow, Backoff, BadValue, DeadLetters, Leaving, Left, Overflow, POLICIES, Policy,
+    PolicyForm, PolicyValue, QueueCounts, QueueOptions, QueuePolicies, QueueType,
 };
 pub use record::UsedKey;
 pub use record::WorkerKind;
 pub use record::{Back, Origin, Record};
 pub use refusal::{Closes, Refusal, Retry};
+pub use setting::definition::Definition;
+pub use setting::rule::{AppliedPolicies, ApplyTo, PolicyRule};
 pub use snapshot::{OUTDATED, RestoreError, Snapshot};
 pub use state::dedup::DEDUP_KEYS_MAX;
 pub use state::denial::{Denial, LastDenial};
 pub use state::quota::Quotas;
-pub use state::route::{Publish, Route};
+pub use state::route::{Publish, Route, RouteBy};
 pub use state::schedule::{SCHEDULES_MAX, Schedule};
 pub use state::session::Presence;
 pub use state::subscription::{Settling, SubscribeOptions};

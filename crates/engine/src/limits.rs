@@ -65,5 +65,13 @@ const _: () = assert!((TURN_MESSAGES_MAX as usize) < STEP_MESSAGES_MAX);
 /// Names, bindings or slots that one page looks at.
 pub(crate) const LOOKED_AT_MAX: usize = 1000;
 
-/// The highest priority; what is higher counts as this.
-pub const PRIORITY_MAX: u8 = 31;
+/// The highest priority.
+pub const PRIORITY_MAX: u8 = u8::MAX;
+/// The default of a queue's `max_priority`, and the highest priority before format 7.
+pub const PRIORITY_DEFAULT_MAX: u8 = 31;
+/// The most policies of one namespace.
+pub const POLICIES_MAX: usize = 1000;
+/// The longest pattern of a policy, in bytes.
+pub const POLICY_PATTERN_BYTES_MAX: usize = 4096;
+/// The most labels of one binding.
+pub const BINDING_LABELS_MAX: usize = 1000;

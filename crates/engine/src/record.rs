@@ -6,6 +6,7 @@ use crate::exchange::ExchangeSpec;
 use crate::id::WorkerId;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::setting::QueuePolicies;
+use crate::setting::definition::Definition;
 use std::sync::Arc;
 
 /// Sequence numbers `first..=last` of one queue. Every message of the queue in between is meant.
@@ -77,6 +78,8 @@ pub enum Record<'a> {
         /// Its number.
         id: ExchangeId,
     },
+    /// A policy, the options of an exchange, or the labels of a binding have changed.
+    Defined(Arc<Definition>),
     /// A durable queue exists.
     QueueDeclared {
         /// Its number.

@@ -1,7 +1,7 @@
 //! Looking at messages without taking them, moving some by hand, and taking some out.
 
 use crate::admin::redrive::Died;
-use crate::jobs::mover::Moved;
+use crate::jobs::forward::{Forwarding, Moved};
 use crate::limits::SHARD;
 use crate::message::dead_letter::{LastDeath, Letter};
 use crate::message::destination::{Destination, Target, name_of};
@@ -264,6 +264,6 @@ impl Shard {
         let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
         let properties = &properties;
         let moved = Moved { to, name, publisher, is_transient, properties, payload };
-        self.forward(leaving, &moved, &[])
+        self.forward(leaving, &moved, Forwarding::default())
     }
 }

@@ -4,6 +4,7 @@
 pub(crate) mod browse;
 pub(crate) mod catalog;
 pub(crate) mod connections;
+mod definition;
 pub(crate) mod explain;
 mod list;
 pub(crate) mod metrics;
@@ -110,7 +111,7 @@ pub enum AdminRequest<'a> {
 pub enum BindingRule<'a> {
     /// Those whose key is this one, or matches it, by the kind of the exchange.
     Key(&'a [u8]),
-    /// A share of all, in proportion to this weight from 1 to 1000; for the kind hash.
+    /// A share of all, in proportion to this weight from 1 to 1,000,000; for the kind hash.
     Weight(u64),
     /// Those whose headers match; for the kind headers.
     Headers(HeaderFilter<'a>),
@@ -231,12 +232,14 @@ impl BindingRule<'_> {
 /// Policies with other values of some; `None` stands for the usual one.
 fn changed(
     mut policies: QueuePolicies,
-    changes: &[(&Policy, Option<PolicyValue>)],
+    mut changes: Vec<(&Policy, Option<PolicyValue>)>,
 ) -> Result<QueuePolicies, Refusal> {
+    // The ranges of some settings depend on the type.
+    changes.sort_by_key(|(policy, _)| policy.name != "queue_type");
     for (policy, value) in changes {
         match value {
             Some(value) => {
-                policy.set(&mut policies, value.clone()).map_err(|_| Refusal::BadPolicy)?;
+                policy.set(&mut policies, value).map_err(|_| Refusal::BadPolicy)?;
             }
             None => policy.reset(&mut policies),
         }
@@ -258,7 +261,12 @@ impl Session {
                 (request, _) => request,
             })
             .await;
-        done.map_err(|refused| match refused.refusal {
+        done.map_err(|refused| self.with_details(refused))
+    }
+
+    /// Names the quota or the permission that an error is about. This also reports a denial.
+    fn with_details(&self, refused: Refused) -> Refused {
+        match refused.refusal {
             Refusal::NamespaceQuota => {
                 let used_up = self.used_up();
                 Refused::about(refused.refusal, used_up.as_deref().unwrap_or("names"))
@@ -267,7 +275,7 @@ impl Session {
                 Refused { sentence: self.reporter.denial().unwrap_or(refused.sentence), ..refused }
             }
             _ => refused,
-        })
+        }
     }
 
     /// Returns the queue of an MQTT session that a request names by its former name, `mqtt/ID`.
@@ -423,7 +431,7 @@ impl Session {
                 let queue = self.queue(name).map_err(|refusal| Refused::about(refusal, name))?;
                 let what_stays = |of: &QueuePolicies| (of.durable, of.exclusive);
                 let before = what_stays(&queue.policies);
-                let policies = changed(queue.policies, &changes)
+                let policies = changed(queue.policies, changes)
                     .map_err(|refusal| Refused::about(refusal, name))?;
                 if what_stays(&policies) != before {
                     let sentence = format!(

@@ -2,7 +2,9 @@
 
 use super::RecordSeen;
 use crate::log::codec::{self, Scratch};
-use courant_engine::{Attempts, Back, ExchangeSpec, NEVER, Page, Record, ReturnCause, UsedKey};
+use courant_engine::{
+    Attempts, Back, Definition, ExchangeSpec, NEVER, Page, Record, ReturnCause, UsedKey,
+};
 use courant_storage::{Frame, Seen};
 use std::fmt::Write;
 
@@ -109,6 +111,7 @@ fn describe(record: &Record<'_>, fields: &mut Vec<(&'static str, String)>) {
             field("below", &below);
         }
         Record::WorkerEnded { id } => field("worker", &id.0),
+        Record::Defined(ref definition) => describe_definition(definition, &mut field),
         Record::Bound { exchange, queue, key } | Record::Unbound { exchange, queue, key } => {
             field("exchange", &exchange.0);
             field("queue", &queue.0);
@@ -148,6 +151,28 @@ fn describe_schedule(
             field("ran-ms", &ran_ms);
         }
         _ => {}
+    }
+}
+
+fn describe_definition(
+    definition: &Definition,
+    field: &mut impl FnMut(&'static str, &dyn std::fmt::Display),
+) {
+    match definition {
+        Definition::Policy(namespace, rule) => {
+            field("namespace", &namespace.0);
+            field("policy", &rule.name);
+            field("pattern", &rule.pattern);
+        }
+        Definition::PolicyDeleted(namespace, name, _) => {
+            field("namespace", &namespace.0);
+            field("deleted-policy", name);
+        }
+        Definition::Exchange(id, _) => field("exchange", &id.0),
+        Definition::Label { binding: (_, exchange, key), .. } => {
+            field("exchange", &exchange.0);
+            field("labeled-binding", &String::from_utf8_lossy(key));
+        }
     }
 }
 

@@ -13,6 +13,7 @@
 
 pub(crate) mod alarm_watch;
 pub(crate) mod compaction;
+pub(crate) mod forward;
 pub(crate) mod history;
 pub(crate) mod mover;
 pub(crate) mod redrive;

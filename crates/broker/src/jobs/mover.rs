@@ -4,20 +4,20 @@
 //! puts it into the new ones. After a crash it is still there, and what made it a dead letter does
 //! so again. What finds no room where it goes waits in its old queue.
 
+use crate::jobs::forward::{Forwarding, Moved};
 use crate::jobs::shutdown::Shutdown;
-use crate::log::codec::Form;
 use crate::log::snapshot::fetch;
-use crate::message::admission::conditions_of;
+use crate::message::amqp_extension::AmqpExtension;
 use crate::message::dead_letter::{Death, Letter};
 use crate::message::destination::{Target, name_of};
 use crate::message::envelope::{self, Envelope};
 use crate::shard::Shard;
-use crate::shard::state::State;
 use crate::stats::Stats;
+use courant_engine::limits::TTL_MS_MAX;
 use courant_engine::{
-    DeadLetters, Leaving, NoRoom, Origin, Properties, Publish, Refusal, dead_letter_queue,
+    Cause, DeadLetters, Header, Leaving, Properties, Publish, Refusal, Value, dead_letter_queue,
 };
-use courant_storage::{OpenBatch, Purpose, ReadError, Urgency};
+use courant_storage::{Purpose, ReadError, Urgency};
 use std::time::{Duration, Instant};
 
 /// When it is tried again to move what found no room.
@@ -61,9 +61,18 @@ impl Shard {
         if state.is_closing { Vec::new() } else { state.engine.take_dead() }
     }
 
-    /// Moves dead letters. Those that have to wait are added to `waiting`.
+    /// Moves dead letters, and the due messages of delayed exchanges. Those that have to wait are
+    /// added to `waiting`.
     fn move_dead_letters(&self, dead: Vec<Leaving>, waiting: &mut Vec<Leaving>) {
         for leaving in dead {
+            if leaving.cause == Cause::Moved {
+                match self.route_delayed(&leaving) {
+                    Ok(()) => {}
+                    Err(refusal) if may_pass(refusal) => waiting.push(leaving),
+                    Err(_) => self.drop_leaving(&leaving, "unroutable"),
+                }
+                continue;
+            }
             let Some(death) = self.death_of(&leaving) else { continue };
             match self.move_dead_letter(&leaving, &death) {
                 Ok(()) => Stats::add(&self.stats.dead_lettered, 1),
@@ -74,6 +83,31 @@ impl Shard {
                 }
             }
         }
+    }
+
+    /// Routes a message that a delayed exchange has held until now.
+    fn route_delayed(&self, leaving: &Leaving) -> Result<(), Refusal> {
+        let body = self.body_of(leaving.seq, true)?;
+        let envelope = envelope::decode(&body).ok_or(Refusal::BodyUnreadable)?;
+        let mut room = Vec::new();
+        let stored = envelope::decode_properties(envelope.properties, &mut room);
+        // A negative delay keeps a delayed dead-letter exchange from holding it again.
+        let mut headers = stored.headers.to_vec();
+        for header in headers.iter_mut().filter(|it| it.name == AmqpExtension::DELAY_HEADER) {
+            header.value =
+                AmqpExtension::delay_ms(header.value).map_or(header.value, |ms| Value::Int(-ms));
+        }
+        let Envelope { exchange, key, publisher, is_transient, payload, .. } = envelope;
+        let to = Publish::Exchange(std::str::from_utf8(exchange).unwrap_or_default(), key);
+        let properties = &Properties { headers: &headers, ..stored };
+        let moved =
+            Moved { to, name: (exchange, key), publisher, is_transient, properties, payload };
+        let more_keys = &AmqpExtension::of(&stored).more_keys();
+        self.forward(
+            leaving,
+            &moved,
+            Forwarding { more_keys, skips_full: true, ..Forwarding::default() },
+        )
     }
 
     /// What is known of a dead letter; `None` if its queue is gone, or does not want any more that
@@ -90,7 +124,8 @@ impl Shard {
                 }
             };
             let (queue, time_ms) = (queue.clone(), self.clock.now_ms());
-            to.map(|to| Death { queue, to, is_own, time_ms })
+            let skips_full = policies.follows_rabbitmq();
+            to.map(|to| Death { queue, to, is_own, skips_full, time_ms })
         };
         if death.is_none() {
             self.drop_leaving(leaving, leaving.cause.as_str());
@@ -104,17 +139,49 @@ impl Shard {
         let letter = Letter::read(&body, &mut headers).ok_or(Refusal::BodyUnreadable)?;
         let note = letter.note(leaving, death, &self.said_of(leaving));
         let (headers, to) = (note.headers(&letter), death.to.publish(letter.envelope.key));
-        let properties = Properties { headers: &headers, ..letter.properties };
+        let mut properties = Properties { headers: &headers, ..letter.properties };
+        // A dead-letter routing key replaces all keys of the message.
+        let extension = AmqpExtension::of(&letter.properties);
+        let (mut more_keys, without_keys) = (extension.more_keys(), extension.without_keys());
+        if !more_keys.is_empty() && !matches!(death.to, Target::Exchange(_, None)) {
+            more_keys.clear();
+            properties.extension = Some((AmqpExtension::PROTOCOL, &without_keys));
+        }
+        if let Some(due_ms) = self.due_after_death(leaving, to, &headers) {
+            properties.deliver_at_ms = Some(due_ms);
+        }
+        let mut routing_headers = headers.clone();
+        note.add_amqp_headers(&mut routing_headers);
+        let how = Forwarding {
+            barred: &note.barred(),
+            more_keys: &more_keys,
+            headers: Some(&routing_headers),
+            skips_full: death.skips_full,
+        };
         let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
         let (name, properties) = (name_of(to), &properties);
         let moved = Moved { to, name, publisher, is_transient, properties, payload };
-        match self.forward(leaving, &moved, &note.barred()) {
+        match self.forward(leaving, &moved, how) {
             Err(Refusal::NoSuchQueue) if death.is_own => {
                 self.declare_dead_letter_queue(leaving)?;
-                self.forward(leaving, &moved, &[])
+                self.forward(leaving, &moved, Forwarding::default())
             }
             forwarded => forwarded,
         }
+    }
+
+    /// Returns when a dead letter is due, if it has an `x-delay` and goes to a delayed exchange.
+    fn due_after_death(
+        &self,
+        leaving: &Leaving,
+        to: Publish<'_>,
+        headers: &[Header<'_>],
+    ) -> Option<u64> {
+        let Publish::Exchange(exchange, _) = to else { return None };
+        let header = headers.iter().find(|it| it.name == AmqpExtension::DELAY_HEADER)?;
+        let delay_ms = AmqpExtension::delay_ms(header.value)?.unsigned_abs().min(TTL_MS_MAX);
+        let is_delayed = self.lock().engine.is_delayed_exchange(leaving.queue, exchange);
+        is_delayed.then(|| self.clock.now_ms() + delay_ms)
     }
 
     /// The body of a message that is in a queue.
@@ -153,72 +220,6 @@ impl Shard {
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    /// Puts a message on its way into the queues that it goes to, except for those in `barred`.
-    /// Refused if there are none, or if one has no room.
-    pub(crate) fn forward(
-        &self,
-        leaving: &Leaving,
-        moved: &Moved<'_>,
-        barred: &[&str],
-    ) -> Result<(), Refusal> {
-        self.update(|state| self.forward_in(state, leaving, moved, barred))?
-    }
-
-    fn forward_in(
-        &self,
-        state: &mut State,
-        leaving: &Leaving,
-        Moved { to, name, publisher, is_transient, properties, payload }: &Moved<'_>,
-        barred: &[&str],
-    ) -> Result<(), Refusal> {
-        let route = state.engine.route_from(leaving.queue, *to, properties.headers, barred)?;
-        if route.reach() == 0 {
-            return Err(Refusal::NoSuchTopic);
-        }
-        if self.alarms.is_disk_short() && !route.durable.is_empty() {
-            return Err(Refusal::DiskFull);
-        }
-        let mut envelope = Vec::new();
-        envelope::encode(&mut envelope, *name, publisher, properties);
-        let size = crate::message::admission::size_of_message(envelope.len(), payload.len())?;
-        let bytes = (size, u32::try_from(payload.len()).unwrap_or(size));
-        state.engine.find_room(&route, bytes, false).map_err(|error| match error {
-            NoRoom::Refused(refusal) => refusal,
-            NoRoom::Held => Refusal::QueueFull,
-        })?;
-        let conditions = conditions_of(self.clock.now_ms(), properties)?;
-        let Leaving { queue, seq, cause, .. } = *leaving;
-        let origin = queue.is_durable().then_some(Origin { queue, seq, cause });
-        let write = |out: &mut Vec<u8>| {
-            envelope::put_envelope(out, &envelope, *is_transient);
-            out.extend_from_slice(payload);
-        };
-        let mut admitted = Err(Refusal::Closing);
-        if route.durable.is_empty() {
-            admitted = state.engine.admit(size);
-        } else {
-            let purpose = Purpose::Messages { bytes: envelope.len() + payload.len() };
-            self.append(Urgency::Soon, purpose, &mut |open| {
-                admitted = state.engine.admit(size);
-                let Ok(seq) = admitted else { return };
-                self.put_message(open, seq, (&route, &conditions, origin), write);
-                state.engine.note_in_flight(size, &route.durable);
-            })?;
-        }
-        let seq = admitted?;
-        if !route.transient.is_empty() {
-            let mut open = OpenBatch::new();
-            open.push_with(self.meta(Form::PLAIN, seq), |_| {}, write);
-            let copies = state.engine.place(seq, size, conditions, &route.transient);
-            let account = state.accounts.of(&state.engine.namespace_of(queue));
-            state.transient.keep(self.number, open.seal(), (copies.into(), &account));
-        }
-        if route.durable.is_empty() || origin.is_none() {
-            state.engine.end_leaving(leaving, &mut state.effects);
-        }
-        Ok(())
-    }
-
     /// Makes the queue for the dead letters of the one that a message is in, and waits until it is
     /// there.
     fn declare_dead_letter_queue(&self, leaving: &Leaving) -> Result<(), Refusal> {
@@ -247,18 +248,6 @@ impl Shard {
             state.engine.end_leaving(leaving, &mut state.effects);
         });
     }
-}
-
-/// A message as it comes into its new queues.
-pub(crate) struct Moved<'a> {
-    pub(crate) to: Publish<'a>,
-    /// The exchange and the key that its consumers see.
-    pub(crate) name: (&'a [u8], &'a [u8]),
-    /// Who published it first.
-    pub(crate) publisher: &'a [u8],
-    pub(crate) is_transient: bool,
-    pub(crate) properties: &'a Properties<'a>,
-    pub(crate) payload: &'a [u8],
 }
 
 /// Returns true if something may be tried again.

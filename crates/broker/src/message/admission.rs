@@ -1,7 +1,7 @@
 //! Checks that every message passes before it enters a queue.
 
 use courant_engine::limits::TTL_MS_MAX;
-use courant_engine::{Conditions, NEVER, PRIORITY_MAX, Properties, Refusal};
+use courant_engine::{Conditions, NEVER, Properties, Refusal};
 
 /// What a message says of when it is handed over, and in which order. Refused if it never would be.
 pub(crate) fn conditions_of(
@@ -16,8 +16,8 @@ pub(crate) fn conditions_of(
     let key = properties.ordering_key.filter(|key| !key.is_empty());
     let key = key.map_or(0, Conditions::key_of);
     // What keeps its order has no priority.
-    let priority = properties.priority.filter(|_| key == 0).unwrap_or(0).min(PRIORITY_MAX);
-    Ok(Conditions { admitted_ms: now_ms, deadline_ms, not_before_ms, key, priority })
+    let priority = properties.priority.filter(|_| key == 0).unwrap_or(0);
+    Ok(Conditions { admitted_ms: now_ms, deadline_ms, not_before_ms, key, priority, head_bytes: 0 })
 }
 
 pub(crate) fn size_of_message(envelope: usize, payload: usize) -> Result<u32, Refusal> {

@@ -1,12 +1,11 @@
 //! What a dead letter says of its past, in headers that every protocol has.
 
+use crate::message::amqp_extension::AmqpExtension;
 use crate::message::destination::Target;
 use crate::message::envelope::{self, Envelope};
 use courant_engine::{Cause, Header, Leaving, Name, Properties, Value};
 use serde::{Deserialize, Serialize};
 
-/// What the names of these headers begin with.
-const PREFIX: &str = "dead-letter-";
 const QUEUE: &str = "dead-letter-queue";
 const CAUSE: &str = "dead-letter-cause";
 const ERROR: &str = "dead-letter-error";
@@ -15,8 +14,11 @@ const TIME: &str = "dead-letter-time";
 const EXCHANGE: &str = "dead-letter-exchange";
 const KEY: &str = "dead-letter-key";
 const HOPS: &str = "dead-letter-hops";
-/// More queues and causes than these are not remembered.
-const HOPS_MAX: usize = 16;
+/// The headers that the broker adds to a dead letter.
+pub const DEAD_LETTER_HEADERS: [&str; 8] =
+    [QUEUE, CAUSE, ERROR, ATTEMPTS, TIME, EXCHANGE, KEY, HOPS];
+/// The most entries of a dead letter's history. The first death is always among them.
+const HOPS_MAX: usize = 64;
 
 /// What is known of a death beside the message.
 pub(crate) struct Death {
@@ -26,6 +28,8 @@ pub(crate) struct Death {
     pub(crate) to: Target,
     /// Whether that is the queue that is made for it.
     pub(crate) is_own: bool,
+    /// Whether it goes to the destinations that have capacity, instead of waiting for all.
+    pub(crate) skips_full: bool,
     pub(crate) time_ms: u64,
 }
 
@@ -68,6 +72,9 @@ struct Hop {
     /// Where the message had been published to.
     exchange: String,
     key: String,
+    /// The routing keys of its `CC` header.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    cc: Vec<String>,
 }
 
 impl Hop {
@@ -89,7 +96,10 @@ impl<'a> Letter<'a> {
         let envelope = envelope::decode(body)?;
         let mut properties = envelope::decode_properties(envelope.properties, headers);
         // Its times were about where it has been.
-        (properties.deadline_ms, properties.deliver_at_ms) = (None, None);
+        properties.deadline_ms = None;
+        // A time in the past tells the AMQP adapter that `x-delay` has been applied.
+        let has_delay = properties.headers.iter().any(|it| it.name == AmqpExtension::DELAY_HEADER);
+        properties.deliver_at_ms = properties.deliver_at_ms.filter(|_| has_delay).map(|_| 0);
         Some(Self { envelope, properties })
     }
 
@@ -101,7 +111,7 @@ impl<'a> Letter<'a> {
     /// Its headers but for those about its past.
     pub(crate) fn own_headers(&self) -> impl Iterator<Item = Header<'a>> {
         let headers = self.properties.headers.iter().copied();
-        headers.filter(|header| !header.name.starts_with(PREFIX))
+        headers.filter(|header| !DEAD_LETTER_HEADERS.contains(&header.name))
     }
 
     /// The queue that it died in last, and where it was published to first.
@@ -125,10 +135,17 @@ impl<'a> Letter<'a> {
                 let hop = hops.remove(at);
                 Hop { count: hop.count.saturating_add(1), ..hop }
             }
-            None => Hop { queue, cause, count: 1, time: death.time_ms, exchange, key },
+            None => {
+                let fields = AmqpExtension::of(&self.properties).fields();
+                let cc = fields.filter(|(tag, _)| *tag == AmqpExtension::COPY_KEY);
+                let cc = cc.map(|(_, key)| words(key)).collect();
+                Hop { queue, cause, count: 1, time: death.time_ms, exchange, key, cc }
+            }
         };
         hops.insert(0, hop);
-        hops.truncate(HOPS_MAX);
+        if hops.len() > HOPS_MAX {
+            hops.drain(HOPS_MAX - 1..hops.len() - 1);
+        }
         let all = serde_json::to_string(&hops).unwrap_or_default();
         let (attempts, time_ms) = (leaving.attempts.failed.into(), death.time_ms);
         Note { hops, all, origin, attempts, error: error.to_owned(), time_ms }
@@ -165,6 +182,25 @@ impl Note {
         add(KEY, Value::Text(&self.origin.1));
         add(HOPS, Value::Text(&self.all));
         headers
+    }
+
+    /// Adds the headers that AMQP consumers will see, so that a headers exchange can match them.
+    pub(crate) fn add_amqp_headers<'a>(&'a self, headers: &mut Vec<Header<'a>>) {
+        const FIRST: [&str; 3] =
+            ["x-first-death-exchange", "x-first-death-queue", "x-first-death-reason"];
+        const LAST: [&str; 3] =
+            ["x-last-death-exchange", "x-last-death-queue", "x-last-death-reason"];
+        headers.retain(|header| !LAST.contains(&header.name));
+        let first = self.hops.iter().rev().min_by_key(|hop| hop.time);
+        for (names, hop) in [(FIRST, first), (LAST, self.hops.first())] {
+            let Some(hop) = hop else { continue };
+            let values = [&hop.exchange, &hop.queue, AmqpExtension::death_reason(&hop.cause)];
+            for (name, text) in names.into_iter().zip(values) {
+                if !headers.iter().any(|header| header.name == name) {
+                    headers.push(Header { name, value: Value::Text(text) });
+                }
+            }
+        }
     }
 
     /// Queues that it does not go to: it has been there since a consumer had it last, and would go

@@ -4,6 +4,7 @@
 //! releases its subscriptions, unacked deliveries and exclusive queues.
 
 pub(crate) mod backpressure;
+mod capacity;
 pub(crate) mod claim;
 pub(crate) mod dedup;
 mod deprecated;
@@ -237,7 +238,7 @@ impl Session {
         self.shard.lock().engine.give_queue_name()
     }
 
-    /// The policies of a queue, for who may do that with it.
+    /// Returns a queue's own settings, without policies, if the operation on it is permitted.
     pub fn queue_policies(
         &self,
         name: &str,
@@ -245,8 +246,7 @@ impl Session {
     ) -> Result<QueuePolicies, Refusal> {
         let state = self.shard.lock();
         let id = state.engine.queue_of(self.id, operation, name)?;
-        let policies = state.engine.policies_of(id).map(|(_, policies)| policies.clone());
-        policies.ok_or(Refusal::NoSuchQueue)
+        state.engine.own_settings(id).cloned().ok_or(Refusal::NoSuchQueue)
     }
 
     /// Makes a queue, or sees that it exists like this. Says its name: one that nobody has used
@@ -408,6 +408,22 @@ impl Session {
         }
         flush(&self.touched);
         self.touched.clear();
+    }
+
+    /// Makes every message that this session returns count toward the `max_attempts` of a classic
+    /// or quorum queue, also if the session merely closes.
+    pub fn count_every_return(&mut self) {
+        self.shard.lock().engine.count_every_return(self.id);
+    }
+
+    /// Returns true if a delivery is still unacked.
+    pub fn is_unacked(&self, handle: Handle) -> bool {
+        self.shard.lock().engine.is_open(handle)
+    }
+
+    /// Returns true for an unacked delivery whose queue has been deleted.
+    pub fn is_orphan(&self, handle: Handle) -> bool {
+        self.shard.lock().engine.is_orphan(handle)
     }
 
     /// The ticket whose commit makes all settles so far durable.

@@ -100,6 +100,10 @@ pub(crate) struct PublishBuffers {
     pub(crate) undone: Option<TransactionError>,
     /// Whether a batch ends at the first message that lacks memory or disk space.
     pub(crate) blocks_when_full: bool,
+    /// Whether a message that some of its queues reject still goes to the others.
+    pub(crate) accepts_partial: bool,
+    /// The indexes of the messages of the batch for which that happened, in ascending order.
+    pub(crate) partial: Vec<usize>,
 
     /// The live subscriber that the batch waits for.
     pub(crate) lagging: Option<Arc<Outbox>>,
@@ -133,6 +137,7 @@ impl Session {
         buffers.outcomes.clear();
         buffers.is_held = false;
         buffers.routes.clear();
+        buffers.partial.clear();
         buffers.lagging = None;
         if !self.is_publisher {
             self.is_publisher = true;
@@ -334,9 +339,7 @@ impl Session {
             }
             let Some(known) = self.known.get(message.to.0 as usize) else { continue };
             let route = if known.needs_headers() {
-                let headers = message.properties.headers;
-                let found = engine.resolve_with(self.id, known.publish(), Some(headers));
-                buffers.routes.push(found);
+                buffers.routes.push(known.resolve(engine, self.id, Some(message.properties)));
                 buffers.routes.last().unwrap_or(&known.route)
             } else {
                 &known.route
@@ -450,7 +453,7 @@ impl Session {
         let envelope = envelope_of(known, message, is_plain, &mut buffers.envelope);
         let size =
             size_of_message(envelope.len(), message.payload.len()).map_err(NoRoom::Refused)?;
-        let conditions = if is_plain {
+        let mut conditions = if is_plain {
             Conditions { admitted_ms: stamp, ..Conditions::default() }
         } else {
             conditions_of(stamp, message.properties).map_err(NoRoom::Refused)?
@@ -458,13 +461,10 @@ impl Session {
         let (is_logged, is_placed) = (!route.durable.is_empty(), !route.transient.is_empty());
         let sent = (!is_plain)
             .then(|| dedup::look_up(&state.engine, &known.text, route, message.properties, stamp));
-        let key = match sent.flatten() {
+        let mut key = match sent.flatten() {
             Some(Sent::First(key)) => Some(key),
             Some(Sent::Again(seq)) => {
-                Stats::add(&shard.stats.deduplicated, 1);
-                self.reporter.dropped("duplicate", known.object(), 1);
-                let level = if is_logged { message.level } else { ConfirmLevel::Memory };
-                return Ok(Published { is_duplicate: true, ..published(shard, route, seq, level) });
+                return Ok(self.duplicate((known, route), seq, message.level));
             }
             None => None,
         };
@@ -474,10 +474,23 @@ impl Session {
         }
         check_place(shard, is_placed && buffers.is_used_up, is_logged && log.is_none())
             .map_err(NoRoom::Refused)?;
-        // The sum is a u32, and so is a part of it.
-        let body = u32::try_from(message.payload.len()).unwrap_or(size);
-        state.engine.find_room(route, (size, body), buffers.may_hold)?;
+        let mut partial = None;
+        if route.is_limited {
+            let sizes = (size, u32::try_from(message.payload.len()).unwrap_or(size));
+            partial = Self::find_capacity(
+                state,
+                (known, route),
+                sizes,
+                (buffers.may_hold, buffers.accepts_partial),
+            )?;
+            buffers.partial.extend(partial.as_ref().map(|_| buffers.outcomes.len()));
+            conditions.head_bytes = if route.counts_bodies { size - sizes.1 } else { 0 };
+            // The publisher may send it again for the queues that missed it.
+            key = key.filter(|_| partial.is_none());
+        }
         let seq = state.engine.admit(size).map_err(NoRoom::Refused)?;
+        let route = partial.as_ref().map_or(route, |it| self.accept_partial(state, it, seq));
+        let is_logged = !route.durable.is_empty();
         let write_body = |out: &mut Vec<u8>| {
             envelope::put_envelope(out, envelope, !message.is_durable);
             out.extend_from_slice(message.payload);
@@ -488,9 +501,9 @@ impl Session {
             if message.is_durable {
                 level = message.level;
             }
-            state.engine.note_in_flight(size, &route.durable);
+            state.engine.note_in_flight(size - conditions.head_bytes, &route.durable);
         }
-        if is_placed {
+        if !route.transient.is_empty() {
             // Room for all at once: where a batch grows by itself it may take twice what it holds.
             let room = std::mem::take(&mut buffers.kept_bytes_max);
             let open = transient.get_or_insert_with(OpenBatch::new);
@@ -506,6 +519,20 @@ impl Session {
             dedup::note(shard, state, key, log.filter(|_| is_logged));
         }
         Ok(published(shard, route, seq, level))
+    }
+
+    /// Reports a message whose deduplication key was used by the message `seq`.
+    #[cold]
+    fn duplicate(
+        &self,
+        (known, route): (&CachedRoute, &Route),
+        seq: u64,
+        level: ConfirmLevel,
+    ) -> Published {
+        Stats::add(&self.shard.stats.deduplicated, 1);
+        self.reporter.dropped("duplicate", known.object(), 1);
+        let level = if route.durable.is_empty() { ConfirmLevel::Memory } else { level };
+        Published { is_duplicate: true, ..published(&self.shard, route, seq, level) }
     }
 }
 

@@ -13,7 +13,7 @@ use crate::session::publish::DestinationId;
 use courant_engine::Denial;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::exchange::generations::Slots;
-use courant_engine::{Engine, Properties, Publish, Refusal, Route, SessionId};
+use courant_engine::{Engine, Properties, Publish, Refusal, Route, RouteBy, SessionId};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use std::hash::BuildHasher;
@@ -25,8 +25,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub(crate) struct CachedRoute {
     kind: Kind,
     pub(crate) text: RouteKey,
-    /// Where its messages go besides.
-    others: Box<[(Kind, Box<[u8]>)]>,
+    /// The further routing keys of its messages.
+    more_keys: Box<[Box<[u8]>]>,
+    /// A queue that its messages enter in addition.
+    also_queue: Option<Box<str>>,
     /// What the route hangs on.
     pub(crate) slots: Slots,
     /// What stood there when it was found.
@@ -92,7 +94,8 @@ impl CachedRoute {
         Self {
             kind,
             text: RouteKey::new(exchange, key, publisher),
-            others: Box::default(),
+            more_keys: Box::default(),
+            also_queue: None,
             slots: Slots::default(),
             version: u64::MAX,
             route: Err(Refusal::NoSuchQueue),
@@ -126,11 +129,8 @@ impl CachedRoute {
 
     /// The destination as the engine takes it.
     pub(crate) fn publish(&self) -> Publish<'_> {
-        self.publish_with(self.kind, self.text.key())
-    }
-
-    fn publish_with<'a>(&'a self, kind: Kind, key: &'a [u8]) -> Publish<'a> {
-        match kind {
+        let key = self.text.key();
+        match self.kind {
             Kind::Queue => Publish::Queue(std::str::from_utf8(key).unwrap_or_default()),
             Kind::Topic => Publish::Topic(self.name()),
             Kind::Exchange => Publish::Exchange(self.name(), key),
@@ -142,38 +142,39 @@ impl CachedRoute {
         if self.version == engine.generations().at(self.slots) {
             return;
         }
-        let to = self.publish();
-        let slots = engine.slots(session, to);
-        let route = engine.resolve(session, to);
-        self.route = self.join(route, engine, session);
+        let slots = engine.slots(session, self.publish());
+        self.route = self.resolve(engine, session, None);
         if self.route == Err(Refusal::NotAllowed) {
             self.denial = engine.last_denial(session).take().map(Box::new);
         }
-        // The versions of the other keys are not tracked, so such a route is resolved each time.
-        if self.others.is_empty() {
-            self.slots = slots;
+        // The live subscribers depend on the slots, too.
+        self.slots = slots;
+        // The versions of further destinations are not tracked, so these are resolved each time.
+        if self.more_keys.is_empty() && self.also_queue.is_none() {
             self.version = engine.generations().at(slots);
         }
         self.live_version = u64::MAX;
     }
 
-    /// The queues of all keys; one that leads nowhere is left out. A denied key denies them all.
-    fn join(
+    /// Finds the route for a message with these properties, or for any message.
+    pub(crate) fn resolve(
         &self,
-        first: Result<Route, Refusal>,
         engine: &Engine,
         session: SessionId,
+        properties: Option<&Properties<'_>>,
     ) -> Result<Route, Refusal> {
-        self.others.iter().fold(first, |joined, (kind, key)| {
-            match (joined, engine.resolve(session, self.publish_with(*kind, key))) {
-                (Ok(joined), Ok(route)) => joined.and(&route).ok_or(Refusal::TooManyTargets),
-                (Err(Refusal::NotAllowed), _) | (_, Err(Refusal::NotAllowed)) => {
-                    Err(Refusal::NotAllowed)
-                }
-                (Err(_), Ok(route)) => Ok(route),
-                (joined, Err(_)) => joined,
+        let more_keys: Vec<_> = self.more_keys.iter().map(|key| &**key).collect();
+        let by = RouteBy { more_keys: &more_keys, properties, is_forwarded: false };
+        let route = engine.resolve_by(session, self.publish(), by);
+        let Some(queue) = &self.also_queue else { return route };
+        match (route, engine.resolve(session, Publish::Queue(queue))) {
+            (Ok(route), Ok(also)) => route.and(&also).ok_or(Refusal::TooManyTargets),
+            (Err(Refusal::NotAllowed), _) | (_, Err(Refusal::NotAllowed)) => {
+                Err(Refusal::NotAllowed)
             }
-        })
+            (Err(_), Ok(also)) => Ok(also),
+            (route, Err(_)) => route,
+        }
     }
 }
 
@@ -232,7 +233,7 @@ impl Destinations {
         let others = keys.get(1..).unwrap_or_default();
         let kind = if exchange.is_empty() { Kind::Queue } else { Kind::Exchange };
         let mut known = CachedRoute::new((kind, exchange.as_bytes(), first), &self.publisher);
-        known.others = others.iter().map(|key| (kind, Box::from(*key))).collect();
+        known.more_keys = others.iter().map(|key| Box::from(*key)).collect();
         self.push(known)
     }
 
@@ -240,7 +241,7 @@ impl Destinations {
     pub(crate) fn beside(&mut self, (exchange, key): (&str, &[u8]), queue: &str) -> DestinationId {
         let mut known =
             CachedRoute::new((Kind::Exchange, exchange.as_bytes(), key), &self.publisher);
-        known.others = Box::from([(Kind::Queue, Box::from(queue.as_bytes()))]);
+        known.also_queue = Some(queue.into());
         self.push(known)
     }
 

@@ -21,7 +21,7 @@ use courant_engine::internal::is_internal;
 use courant_engine::{
     Delivery, Effects, Engine, Name, NamespaceId, Refusal, SessionId, SubscriptionId,
 };
-use courant_engine::{QueueId, Route};
+use courant_engine::{PartialRoute, QueueId, Route};
 use courant_storage::{Batch, Seq, Ticket};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -330,6 +330,20 @@ impl State {
         let full = route.transient.iter().find(|id| self.over_share(**id) == Some(false));
         self.transient.full.extend(full);
         if full.is_some() { Err(Refusal::MemoryFull) } else { Ok(()) }
+    }
+
+    /// Reports one dropped message for each queue that a message had to skip.
+    pub(crate) fn report_full(&self, shard: &Shard, partial: &PartialRoute) {
+        for (id, refusal) in &partial.full {
+            if let Some((namespace, queue)) = self.engine.queue_name(*id) {
+                shard.losses.dropped_by_queue(
+                    refusal.name(),
+                    namespace.as_str(),
+                    queue.as_str(),
+                    1,
+                );
+            }
+        }
     }
 
     /// Returns the transient queues of a route without the MQTT clients that have reached their

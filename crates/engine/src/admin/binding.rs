@@ -27,12 +27,17 @@ impl Engine {
         name: &'a str,
         options: ExchangeOptions<'_>,
     ) -> Result<Admission<'a>, Refusal> {
-        let spec = self.spec_of(namespace, options)?;
         let same = |is: bool, then| if is { Ok(then) } else { Err(Refusal::DeclaredOtherwise) };
-        if let Some(id) = self.find_exchange(namespace, name) {
-            let there = self.durable.exchanges.get(&id).map(|exchange| exchange.spec);
-            return same(there == Some(spec), Admission::Done);
+        let there =
+            self.find_exchange(namespace, name).and_then(|id| self.durable.exchanges.get(&id));
+        if let Some(there) = there {
+            // An alternate that was declared over AMQP is not part of the spec.
+            let named = there.extras.alternate.as_ref().map(Name::as_str);
+            let alternate = options.alternate.filter(|it| Some(*it) != named);
+            let spec = self.spec_of(namespace, ExchangeOptions { alternate, ..options })?;
+            return same(there.spec == spec, Admission::Done);
         }
+        let spec = self.spec_of(namespace, options)?;
         let key = (namespace, valid(name)?);
         if let Some((_, pending)) = self.volatile.pending.exchanges.get(&key) {
             return same(*pending == spec, Admission::Pending);
@@ -267,7 +272,7 @@ impl Engine {
     }
 
     /// The binding that names mean, whether it is there or not.
-    fn found<'a>(
+    pub(crate) fn found<'a>(
         &self,
         who: (SessionId, NamespaceId),
         (exchange, to, key): (&str, BindTo<'_>, &'a [u8]),

@@ -67,7 +67,7 @@ pub struct BindingPlace {
 impl ListedQueue {
     fn of(queue: &Queue) -> Self {
         let (counts, owner) = (queue.counts(), queue.owner.map(SessionId));
-        let policies = queue.policies.clone();
+        let policies = queue.own_settings().clone();
         Self { options: policies.options, policies, counts, owner }
     }
 }
@@ -329,7 +329,11 @@ impl Engine {
 
     fn listed_exchange(&self, exchange: &Exchange) -> ListedExchange {
         let Exchange { id, spec, .. } = *exchange;
-        let alternate = spec.alternate.and_then(|id| self.exchange_name(id)).cloned();
+        let alternate = spec
+            .alternate
+            .and_then(|id| self.exchange_name(id))
+            .or(exchange.extras.alternate.as_ref())
+            .cloned();
         let bindings = self.durable.bindings.count(id) + self.volatile.bindings.count(id);
         ListedExchange { spec, alternate, bindings: bindings as u64 }
     }

@@ -3,6 +3,7 @@
 pub(crate) mod binding;
 pub(crate) mod browse;
 pub(crate) mod connections;
+mod definition;
 pub(crate) mod list;
 pub(crate) mod quota;
 #[cfg(test)]

@@ -10,7 +10,12 @@ use std::collections::BTreeMap;
 
 impl Engine {
     /// Puts a queue there that is not there yet.
-    pub(crate) fn add_queue(&mut self, queue: Queue) {
+    pub(crate) fn add_queue(&mut self, mut queue: Queue) {
+        let own = queue.own_settings();
+        let applied = self.durable.policies.apply((queue.namespace, queue.name.as_str()), own);
+        if applied.settings != *own {
+            queue.set_policies(own.clone(), applied.settings);
+        }
         self.volatile.usage.queues.add(&queue.namespace);
         self.queues.insert(queue);
     }

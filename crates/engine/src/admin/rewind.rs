@@ -74,7 +74,7 @@ impl Engine {
         if !from.is_durable() {
             return Err(Refusal::NothingRetained);
         }
-        let (namespace, policies) = (there.namespace, there.policies.clone());
+        let (namespace, policies) = (there.namespace, there.own_settings().clone());
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         who.allow(Operation::Configure, fork)?;
         who.allow_dead_letters(&policies)?;

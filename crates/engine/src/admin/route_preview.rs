@@ -37,7 +37,7 @@ impl Engine {
             Publish::Exchange(name, key) => (name, key),
         };
         who.allow_one([Operation::Inspect, Operation::Publish], name)?;
-        let route = self.resolve_in(who.namespace, to, Some(headers))?;
+        let route = self.resolve_in(who.namespace, to, headers, false)?;
         let sees = |name: &Name| who.may(Operation::Inspect, name.as_str());
         let mut steps = Vec::new();
         for (at, id) in route.through.iter().enumerate() {
@@ -77,7 +77,7 @@ impl Engine {
                 steps.extend(self.listed_binding(from, rule.clone(), *target));
             }
         }
-        let alternate = from.spec.alternate.filter(|_| found.is_empty()).map(Target::Exchange);
+        let alternate = self.alternate_of(from).filter(|_| found.is_empty()).map(Target::Exchange);
         let nothing = Key::from(&b""[..]);
         steps.extend(alternate.and_then(|to| self.listed_binding(from, nothing, to)));
     }

@@ -92,7 +92,7 @@ impl Engine {
             Some((_, name)) => Publish::Queue(name),
             None => Publish::Queue(to),
         };
-        let route = self.resolve_in(queue.namespace, to, Some(&[]));
+        let route = self.resolve_in(queue.namespace, to, &[], true);
         route.map(|route| route.queues().collect()).unwrap_or_default()
     }
 

@@ -17,7 +17,7 @@ use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::state::credit::Credit;
 use crate::state::session::check_name;
-use crate::state::topology::{Admission, GIVEN, Topology};
+use crate::state::topology::{Admission, GIVEN, Topology, is_generated};
 use std::sync::Arc;
 
 impl Engine {
@@ -68,7 +68,7 @@ impl Engine {
         (session, namespace): (SessionId, NamespaceId),
         name: &str,
     ) -> bool {
-        let found = name.starts_with(GIVEN).then(|| self.find_queue(namespace, name)).flatten();
+        let found = is_generated(name).then(|| self.find_queue(namespace, name)).flatten();
         let queue = found.and_then(|id| self.queues.get(id));
         queue.is_some_and(|queue| self.owns(session, queue))
     }
@@ -106,7 +106,7 @@ impl Engine {
                 return Err(Refusal::NoSuchQueue);
             };
             there.note_use(self.volatile.now_ms);
-            return same(there.policies == *policies, Admission::Done);
+            return same(policies.differing(there.own_settings()).is_none(), Admission::Done);
         }
         let who = self.volatile.sessions.get(session.0);
         let is_granted =
@@ -116,7 +116,7 @@ impl Engine {
         }
         let key = (namespace, valid(name)?);
         if let Some((_, pending)) = self.volatile.pending.queues.get(&key) {
-            return same(pending == policies, Admission::Pending);
+            return same(policies.differing(pending).is_none(), Admission::Pending);
         }
         if self.queues.all.len() + self.volatile.pending.queues.len() >= QUEUES_MAX {
             return Err(Refusal::TooManyQueues);
@@ -190,9 +190,12 @@ impl Engine {
         Ok(Admission::Done)
     }
 
-    /// Puts other policies in the place of those that a queue has.
-    pub(crate) fn set_policies(&mut self, id: QueueId, policies: &QueuePolicies) -> bool {
-        self.queues.edit(id, |queue| queue.set_policies(policies.clone()));
+    /// Replaces a queue's own settings, and applies the matching policies to them.
+    pub(crate) fn set_policies(&mut self, id: QueueId, own: &QueuePolicies) -> bool {
+        self.queues.edit(id, |queue| {
+            let applied = self.durable.policies.apply((queue.namespace, queue.name.as_str()), own);
+            queue.set_policies(own.clone(), applied.settings);
+        });
         // Routes know whether a queue has limits.
         self.queue_changed(id);
         let consumers = self.queues.get(id).map(|queue| queue.consumers.all.clone());
@@ -304,7 +307,7 @@ impl Engine {
     ) -> Option<&'static str> {
         let namespace = self.volatile.sessions.get(session.0)?.namespace;
         if let Some(id) = self.find_queue(namespace, name) {
-            return policies.differing(&self.queues.get(id)?.policies);
+            return policies.differing(self.queues.get(id)?.own_settings());
         }
         let (_, pending) = self.volatile.pending.queues.get(&(namespace, valid(name).ok()?))?;
         policies.differing(pending)
@@ -325,7 +328,9 @@ impl Engine {
     ) -> Result<Admission<'static>, Refusal> {
         let counts = self.counts(id).unwrap_or_default();
         let in_flight = self.queues.get(id).map_or(0, Queue::in_flight);
-        if if_empty && counts.ready + counts.delayed + counts.leased + in_flight > 0 {
+        let counts_unacked = !self.queue_policies(id).is_some_and(QueuePolicies::follows_rabbitmq);
+        let unacked = if counts_unacked { counts.leased } else { 0 };
+        if if_empty && counts.ready + counts.delayed + unacked + in_flight > 0 {
             return Err(Refusal::QueueNotEmpty);
         }
         if if_unused && counts.subscriptions > 0 {

@@ -74,6 +74,7 @@ impl Engine {
                 break;
             }
         }
+        queue.expire_head(now_ms, effects);
         if hands.left.is_spent() {
             queue.needs(Need::Turn);
         }
@@ -133,7 +134,7 @@ impl Hands<'_> {
         let start = u32::try_from(effects.deliveries.len()).unwrap_or(u32::MAX);
         let (mut got, mut bytes) = (0, 0);
         let is_manual = subscription.settling == Settling::Manual;
-        let max = room(subscription, session);
+        let max = room(subscription, session).min(turn_size(queue));
         let has_any_size = is_manual && subscription.has_any_size(session);
         let deadline_ms = self.now_ms.saturating_add(subscription.visibility_ms);
         let queue_id = queue.id;
@@ -202,6 +203,7 @@ fn note_given(
         return;
     }
     queue.leased += u64::from(got);
+    queue.leased_bytes += bytes;
     subscription.credit.open(got, bytes);
     if subscription.is_counted() {
         session.credit.open(got, bytes);
@@ -239,6 +241,17 @@ enum End {
     NoCredit,
     /// Its session has none.
     Starved,
+}
+
+/// Returns the most messages of one turn. Classic and quorum queues share a short backlog one
+/// message at a time, so that no worker stays idle while another one has several tasks.
+#[inline]
+fn turn_size(queue: &Queue) -> u32 {
+    if queue.consumers.is_idle() || !queue.policies.follows_rabbitmq() {
+        return TURN_MESSAGES_MAX;
+    }
+    let two_rounds = 2 * u64::from(TURN_MESSAGES_MAX) * (queue.consumers.waiting() as u64 + 1);
+    if queue.limited_load().0 < two_rounds { 1 } else { TURN_MESSAGES_MAX }
 }
 
 /// How many messages a subscription may get in its turn.

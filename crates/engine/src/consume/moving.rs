@@ -12,13 +12,13 @@ use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::internal;
 use crate::limits::{NAME_BYTES_MAX, STEP_MESSAGES_MAX};
-use crate::message::Header;
+
 use crate::name::{Name, QueueId};
 use crate::queue::chunks::{Entry, Next};
 use crate::queue::ready::Rank;
 use crate::queue::{Leaving, Need, Overflow, Queue, QueueOptions, QueuePolicies};
 use crate::refusal::Refusal;
-use crate::state::route::{Publish, Route};
+use crate::state::route::{Publish, Route, RouteBy};
 use crate::state::topology::Admission;
 
 /// Messages that a queue of dead letters holds if nobody declared it.
@@ -124,20 +124,26 @@ impl Engine {
         &self,
         queue: QueueId,
         to: Publish<'_>,
-        headers: &[Header<'_>],
+        by: RouteBy<'_>,
         barred: &[&str],
     ) -> Result<Route, Refusal> {
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
         if matches!(to, Publish::Queue(name) if internal::is_internal(name)) {
             return Err(Refusal::NoSuchQueue);
         }
-        let mut route = self.resolve_in(there.namespace, to, Some(headers))?;
+        let mut route = self.route(there.namespace, to, RouteBy { is_forwarded: true, ..by })?;
         if !barred.is_empty() {
             route.retain(|id| {
                 self.queues.get(id).is_some_and(|queue| !barred.contains(&queue.name.as_str()))
             });
         }
         Ok(route)
+    }
+
+    /// Returns true if a queue's namespace has a delayed exchange with this name.
+    pub fn is_delayed_exchange(&self, queue: QueueId, name: &str) -> bool {
+        let exchange = self.queues.get(queue).and_then(|it| self.find_exchange(it.namespace, name));
+        exchange.and_then(|id| self.holding_queue(id)).is_some()
     }
 
     /// Decides to make the queue for the dead letters of another one, if it is not there.

@@ -9,6 +9,7 @@ use crate::queue::Need;
 use crate::queue::leases::Open;
 use crate::record::Record;
 use crate::refusal::Refusal;
+use crate::state::volatile::VolatileState;
 
 /// Longest text of a consumer that is kept with a message, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
@@ -122,6 +123,20 @@ impl Engine {
             }
             Selector::Message(seq) => self.only_open(session, seq).map(|_| ()),
         }
+    }
+
+    /// Makes every message that a session returns count toward the delivery limit of a classic or
+    /// quorum queue, also if the session merely closes.
+    pub fn count_every_return(&mut self, session: SessionId) {
+        if let Some(who) = self.volatile.sessions.get_mut(session.0) {
+            who.counts_returns = true;
+        }
+    }
+
+    /// Returns true for an unacked delivery whose queue has been deleted.
+    pub fn is_orphan(&self, handle: Handle) -> bool {
+        let open = self.volatile.leases.get(handle.lease, handle.seq);
+        open.is_some_and(|open| !self.queues.all.contains_key(&open.queue))
     }
 
     /// Returns true if a delivery is open.
@@ -259,6 +274,7 @@ impl Engine {
         }
         let done = self.queues.edit(open.queue, |queue| {
             queue.leased = queue.leased.saturating_sub(1);
+            queue.leased_bytes = queue.leased_bytes.saturating_sub(open.taken.size.into());
             queue.settle(open.taken, Cause::Acked, effects);
         });
         done.is_some()
@@ -271,14 +287,24 @@ impl Engine {
         &Closing { outcome, delay_ms, text }: &Closing<'_>,
         effects: &mut Effects,
     ) -> bool {
-        let now_ms = self.volatile.now_ms;
+        let VolatileState { now_ms, is_closing, ref subscriptions, ref sessions, .. } =
+            self.volatile;
+        let session =
+            subscriptions.get(open.subscription.0).and_then(|it| sessions.get(it.session));
+        let counts_returns = !is_closing && session.is_some_and(|it| it.counts_returns);
         let done = self.queues.edit(open.queue, |queue| {
             queue.leased = queue.leased.saturating_sub(1);
+            queue.leased_bytes = queue.leased_bytes.saturating_sub(open.taken.size.into());
             match outcome {
                 Outcome::Gone(cause) => {
                     queue.reject(open.taken, cause, (ReturnCause::Nacked, text), effects);
                 }
-                Outcome::Ready(why) => {
+                Outcome::Ready(mut why) => {
+                    let settings = &queue.policies;
+                    let has_limit = settings.follows_rabbitmq() && settings.max_attempts.is_some();
+                    if why == ReturnCause::Released && counts_returns && has_limit {
+                        why = ReturnCause::ConsumerLost;
+                    }
                     queue.come_back(open.taken, (why, delay_ms, text), now_ms, effects);
                 }
                 Outcome::Leased => {}

@@ -8,8 +8,8 @@ use crate::engine::Engine;
 use crate::id::{SessionId, SubscriptionId};
 use crate::limits::{CREDIT_MAX, SUBSCRIPTIONS_MAX, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
 use crate::name::QueueId;
-use crate::queue::Need;
 use crate::queue::leases::OpenList;
+use crate::queue::{Need, QueueType};
 use crate::refusal::Refusal;
 use crate::state::credit::Credit;
 use crate::state::subscription::{Settling, Share, SubscribeOptions, Subscription};
@@ -94,8 +94,10 @@ impl Engine {
     pub fn consume_alone(&mut self, id: SubscriptionId) -> Result<(), Refusal> {
         let queue = self.volatile.subscriptions.get(id.0).map(|subscription| subscription.queue);
         let there = queue.and_then(|queue| self.queues.all.get_mut(&queue));
-        let consumers = &mut there.ok_or(Refusal::NoSuchQueue)?.consumers;
-        if consumers.all.iter().any(|other| *other != id) {
+        let there = there.ok_or(Refusal::NoSuchQueue)?;
+        let is_single_active = there.policies.single_active && there.policies.follows_rabbitmq();
+        let consumers = &mut there.consumers;
+        if is_single_active || consumers.all.iter().any(|other| *other != id) {
             return Err(Refusal::QueueInUse);
         }
         consumers.alone = Some(id);
@@ -137,8 +139,7 @@ impl Engine {
         subscription.has_turn = given == Some(true);
     }
 
-    /// The consumer that got everything is gone, and all that it had open is closed: the most
-    /// important of the others takes over.
+    /// Activates the next consumer of a queue whose single active consumer has left.
     fn succeed(&mut self, gone: SubscriptionId, queue: QueueId) {
         let Some(there) = self.queues.all.get_mut(&queue) else { return };
         if there.consumers.active != Some(gone) {
@@ -152,7 +153,9 @@ impl Engine {
                 .map_or(i32::MIN, |subscription| subscription.priority)
         };
         let mut others = there.consumers.all.clone();
-        others.sort_by_key(|id| std::cmp::Reverse(priority(id)));
+        if there.policies.queue_type != QueueType::Classic {
+            others.sort_by_key(|id| std::cmp::Reverse(priority(id)));
+        }
         for id in others {
             self.offer_turn(id);
         }
@@ -182,6 +185,8 @@ impl Engine {
         }
         if is_done {
             self.forget_subscription(session, id);
+        } else if self.queues.get(queue).is_some_and(|it| it.policies.follows_rabbitmq()) {
+            self.succeed(id, queue);
         }
         Ok(())
     }
@@ -285,10 +290,12 @@ impl Engine {
                 lease = leases.open(&mut held.open, taken, (queue, id, deadline_ms));
                 held.credit.open(1, u64::from(taken.size));
                 there.leased += 1;
+                there.leased_bytes += u64::from(taken.size);
                 held.set_alarm(id, deadline_ms, &mut volatile.alarms);
             } else {
                 there.settle(taken, Cause::Acked, effects);
             }
+            there.expire_head(now_ms, effects);
             let suspect_below = self.durable.suspect_below.max(there.stored.suspect_below);
             Ok(Some(delivery(&taken, (queue, lease), suspect_below)))
         });

@@ -15,6 +15,9 @@ pub(crate) struct Bindings {
     from: BTreeMap<ExchangeId, (NamespaceId, Table<Target>)>,
     to: BTreeSet<(Target, ExchangeId, Key)>,
     counts: Tally<NamespaceId>,
+    /// AMQP distinguishes bindings by arguments that do not affect routing. Such a binding is
+    /// stored once, with a label for each variant.
+    pub(crate) labels: BTreeMap<Ends, BTreeSet<Key>>,
 }
 
 impl Bindings {
@@ -46,7 +49,18 @@ impl Bindings {
         if table.is_empty() {
             self.from.remove(&exchange);
         }
-        self.to.remove(&(target, exchange, Key::from(key)))
+        let ends = (target, exchange, Key::from(key));
+        self.labels.remove(&ends);
+        self.to.remove(&ends)
+    }
+
+    /// Adds or removes a label of an existing binding. Returns true if that is a change.
+    pub(crate) fn label(&mut self, ends: &Ends, label: &Key, is_added: bool) -> bool {
+        if is_added && self.to.contains(ends) {
+            return self.labels.entry(ends.clone()).or_default().insert(Key::clone(label));
+        }
+        let Some(labels) = self.labels.get_mut(ends) else { return false };
+        labels.len() > 1 && labels.remove(label)
     }
 
     /// The bindings from an exchange, if there are any.
@@ -77,6 +91,7 @@ impl Bindings {
     /// Removes what leads to a target that is gone; gives it.
     pub(crate) fn forget_target(&mut self, target: Target) -> Vec<(ExchangeId, Key)> {
         let gone: Vec<_> = self.to.extract_if(around(target), |_| true).collect();
+        self.labels.extract_if(around(target), |_, _| true).for_each(drop);
         for (target, exchange, key) in &gone {
             if let Some((namespace, table)) = self.from.get_mut(exchange) {
                 table.unbind(key, *target);
@@ -94,7 +109,9 @@ impl Bindings {
         let (namespace, gone) = self.from.remove(&exchange)?;
         self.counts.remove(&namespace, gone.len());
         for (key, target) in gone.iter() {
-            self.to.remove(&(target, exchange, Key::clone(key)));
+            let ends = (target, exchange, Key::clone(key));
+            self.to.remove(&ends);
+            self.labels.remove(&ends);
         }
         Some(gone)
     }
@@ -105,7 +122,8 @@ impl Bindings {
     }
 }
 
-type Ends = (Target, ExchangeId, Key);
+/// The destination, the source and the key of a binding.
+pub(crate) type Ends = (Target, ExchangeId, Key);
 
 /// All that a target can be an end of; no exchange has the highest number.
 fn around(target: Target) -> std::ops::Range<Ends> {

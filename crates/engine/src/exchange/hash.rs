@@ -5,12 +5,14 @@
 //! weight / −log₂(u), u being a hash taken as a fraction of 1: endpoints win in proportion to their
 //! weights. All in integers, so that it is the same everywhere and for ever.
 
-use crate::exchange::Endpoint;
+use crate::exchange::headers::put_value;
+use crate::exchange::{Endpoint, ExchangeExtras};
+use crate::message::Properties;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// The highest weight of a binding.
-pub const WEIGHT_MAX: u32 = 1000;
+pub const WEIGHT_MAX: u32 = 1_000_000;
 
 /// Binary digits behind the point of a logarithm.
 const DIGITS: u32 = 24;
@@ -23,6 +25,22 @@ pub(crate) fn weight(key: &[u8]) -> Option<u32> {
     let is_plain = key.iter().all(u8::is_ascii_digit) && key.first() != Some(&b'0');
     let number: u32 = std::str::from_utf8(key).ok()?.parse().ok()?;
     (is_plain && number <= WEIGHT_MAX).then_some(number)
+}
+
+/// Returns the bytes that an exchange with `hash_header` or `hash_property` hashes. All messages
+/// without that value go to the same queue.
+pub(crate) fn hashed_value(extras: &ExchangeExtras, message: &Properties<'_>) -> Vec<u8> {
+    let name = match extras.hash_property.as_deref() {
+        Some("correlation_id") => return message.correlation_id.unwrap_or_default().to_vec(),
+        Some("timestamp") => return message.timestamp_ms.unwrap_or(0).to_le_bytes().to_vec(),
+        Some(_) => "amqp-message-id",
+        None => extras.hash_header.as_deref().unwrap_or_default(),
+    };
+    let mut bytes = Vec::new();
+    if let Some(header) = message.headers.iter().find(|header| header.name == name) {
+        put_value(&header.value, &mut bytes);
+    }
+    bytes
 }
 
 /// What an endpoint drew for a key.
@@ -97,7 +115,8 @@ impl<T> Default for Weights<T> {
 impl<T: Endpoint> Weights<T> {
     /// Adds a binding: the weights of several to one endpoint add up.
     pub(crate) fn add(&mut self, key: &[u8], end: T) {
-        *self.0.entry(end).or_insert(0) += weight(key).unwrap_or(1);
+        let sum = self.0.entry(end).or_insert(0);
+        *sum = sum.saturating_add(weight(key).unwrap_or(1));
     }
 
     pub(crate) fn remove(&mut self, key: &[u8], end: T) {

@@ -152,10 +152,11 @@ fn equal(a: Value<'_>, b: Value<'_>) -> bool {
     }
 }
 
-/// A float that is a whole number as that.
+/// Returns the form in which values are compared: whole floats as integers, UTF-8 as text.
 fn plain(value: Value<'_>) -> Value<'_> {
     match value {
         Value::Float(float) => whole(float).map_or(value, Value::Int),
+        Value::Bytes(bytes) => std::str::from_utf8(bytes).map_or(value, Value::Text),
         _ => value,
     }
 }
@@ -169,7 +170,7 @@ fn whole(float: f64) -> Option<i64> {
 }
 
 /// Writes a value in the form in which equal ones are equal bytes; gives its type.
-fn put_value(value: &Value<'_>, out: &mut Vec<u8>) -> Option<u8> {
+pub(super) fn put_value(value: &Value<'_>, out: &mut Vec<u8>) -> Option<u8> {
     Some(match plain(*value) {
         Value::Null => 0,
         Value::Bool(value) => {

@@ -248,9 +248,44 @@ pub struct Exchange {
     pub(crate) namespace: NamespaceId,
     pub(crate) name: Name,
     pub(crate) spec: ExchangeSpec,
+    pub(crate) extras: ExchangeExtras,
+    /// The alternate exchange that its extras or a policy name. It need not exist.
+    pub(crate) named_alternate: Option<Name>,
+}
+
+/// The options of an exchange that only AMQP has.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct ExchangeExtras {
+    /// The declared `durable` flag. Every exchange survives a restart regardless.
+    pub durable: Option<bool>,
+    /// Whether a delayed message is routed only when it is due.
+    pub is_delayed: bool,
+    /// The name of the alternate exchange, which need not exist.
+    pub alternate: Option<Name>,
+    /// The header that a hash exchange uses instead of the routing key.
+    pub hash_header: Option<String>,
+    /// The property that it uses instead: `message_id`, `correlation_id` or `timestamp`.
+    pub hash_property: Option<String>,
 }
 
 impl Exchange {
+    pub(crate) fn new(
+        id: ExchangeId,
+        namespace: NamespaceId,
+        name: Name,
+        spec: ExchangeSpec,
+    ) -> Self {
+        Self { id, namespace, name, spec, extras: ExchangeExtras::default(), named_alternate: None }
+    }
+
+    /// Returns true if the route of a message depends on more than its routing key.
+    pub(crate) fn reads_properties(&self) -> bool {
+        self.spec.kind == ExchangeKind::Headers
+            || self.extras.hash_header.is_some()
+            || self.extras.hash_property.is_some()
+    }
+
     /// Returns true if it is the one that all topics stand on, and not another of that name.
     pub(crate) fn has_all_topics(&self) -> bool {
         self.name.as_str() == ALL_TOPICS && self.spec == ExchangeSpec::of(ExchangeKind::Topic)

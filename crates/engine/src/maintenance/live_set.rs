@@ -9,6 +9,8 @@ use crate::queue::page::{Cold, LoadError};
 
 /// About what a text of a consumer takes.
 const NOTE_BYTES: u32 = 128;
+/// An estimate of the bytes in front of a body, for queues that store only the body's size.
+const HEAD_BYTES: u32 = 256;
 
 /// How far a round through all living messages has come.
 #[derive(Debug, Default)]
@@ -89,7 +91,9 @@ impl Engine {
             }
             cursor.base = place.base + 1;
             left -= alive;
-            place.show(&mut |seq, size, _| see(seq, size));
+            let counts_bodies = all.get(id).is_some_and(|queue| queue.policies.counts_bodies());
+            let head_bytes = if counts_bodies { HEAD_BYTES } else { 0 };
+            place.show(&mut |seq, size, _| see(seq, size + head_bytes));
             if left == 0 {
                 return Living::More;
             }

@@ -133,7 +133,8 @@ impl Engine {
         {
             let delta = u32::try_from(seq - base).unwrap_or(u32::MAX);
             if columns.rows.len() < len && columns.rows.last().is_none_or(|row| row.delta < delta) {
-                columns.push(Row { delta, size: *size }, Some(&conditions.in_queue(&policies)));
+                let size = conditions.size_in(&policies, *size);
+                columns.push(Row { delta, size }, Some(&conditions.in_queue(&policies)));
             }
         }
         let count = columns.rows.len();

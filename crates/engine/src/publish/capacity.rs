@@ -1,22 +1,19 @@
-//! Whether queues have room for a message, and what happens where they have not.
+//! Checks that the queues of a route have capacity for a message.
 //!
-//! What counts for the limits of a queue is everything in it: ready, handed over, and on its way
-//! (admitted and not applied or placed yet). What is settled counts no more, even before its
-//! record is applied.
+//! Messages that are admitted but not yet applied count toward the limits. What happens at a limit
+//! depends on the queue's `overflow` setting:
 //!
-//! - `reject`: the message is refused as a whole, wherever else it would go.
-//! - `block`: its publisher is *held*: the shell asks again once [`Engine::has_new_room`] says so.
-//! - `drop-oldest`: it is taken; when it arrives the oldest ready messages leave
-//!   ([`Engine::drop_overflow`]). What is handed over stays, so a queue whose consumers hold all
-//!   that it may have drops what comes.
+//! - `reject`: the message is rejected. [`Engine::without_full`] finds the queues that remain.
+//! - `block`: the publisher waits until [`Engine::has_new_room`] returns true.
+//! - `drop-oldest`: the message is accepted, and [`Engine::drop_overflow`] drops ready messages.
 //!
-//! Queues without limits pay nothing: their routes say that there is nothing to look at.
+//! A route knows whether any of its queues has a limit, so other routes skip these checks.
 
 use crate::effect::Effects;
 use crate::engine::Engine;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::QueueId;
-use crate::queue::{Need, Overflow};
+use crate::queue::{Need, Overflow, Queue};
 use crate::refusal::Refusal;
 use crate::state::route::Route;
 
@@ -27,6 +24,30 @@ pub enum NoRoom {
     Refused(Refusal),
     /// Its publisher is to wait.
     Held,
+}
+
+/// The route of a message that some queues reject.
+#[derive(Debug)]
+pub struct PartialRoute {
+    /// The route without the queues in `full`.
+    pub route: Route,
+    /// The queues that reject the message, each with the reason.
+    pub full: Vec<(QueueId, Refusal)>,
+    /// The queues that reject the message, but have to receive it in order to dead-letter it.
+    pub dead_lettering: Vec<QueueId>,
+}
+
+/// Returns the reason why a queue does not take a message with this total size and body size.
+fn lacks_capacity(queue: &Queue, (size, body): (u32, u32)) -> Option<Refusal> {
+    let settings = &queue.policies;
+    let is_above_capacity = settings.max_bytes.is_some_and(|max| u64::from(size) > max);
+    if settings.max_message_bytes.is_some_and(|max| body > max)
+        || is_above_capacity && !settings.follows_rabbitmq()
+    {
+        return Some(Refusal::MessageTooLargeForQueue);
+    }
+    let size = if settings.counts_bodies() { body } else { size };
+    (settings.overflow != Overflow::DropOldest && queue.is_full(size)).then_some(Refusal::QueueFull)
 }
 
 impl Engine {
@@ -56,21 +77,16 @@ impl Engine {
             let Some(queue) = queues.get(id).filter(|queue| queue.is_limited) else {
                 continue;
             };
-            let options = &queue.policies;
-            if options.max_message_bytes.is_some_and(|max| body > max)
-                || options.max_bytes.is_some_and(|max| u64::from(size) > max)
-            {
+            let Some(refusal) = lacks_capacity(queue, (size, body)) else { continue };
+            if refusal != Refusal::QueueFull {
                 volatile.held.truncate(first_held);
-                return Err(NoRoom::Refused(Refusal::MessageTooLargeForQueue));
+                return Err(NoRoom::Refused(refusal));
             }
-            if options.overflow == Overflow::DropOldest || !queue.is_full(size) {
-                continue;
-            }
-            if options.overflow == Overflow::Block && may_hold {
+            if may_hold && queue.makes_publisher_wait() {
                 if verdict.is_ok() {
                     verdict = Err(NoRoom::Held);
                 }
-                volatile.held.push((id, size));
+                volatile.held.push((id, if queue.policies.counts_bodies() { body } else { size }));
             } else {
                 verdict = Err(NoRoom::Refused(Refusal::QueueFull));
             }
@@ -79,6 +95,30 @@ impl Engine {
             volatile.held.truncate(first_held);
         }
         verdict
+    }
+
+    /// Splits a route for a message that some of its queues reject.
+    pub fn without_full(&self, route: &Route, bytes: (u32, u32)) -> PartialRoute {
+        let (mut full, mut dead_lettering) = (Vec::new(), Vec::new());
+        for queue in route.queues().filter_map(|id| self.queues.get(id)) {
+            match lacks_capacity(queue, bytes) {
+                Some(Refusal::QueueFull) if queue.dead_letters_rejections() => {
+                    dead_lettering.push(queue.id);
+                }
+                Some(refusal) => full.push((queue.id, refusal)),
+                None => {}
+            }
+        }
+        let mut route = route.clone();
+        route.retain(|id| full.binary_search_by_key(&id, |(id, _)| *id).is_err());
+        PartialRoute { route, full, dead_lettering }
+    }
+
+    /// Makes queues dead-letter a message as soon as it arrives.
+    pub fn expect_rejected(&mut self, seq: u64, queues: &[QueueId]) {
+        for id in queues {
+            self.queues.edit(*id, |queue| queue.expect_rejected(seq));
+        }
     }
 
     /// Returns true if a queue for which a publisher was held has room again, or is gone. It is
@@ -91,9 +131,11 @@ impl Engine {
         volatile.held.sort_unstable();
         volatile.held.dedup();
         let all = volatile.held.len();
-        volatile
-            .held
-            .retain(|(id, size)| queues.get(*id).is_some_and(|queue| queue.is_full(*size)));
+        volatile.held.retain(|(id, size)| {
+            queues
+                .get(*id)
+                .is_some_and(|queue| queue.is_full(*size) && queue.makes_publisher_wait())
+        });
         volatile.held.len() < all
     }
 
@@ -105,7 +147,7 @@ impl Engine {
             let Some(id) = self.queues.lists.over.pop() else { return false };
             self.queues.edit(id, |queue| {
                 queue.filed &= !(Need::Room as u8);
-                queue.drop_oldest((now_ms, &mut left), effects);
+                queue.sweep((now_ms, &mut left), effects);
             });
         }
         !self.queues.lists.over.is_empty()

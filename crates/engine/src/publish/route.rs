@@ -16,13 +16,16 @@ use crate::access::Operation;
 use crate::access::Scope;
 use crate::engine::Engine;
 use crate::exchange::generations::{Generations, Slots, slot_of_binding};
+use crate::exchange::hash::hashed_value;
 use crate::exchange::{ALL_TOPICS, Exchange, ExchangeKind, Target, has_wildcard};
 use crate::id::SessionId;
+use crate::internal;
 use crate::limits::{ROUTE_EXCHANGES_MAX, TARGETS_MAX};
-use crate::message::Header;
-use crate::name::{ExchangeId, NamespaceId, QueueId};
+use crate::message::{Header, Properties};
+use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::refusal::Refusal;
-use crate::state::route::{Publish, Route, once};
+use crate::state::route::{Publish, Route, RouteBy, once};
+use crate::state::session::Session;
 
 /// How far a walk has come.
 #[derive(Debug, Default)]
@@ -54,43 +57,61 @@ impl Walk {
 impl Engine {
     /// Finds out where messages for a destination go, and whether the session may send them.
     pub fn resolve(&self, session: SessionId, to: Publish<'_>) -> Result<Route, Refusal> {
-        self.resolve_with(session, to, None)
+        self.resolve_by(session, to, RouteBy::default())
     }
 
-    /// The same for a message with these headers.
+    /// Like [`Self::resolve`], for a message with these headers.
     pub fn resolve_with(
         &self,
         session: SessionId,
         to: Publish<'_>,
         headers: Option<&[Header<'_>]>,
     ) -> Result<Route, Refusal> {
-        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let topic = match to {
-            Publish::Queue(name) => who.allow_publishing(Scope::Queue, name).map(|()| None)?,
-            Publish::Exchange(ALL_TOPICS, _) if who.may_publish(Scope::Exchange, ALL_TOPICS) => {
-                None
-            }
-            // The routing key names a topic, and the permission for that topic is enough.
-            Publish::Exchange(ALL_TOPICS, key) => {
-                Some(std::str::from_utf8(key).unwrap_or(ALL_TOPICS))
-            }
-            Publish::Topic(name) => Some(name),
-            Publish::Exchange(name, _) => {
-                who.allow_publishing(Scope::Exchange, name).map(|()| None)?
-            }
-        };
-        if topic.is_some_and(|topic| !who.may_publish(Scope::Exchange, topic)) {
-            return Err(who.deny(Operation::Publish, "topic", topic));
-        }
-        self.resolve_in(who.namespace, to, headers)
+        let properties = headers.map(|headers| Properties { headers, ..Properties::NONE });
+        self.resolve_by(
+            session,
+            to,
+            RouteBy { properties: properties.as_ref(), ..RouteBy::default() },
+        )
     }
 
-    /// Finds out where messages for a destination in a namespace go.
+    /// Like [`Self::resolve`], for one message. If any of its keys is denied, all of it is.
+    pub fn resolve_by(
+        &self,
+        session: SessionId,
+        to: Publish<'_>,
+        by: RouteBy<'_>,
+    ) -> Result<Route, Refusal> {
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        allow(who, to)?;
+        for key in by.more_keys {
+            match to {
+                Publish::Queue(_) => allow(who, Publish::Queue(text(key)))?,
+                Publish::Exchange(name, _) => allow(who, Publish::Exchange(name, key))?,
+                Publish::Topic(_) => {}
+            }
+        }
+        self.route(who.namespace, to, by)
+    }
+
+    /// Like [`Self::resolve_with`], without checking permissions.
     pub(crate) fn resolve_in(
         &self,
         namespace: NamespaceId,
         to: Publish<'_>,
-        headers: Option<&[Header<'_>]>,
+        headers: &[Header<'_>],
+        is_forwarded: bool,
+    ) -> Result<Route, Refusal> {
+        let properties = Some(&Properties { headers, ..Properties::NONE });
+        self.route(namespace, to, RouteBy { more_keys: &[], properties, is_forwarded })
+    }
+
+    /// Finds a route without checking permissions.
+    pub(crate) fn route(
+        &self,
+        namespace: NamespaceId,
+        to: Publish<'_>,
+        by: RouteBy<'_>,
     ) -> Result<Route, Refusal> {
         let (Publish::Queue(name) | Publish::Topic(name) | Publish::Exchange(name, _)) = to;
         let slots = self.slots_in(namespace, to);
@@ -98,12 +119,20 @@ impl Engine {
         let (mut exchange, mut is_undeclared) = (ExchangeId::DEFAULT, false);
         match to {
             Publish::Queue(_) => {
-                let queue = self.find_queue(namespace, name).ok_or(Refusal::NoSuchQueue)?;
-                walk.queues.push(queue);
+                let more = by.more_keys.iter().map(|key| text(key));
+                let names = [name].into_iter().chain(more.filter(|it| !internal::is_internal(it)));
+                walk.queues.extend(names.filter_map(|name| self.find_queue(namespace, name)));
+                if walk.queues.is_empty() {
+                    return Err(Refusal::NoSuchQueue);
+                }
             }
             Publish::Topic(_) => {
                 let own = self.exchange_named(namespace, name);
-                exchange = self.walk_topic(&mut walk, (namespace, name, own), headers)?;
+                exchange = self.walk_topic(
+                    &mut walk,
+                    (namespace, name, own),
+                    RouteBy { more_keys: &[], ..by },
+                )?;
                 is_undeclared = own.is_none();
             }
             Publish::Exchange(_, key) => {
@@ -114,7 +143,7 @@ impl Engine {
                     found => Some(found.ok_or(Refusal::NoSuchExchange)?),
                 };
                 if let Some(id) = found {
-                    self.walk(&mut walk, id, key, headers)?;
+                    self.walk(&mut walk, id, key, by)?;
                     exchange = id;
                 }
             }
@@ -122,6 +151,9 @@ impl Engine {
         once(&mut walk.queues);
         let is_limited = |id: &QueueId| self.queues.get(*id).is_some_and(|queue| queue.is_limited);
         let is_limited = walk.queues.iter().any(is_limited);
+        let counts_bodies =
+            |id: &QueueId| self.queues.get(*id).is_some_and(|it| it.policies.counts_bodies());
+        let counts_bodies = is_limited && walk.queues.iter().any(counts_bodies);
         let mut durable = Vec::new();
         for queue in walk.queues.iter().filter(|queue| queue.is_durable()) {
             durable.extend_from_slice(&queue.0.to_le_bytes());
@@ -138,6 +170,7 @@ impl Engine {
             durable: durable.into(),
             transient,
             is_limited,
+            counts_bodies,
             needs_headers: walk.needs_headers,
         })
     }
@@ -218,10 +251,10 @@ impl Engine {
         &self,
         walk: &mut Walk,
         (namespace, name, own): (NamespaceId, &str, Option<&Exchange>),
-        headers: Option<&[Header<'_>]>,
+        by: RouteBy<'_>,
     ) -> Result<ExchangeId, Refusal> {
         if let Some(own) = own {
-            self.walk(walk, own.id, b"", headers)?;
+            self.walk(walk, own.id, b"", by)?;
             if !own.is_topic() {
                 // An exchange of another kind can be published to like a topic, but is none.
                 return Ok(own.id);
@@ -233,7 +266,7 @@ impl Engine {
         let all = self.find_all_topics(namespace);
         if let Some(all) = all {
             walk.with_name = Some(walk.through.len());
-            self.walk(walk, all, name.as_bytes(), headers)?;
+            self.walk(walk, all, name.as_bytes(), by)?;
         }
         own.map(|own| own.id).or(all).ok_or(Refusal::NoSuchTopic)
     }
@@ -244,9 +277,10 @@ impl Engine {
         walk: &mut Walk,
         first: ExchangeId,
         key: &[u8],
-        headers: Option<&[Header<'_>]>,
+        by: RouteBy<'_>,
     ) -> Result<(), Refusal> {
-        if self.durable.exchanges.get(&first).is_some_and(|there| there.spec.is_internal) {
+        let entrance = self.durable.exchanges.get(&first);
+        if !by.is_forwarded && entrance.is_some_and(|there| there.spec.is_internal) {
             return Err(Refusal::ExchangeInternal);
         }
         let mut found = Vec::new();
@@ -258,14 +292,14 @@ impl Engine {
             let Some(exchange) = exchange.filter(|there| !self.is_going(there.id)) else {
                 continue;
             };
-            if exchange.spec.kind == ExchangeKind::Headers && headers.is_none() {
+            if by.properties.is_none() && exchange.reads_properties() {
                 walk.needs_headers = true;
                 continue;
             }
             found.clear();
-            self.find_targets(exchange, key, headers.unwrap_or_default(), &mut found);
+            self.find_all_targets(exchange, key, by, &mut found);
             if found.is_empty()
-                && let Some(alternate) = exchange.spec.alternate
+                && let Some(alternate) = self.alternate_of(exchange)
             {
                 walk.branch(alternate);
             }
@@ -275,10 +309,12 @@ impl Engine {
                     Target::Exchange(exchange) => walk.branch(*exchange),
                 }
             }
-            if exchange.has_all_topics()
-                && let Some(topic) = self.find_topic(exchange.namespace, key)
-            {
-                walk.enter(topic);
+            if exchange.has_all_topics() {
+                for key in [&key].into_iter().chain(by.more_keys) {
+                    if let Some(topic) = self.find_topic(exchange.namespace, key) {
+                        walk.enter(topic);
+                    }
+                }
             }
             if walk.queues.len() > TARGETS_MAX {
                 once(&mut walk.queues);
@@ -287,7 +323,58 @@ impl Engine {
                 return Err(Refusal::TooManyTargets);
             }
         }
+        if entrance.is_some_and(|there| there.extras.is_delayed) {
+            self.hold_if_delayed(walk, first, by);
+        }
         Ok(())
+    }
+
+    /// Diverts a message that is not due yet into the queue of its delayed exchange.
+    #[cold]
+    fn hold_if_delayed(&self, walk: &mut Walk, exchange: ExchangeId, by: RouteBy<'_>) {
+        walk.needs_headers |= by.properties.is_none();
+        let due_ms = by.properties.and_then(|it| it.deliver_at_ms);
+        if due_ms.is_some_and(|due_ms| due_ms > self.volatile.now_ms)
+            && let Some(queue) = self.holding_queue(exchange)
+        {
+            walk.queues = vec![queue];
+        }
+    }
+
+    /// Returns the alternate of an exchange, if it exists.
+    pub(crate) fn alternate_of(&self, exchange: &Exchange) -> Option<ExchangeId> {
+        let named =
+            || self.find_exchange(exchange.namespace, exchange.named_alternate.as_ref()?.as_str());
+        exchange.spec.alternate.or_else(named)
+    }
+
+    /// Like [`Self::find_targets`], for all keys of a message. A hash exchange chooses one target.
+    #[inline]
+    fn find_all_targets(
+        &self,
+        exchange: &Exchange,
+        key: &[u8],
+        by: RouteBy<'_>,
+        found: &mut Vec<Target>,
+    ) {
+        let properties = by.properties.unwrap_or(&Properties::NONE);
+        let is_hash = exchange.spec.kind == ExchangeKind::Hash;
+        if is_hash && exchange.reads_properties() {
+            return self.find_targets(
+                exchange,
+                &hashed_value(&exchange.extras, properties),
+                &[],
+                found,
+            );
+        }
+        self.find_targets(exchange, key, properties.headers, found);
+        if matches!(exchange.spec.kind, ExchangeKind::Direct | ExchangeKind::Topic) {
+            for key in by.more_keys {
+                self.find_targets(exchange, key, &[], found);
+                found.sort_unstable();
+                found.dedup();
+            }
+        }
     }
 
     /// Where one exchange sends a message, but for what is about to go.
@@ -359,7 +446,8 @@ impl Engine {
     /// Routes to the name of an exchange that is new have to be found again.
     pub(crate) fn exchange_appeared(&mut self, namespace: NamespaceId, name: &str) {
         let all = self.find_all_topics(namespace);
-        if all.is_some_and(|all| self.is_bound_to(all)) {
+        if all.is_some_and(|all| self.is_bound_to(all)) || self.is_named_alternate(namespace, name)
+        {
             self.volatile.routes.raise_all();
         } else {
             self.volatile.routes.raise_name(namespace, name);
@@ -373,8 +461,39 @@ impl Engine {
         self.is_bound_to(exchange) || all.is_some_and(|all| self.is_bound_to(all))
     }
 
+    fn is_named_alternate(&self, namespace: NamespaceId, name: &str) -> bool {
+        Name::new(name.as_bytes())
+            .is_ok_and(|it| self.durable.named_alternates.of(&(namespace, it)) > 0)
+    }
+
     fn is_bound_to(&self, exchange: ExchangeId) -> bool {
+        let there = self.durable.exchanges.get(&exchange);
         self.durable.alternates.contains_key(&exchange)
+            || there.is_some_and(|it| self.is_named_alternate(it.namespace, it.name.as_str()))
             || self.durable.bindings.leading_to(Target::Exchange(exchange)).next().is_some()
+    }
+}
+
+/// A routing key that is not UTF-8 names no queue.
+fn text(key: &[u8]) -> &str {
+    std::str::from_utf8(key).unwrap_or_default()
+}
+
+/// Checks the permission to publish to a destination.
+fn allow(who: &Session, to: Publish<'_>) -> Result<(), Refusal> {
+    let topic = match to {
+        Publish::Queue(name) => return who.allow_publishing(Scope::Queue, name),
+        Publish::Exchange(ALL_TOPICS, _) if who.may_publish(Scope::Exchange, ALL_TOPICS) => {
+            return Ok(());
+        }
+        // The routing key names a topic, and the permission for that topic is enough.
+        Publish::Exchange(ALL_TOPICS, key) => std::str::from_utf8(key).unwrap_or(ALL_TOPICS),
+        Publish::Topic(name) => name,
+        Publish::Exchange(name, _) => return who.allow_publishing(Scope::Exchange, name),
+    };
+    if who.may_publish(Scope::Exchange, topic) {
+        Ok(())
+    } else {
+        Err(who.deny(Operation::Publish, "topic", Some(topic)))
     }
 }

@@ -22,8 +22,9 @@
 //! included.
 
 use crate::conditions::{Conditions, NEVER};
-use crate::limits::{CHUNK_ENTRIES, PRIORITY_MAX};
+use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
+use crate::queue::priorities::Priorities;
 use std::sync::Arc;
 
 const WORDS: usize = CHUNK_ENTRIES / 64;
@@ -82,7 +83,7 @@ impl Rare {
     /// Adds what the last of `len` entries has. All before have nothing where there is no column
     /// yet.
     fn push(&mut self, len: usize, conditions: &Conditions) {
-        let Conditions { admitted_ms, deadline_ms, not_before_ms, key, priority } = *conditions;
+        let Conditions { admitted_ms, deadline_ms, not_before_ms, key, priority, .. } = *conditions;
         push(&mut self.deadlines, len, deadline_ms, NEVER);
         push(&mut self.not_befores, len, not_before_ms, 0);
         push(&mut self.keys, len, key, 0);
@@ -98,6 +99,7 @@ impl Rare {
             not_before_ms: self.not_befores.get(index).copied().unwrap_or(0),
             key: self.keys.get(index).copied().unwrap_or(0),
             priority: self.priorities.get(index).copied().unwrap_or(0),
+            head_bytes: 0,
         }
     }
 
@@ -145,7 +147,10 @@ impl Columns {
     /// What a chunk that is not in memory knows of the rare columns.
     pub(crate) fn outline(&self) -> Outline {
         let Some(rare) = &self.rare else { return Outline::default() };
-        let priorities = rare.priorities.iter().fold(0, |all, one| all | bit_of(*one));
+        let mut priorities = Priorities::default();
+        for priority in &rare.priorities {
+            priorities.insert(*priority);
+        }
         let begun_ms = rare.times.first().copied().unwrap_or(0);
         Outline { mask: rare.mask(), earliest: rare.earliest(), priorities, begun_ms }
     }
@@ -158,21 +163,16 @@ pub(crate) struct Outline {
     pub(crate) mask: u8,
     /// The least deadline; [`NEVER`] if there is none.
     pub(crate) earliest: u64,
-    /// A bit for each priority above 0 that an entry has.
-    pub(crate) priorities: u32,
+    /// The priorities of its entries.
+    pub(crate) priorities: Priorities,
     /// When its first entry was admitted; 0 if that is not known.
     pub(crate) begun_ms: u64,
 }
 
 impl Default for Outline {
     fn default() -> Self {
-        Self { mask: 0, earliest: NEVER, priorities: 0, begun_ms: 0 }
+        Self { mask: 0, earliest: NEVER, priorities: Priorities::default(), begun_ms: 0 }
     }
-}
-
-/// The bit that stands for a priority; none for 0.
-pub(crate) fn bit_of(priority: u8) -> u32 {
-    if priority == 0 { 0 } else { 1 << priority.min(PRIORITY_MAX) }
 }
 
 /// An entry of a chunk that forgot the others.
@@ -311,7 +311,7 @@ impl Chunk {
         if let Some(conditions) = conditions {
             let outline = &mut self.outline;
             outline.earliest = outline.earliest.min(conditions.deadline_ms);
-            outline.priorities |= bit_of(conditions.priority);
+            outline.priorities.insert(conditions.priority);
             if index == 0 {
                 outline.begun_ms = conditions.admitted_ms;
             }
@@ -472,10 +472,10 @@ impl Chunk {
     /// The first living entry at or after an index that nobody holds and that has that priority. Of
     /// a cold chunk, the first that may have it.
     pub(crate) fn next_with(&self, priority: u8, from: usize) -> Option<usize> {
-        if self.outline.priorities == 0 {
+        if self.outline.priorities.is_empty() {
             return if priority == 0 { self.next_free(from) } else { None };
         }
-        if priority > 0 && self.outline.priorities & bit_of(priority) == 0 {
+        if priority > 0 && !self.outline.priorities.contains(priority) {
             return None;
         }
         let mut next = self.next_free(from);

@@ -29,6 +29,11 @@ impl Consumers {
         self.line.is_empty()
     }
 
+    /// Returns the number of consumers that can take a message.
+    pub(crate) fn waiting(&self) -> usize {
+        self.line.len()
+    }
+
     /// Who is next.
     pub(crate) fn first(&self) -> Option<SubscriptionId> {
         self.line.front().map(|(id, _)| *id)

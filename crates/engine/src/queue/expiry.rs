@@ -28,13 +28,16 @@ use crate::name::QueueId;
 use crate::queue::chunk::Rare;
 use crate::queue::chunks::{Entry, Place, Position, split};
 use crate::queue::ready::{Rank, Ready};
-use crate::queue::{Need, Queue};
+use crate::queue::{DeadLetters, Need, Queue};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Dues that are not worth looking through for chunks that are gone.
 const STALE_MAX: usize = 64;
 /// Looking through so many entries costs a step as much as expiring one.
 const LOOKS: usize = 64;
+/// How long an expired message may stay behind live ones in a queue that
+/// [expires messages at its head](Queue::expires_at_head).
+const BEHIND_HEAD_MS: u64 = 60_000;
 
 /// Chunks that are due and not in memory, by queue and first message.
 #[derive(Debug, Default)]
@@ -86,6 +89,22 @@ impl Dues {
 }
 
 impl Queue {
+    /// Returns true if an expired message stays until it is the next one, as in `RabbitMQ`. Only
+    /// counts and limits show this, because a queue with dead letters expires them on time.
+    pub(crate) fn expires_at_head(&self) -> bool {
+        self.policies.follows_rabbitmq()
+            && self.fair.is_none()
+            && self.policies.dead_letters() == DeadLetters::None
+    }
+
+    /// Removes the expired messages that have become the next ones.
+    #[inline]
+    pub(crate) fn expire_head(&mut self, now_ms: u64, effects: &mut Effects) {
+        if !self.dues.is_unused() && self.policies.follows_rabbitmq() && self.fair.is_none() {
+            self.next(now_ms, effects);
+        }
+    }
+
     /// Notes the deadline of the last message.
     #[cold]
     pub(super) fn note_deadline(&mut self, at_ms: u64) {
@@ -120,7 +139,9 @@ impl Queue {
             return;
         }
         self.has_rare = true;
-        self.ready.note_priorities(outline.priorities);
+        for priority in outline.priorities.iter() {
+            self.ready.note_priority(priority);
+        }
         self.dues.look(place, outline.earliest);
         if outline.mask & Rare::NOT_BEFORES != 0 {
             let first = place.number * CHUNK_ENTRIES as u64;
@@ -129,7 +150,8 @@ impl Queue {
                 let has = place.chunk.conditions(index);
                 if has.not_before_ms > 0 {
                     let rank = Rank::new(has.priority, Position(first + index as u64));
-                    self.ready.delayed.insert((has.not_before_ms, rank));
+                    let size = place.chunk.entry(index).map_or(0, |(_, size)| size);
+                    self.ready.delayed.insert((has.not_before_ms, rank), size);
                 }
                 next = place.chunk.next_free(index + 1);
             }
@@ -139,6 +161,7 @@ impl Queue {
 
     /// Forgets what a replay left behind: nothing is handed over yet.
     pub(crate) fn begin(&mut self) {
+        self.arrivals.clear();
         if self.has_rare {
             self.ready = Ready::default();
             self.note_chunks();
@@ -167,12 +190,17 @@ impl Queue {
         self.needs(Need::Timer);
         if self.ready.end_delays(now_ms, left) {
             self.needs(Need::Turn);
+            if self.policies.follows_rabbitmq() || self.is_holding() {
+                self.needs(Need::Room);
+            }
         }
         self.forget((now_ms, left), effects);
         self.end_limits(now_ms);
         if self.dues.first() > now_ms || *left == 0 {
             return;
         }
+        let has_live_head = self.expires_at_head() && self.next(now_ms, effects).is_some();
+        let grace_ms = if has_live_head { BEHIND_HEAD_MS } else { 0 };
         let Some((_, number)) = self.dues.chunks.pop_first() else { return };
         let Some(place) = self.stored.chunks.place_mut(number) else { return };
         place.chunk.due = NEVER;
@@ -181,7 +209,8 @@ impl Queue {
             return;
         }
         let mut free = Vec::new();
-        let (looked, mut next_ms) = place.each_due(now_ms, &mut |due| free.push(due));
+        let (looked, mut next_ms) = place.each_due((now_ms, grace_ms), &mut |due| free.push(due));
+        free.retain(|entry| !self.arrivals.contains_key(&entry.seq));
         *left = left.saturating_sub(looked / LOOKS);
         if free.len() > *left {
             // The others with the next step.
@@ -199,7 +228,7 @@ impl Queue {
 impl Place {
     /// Shows messages whose deadline is over and that nobody holds. Says how many living ones there
     /// are, and the first deadline that is to come.
-    fn each_due(&self, now_ms: u64, see: &mut dyn FnMut(Entry)) -> (usize, u64) {
+    fn each_due(&self, (now_ms, grace_ms): (u64, u64), see: &mut dyn FnMut(Entry)) -> (usize, u64) {
         let (mut looked, mut next_ms) = (0, NEVER);
         let mut next = self.chunk.next_alive(0);
         while let Some(index) = next {
@@ -207,6 +236,8 @@ impl Place {
             let at_ms = self.chunk.conditions(index).deadline_ms;
             if at_ms > now_ms {
                 next_ms = next_ms.min(at_ms);
+            } else if at_ms.saturating_add(grace_ms) > now_ms {
+                next_ms = next_ms.min(at_ms + grace_ms);
             } else if self.chunk.is_free(index)
                 && let Some((delta, size)) = self.chunk.entry(index)
             {

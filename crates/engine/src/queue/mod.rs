@@ -21,8 +21,10 @@ pub(crate) mod expiry;
 pub(crate) mod fair;
 pub mod leases;
 pub mod left;
+mod limits;
 mod outcomes;
 pub mod page;
+pub(crate) mod priorities;
 pub(crate) mod ready;
 pub(crate) mod retention;
 pub(crate) mod stored;
@@ -35,7 +37,7 @@ use crate::id::SubscriptionId;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 pub use crate::setting::options::{Overflow, QueueOptions};
-pub use crate::setting::policies::{Backoff, DeadLetters, QueuePolicies};
+pub use crate::setting::policies::{AmqpOverflow, Backoff, DeadLetters, QueuePolicies, QueueType};
 pub use crate::setting::policy::{BadValue, POLICIES, Policy, PolicyForm, PolicyValue};
 pub use crate::setting::{options, policies, policy};
 use crate::slab::Key;
@@ -99,7 +101,7 @@ pub(crate) enum Need {
     Record = 2,
     /// It has to be looked at at another time than before.
     Timer = 4,
-    /// It may hold more than it may, and drops the oldest.
+    /// It has to be swept after the dispatch round: see `limits.rs`.
     Room = 8,
     /// It may have chunks that can leave memory.
     Memory = 16,
@@ -143,6 +145,10 @@ pub(crate) struct Queue {
     /// Their bytes.
     in_flight_bytes: u64,
     pub(crate) leased: u64,
+    pub(crate) leased_bytes: u64,
+    /// New messages that leave at the end of the dispatch round, for this cause, unless they have
+    /// been delivered by then.
+    arrivals: BTreeMap<u64, Cause>,
     /// Messages that were settled and whose record is not applied yet.
     settling_count: u64,
     /// Their bytes.
@@ -174,7 +180,10 @@ pub(crate) struct Queue {
     pub(crate) fair: Option<Box<Fair>>,
     /// Under which it stands in the timers of the shard; [`NEVER`] if it does not.
     pub(crate) timer: u64,
+    /// The settings that are in effect.
     pub(crate) policies: QueuePolicies,
+    /// The queue's own settings, if a policy changes them.
+    own: Option<Box<QueuePolicies>>,
     pub(crate) totals: Totals,
     /// When a consumer last polled it without a lasting subscription; 0 if none has.
     pub(crate) polled_ms: u64,
@@ -215,6 +224,9 @@ impl Queue {
             in_flight: 0,
             in_flight_bytes: 0,
             leased: 0,
+            leased_bytes: 0,
+            arrivals: BTreeMap::new(),
+            own: None,
             chunk: u64::MAX,
             asked: 0,
             dues: Dues::default(),
@@ -235,8 +247,14 @@ impl Queue {
         }
     }
 
-    /// Puts other policies in the place of those it has. What is in it keeps its deadline.
-    pub(crate) fn set_policies(&mut self, policies: QueuePolicies) {
+    /// Returns the settings with which the queue was declared or changed, without policies.
+    pub(crate) fn own_settings(&self) -> &QueuePolicies {
+        self.own.as_deref().unwrap_or(&self.policies)
+    }
+
+    /// Replaces its own settings and those in effect. Queued messages keep their deadlines.
+    pub(crate) fn set_policies(&mut self, own: QueuePolicies, policies: QueuePolicies) {
+        self.own = (own != policies).then(|| Box::new(own));
         if policies.expires_ms != self.policies.expires_ms {
             self.disuse = Disuse::new(policies.expires_ms);
         }
@@ -269,7 +287,7 @@ impl Queue {
 
     /// When it has to be looked at next.
     pub(crate) fn next_timer(&self) -> u64 {
-        let delay = self.ready.delayed.first().map_or(NEVER, |(at_ms, _)| *at_ms);
+        let delay = self.ready.delayed.first().map_or(NEVER, |(at_ms, _)| at_ms);
         let turns = self.fair.as_ref().map_or(NEVER, |fair| fair.next_ms());
         self.dues.first().min(self.disuse.look_ms).min(delay).min(self.retention.at_ms).min(turns)
     }
@@ -296,12 +314,16 @@ impl Queue {
     #[inline]
     pub(crate) fn append(&mut self, seq: u64, size: u32, conditions: &Conditions) {
         let is_plain = conditions.is_plain() && !self.policies.adds_conditions();
-        let here = if is_plain { None } else { Some(conditions.in_queue(&self.policies)) };
+        let (size, here) = if is_plain {
+            (size, None)
+        } else {
+            (conditions.size_in(&self.policies, size), Some(conditions.in_queue(&self.policies)))
+        };
         let Appended { position, is_edge } = self.stored.append(seq, size, here.as_ref());
         self.totals.published += 1;
         self.needs |= Need::Turn as u8 | if is_edge { Need::Memory as u8 } else { 0 };
-        if let Some(conditions) = here {
-            self.note_conditions(position, &conditions);
+        if let Some(here) = here {
+            self.note_conditions(Entry { position, seq, size }, &here, conditions.admitted_ms);
         }
         if self.is_limited {
             self.needs(Need::Room);
@@ -310,7 +332,8 @@ impl Queue {
 
     /// Notes what the last message has that few have.
     #[cold]
-    fn note_conditions(&mut self, position: Position, conditions: &Conditions) {
+    fn note_conditions(&mut self, entry: Entry, conditions: &Conditions, admitted_ms: u64) {
+        self.note_arrival(entry.seq, conditions.deadline_ms.saturating_sub(admitted_ms));
         if conditions.is_plain() {
             return;
         }
@@ -318,10 +341,10 @@ impl Queue {
         if conditions.deadline_ms != NEVER {
             self.note_deadline(conditions.deadline_ms);
         }
-        self.ready.note_priorities(chunk::bit_of(conditions.priority));
+        self.ready.note_priority(conditions.priority);
         if conditions.not_before_ms > 0 {
-            let rank = Rank::new(conditions.priority, position);
-            self.ready.delayed.insert((conditions.not_before_ms, rank));
+            let rank = Rank::new(conditions.priority, entry.position);
+            self.ready.delayed.insert((conditions.not_before_ms, rank), entry.size);
             self.needs(Need::Timer);
         }
     }
@@ -362,7 +385,7 @@ impl Queue {
         effects: &mut Effects,
     ) -> bool {
         let has = self.stored.chunks.conditions(entry.position);
-        if has.deadline_ms <= now_ms {
+        if has.deadline_ms <= now_ms && !self.arrivals.contains_key(&entry.seq) {
             self.take_out(*entry, Cause::Expired, effects);
             return false;
         }
@@ -381,7 +404,7 @@ impl Queue {
         }
         if not_before_ms > now_ms {
             self.ready.pass(rank);
-            self.ready.delayed.insert((not_before_ms, rank));
+            self.ready.delayed.insert((not_before_ms, rank), entry.size);
             self.needs(Need::Timer);
             if key != 0 && past.not_before_ms > now_ms {
                 // One that is tried again is not overtaken.
@@ -495,37 +518,6 @@ impl Queue {
         )
     }
 
-    /// Returns true if it has no room for a message of that size: what is on its way counts.
-    pub(crate) fn is_full(&self, size: u32) -> bool {
-        let (count, bytes) = self.load();
-        let exceeds = |max: Option<u64>, load: u64| max.is_some_and(|max| load > max);
-        exceeds(self.policies.max_length, count + self.in_flight + 1)
-            || exceeds(self.policies.max_bytes, bytes + self.in_flight_bytes + u64::from(size))
-    }
-
-    /// Returns true if more is in it than it may hold.
-    fn has_too_many(&self) -> bool {
-        let (count, bytes) = self.load();
-        self.policies.max_length.is_some_and(|max| count > max)
-            || self.policies.max_bytes.is_some_and(|max| bytes > max)
-    }
-
-    /// Lets the oldest messages that nobody holds leave, if it holds too many. What is not in
-    /// memory is asked for: its page brings the queue back here.
-    pub(crate) fn drop_oldest(&mut self, (now_ms, left): (u64, &mut usize), effects: &mut Effects) {
-        while self.has_too_many() {
-            if *left == 0 {
-                self.needs(Need::Room);
-                return;
-            }
-            let Some(entry) = self.oldest(&mut effects.wanted) else { return };
-            let is_over = self.conditions_of(entry.position).deadline_ms <= now_ms;
-            let cause = if is_over { Cause::Expired } else { Cause::Overflow };
-            self.take_out(entry, cause, effects);
-            *left -= 1;
-        }
-    }
-
     /// Takes out messages that nobody holds and whose number is lower, the oldest first. Says how
     /// many, and whether that was all.
     pub(crate) fn purge(
@@ -542,7 +534,8 @@ impl Queue {
             if entry.seq >= below {
                 return (done, true);
             }
-            let is_over = self.conditions_of(entry.position).deadline_ms <= now_ms;
+            let is_over =
+                self.conditions_of(entry.position).deadline_ms <= now_ms && !self.expires_at_head();
             self.take_out(entry, if is_over { Cause::Expired } else { Cause::Purged }, effects);
             done += u64::from(!is_over);
             *left -= usize::from(!is_over);
@@ -576,7 +569,7 @@ impl Queue {
     }
 
     pub(crate) fn counts(&self) -> QueueCounts {
-        let delayed = self.ready.delayed.len() as u64;
+        let delayed = self.ready.delayed.len();
         let (retained, retained_bytes) = self.stored.chunks.retained();
         QueueCounts {
             retained,

@@ -48,13 +48,16 @@ impl Queue {
         if delay_ms == 0 {
             self.ready.back.insert(rank);
         } else {
-            self.ready.delayed.insert((not_before_ms, rank));
+            self.ready.delayed.insert((not_before_ms, rank), taken.size);
             self.needs(Need::Timer);
         }
         if !self.dues.is_unused() {
             self.look_again(position);
         }
         self.needs(Need::Turn);
+        if self.policies.follows_rabbitmq() {
+            self.sweep_after_return(now_ms, effects);
+        }
     }
 
     /// Notes that a message came back: a record says so.
@@ -175,7 +178,7 @@ impl Queue {
         if !self.ready.delayed.is_empty() {
             let of_past = self.past_of(entry.seq).not_before_ms;
             for not_before_ms in [has.not_before_ms, of_past] {
-                self.ready.delayed.remove(&(not_before_ms, rank));
+                self.ready.delayed.remove((not_before_ms, rank));
             }
         }
         if has.key != 0 && self.ready.release_key(has.key, entry.position, &self.stored.chunks) {

@@ -14,7 +14,7 @@
 
 use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::conditions::Conditions;
-use crate::limits::{CHUNK_ENTRIES, PRIORITY_MAX};
+use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
 use crate::queue::chunk::{Bits, Chunk, Columns, Outline, Rare, Row, next_bit};
 use crate::record::UsedKey;
@@ -153,9 +153,6 @@ pub(crate) fn take_rare(
     }
     if mask & Rare::PRIORITIES != 0 {
         rare.priorities = input.take(count)?.to_vec();
-        if rare.priorities.iter().any(|priority| *priority > PRIORITY_MAX) {
-            return Err(input.bad("a priority"));
-        }
     }
     Ok((mask != 0).then(|| Box::new(rare)))
 }

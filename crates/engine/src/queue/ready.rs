@@ -15,17 +15,17 @@ use crate::queue::chunks::{Chunks, Entry, Next, Position};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// Where a message stands in the order of delivery: by priority, then by place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank(u64);
 
 impl Rank {
-    const PRIORITY_BITS: u32 = 5;
+    const PRIORITY_BITS: u32 = 8;
 
     pub(crate) fn new(priority: u8, position: Position) -> Self {
-        let last = u64::from(PRIORITY_MAX - priority.min(PRIORITY_MAX));
+        let last = u64::from(PRIORITY_MAX - priority);
         Self(last << (u64::BITS - Self::PRIORITY_BITS) | position.0)
     }
 
@@ -34,7 +34,6 @@ impl Rank {
     }
 
     pub(crate) fn priority(self) -> u8 {
-        // Five bits are left.
         let last = u8::try_from(self.0 >> (u64::BITS - Self::PRIORITY_BITS)).unwrap_or(0);
         PRIORITY_MAX - last
     }
@@ -48,6 +47,38 @@ struct Key {
     waiting: BinaryHeap<Reverse<Position>>,
 }
 
+/// Messages that are not due yet, by their due times, with their sizes.
+#[derive(Debug, Default)]
+pub(crate) struct Delayed {
+    sizes: BTreeMap<(u64, Rank), u32>,
+    pub(crate) bytes: u64,
+}
+
+impl Delayed {
+    pub(crate) fn insert(&mut self, key: (u64, Rank), size: u32) {
+        if self.sizes.insert(key, size).is_none() {
+            self.bytes += u64::from(size);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, key: (u64, Rank)) {
+        self.bytes = self.bytes.saturating_sub(self.sizes.remove(&key).map_or(0, u64::from));
+    }
+
+    pub(crate) fn first(&self) -> Option<(u64, Rank)> {
+        self.sizes.first_key_value().map(|(key, _)| *key)
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.sizes.len() as u64
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sizes.is_empty()
+    }
+}
+
 /// What belongs to this process.
 #[derive(Debug, Default)]
 pub(crate) struct Ready {
@@ -58,18 +89,16 @@ pub(crate) struct Ready {
     /// What stands before its cursor and may be next. Some may have left since.
     pub(crate) back: BTreeSet<Rank>,
     /// What has to wait, and until when.
-    pub(crate) delayed: BTreeSet<(u64, Rank)>,
+    pub(crate) delayed: Delayed,
     keys: HashMap<u64, Key, FixedState>,
 }
 
 impl Ready {
-    /// Notes that there are messages with these priorities, a bit for each.
-    pub(crate) fn note_priorities(&mut self, priorities: u32) {
-        for priority in (1..=PRIORITY_MAX).rev().filter(|one| priorities >> one & 1 == 1) {
-            let at = self.above.partition_point(|(known, _)| *known > priority);
-            if self.above.get(at).is_none_or(|(known, _)| *known != priority) {
-                self.above.insert(at, (priority, Position::default()));
-            }
+    /// Notes that a message has this priority.
+    pub(crate) fn note_priority(&mut self, priority: u8) {
+        let at = self.above.partition_point(|(known, _)| *known > priority);
+        if priority > 0 && self.above.get(at).is_none_or(|(known, _)| *known != priority) {
+            self.above.insert(at, (priority, Position::default()));
         }
     }
 
@@ -144,10 +173,10 @@ impl Ready {
     pub(crate) fn end_delays(&mut self, now_ms: u64, left: &mut usize) -> bool {
         let mut has_any = false;
         while *left > 0
-            && let Some((at_ms, rank)) = self.delayed.first().copied()
+            && let Some((at_ms, rank)) = self.delayed.first()
             && at_ms <= now_ms
         {
-            self.delayed.pop_first();
+            self.delayed.remove((at_ms, rank));
             // Otherwise it is found in its order.
             if self.is_passed(rank) {
                 self.back.insert(rank);

@@ -1,8 +1,10 @@
 //! Queue settings: their values, and the table that describes them.
 
+pub(crate) mod definition;
 pub mod options;
 pub mod policies;
 pub mod policy;
+pub(crate) mod rule;
 
 pub(crate) use options::QueueOptions;
 pub(crate) use policies::QueuePolicies;

@@ -1,6 +1,6 @@
 //! All policies of a queue.
 
-use crate::limits::PRIORITY_MAX;
+use crate::limits::PRIORITY_DEFAULT_MAX;
 use crate::setting::QueueOptions;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -14,6 +14,36 @@ pub enum Backoff {
     Fixed = 1,
     /// It doubles with each failed attempt.
     Exponential = 2,
+}
+
+/// The rules that a queue follows. The numbers are part of the storage format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+#[repr(u8)]
+pub enum QueueType {
+    /// Limits count all messages, including their properties.
+    #[default]
+    Native = 1,
+    /// The rules of a classic queue of `RabbitMQ`: limits count the bodies of ready messages.
+    Classic = 2,
+    /// Like [`Self::Classic`], for a queue that was declared as a quorum queue.
+    Quorum = 3,
+}
+
+/// The `x-overflow` argument of a queue. The numbers are part of the storage format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+#[repr(u8)]
+pub enum AmqpOverflow {
+    /// The queue was declared without it.
+    #[default]
+    Unset = 1,
+    /// `drop-head`.
+    DropHead = 2,
+    /// `reject-publish`.
+    RejectPublish = 3,
+    /// `reject-publish-dlx`: a rejected message is also dead-lettered.
+    RejectPublishDlx = 4,
 }
 
 /// The longest delay that [`Backoff::Exponential`] comes to, where the queue does not say: an hour.
@@ -69,6 +99,12 @@ pub struct QueuePolicies {
     pub key_rate: Option<u32>,
     /// How many messages a key gets in its turn, as in `gold=5,silver=2`; 1 for all others.
     pub key_weights: Option<Arc<str>>,
+    /// The rules that the queue follows.
+    pub queue_type: QueueType,
+    /// The `x-overflow` argument with which the queue was declared.
+    pub amqp_overflow: AmqpOverflow,
+    /// How long an AMQP consumer may leave a message unacked. The default is 12 hours.
+    pub consumer_timeout_ms: Option<u64>,
 }
 
 impl From<QueueOptions> for QueuePolicies {
@@ -83,7 +119,7 @@ impl From<QueueOptions> for QueuePolicies {
             dead_letter_key: None,
             single_active: false,
             paused: false,
-            max_priority: PRIORITY_MAX,
+            max_priority: PRIORITY_DEFAULT_MAX,
             dedup_window_ms: DEDUP_WINDOW_MS,
             retain_ms: None,
             retain_bytes: None,
@@ -91,6 +127,9 @@ impl From<QueueOptions> for QueuePolicies {
             key_concurrency: None,
             key_rate: None,
             key_weights: None,
+            queue_type: QueueType::Native,
+            amqp_overflow: AmqpOverflow::Unset,
+            consumer_timeout_ms: None,
         }
     }
 }
@@ -126,6 +165,17 @@ const NOWHERE: &str = "none";
 const DEFAULT_EXCHANGE: &str = "exchange:";
 
 impl QueuePolicies {
+    /// Returns true for a classic or quorum queue.
+    #[inline]
+    pub fn follows_rabbitmq(&self) -> bool {
+        self.queue_type != QueueType::Native
+    }
+
+    /// Returns true if the queue stores the size of each body instead of the whole message's.
+    pub(crate) fn counts_bodies(&self) -> bool {
+        self.follows_rabbitmq() && self.max_bytes.is_some()
+    }
+
     /// Returns true if messages are kept that were handled.
     pub fn retains(&self) -> bool {
         self.retain_ms.is_some() || self.retain_bytes.is_some()

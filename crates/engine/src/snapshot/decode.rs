@@ -14,6 +14,7 @@ use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::chunk::{Bits, Chunk, Entries, Outline, Rare, Retained, Row, next_bit};
 use crate::queue::chunks::Chunks;
 use crate::queue::page::{row_bytes, take_rare};
+use crate::queue::priorities::Priorities;
 use crate::queue::stored::{Past, Stored};
 use crate::queue::{Queue, QueuePolicies};
 use crate::record::WorkerKind;
@@ -154,7 +155,7 @@ fn take_exchange(input: &mut Input<'_>, durable: &mut DurableState) -> Result<()
     let name = take_name(input)?;
     let spec = ExchangeSpec::from_tags(kind, take_tags(input)?)
         .ok_or(input.bad("the options of an exchange"))?;
-    durable.add_exchange(Exchange { id, namespace, name, spec });
+    durable.add_exchange(Exchange::new(id, namespace, name, spec));
     for _ in 0..input.count(8)? {
         let target = match input.u8()? {
             TO_QUEUE => Target::Queue(QueueId(input.u32()?)),
@@ -315,14 +316,15 @@ fn take_paged(input: &mut Input<'_>, tag: u8, (added, mask): (u8, u8)) -> Result
     chunk.alive = input.u32()?;
     chunk.bytes = input.u64()?;
     let earliest = if added > 0 { input.u64()? } else { NEVER };
-    let priorities = if added == WITH_MORE { input.u32()? } else { 0 };
+    let priorities =
+        if added == WITH_MORE { Priorities::decode(input)? } else { Priorities::default() };
     let begun_ms = if mask & Rare::TIMES != 0 { input.u64()? } else { 0 };
     chunk.outline = Outline { mask, earliest, priorities, begun_ms };
     chunk.entries = Entries::Cold;
     let len = chunk.len as usize;
     let fits = (1..=CHUNK_ENTRIES).contains(&len) && chunk.last_delta >= chunk.len - 1;
     let has = |is: bool, bit: u8| is == (mask & bit != 0);
-    if !has(earliest != NEVER, Rare::DEADLINES) || !has(priorities != 0, Rare::PRIORITIES) {
+    if !has(earliest != NEVER, Rare::DEADLINES) || !has(!priorities.is_empty(), Rare::PRIORITIES) {
         return Err(input.bad("what the entries of a chunk have"));
     }
     if chunk.page == 0 || !fits || chunk.bytes > u64::from(chunk.alive) * u64::from(u32::MAX) {

@@ -1,10 +1,12 @@
-//! What stands at the end of a root since version 5: deduplication keys and schedules.
+//! What stands at the end of a root since version 5: deduplication keys, schedules and
+//! definitions.
 //!
 //! ```text
 //!   parts of keys:  1 u8 │ page u64 │ until u64           a full part: its keys stand in a page
 //!                or 2 u8 │ keys, as in a page, behind their number u32    the last one
 //!   schedules:      namespace u32 │ name │ length of the definition u32 │ definition
 //!                   │ record with the message u64 │ its bytes u32 │ done u64 │ ran u64
+//!   definitions:    each as in its record. The whole list is omitted if it is empty.
 //! ```
 
 use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
@@ -12,6 +14,7 @@ use crate::engine::Engine;
 use crate::name::NamespaceId;
 use crate::queue::page::{Contents, Page, put_keys, take_keys};
 use crate::record::UsedKey;
+use crate::setting::definition::Definition;
 use crate::snapshot::decode::take_name;
 use crate::snapshot::root::{Paging, put_name};
 use crate::state::dedup::Part;
@@ -24,7 +27,9 @@ const INLINE: u8 = 2;
 
 /// Returns true if nothing of that is there.
 pub(super) fn is_empty(durable: &DurableState) -> bool {
-    durable.used_keys.parts.is_empty() && durable.schedules.is_empty()
+    durable.used_keys.parts.is_empty()
+        && durable.schedules.is_empty()
+        && durable.definitions().next().is_none()
 }
 
 pub(super) fn put(durable: &DurableState, paging: &mut Paging<'_>, out: &mut Vec<u8>) {
@@ -59,6 +64,13 @@ pub(super) fn put(durable: &DurableState, paging: &mut Paging<'_>, out: &mut Vec
         put_u32(out, schedule.size);
         put_u64(out, schedule.done_ms);
         put_u64(out, schedule.ran_ms);
+    }
+    let definitions: Vec<_> = durable.definitions().collect();
+    if !definitions.is_empty() {
+        put_count(out, definitions.len());
+        for definition in definitions {
+            definition.encode(out);
+        }
     }
 }
 
@@ -96,6 +108,17 @@ pub(super) fn take(
         if !is_known || durable.schedules.insert((namespace, name), schedule).is_some() {
             return Err(input.bad("a schedule"));
         }
+    }
+    if input.left() == 0 {
+        return Ok(());
+    }
+    for _ in 0..input.count(9)?.max(1) {
+        if !durable.define(&Definition::take(input)?) {
+            return Err(input.bad("a definition"));
+        }
+    }
+    for id in durable.exchanges.keys().copied().collect::<Vec<_>>() {
+        durable.name_alternate(id);
     }
     Ok(())
 }

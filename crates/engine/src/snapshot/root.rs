@@ -22,6 +22,7 @@
 //!       7 to 9:    which rare columns there are, u8, before all but the first two
 //!       7:         the rare columns, as in a page, behind the living entries
 //!       8, 9:      the earliest deadline u64 │ a bit for each priority, u32, behind what is paged
+//!                  │ if bit 0 is set: the bits for priorities 32 to 255, 7 × u32
 //!                  │ if there are times: that of the first entry, u64
 //!       + 64:      some entries are kept: behind all of the chunk a bit for each, in words of u64;
 //!                  where it is paged, before them how many u32 │ their bytes u64
@@ -107,7 +108,8 @@ pub(crate) fn version_of<'a>(queues: impl Iterator<Item = &'a Queue>) -> u32 {
         };
         if queue.stored.suspect_below > 0 || chunks.clone().any(is_newest) {
             WITH_ALL
-        } else if !queue.policies.is_old() || past.clone().any(is_new) || chunks.any(has_more) {
+        } else if !queue.own_settings().is_old() || past.clone().any(is_new) || chunks.any(has_more)
+        {
             WITH_RARE
         } else if past.any(|past| past.attempts.failed > 0) {
             WITH_FAILED
@@ -195,7 +197,7 @@ fn put_tags(out: &mut Vec<u8>, tags: impl Iterator<Item = (u8, u64)>) {
 }
 
 fn put_exchange(exchange: &Exchange, bindings: Option<&Table<Target>>, out: &mut Vec<u8>) {
-    let Exchange { id, namespace, name, spec } = exchange;
+    let Exchange { id, namespace, name, spec, .. } = exchange;
     put_u32(out, id.0);
     put_u32(out, namespace.0);
     out.push(spec.kind as u8);
@@ -224,11 +226,11 @@ fn put_queue(queue: &Queue, version: u32, paging: &mut Paging<'_>, out: &mut Vec
     if version >= WITH_RARE {
         let at = out.len();
         put_count(out, 0);
-        queue.policies.encode(out);
+        queue.own_settings().encode(out);
         let len = u32::try_from(out.len() - at - 4).unwrap_or(u32::MAX);
         out[at..at + 4].copy_from_slice(&len.to_le_bytes());
     } else {
-        put_tags(out, queue.policies.old_tags());
+        put_tags(out, queue.own_settings().old_tags());
     }
     put_name(out, &queue.name);
     put_count(out, queue.stored.past.len());
@@ -352,7 +354,7 @@ fn put_paged(queue: QueueId, place: &Place, paging: &mut Paging<'_>, out: &mut V
         put_u64(out, outline.earliest);
     }
     if added == WITH_MORE {
-        put_u32(out, outline.priorities);
+        outline.priorities.encode(out);
     }
     if outline.mask & Rare::TIMES != 0 {
         put_u64(out, outline.begun_ms);

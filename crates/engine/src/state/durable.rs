@@ -8,10 +8,12 @@
 //! applied twice changes nothing.
 
 use crate::exchange::bindings::Bindings;
+use crate::exchange::tally::Tally;
 use crate::exchange::{Exchange, Target, bindable};
 use crate::id::WorkerId;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::record::Record;
+use crate::setting::rule::PolicyRules;
 use crate::state::dedup::UsedKeys;
 use crate::state::schedule::Schedule;
 use crate::state::task::Task;
@@ -39,6 +41,9 @@ pub(crate) struct DurableState {
     pub(crate) exchanges: BTreeMap<ExchangeId, Exchange>,
     /// Of how many exchanges each is the alternate.
     pub(crate) alternates: BTreeMap<ExchangeId, u32>,
+    /// The names of alternate exchanges, with the number of exchanges that use each.
+    pub(crate) named_alternates: Tally<(NamespaceId, Name)>,
+    pub(crate) policies: PolicyRules,
     /// Bindings of durable queues and of exchanges.
     pub(crate) bindings: Bindings,
     pub(crate) next_namespace: u32,
@@ -69,6 +74,8 @@ impl Default for DurableState {
             namespace_names,
             exchanges: BTreeMap::new(),
             alternates: BTreeMap::new(),
+            named_alternates: Tally::default(),
+            policies: PolicyRules::default(),
             bindings: Bindings::default(),
             next_namespace: 1,
             next_exchange: 1,
@@ -133,7 +140,8 @@ impl DurableState {
                 let Ok(name) = Name::new(name.as_bytes()) else { return false };
                 let Some(space) = self.namespaces.get_mut(&namespace) else { return false };
                 space.exchanges.insert(name.clone(), id);
-                self.add_exchange(Exchange { id, namespace, name, spec });
+                self.add_exchange(Exchange::new(id, namespace, name, spec));
+                self.name_alternate(id);
                 true
             }
             Record::ExchangeDeleted { id } => self.delete_exchange(id),
@@ -157,6 +165,7 @@ impl DurableState {
             Record::ExchangeUnbound { from, to, key } => {
                 self.bindings.unbind(from, key, Target::Exchange(to))
             }
+            Record::Defined(ref definition) => self.define(definition),
             Record::KeyUsed { key, time_ms } => self.used_keys.add(key, time_ms),
             _ => self.apply_schedule(record),
         }
@@ -228,6 +237,9 @@ impl DurableState {
                 self.alternates.remove(&alternate);
             }
         }
+        if let Some(name) = gone.named_alternate {
+            self.named_alternates.remove(&(gone.namespace, name), 1);
+        }
         self.bindings.forget_exchange(id);
         self.bindings.forget_target(Target::Exchange(id));
         true
@@ -265,6 +277,11 @@ impl DurableState {
         }
         for schedule in &self.schedules {
             schedule.hash(hasher);
+        }
+        for definition in self.definitions() {
+            let mut bytes = Vec::new();
+            definition.encode(&mut bytes);
+            bytes.hash(hasher);
         }
     }
 }

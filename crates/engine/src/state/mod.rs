@@ -5,6 +5,7 @@
 
 pub(crate) mod credit;
 pub(crate) mod dedup;
+pub(crate) mod definitions;
 pub(crate) mod denial;
 pub(crate) mod durable;
 pub(crate) mod queues;

@@ -4,7 +4,7 @@ use crate::conditions::NEVER;
 use crate::effect::Effects;
 use crate::name::QueueId;
 use crate::queue::expiry::Loads;
-use crate::queue::{Need, Overflow, Queue};
+use crate::queue::{Need, Queue};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use std::collections::{BTreeSet, VecDeque};
@@ -24,7 +24,7 @@ pub(crate) struct Queues {
 pub(crate) struct Lists {
     /// Those that may have something to hand over, and somebody to take it.
     pub(crate) dirty: VecDeque<QueueId>,
-    /// Those that may hold more than their policies allow and drop what is oldest.
+    /// Those that have to be swept after the dispatch round.
     pub(crate) over: Vec<QueueId>,
     /// Those with something to write into the log.
     pub(crate) unwritten: Vec<QueueId>,
@@ -61,8 +61,7 @@ impl Lists {
             queue.filed |= Need::Record as u8;
             self.unwritten.push(queue.id);
         }
-        if is_new(Need::Room) && queue.is_limited && queue.policies.overflow == Overflow::DropOldest
-        {
+        if is_new(Need::Room) && queue.needs_sweep() {
             queue.filed |= Need::Room as u8;
             self.over.push(queue.id);
         }

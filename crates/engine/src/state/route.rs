@@ -2,6 +2,7 @@
 
 use crate::exchange::generations::Slots;
 use crate::limits::TARGETS_MAX;
+use crate::message::Properties;
 use crate::name::{ExchangeId, QueueId};
 use std::sync::Arc;
 
@@ -14,6 +15,18 @@ pub enum Publish<'a> {
     Topic(&'a str),
     /// To an exchange, with a routing key.
     Exchange(&'a str, &'a [u8]),
+}
+
+/// Everything besides its destination that decides the route of a message.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RouteBy<'a> {
+    /// Further routing keys, which every exchange on the route sees. If the destination is a queue,
+    /// they name further queues.
+    pub more_keys: &'a [&'a [u8]],
+    /// The properties. Without them, [`Route::needs_headers`] tells whether they matter.
+    pub properties: Option<&'a Properties<'a>>,
+    /// Whether the broker forwards the message, which may then enter an internal exchange.
+    pub is_forwarded: bool,
 }
 
 /// Where messages for one destination go, as long as nobody changes the topology.
@@ -39,6 +52,8 @@ pub struct Route {
     pub transient: Arc<[QueueId]>,
     /// Whether one of them has limits for what comes in.
     pub is_limited: bool,
+    /// Whether one of them counts only the bytes of bodies.
+    pub counts_bodies: bool,
     /// Where they go depends on their headers too: [`crate::Engine::resolve_with`] decides.
     pub needs_headers: bool,
 }
@@ -56,6 +71,7 @@ impl Route {
         let mut all: Vec<_> = self.queues().chain(other.queues()).collect();
         once(&mut all);
         self.is_limited |= other.is_limited;
+        self.counts_bodies |= other.counts_bodies;
         self.is_undeclared &= other.is_undeclared;
         self.set_queues(&all);
         (all.len() <= TARGETS_MAX).then_some(self)

@@ -6,13 +6,14 @@ use crate::queue::QueuePolicies;
 use crate::access::{Operation, Principal};
 use crate::exchange::{ALL_TOPICS, BindTo, ExchangeOptions, provided};
 use crate::id::SubscriptionId;
+use crate::internal::REPLY;
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::{DeadLetters, Queue};
 use crate::refusal::Refusal;
 use crate::slab::Key;
 use crate::state::credit::Credit;
 use crate::state::denial::{Denial, LastDenial};
-use crate::state::topology::{GIVEN, Topology};
+use crate::state::topology::{Topology, is_generated};
 use std::sync::Arc;
 
 /// How a session appears in lists and limits.
@@ -51,6 +52,8 @@ pub(crate) struct Session {
     pub(crate) owned: Vec<QueueId>,
     /// Its reader is too slow: nothing is handed over until it has caught up.
     pub(crate) is_stalled: bool,
+    /// See [`crate::Engine::count_every_return`].
+    pub(crate) counts_returns: bool,
     /// It may do anything with what has this name, or begins with it and `/`.
     pub(crate) own_name: Option<Box<str>>,
     /// The session may do anything with the queues that have exactly these names.
@@ -81,6 +84,7 @@ impl Session {
             claims: None,
             owned: Vec::new(),
             is_stalled: false,
+            counts_returns: false,
             own_name: None,
             own_queues: Box::default(),
             groups: Vec::new(),
@@ -105,6 +109,14 @@ impl Session {
     /// Checks that one of the operations is permitted. A denial names the first of them.
     pub(crate) fn allow_one(&self, operations: [Operation; 2], name: &str) -> Result<(), Refusal> {
         if self.may(operations[1], name) { Ok(()) } else { self.allow(operations[0], name) }
+    }
+
+    /// Checks that any operation is permitted, which is enough to learn whether an object exists.
+    pub(crate) fn allow_any(&self, scope: Scope, name: &str) -> Result<(), Refusal> {
+        if self.may_publish(scope, name) || self.may(Operation::Consume, name) {
+            return Ok(());
+        }
+        self.allow_one([Operation::Inspect, Operation::Configure], name)
     }
 
     /// Returns true if a change of topology is permitted, and about names that clients may give.
@@ -135,15 +147,13 @@ impl Session {
                 check_name(name)
             }
             // A queue of its own under a name that the broker gave needs no grant.
-            Topology::DeclareQueue(name, options)
-                if options.exclusive && name.starts_with(GIVEN) =>
-            {
+            Topology::DeclareQueue(name, options) if options.exclusive && is_generated(name) => {
                 Ok(())
             }
             Topology::DeleteQueue { name, .. } if is_own(name) => Ok(()),
             Topology::DeclareQueueWith(name, policies) | Topology::ChangeQueue(name, policies) => {
                 self.allow_dead_letters(policies)?;
-                let is_given = policies.exclusive && name.starts_with(GIVEN);
+                let is_given = policies.exclusive && is_generated(name);
                 if is_given || is_own(name) {
                     return Ok(());
                 }
@@ -203,7 +213,7 @@ impl Session {
     }
 
     /// Checks the permission for a setting that makes the broker send messages to a destination.
-    fn allow_forwarding(&self, scope: Scope, name: &str) -> Result<(), Refusal> {
+    pub(crate) fn allow_forwarding(&self, scope: Scope, name: &str) -> Result<(), Refusal> {
         if self.may(Operation::Configure, name) {
             Ok(())
         } else {
@@ -221,7 +231,11 @@ impl Session {
     }
 
     pub(crate) fn may_publish(&self, scope: Scope, name: &str) -> bool {
-        self.principal.may_publish(&self.namespace_name, scope, Some(name)) || self.has_own(name)
+        self.principal.may_publish(&self.namespace_name, scope, Some(name))
+            || self.has_own(name)
+            || scope == Scope::Queue
+                && name.starts_with(REPLY)
+                && self.principal.may_with_any(self.namespace_name.as_str()).has(Operation::Publish)
     }
 
     /// Records a failed check, and returns its error.
@@ -246,7 +260,9 @@ impl Session {
         queue: &Queue,
     ) -> Result<(), Refusal> {
         let name = queue.name.as_str();
-        let is_own = queue.owner.is_some() && !self.is_shut_out(id, queue) && name.starts_with('$');
+        let is_own = queue.owner.is_some()
+            && !self.is_shut_out(id, queue)
+            && (name.starts_with('$') || is_generated(name));
         if is_own || self.may(operation, name) {
             Ok(())
         } else {

@@ -66,3 +66,8 @@ pub enum Admission<'a> {
 
 /// What names begin with that the broker gives to queues.
 pub(crate) const GIVEN: &str = "$q.";
+
+/// Returns true for the name of a queue that a session may declare for itself without a permission.
+pub(crate) fn is_generated(name: &str) -> bool {
+    name.starts_with(GIVEN) || name.starts_with(crate::internal::REPLY)
+}

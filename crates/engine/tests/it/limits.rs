@@ -82,6 +82,7 @@ fn id() -> impl Strategy<Value = u32> {
 fn conditions() -> impl Strategy<Value = Conditions> {
     let special = (number(), number(), number(), 0..=PRIORITY_MAX).prop_map(
         |(deadline_ms, not_before_ms, key, priority)| Conditions {
+            head_bytes: 0,
             admitted_ms: 0,
             deadline_ms,
             not_before_ms,

@@ -3,12 +3,14 @@
 //! Those that `RabbitMQ` gives a meaning are in [`POLICIES`]. Others are taken and do nothing, as
 //! there: frameworks send arguments of old versions and of plug-ins.
 
-use super::message::value_of;
+use super::message::{json, value_of};
 use super::problem::{Problem, code};
+use courant::limits::{VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
 use courant::{
-    Header, HeaderFilter, HeaderMode, Overflow, Policy, PolicyValue, QueueOptions, QueuePolicies,
+    AmqpOverflow, Header, HeaderFilter, HeaderMode, Overflow, Policy, PolicyRule, PolicyValue,
+    QueueOptions, QueuePolicies, QueueType, Value,
 };
-use courant_wire::amqp::{Field, Table, TableWriter};
+use courant_wire::amqp::{Field, List, Table, TableWriter};
 
 /// Arguments with a whole number, and the policy that each is.
 pub(super) const POLICIES: &[(&str, &str)] = &[
@@ -22,6 +24,14 @@ pub(super) const POLICIES: &[(&str, &str)] = &[
     ("x-single-active-consumer", "single_active"),
     ("x-overflow", "overflow"),
     ("x-max-priority", "max_priority"),
+    ("x-consumer-timeout", "consumer_timeout"),
+];
+
+/// The values of `x-overflow`.
+const OVERFLOWS: [(&str, AmqpOverflow); 3] = [
+    ("drop-head", AmqpOverflow::DropHead),
+    ("reject-publish", AmqpOverflow::RejectPublish),
+    ("reject-publish-dlx", AmqpOverflow::RejectPublishDlx),
 ];
 
 /// What a declaration says of a queue.
@@ -52,6 +62,7 @@ impl QueueArguments {
         let mut policies = QueuePolicies::from(options);
         // Without the argument messages keep their order.
         policies.max_priority = 0;
+        policies.queue_type = QueueType::Classic;
         for (name, field) in table.iter() {
             set(&mut policies, name, field)?;
         }
@@ -76,9 +87,17 @@ impl QueueArguments {
         let own =
             [("durable", "durable"), ("exclusive", "exclusive"), ("auto_delete", "auto_delete")];
         let named = POLICIES.iter().filter(|(argument, _)| self.named.contains(argument));
+        // Earlier releases stored these arguments differently, in a native queue.
+        let mut earlier = self.policies.clone();
+        earlier.max_priority = earlier.max_priority.min(31);
+        earlier.options.message_ttl_ms = earlier.message_ttl_ms.map(|ms| ms.max(1));
+        earlier.consumer_timeout_ms = None;
         let differs = |(_, name): &&(&str, &str)| {
-            let policy = Policy::find(name);
-            policy.is_some_and(|policy| policy.get(there) != policy.get(&self.policies))
+            Policy::find(name).is_some_and(|policy| {
+                let value = policy.get(there);
+                value != policy.get(&self.policies)
+                    && (there.follows_rabbitmq() || value != policy.get(&earlier))
+            })
         };
         own.iter().chain(named).find(differs).map(|(argument, _)| *argument)
     }
@@ -106,10 +125,7 @@ pub(crate) fn arguments_of(policies: &QueuePolicies) -> serde_json::Value {
                 Some((_, exchange)) => exchange.into(),
                 None => continue,
             },
-            ("x-overflow", _) => match policies.overflow {
-                Overflow::DropOldest => "drop-head".into(),
-                _ => "reject-publish".into(),
-            },
+            ("x-overflow", _) => continue,
             ("x-single-active-consumer", _) => true.into(),
             ("x-delivery-limit", PolicyValue::Number(most)) => most.saturating_sub(1).into(),
             // That of most queues.
@@ -118,6 +134,17 @@ pub(crate) fn arguments_of(policies: &QueuePolicies) -> serde_json::Value {
             (_, PolicyValue::Text(text)) => text.as_ref().into(),
         };
         arguments.insert((*argument).to_owned(), value);
+    }
+    let is_default = policies.follows_rabbitmq() && policies.amqp_overflow == AmqpOverflow::Unset;
+    let has_limit = policies.max_length.is_some() || policies.max_bytes.is_some();
+    let overflow = match (policies.overflow, policies.amqp_overflow) {
+        (Overflow::DropOldest, _) => (!is_default).then_some("drop-head"),
+        (_, AmqpOverflow::RejectPublishDlx) => Some("reject-publish-dlx"),
+        (_, declared) => (has_limit || declared != AmqpOverflow::Unset).then_some("reject-publish"),
+    };
+    arguments.extend(overflow.map(|word| ("x-overflow".to_owned(), word.into())));
+    if policies.queue_type == QueueType::Quorum {
+        arguments.insert("x-queue-type".to_owned(), "quorum".into());
     }
     arguments.into()
 }
@@ -131,23 +158,79 @@ pub fn queue_policies(
     flags: (bool, bool, bool),
     arguments: &serde_json::Map<String, serde_json::Value>,
 ) -> Result<QueuePolicies, String> {
-    let mut table = Vec::new();
-    TableWriter::write(&mut table, |table| {
-        for (name, value) in arguments {
-            let field = match value {
-                serde_json::Value::Bool(is_so) => Field::Bool(*is_so),
-                serde_json::Value::Number(number) => {
-                    number.as_i64().map_or(Field::Void, |number| Field::Int(b'l', number))
-                }
-                serde_json::Value::String(text) => Field::Text(text.as_bytes()),
-                _ => Field::Void,
-            };
-            table.add(name, field);
-        }
-    });
-    let table = Table::new(table.get(4..).unwrap_or_default()).map_err(|it| it.to_string())?;
+    let table = encode_json(arguments);
+    let table = Table::new(&table).map_err(|it| it.to_string())?;
     let read = QueueArguments::read(flags, table).map_err(|problem| problem.text)?;
     Ok(read.policies)
+}
+
+/// Adds the keys of a `RabbitMQ` policy definition to a policy, and returns the keys that have no
+/// effect here.
+///
+/// # Errors
+/// If a key has an invalid value.
+pub fn define_policy(
+    rule: &mut PolicyRule,
+    definition: &serde_json::Map<String, serde_json::Value>,
+) -> Result<Vec<String>, String> {
+    let (table, mut ignored) = (encode_json(definition), Vec::new());
+    for (key, field) in Table::new(&table).map_err(|it| it.to_string())?.iter() {
+        let argument = format!("x-{key}");
+        let known = POLICIES.iter().find(|(it, _)| *it == argument);
+        let known =
+            known.and_then(|(_, name)| Policy::find(name)).filter(|it| PolicyRule::allows(it));
+        match (key, field, known) {
+            ("alternate-exchange", Field::Text(name), _) => {
+                rule.alternate = Some(String::from_utf8_lossy(name).into_owned());
+            }
+            ("alternate-exchange", ..) => return Err(format!("{key} must be a string")),
+            (_, _, Some(setting)) => {
+                let mut all = QueuePolicies::default();
+                all.queue_type = QueueType::Classic;
+                set(&mut all, &argument, field).map_err(|problem| problem.text)?;
+                let also = Policy::find("amqp_overflow").filter(|_| key == "overflow");
+                let settings = [setting].into_iter().chain(also);
+                rule.settings.extend(settings.filter_map(|it| Some((it, it.get(&all)?))));
+            }
+            _ => ignored.push(key.to_owned()),
+        }
+    }
+    rule.rabbitmq_definition = Some(serde_json::Value::from(definition.clone()).to_string());
+    Ok(ignored)
+}
+
+/// Encodes a JSON object as the fields of a table.
+pub(crate) fn encode_json(object: &serde_json::Map<String, serde_json::Value>) -> Vec<u8> {
+    let mut table = Vec::new();
+    TableWriter::write(&mut table, |table| {
+        for (name, value) in object {
+            with_field(value, &mut |field| _ = table.add(name, field));
+        }
+    });
+    table.split_off(4)
+}
+
+fn with_field(value: &serde_json::Value, take: &mut dyn FnMut(Field<'_>)) {
+    use serde_json::Value as Json;
+    match value {
+        Json::Null => take(Field::Void),
+        Json::Bool(flag) => take(Field::Bool(*flag)),
+        Json::Number(number) => take(number.as_i64().map_or_else(
+            || Field::Double(number.as_f64().unwrap_or_default()),
+            |number| Field::Int(b'l', number),
+        )),
+        Json::String(text) => take(Field::Text(text.as_bytes())),
+        Json::Object(object) => {
+            take(Table::new(&encode_json(object)).map_or(Field::Void, Field::Table))
+        }
+        Json::Array(items) => {
+            let mut bytes = Vec::new();
+            for item in items {
+                with_field(item, &mut |field| field.write(&mut bytes));
+            }
+            take(List::new(&bytes).map_or(Field::Void, Field::List));
+        }
+    }
 }
 
 fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(), Problem> {
@@ -161,17 +244,21 @@ fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(),
     };
     match name {
         "x-queue-type" => {
-            return match text(field) {
-                Some("classic" | "quorum") => Ok(()),
-                _ => wrong("classic or quorum; there are no streams"),
+            policies.queue_type = match text(field) {
+                Some("classic") => QueueType::Classic,
+                Some("quorum") => QueueType::Quorum,
+                _ => return wrong("classic or quorum; there are no streams"),
             };
+            return Ok(());
         }
         "x-overflow" => {
-            policies.options.overflow = match text(field) {
-                Some("drop-head") => Overflow::DropOldest,
-                Some("reject-publish" | "reject-publish-dlx") => Overflow::Reject,
-                _ => return wrong("drop-head, reject-publish or reject-publish-dlx"),
+            let Some((_, declared)) = OVERFLOWS.iter().find(|(word, _)| text(field) == Some(word))
+            else {
+                return wrong("drop-head, reject-publish or reject-publish-dlx");
             };
+            let drops = *declared == AmqpOverflow::DropHead;
+            policies.options.overflow = if drops { Overflow::DropOldest } else { Overflow::Reject };
+            policies.amqp_overflow = *declared;
             return Ok(());
         }
         _ => {}
@@ -190,17 +277,14 @@ fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(),
             None => return wrong("a routing key"),
         },
         ("x-single-active-consumer", Field::Bool(is_so)) => PolicyValue::Number(is_so.into()),
-        // So many may fail before the one that is the last.
-        ("x-max-priority", Field::Int(_, most)) if (0..=255).contains(&most) => {
-            PolicyValue::Number(u64::try_from(most).unwrap_or(0).min(31))
+        ("x-consumer-timeout", Field::Int(_, ms)) if ms >= 0 => {
+            PolicyValue::Number(ms.unsigned_abs().clamp(VISIBILITY_MS_MIN, VISIBILITY_MS_MAX))
         }
         ("x-delivery-limit", Field::Int(_, limit)) if limit < 0 => return Ok(()),
         ("x-delivery-limit", Field::Int(_, limit)) => {
             PolicyValue::Number(u64::try_from(limit).unwrap_or(0).saturating_add(1))
         }
         (_, Field::Int(_, number)) => match u64::try_from(number) {
-            // What has to be read at once or not at all is gone after a millisecond.
-            Ok(0) if name == "x-message-ttl" => PolicyValue::Number(1),
             Ok(number) => PolicyValue::Number(number),
             Err(_) => return wrong(policy.takes),
         },
@@ -209,8 +293,18 @@ fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(),
     policy.set(policies, value).or_else(|_| wrong(policy.takes))
 }
 
-/// What a binding of a headers exchange wants.
-pub(super) fn filter(table: Table<'_>) -> Result<HeaderFilter<'_>, Problem> {
+/// Returns the lists and tables among the arguments as JSON, which is how headers store them.
+pub(super) fn nested_values(table: Table<'_>) -> Vec<String> {
+    let nested =
+        table.iter().filter(|(_, field)| matches!(field, Field::List(_) | Field::Table(_)));
+    nested.map(|(_, field)| json(field).to_string()).collect()
+}
+
+/// Returns the filter of a binding to a headers exchange. `nested` has its [`nested_values`].
+pub(super) fn filter<'a>(
+    table: Table<'a>,
+    nested: &'a [String],
+) -> Result<HeaderFilter<'a>, Problem> {
     let mode = match table.get("x-match") {
         None => HeaderMode::All,
         Some(Field::Text(word)) => {
@@ -226,6 +320,13 @@ pub(super) fn filter(table: Table<'_>) -> Result<HeaderFilter<'_>, Problem> {
         }
     };
     let headers = table.iter().filter(|(name, _)| *name != "x-match");
-    let headers = headers.map(|(name, field)| Header { name, value: value_of(field) }).collect();
+    let mut nested = nested.iter();
+    let headers = headers.map(|(name, field)| match field {
+        Field::List(_) | Field::Table(_) => {
+            Header { name, value: Value::Text(nested.next().map_or("", String::as_str)) }
+        }
+        _ => Header { name, value: value_of(field) },
+    });
+    let headers = headers.collect();
     Ok(HeaderFilter { mode, headers })
 }

@@ -22,11 +22,14 @@ pub(super) struct Channel {
     pub(super) transaction: Option<Transaction>,
     /// What a consumer that begins may have open; 0: anything.
     pub(super) prefetch: u16,
+    /// The channel's prefetch limit, and the tags of the `basic.get` deliveries that count toward
+    /// it because they were unacked when it was set.
+    pub(super) shared_prefetch: Option<(u16, Vec<u64>)>,
     /// The queue that was declared last: an empty name stands for it.
     pub(super) last_queue: String,
     pub(super) last_destination: Option<(Box<str>, Box<[u8]>, DestinationId)>,
-    /// The queue that answers come to.
-    pub(super) reply_queue: Option<String>,
+    /// The address of the direct reply-to consumer, and its consumer tag.
+    pub(super) reply_consumer: Option<(String, String)>,
     /// A message that comes in parts.
     pub(super) arriving: Option<Arriving>,
     pub(super) replies: Vec<u8>,
@@ -61,6 +64,8 @@ impl Channel {
         let session = broker.attach_beside(first, Box::new(outlet));
         let mut session = session.map_err(|refusal| Problem::about(refusal, "this channel"))?;
         session.block_when_full();
+        session.accept_partial_delivery();
+        session.count_every_return();
         Ok(Self {
             number,
             session,
@@ -70,9 +75,10 @@ impl Channel {
             confirmed: None,
             transaction: None,
             prefetch: 0,
+            shared_prefetch: None,
             last_queue: String::new(),
             last_destination: None,
-            reply_queue: None,
+            reply_consumer: None,
             arriving: None,
             replies: Vec::new(),
         })
@@ -92,13 +98,14 @@ impl Channel {
         verdict: Verdict,
         verdicts: &mut Verdicts,
     ) -> Option<()> {
-        if let Some(transaction) = &mut self.transaction {
-            transaction.verdicts.push((tag, is_multiple, verdict));
-            return self.unsettled.is_open(tag, is_multiple).then_some(());
-        }
-        let found = self.unsettled.take(tag, is_multiple, |handle| {
-            verdicts.all.push((Selector::One(handle), verdict));
-        });
+        let found = match &mut self.transaction {
+            Some(transaction) => self.unsettled.take(tag, is_multiple, |tag, handle| {
+                transaction.verdicts.push((tag, handle, verdict));
+            }),
+            None => self.unsettled.take(tag, is_multiple, |_, handle| {
+                verdicts.all.push((Selector::One(handle), verdict));
+            }),
+        };
         found.then_some(())
     }
 
@@ -108,7 +115,25 @@ impl Channel {
         if !verdicts.all.is_empty() {
             self.consumer.settle(&mut self.session, verdicts, false);
             verdicts.clear();
+            self.release_gets();
             self.session.outbox().flush_news();
         }
+    }
+
+    /// Frees the part of the channel's prefetch limit that acknowledged `basic.get` deliveries took.
+    #[inline]
+    pub(super) fn release_gets(&mut self) {
+        if let Some((_, gets)) = self.shared_prefetch.as_mut().filter(|(_, gets)| !gets.is_empty())
+        {
+            gets.retain(|tag| self.unsettled.is_open(*tag));
+            self.apply_shared_prefetch();
+        }
+    }
+
+    pub(super) fn apply_shared_prefetch(&mut self) {
+        let left = self.shared_prefetch.as_ref().map(|(limit, gets)| {
+            u32::from(*limit).saturating_sub(u32::try_from(gets.len()).unwrap_or(u32::MAX))
+        });
+        self.session.set_credit(left, None);
     }
 }

@@ -1,18 +1,25 @@
 //! Consumers, `basic.get`, prefetch and `basic.recover`.
 
 use super::channel::Channel;
-use super::message::write_content;
+use super::delivery::{Recipient, short_key, write_content};
+use super::problem::queue_problem;
 use super::problem::{Problem, code};
 use super::publish::REPLY_TO;
-use super::topology::queue_problem;
 use crate::consumer::Verdicts;
 use crate::subscriptions::Subscription;
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
-use courant::{Handle, QueueOptions, Refusal, Settling, SubscribeOptions, Subscribed, Verdict};
+use courant::{
+    Handle, QueueOptions, QueueType, REPLY_ADDRESS_PREFIX, Refusal, Selector, Settling,
+    SubscribeOptions, Subscribed, Verdict,
+};
 use courant_wire::amqp::method::{self, Consume, id};
 use courant_wire::amqp::{Field, Table};
 use courant_wire::text::DestinationKind;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+
+/// The prefix that marks the subscriptions to quorum queues for the outlet. Others have none.
+const QUORUM: &[u8] = b"quorum";
 
 impl Channel {
     /// The queue that a name stands for: none is the last one that was declared.
@@ -42,19 +49,17 @@ impl Channel {
             let text = format!("attempt to reuse consumer tag '{tag}'");
             Problem::connection(code::NOT_ALLOWED, text)
         })?;
-        let priority = match consume.arguments.get("x-priority") {
-            None => 0,
-            Some(value) => value.whole().ok_or_else(|| {
-                Problem::channel(code::PRECONDITION_FAILED, "x-priority takes a whole number")
-            })?,
-        };
-        let priority =
-            i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX });
+        let priority = priority(consume.arguments)?;
+        let (timeout_ms, is_quorum) = self.rules_of(&queue);
         let credit = if no_ack || self.prefetch == 0 { CREDIT_MAX } else { self.prefetch.into() };
         let settling = if no_ack { Settling::Auto } else { Settling::Manual };
-        let visibility_ms = Some(visibility(consume.arguments));
+        let visibility_ms = Some(visibility(consume.arguments, timeout_ms));
         let options = SubscribeOptions { credit, credit_bytes: None, settling, visibility_ms };
-        let subscription = Subscription::new((DestinationKind::Queue, &queue), tag.as_bytes(), b"");
+        let subscription = Subscription::new(
+            (DestinationKind::Queue, &queue),
+            tag.as_bytes(),
+            if is_quorum { QUORUM } else { b"" },
+        );
         let to = Subscribed::Queue(&queue);
         let begun = self
             .consumer
@@ -74,6 +79,9 @@ impl Channel {
                 refusal => queue_problem(refusal, &queue),
             });
         }
+        if consume.queue == REPLY_TO {
+            self.reply_consumer = Some((queue, tag.clone()));
+        }
         if !no_wait {
             method::write(&mut self.replies, self.number, id::CONSUME_OK, |arguments| {
                 arguments.short(tag.as_bytes())
@@ -90,7 +98,7 @@ impl Channel {
             let text = "reply consumer cannot acknowledge";
             return Err(Problem::channel(code::PRECONDITION_FAILED, text));
         }
-        if self.reply_queue.is_some() {
+        if self.reply_consumer.is_some() {
             let text = "reply consumer already set";
             return Err(Problem::channel(code::PRECONDITION_FAILED, text));
         }
@@ -100,14 +108,25 @@ impl Channel {
             auto_delete: true,
             ..QueueOptions::default()
         };
-        let name = self.session.declare_queue("", options).await;
-        let name = name.map_err(|refusal| Problem::about(refusal, REPLY_TO))?;
-        self.reply_queue = Some(name.clone());
-        Ok(name)
+        // The address is the permission to reply, so nobody must be able to guess it.
+        let [high, low] = [0, 1].map(|it| RandomState::new().hash_one(it));
+        let address = format!("{REPLY_ADDRESS_PREFIX}{high:016x}{low:016x}");
+        let declared = self.session.declare_queue(&address, options).await;
+        declared.map_err(|refusal| Problem::about(refusal, REPLY_TO))
+    }
+
+    /// Returns a queue's consumer timeout, and whether it is a quorum queue.
+    fn rules_of(&self, queue: &str) -> (u64, bool) {
+        let settings = self.session.probe_queue(queue).map(|(_, it)| it).unwrap_or_default();
+        (
+            settings.consumer_timeout_ms.unwrap_or(VISIBILITY_MS_MAX),
+            settings.queue_type == QueueType::Quorum,
+        )
     }
 
     pub(super) fn cancel(&mut self, tag: &str, no_wait: bool) {
         self.consumer.forget_ended(&mut self.session);
+        self.reply_consumer.take_if(|(_, own)| own == tag);
         // One that is gone is no error.
         let _ = self.consumer.unsubscribe(&mut self.session, tag.as_bytes());
         if !no_wait {
@@ -121,7 +140,8 @@ impl Channel {
     pub(super) async fn get(&mut self, queue: &str, no_ack: bool) -> Result<(), Problem> {
         let queue = self.queue_named(queue)?;
         let settling = if no_ack { Settling::Auto } else { Settling::Manual };
-        let claimed = match self.session.claim(&queue, settling, Some(VISIBILITY_MS_MAX)).await {
+        let (timeout_ms, is_quorum) = self.rules_of(&queue);
+        let claimed = match self.session.claim(&queue, settling, Some(timeout_ms)).await {
             Ok(claimed) => claimed,
             Err(Refusal::NothingWaiting) => {
                 method::write(&mut self.replies, self.number, id::GET_EMPTY, |it| it.short(b""));
@@ -131,16 +151,21 @@ impl Channel {
             Err(refusal) => return Err(queue_problem(refusal, &queue)),
         };
         let Some(message) = claimed.message() else { return Ok(()) };
-        let left = self.session.inspect(&queue).map_or(0, |counts| counts.ready);
+        let left = self.session.probe_queue(&queue).map_or(0, |(counts, _)| counts.ready);
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         let is_again = message.attempt > 1 || message.is_suspect;
         let out = &mut self.replies;
         // The tag is put in as it leaves.
         method::write(out, self.number, id::GET_OK, |arguments| {
             let arguments = arguments.u64(0).u8(is_again.into());
-            arguments.short(message.exchange).short(message.key).u32(left)
+            arguments.short(message.exchange).short(short_key(message.key)).u32(left)
         });
-        write_content(out, (self.number, self.frame_max), &message, &mut Vec::new());
+        write_content(
+            out,
+            Recipient { channel: self.number, frame_max: self.frame_max, is_quorum },
+            &message,
+            &mut Vec::new(),
+        );
         let handle = Handle { seq: message.id.seq, lease: message.lease };
         self.unsettled.fetch((!no_ack).then_some(handle));
         self.reply();
@@ -152,13 +177,20 @@ impl Channel {
             let text = "prefetch_size!=0 (bytes); give a number of messages";
             return Err(Problem::connection(code::NOT_IMPLEMENTED, text));
         }
-        if is_global {
-            self.session.set_credit((count > 0).then_some(count.into()), None);
-        } else {
-            self.prefetch = count;
-        }
         method::plain(&mut self.replies, self.number, id::QOS_OK);
         self.reply();
+        // As in RabbitMQ, a limit for each consumer replaces the limit of the channel.
+        let before = self.shared_prefetch.take();
+        let had_limit = before.is_some();
+        if !is_global {
+            self.prefetch = count;
+        } else if count > 0 {
+            let gets = before.map_or_else(|| self.unsettled.open_gets(), |(_, gets)| gets);
+            self.shared_prefetch = Some((count, gets));
+        }
+        if had_limit || is_global {
+            self.apply_shared_prefetch();
+        }
         Ok(())
     }
 
@@ -169,19 +201,29 @@ impl Channel {
             return Err(Problem::connection(code::NOT_IMPLEMENTED, text));
         }
         let mut verdicts = Verdicts::default();
-        let _ = self.add_verdicts((0, true), Verdict::Nack, &mut verdicts);
-        self.settle(&mut verdicts);
+        // This is not part of a transaction, and the redeliveries follow the reply.
+        self.unsettled
+            .take(0, true, |_, handle| verdicts.all.push((Selector::One(handle), Verdict::Nack)));
         if !is_async {
             method::plain(&mut self.replies, self.number, id::RECOVER_OK);
             self.reply();
         }
+        self.settle(&mut verdicts);
         Ok(())
     }
 }
 
-/// How long a consumer may keep a message: as long as its channel is there, or what it says.
-fn visibility(arguments: Table<'_>) -> u64 {
+fn priority(arguments: Table<'_>) -> Result<i32, Problem> {
+    let Some(value) = arguments.get("x-priority") else { return Ok(0) };
+    let priority = value.whole().ok_or_else(|| {
+        Problem::channel(code::PRECONDITION_FAILED, "x-priority must be an integer")
+    })?;
+    Ok(i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX }))
+}
+
+/// Returns how long a consumer may leave a message unacked. Its own argument overrides the queue's.
+fn visibility(arguments: Table<'_>, queue_ms: u64) -> u64 {
     let own = arguments.get("x-consumer-timeout").as_ref().and_then(Field::whole);
     let own = own.and_then(|ms| u64::try_from(ms).ok());
-    own.unwrap_or(VISIBILITY_MS_MAX).clamp(courant::limits::VISIBILITY_MS_MIN, VISIBILITY_MS_MAX)
+    own.unwrap_or(queue_ms).clamp(courant::limits::VISIBILITY_MS_MIN, VISIBILITY_MS_MAX)
 }

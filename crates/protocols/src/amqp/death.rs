@@ -1,32 +1,45 @@
-//! The past of a dead letter as `RabbitMQ`'s clients know it: `x-death` and its like, from the
-//! headers that every door shows.
+//! Translates the history of a dead letter into `x-death` and the related headers.
 
-use courant::{Header, Value};
+use courant::{AmqpExtension, Header, Value};
 use courant_wire::amqp::{Field, List, Table, TableWriter};
 use serde::Deserialize;
 
-/// What the names of the broker's own headers begin with.
-const PREFIX: &str = "dead-letter-";
-const HOPS: &str = "dead-letter-hops";
+/// The header in which the broker keeps the history.
+pub(super) const HOPS: &str = "dead-letter-hops";
 const DEATH: &str = "x-death";
 
-/// Deaths in one queue for one cause.
+/// The deaths of a message in one queue for one cause.
 #[derive(Debug, Deserialize)]
 struct Hop {
     queue: String,
     cause: String,
     count: u64,
-    /// Milliseconds since 1970.
+    /// The time of the first one, in milliseconds since 1970.
     time: u64,
     exchange: String,
     key: String,
+    #[serde(default)]
+    cc: Vec<String>,
 }
 
-/// What a message has been through; the last death first.
+impl Hop {
+    fn reason(&self) -> &[u8] {
+        AmqpExtension::death_reason(&self.cause).as_bytes()
+    }
+
+    /// Returns true if an `x-death` entry has the same queue and reason.
+    fn continues(&self, entry: Table<'_>) -> bool {
+        entry.get("queue") == Some(Field::Text(self.queue.as_bytes()))
+            && entry.get("reason") == Some(Field::Text(self.reason()))
+    }
+}
+
+/// The history of a dead letter.
 #[derive(Debug, Default)]
 pub(super) struct DeathHistory<'a> {
+    /// The deaths since the message was published, the latest first.
     hops: Vec<Hop>,
-    /// What a client published with it that had it before: counting goes on from there.
+    /// The `x-death` header with which it was published.
     before: List<'a>,
 }
 
@@ -43,62 +56,62 @@ impl<'a> DeathHistory<'a> {
         Self { hops: serde_json::from_str(hops).unwrap_or_default(), before }
     }
 
-    /// How often it died so before somebody published it again.
-    fn count_before(&self, hop: &Hop) -> i64 {
-        let is_it = |table: &Table<'_>| {
-            table.get("queue") == Some(Field::Text(hop.queue.as_bytes()))
-                && table.get("reason") == Some(Field::Text(reason(&hop.cause).as_bytes()))
-        };
-        let found = self.before.tables().find(is_it).and_then(|table| table.get("count"));
-        found.as_ref().and_then(Field::whole).unwrap_or(0)
-    }
-
-    /// Returns true if it never was a dead letter.
+    /// Returns true unless the message has been dead-lettered since it was published.
     pub(super) fn is_empty(&self) -> bool {
         self.hops.is_empty()
     }
 
-    /// Returns true if a header is said in other words here.
-    pub(super) fn replaces(&self, name: &str) -> bool {
-        let words = [DEATH, "x-first-death-", "x-last-death-", PREFIX];
-        !self.is_empty() && words.iter().any(|word| name.starts_with(word))
+    /// Returns true if [`Self::write`] replaces the publisher's header with this name.
+    pub(super) fn replaces(&self, name: &[u8]) -> bool {
+        !self.is_empty() && (name == DEATH.as_bytes() || name.starts_with(b"x-last-death-"))
     }
 
-    /// Writes the headers. `expiration` is what the publisher said of the message's time.
-    pub(super) fn write(&self, table: &mut TableWriter<'_>, expiration: Option<&str>) {
-        let first = self.hops.len().saturating_sub(1);
-        table.tables(DEATH, self.hops.iter().enumerate(), |table, (index, hop)| {
-            let count = i64::try_from(hop.count).unwrap_or(i64::MAX);
-            let count = count.saturating_add(self.count_before(hop));
-            table.add("count", Field::Int(b'l', count));
-            table.add("reason", Field::Text(reason(&hop.cause).as_bytes()));
-            table.add("queue", Field::Text(hop.queue.as_bytes()));
-            table.add("time", Field::Time(hop.time / 1000));
-            table.add("exchange", Field::Text(hop.exchange.as_bytes()));
-            table.texts("routing-keys", &[hop.key.as_bytes()]);
-            if let Some(expiration) = expiration.filter(|_| index == first) {
-                table.add("original-expiration", Field::Text(expiration.as_bytes()));
+    /// Writes the headers. `expiration` is the publisher's property, and `has` tells whether the
+    /// publisher sent a header.
+    pub(super) fn write(
+        &self,
+        table: &mut TableWriter<'_>,
+        expiration: Option<&str>,
+        has: impl Fn(&'static str) -> bool,
+    ) {
+        let first = self.hops.iter().rev().min_by_key(|hop| hop.time);
+        let older =
+            self.before.tables().filter(|it| !self.hops.iter().any(|hop| hop.continues(*it)));
+        table.tables(DEATH, self.hops.iter().map(Ok).chain(older.map(Err)), |table, entry| {
+            match entry {
+                Ok(hop) => {
+                    let is_first = first.is_some_and(|first| std::ptr::eq(first, hop));
+                    self.write_entry(table, hop, expiration.filter(|_| is_first));
+                }
+                Err(older) => _ = table.all(older),
             }
         });
-        for (which, hop) in [("first", self.hops.last()), ("last", self.hops.first())] {
+        let first_names = ["x-first-death-exchange", "x-first-death-queue", "x-first-death-reason"];
+        let last_names = ["x-last-death-exchange", "x-last-death-queue", "x-last-death-reason"];
+        for (names, hop) in [(first_names, first), (last_names, self.hops.first())] {
             let Some(hop) = hop else { continue };
-            for (what, text) in [
-                ("exchange", &*hop.exchange),
-                ("queue", &hop.queue),
-                ("reason", reason(&hop.cause)),
-            ] {
-                let name = format!("x-{which}-death-{what}");
-                table.add(&name, Field::Text(text.as_bytes()));
+            let values = [hop.exchange.as_bytes(), hop.queue.as_bytes(), hop.reason()];
+            for (name, text) in names.into_iter().zip(values) {
+                if self.replaces(name.as_bytes()) || !has(name) {
+                    table.add(name, Field::Text(text));
+                }
             }
         }
     }
-}
 
-/// `RabbitMQ`'s word for a cause.
-fn reason(cause: &str) -> &str {
-    match cause {
-        "overflow" => "maxlen",
-        "max-attempts" => "delivery_limit",
-        other => other,
+    fn write_entry(&self, table: &mut TableWriter<'_>, hop: &Hop, expiration: Option<&str>) {
+        if let Some(expiration) = expiration {
+            table.add("original-expiration", Field::Text(expiration.as_bytes()));
+        }
+        let earlier = self.before.tables().find(|entry| hop.continues(*entry));
+        let earlier = earlier.and_then(|entry| entry.get("count")?.whole()).unwrap_or(0);
+        let count = i64::try_from(hop.count).unwrap_or(i64::MAX).saturating_add(earlier);
+        table.add("count", Field::Int(b'l', count));
+        table.add("reason", Field::Text(hop.reason()));
+        table.add("queue", Field::Text(hop.queue.as_bytes()));
+        table.add("time", Field::Time(hop.time / 1000));
+        table.add("exchange", Field::Text(hop.exchange.as_bytes()));
+        let keys: Vec<_> = [&hop.key].into_iter().chain(&hop.cc).map(String::as_bytes).collect();
+        table.texts("routing-keys", &keys);
     }
 }

@@ -1,45 +1,37 @@
-//! What a message says, from AMQP's words into the broker's and back.
+//! Translates the properties of a published message into the broker's.
 //!
-//! The broker's headers are for everybody: a nested table is JSON there, and what only AMQP has a
-//! property for (`message-id`, `type`) is a header that begins with `amqp-`. So that a consumer of
-//! this protocol gets just what was published, headers that would not come back the same are kept a
-//! second time, as they came ([`Extension`]).
+//! Every protocol sees the broker's headers. There, a nested table is JSON, and a property that
+//! only AMQP has is a header whose name begins with `amqp-`. Whatever these would not reproduce
+//! exactly is also stored as it was sent, in the [`AmqpExtension`]. `delivery.rs` translates back.
 
-use super::death::DeathHistory;
+use super::death::HOPS;
 use super::problem::{Problem, code};
 use crate::publish::Describe;
-use courant::{Header, Message, Properties, Value};
-use courant_wire::amqp::{Basic, ContentHeader, Field, Table, TableWriter, frame};
+use courant::{AmqpExtension, DEAD_LETTER_HEADERS, Header, Properties, Value};
+use courant_wire::amqp::{Basic, Field, NOT_UTF8, RawProperties, Table, TableWriter};
 
-/// The number of this protocol among those that keep something of their own.
-const AMQP: u8 = 1;
-/// Tags of what is kept.
-const EXPIRATION: u8 = 1;
-const HEADERS: u8 = 2;
-/// The publisher said that the message may be lost; otherwise it did not say that it may not.
-const TRANSIENT: u8 = 3;
+/// Due messages are found by a timer, so a shorter TTL would expire before any delivery.
+const DUE_TTL_MS_MIN: u64 = 250;
 
-/// The delivery mode of what must not be lost.
+/// The delivery mode of a persistent message.
 pub(super) const PERSISTENT: u8 = 2;
 
 /// Properties that are headers to the others.
-const MESSAGE_ID: &str = "amqp-message-id";
-const TYPE: &str = "amqp-type";
-const CLUSTER_ID: &str = "amqp-cluster-id";
+pub(super) const MESSAGE_ID: &str = "amqp-message-id";
+pub(super) const TYPE: &str = "amqp-type";
+pub(super) const CLUSTER_ID: &str = "amqp-cluster-id";
 /// Lists of further routing keys; nobody sees the second.
 const COPY: &str = "CC";
 const BLIND_COPY: &str = "BCC";
 /// Headers that mean something to the broker.
-const DELAY: &str = "x-delay";
-const ORDERING_KEY: &str = "x-ordering-key";
-const DEDUP_KEY: &str = "x-dedup-key";
+pub(super) const ORDERING_KEY: &str = "x-ordering-key";
+pub(super) const DEDUP_KEY: &str = "x-dedup-key";
 /// The same as others know it.
-const DEDUP_HEADER: &str = "x-deduplication-header";
-const TRACE: &str = "traceparent";
+pub(super) const DEDUP_HEADER: &str = "x-deduplication-header";
 
 /// What a publisher says of a message, on its way to the broker.
 #[derive(Debug)]
-pub(super) struct PublishProperties<'a> {
+pub(crate) struct PublishProperties<'a> {
     basic: Basic<'a>,
     /// Tables and lists among the headers, as JSON, in order.
     nested: Vec<String>,
@@ -50,50 +42,44 @@ pub(super) struct PublishProperties<'a> {
 }
 
 impl<'a> PublishProperties<'a> {
-    /// `reply_address` stands for the one that means the channel itself.
-    pub(super) fn read(
-        basic: Basic<'a>,
-        reply_address: impl FnOnce(&str) -> Option<String>,
+    /// Translates properties. `header` is the payload of the frame from which `basic` was read.
+    /// `reply_address` replaces the `reply_to` property.
+    pub(crate) fn read(
+        (basic, header): (Basic<'a>, &[u8]),
+        reply_address: Option<&str>,
         now_ms: u64,
     ) -> Result<Self, Problem> {
-        let mut extension = Vec::new();
+        let (mut extension, mut nested, mut deliver_at_ms) = (Vec::new(), Vec::new(), None);
+        for (name, field) in shared(basic.headers.unwrap_or_default()) {
+            if matches!(field, Field::List(_) | Field::Table(_)) {
+                nested.push(json(field).to_string());
+            } else if name == AmqpExtension::DELAY_HEADER {
+                let delay_ms = AmqpExtension::delay_ms(value_of(field));
+                deliver_at_ms = delay_ms.map(|ms| now_ms.saturating_add(ms.unsigned_abs()));
+            }
+        }
         let deadline_ms = basic.expiration.map(|text| {
-            put(&mut extension, EXPIRATION, text.as_bytes());
+            AmqpExtension::put(&mut extension, AmqpExtension::EXPIRATION, text.as_bytes());
             let ttl_ms: Option<u64> = text.parse().ok().filter(|_| !text.starts_with('+'));
-            ttl_ms.map(|ttl_ms| now_ms.saturating_add(ttl_ms)).ok_or_else(|| {
+            // The time to live starts when the message is due.
+            let until = |ttl_ms: u64| match deliver_at_ms {
+                Some(due_ms) => due_ms.saturating_add(ttl_ms.max(DUE_TTL_MS_MIN)),
+                None => now_ms.saturating_add(ttl_ms),
+            };
+            ttl_ms.map(until).ok_or_else(|| {
                 let text = format!("invalid expiration '{text}': it takes milliseconds in digits");
                 Problem::channel(code::PRECONDITION_FAILED, text)
             })
         });
         let deadline_ms = deadline_ms.transpose()?;
         if basic.delivery_mode == Some(1) {
-            put(&mut extension, TRANSIENT, &[]);
+            AmqpExtension::put(&mut extension, AmqpExtension::TRANSIENT, &[]);
         }
-        let headers = basic.headers.unwrap_or_default();
-        let mut nested = Vec::new();
-        let (mut is_same, mut deliver_at_ms) = (true, None);
-        for (name, field) in told(headers) {
-            is_same &= comes_back(field);
-            if matches!(field, Field::List(_) | Field::Table(_)) {
-                nested.push(json(field).to_string());
-            } else if name == DELAY {
-                let delay_ms = field.whole().and_then(|ms| u64::try_from(ms).ok());
-                deliver_at_ms = delay_ms.map(|ms| now_ms.saturating_add(ms));
-            }
+        if let Some(headers) = basic.headers.filter(|headers| !is_reproduced(*headers)) {
+            keep_headers(&mut extension, headers);
         }
-        if !is_same {
-            let mut table = Vec::new();
-            TableWriter::write(&mut table, |table| {
-                for (name, field) in told(headers) {
-                    table.add(name, field);
-                }
-            });
-            put(&mut extension, HEADERS, table.get(4..).unwrap_or_default());
-        }
-        let reply_to = basic.reply_to.map(|name| {
-            let name = reply_address(name).unwrap_or_else(|| name.to_owned());
-            format!("queue:{name}")
-        });
+        keep_properties(&mut extension, &basic, header)?;
+        let reply_to = reply_address.or(basic.reply_to).map(|name| format!("queue:{name}"));
         Ok(Self { basic, nested, extension, reply_to, deadline_ms, deliver_at_ms })
     }
 }
@@ -101,7 +87,7 @@ impl<'a> PublishProperties<'a> {
 impl Describe for PublishProperties<'_> {
     fn headers<'s>(&'s self, out: &mut Vec<Header<'s>>) {
         let mut nested = self.nested.iter();
-        for (name, field) in told(self.basic.headers.unwrap_or_default()) {
+        for (name, field) in shared(self.basic.headers.unwrap_or_default()) {
             let value = match field {
                 Field::List(_) | Field::Table(_) => {
                     Value::Text(nested.next().map_or("", String::as_str))
@@ -140,14 +126,15 @@ impl Describe for PublishProperties<'_> {
             timestamp_ms: basic.timestamp.map(|seconds| seconds.saturating_mul(1000)),
             app_id: basic.app_id,
             user_id: basic.user_id,
-            extension: (!self.extension.is_empty()).then_some((AMQP, &self.extension[..])),
+            extension: (!self.extension.is_empty())
+                .then_some((AmqpExtension::PROTOCOL, &self.extension[..])),
             ..Properties::default()
         }
     }
 }
 
 /// Further routing keys of a message, for whom it is a copy.
-pub(super) fn copies<'a>(basic: &Basic<'a>) -> Result<Vec<&'a [u8]>, Problem> {
+pub(crate) fn copies<'a>(basic: &Basic<'a>) -> Result<Vec<&'a [u8]>, Problem> {
     let mut keys = Vec::new();
     let headers = basic.headers.unwrap_or_default();
     for name in [COPY, BLIND_COPY] {
@@ -169,43 +156,75 @@ pub(super) fn copies<'a>(basic: &Basic<'a>) -> Result<Vec<&'a [u8]>, Problem> {
     Ok(keys)
 }
 
-/// The headers that consumers see.
-fn told(headers: Table<'_>) -> impl Iterator<Item = (&str, Field<'_>)> {
-    headers.iter().filter(|(name, _)| *name != BLIND_COPY)
+/// Returns the headers that consumers of other protocols see.
+fn shared(headers: Table<'_>) -> impl Iterator<Item = (&str, Field<'_>)> {
+    headers
+        .iter()
+        .filter(|(name, _)| ![BLIND_COPY, MESSAGE_ID, TYPE, CLUSTER_ID, HOPS].contains(name))
 }
 
-fn put(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
-    out.push(tag);
-    out.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
-    out.extend_from_slice(bytes);
+/// Returns true if the broker's headers reproduce a table, also after dead-lettering.
+fn is_reproduced(headers: Table<'_>) -> bool {
+    let is_plain = |name| name != NOT_UTF8 && !DEAD_LETTER_HEADERS.contains(&name);
+    let plain = shared(headers).filter(|(name, field)| is_plain(name) && comes_back(*field));
+    !headers.is_empty() && plain.count() == headers.iter().count()
 }
 
-/// What only this protocol knows of a message.
-#[derive(Debug, Default)]
-struct Extension<'a> {
-    expiration: Option<&'a str>,
-    headers: Option<Table<'a>>,
-    is_transient: bool,
-}
-
-impl<'a> Extension<'a> {
-    fn read(properties: &Properties<'a>) -> Self {
-        let mut read = Self::default();
-        let Some((AMQP, mut left)) = properties.extension else { return read };
-        while let Some((&[tag, l0, l1, l2, l3], after)) = left.split_first_chunk() {
-            let length = usize::try_from(u32::from_be_bytes([l0, l1, l2, l3]));
-            let length = length.unwrap_or(usize::MAX);
-            let Some((bytes, after)) = after.split_at_checked(length) else { break };
-            left = after;
-            match tag {
-                EXPIRATION => read.expiration = std::str::from_utf8(bytes).ok(),
-                HEADERS => read.headers = Table::new(bytes).ok(),
-                TRANSIENT => read.is_transient = true,
-                _ => {}
+/// Adds the headers, as they were sent, and the further routing keys to an extension.
+fn keep_headers(extension: &mut Vec<u8>, headers: Table<'_>) {
+    let mut table = Vec::new();
+    TableWriter::write(&mut table, |table| {
+        for (name, field) in headers.entries().filter(|(name, _)| *name != BLIND_COPY.as_bytes()) {
+            table.add_entry(name, field);
+        }
+    });
+    AmqpExtension::put(extension, AmqpExtension::HEADERS, table.get(4..).unwrap_or_default());
+    for (name, tag) in
+        [(COPY, AmqpExtension::COPY_KEY), (BLIND_COPY, AmqpExtension::BLIND_COPY_KEY)]
+    {
+        let Some(Field::List(keys)) = headers.get(name) else { continue };
+        for key in keys.iter() {
+            if let Field::Text(key) = key {
+                AmqpExtension::put(extension, tag, key);
             }
         }
-        read
     }
+}
+
+/// Adds the encoded properties to an extension, if the broker's would not reproduce them.
+fn keep_properties(
+    extension: &mut Vec<u8>,
+    basic: &Basic<'_>,
+    header: &[u8],
+) -> Result<(), Problem> {
+    let Basic {
+        content_type,
+        content_encoding,
+        reply_to,
+        message_id,
+        kind,
+        app_id,
+        cluster_id,
+        ..
+    } = *basic;
+    let texts = [content_type, content_encoding, reply_to, message_id, kind, app_id, cluster_id];
+    if !texts.contains(&Some(NOT_UTF8))
+        && matches!(basic.delivery_mode, None | Some(1 | PERSISTENT))
+        && basic.timestamp.is_none_or(|seconds| seconds.checked_mul(1000).is_some())
+    {
+        return Ok(());
+    }
+    let mut raw = RawProperties::read(header.get(RawProperties::OFFSET..).unwrap_or_default())?;
+    // The broker changes these.
+    raw.remove(RawProperties::HEADERS);
+    raw.remove(RawProperties::EXPIRATION);
+    if reply_to != Some(NOT_UTF8) {
+        raw.remove(RawProperties::REPLY_TO);
+    }
+    let mut bytes = Vec::new();
+    raw.write(&mut bytes);
+    AmqpExtension::put(extension, AmqpExtension::PROPERTIES, &bytes);
+    Ok(())
 }
 
 /// Returns true if a field is the same after it was a header of the broker.
@@ -241,7 +260,7 @@ pub(super) fn value_of(field: Field<'_>) -> Value<'_> {
     }
 }
 
-fn field_of(value: Value<'_>) -> Field<'_> {
+pub(super) fn field_of(value: Value<'_>) -> Field<'_> {
     match value {
         Value::Null => Field::Void,
         Value::Bool(is_so) => Field::Bool(is_so),
@@ -254,7 +273,7 @@ fn field_of(value: Value<'_>) -> Field<'_> {
 }
 
 /// A field for those who read JSON.
-fn json(field: Field<'_>) -> serde_json::Value {
+pub(crate) fn json(field: Field<'_>) -> serde_json::Value {
     match field {
         Field::List(list) => list.iter().map(json).collect(),
         Field::Table(table) => {
@@ -270,98 +289,4 @@ fn json(field: Field<'_>) -> serde_json::Value {
             _ => serde_json::Value::Null,
         },
     }
-}
-
-/// Writes the header and the body of a message. `scratch` is room for its headers.
-#[inline]
-pub(super) fn write_content(
-    out: &mut Vec<u8>,
-    (channel, frame_max): (u16, usize),
-    message: &Message<'_>,
-    scratch: &mut Vec<u8>,
-) {
-    if message.has_properties() || message.attempt > 1 {
-        write_header(out, channel, message, scratch);
-    } else {
-        let delivery_mode = (!message.is_transient).then_some(PERSISTENT);
-        ContentHeader::write_plain(out, channel, message.payload.len() as u64, delivery_mode);
-    }
-    frame::write_body(out, channel, message.payload, frame_max);
-}
-
-/// Writes what a message says, in AMQP's words.
-fn write_header(out: &mut Vec<u8>, channel: u16, message: &Message<'_>, scratch: &mut Vec<u8>) {
-    let mut room = Vec::new();
-    // The headers live as long as this function.
-    let message = *message;
-    let said = message.properties(&mut room);
-    let own = Extension::read(&said);
-    write_headers(scratch, (&message, &said, &own));
-    let headers = scratch.get(4..).filter(|bytes| !bytes.is_empty());
-    let text = |name| {
-        said.headers
-            .iter()
-            .find(|header| header.name == name)
-            .and_then(|header| if let Value::Text(text) = header.value { Some(text) } else { None })
-    };
-    let (message_id, kind, cluster_id) = (text(MESSAGE_ID), text(TYPE), text(CLUSTER_ID));
-    let delivery_mode =
-        if message.is_transient { own.is_transient.then_some(1) } else { Some(PERSISTENT) };
-    let basic = Basic {
-        content_type: said.content_type,
-        content_encoding: said.content_encoding,
-        headers: headers.and_then(|bytes| Table::new(bytes).ok()),
-        delivery_mode,
-        priority: said.priority,
-        correlation_id: said.correlation_id,
-        reply_to: said.reply_to.map(|to| to.strip_prefix("queue:").unwrap_or(to)),
-        expiration: own.expiration.filter(|_| said.deadline_ms.is_some()),
-        message_id,
-        timestamp: said.timestamp_ms.map(|ms| ms / 1000),
-        kind,
-        user_id: said.user_id,
-        app_id: said.app_id,
-        cluster_id,
-    };
-    ContentHeader { body_size: message.payload.len() as u64, basic }.write(out, channel);
-}
-
-/// Puts the headers in the place of what is in `out`, as a table with its length.
-fn write_headers(
-    out: &mut Vec<u8>,
-    (message, said, own): (&Message<'_>, &Properties<'_>, &Extension<'_>),
-) {
-    let past = DeathHistory::read(said.headers, own.headers);
-    out.clear();
-    TableWriter::write(out, |table| {
-        if let Some(headers) = own.headers {
-            for (name, field) in headers.iter().filter(|(name, _)| !past.replaces(name)) {
-                table.add(name, field);
-            }
-        } else {
-            let is_told = |name: &str| {
-                ![MESSAGE_ID, TYPE, CLUSTER_ID].contains(&name) && !past.replaces(name)
-            };
-            for header in said.headers.iter().filter(|header| is_told(header.name)) {
-                table.add(header.name, field_of(header.value));
-            }
-        }
-        if !past.is_empty() {
-            past.write(table, own.expiration);
-        }
-        if message.attempt > 1 {
-            table.add("x-delivery-count", Field::Int(b'l', i64::from(message.attempt) - 1));
-        }
-        let has = |name| said.headers.iter().any(|header| header.name == name);
-        let others = [
-            (TRACE, said.trace.map(str::as_bytes)),
-            (ORDERING_KEY, said.ordering_key),
-            (DEDUP_KEY, said.dedup_key.filter(|_| !has(DEDUP_HEADER))),
-        ];
-        for (name, text) in others {
-            if let Some(text) = text.filter(|_| !has(name)) {
-                table.add(name, Field::Text(text));
-            }
-        }
-    });
 }

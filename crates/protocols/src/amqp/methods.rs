@@ -3,7 +3,7 @@
 use crate::amqp::channel::Channel;
 use crate::amqp::handler::{Handler, Slot};
 use crate::amqp::problem::{Problem, code};
-use crate::amqp::transaction::Transaction;
+
 use crate::net::connection::{Next, Protocol};
 use crate::net::log::End;
 use courant_wire::amqp::method::{self, id};
@@ -149,13 +149,10 @@ impl Channel {
                 self.transaction.get_or_insert_default();
                 self.answer_with(id::TX_SELECT_OK);
             }
-            Method::TxRollback => match &mut self.transaction {
-                Some(transaction) => {
-                    *transaction = Transaction::default();
-                    self.answer_with(id::TX_ROLLBACK_OK);
-                }
-                None => return failed("channel is not transactional"),
-            },
+            Method::TxRollback => {
+                self.roll_back()?;
+                self.answer_with(id::TX_ROLLBACK_OK);
+            }
             Method::Flow { is_active: true } => {
                 method::write(&mut self.replies, self.number, id::FLOW_OK, |it| it.u8(1));
                 self.reply();

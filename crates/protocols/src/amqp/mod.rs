@@ -1,25 +1,25 @@
 //! AMQP 0-9-1 as `RabbitMQ` speaks it, as described in `docs/reference/protocols/amqp.md`.
 //!
-//! Reading order: `handshake.rs` (from the first byte to an open connection), `handler.rs` (bytes
-//! to methods), `channel.rs` (what each channel has), `publish.rs` and `consume.rs` (messages in
-//! and out), `topology.rs` with `arguments.rs` (queues, exchanges, bindings), `message.rs` and
-//! `death.rs` (what a message says, both ways), `unsettled.rs` (delivery tags), `outlet.rs` (bytes
-//! out), `problem.rs` (reply codes).
+//! `handshake.rs` opens a connection, and `handler.rs` dispatches its frames to a `channel.rs`.
+//! `publish.rs` and `message.rs` handle incoming messages. `consume.rs`, `outlet.rs`, `delivery.rs`
+//! and `death.rs` handle outgoing ones. `topology.rs`, `declare.rs` and `arguments.rs` manage
+//! queues, exchanges and bindings.
 //!
-//! A channel is a session of its own beside the connection's: so it has its own order of replies,
-//! credit and open deliveries, and ends alone.
+//! Each channel has its own session, with its own order of replies, prefetch limit and deliveries.
 
-mod arguments;
+pub(crate) mod arguments;
 mod channel;
 mod consume;
 mod content;
 mod death;
+pub(crate) mod declare;
+pub(crate) mod delivery;
 mod handler;
 pub(crate) mod handshake;
-mod message;
+pub(crate) mod message;
 mod methods;
 mod outlet;
-mod problem;
+pub(crate) mod problem;
 mod publish;
 mod topology;
 mod transaction;
@@ -40,8 +40,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use arguments::arguments_of;
-pub use arguments::{is_argument, queue_policies};
-pub use topology::STAND_IN;
+pub use arguments::{define_policy, is_argument, queue_policies};
+pub use declare::STAND_IN;
 
 /// How long a client may take to close its end after ours said that the connection is closed.
 const LINGER: Duration = Duration::from_secs(2);

@@ -1,6 +1,6 @@
 //! Bytes out: each channel has an outlet, all of a connection share its socket.
 
-use super::message::write_content;
+use super::delivery::{Recipient, short_key, write_content};
 use super::problem::{Problem, code};
 use super::unsettled::Unsettled;
 use crate::net::socket::Writer;
@@ -135,14 +135,19 @@ impl Outlet for ChannelOutlet {
         let is_again = message.attempt > 1 || message.is_suspect;
         method::write(&mut self.out, self.channel, id::DELIVER, |arguments| {
             let arguments = arguments.short(subscription.sub_id()).u64(given);
-            arguments.u8(is_again.into()).short(message.exchange).short(message.key)
+            arguments.u8(is_again.into()).short(message.exchange).short(short_key(message.key))
         });
-        let (out, frame_max) = (&mut self.out, self.line.agreed.frame_max);
-        write_content(out, (self.channel, frame_max), message, &mut self.scratch);
+        let is_quorum = !subscription.prefix().is_empty();
+        let to =
+            Recipient { channel: self.channel, frame_max: self.line.agreed.frame_max, is_quorum };
+        write_content(&mut self.out, to, message, &mut self.scratch);
     }
 
-    fn cancelled(&mut self, tag: Tag, _: Cause) {
+    fn cancelled(&mut self, tag: Tag, cause: Cause) {
         self.last = None;
+        if cause == Cause::QueueDeleted {
+            self.unsettled.note_deleted_queue();
+        }
         if let Some(subscription) = self.subscriptions.end(tag)
             && self.line.agreed.hears_cancel
         {

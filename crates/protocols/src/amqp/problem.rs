@@ -13,12 +13,12 @@ pub(super) enum Ends {
 
 /// A problem as the client is told of it.
 #[derive(Debug, Clone)]
-pub(super) struct Problem {
-    pub(super) code: u16,
-    pub(super) text: String,
+pub(crate) struct Problem {
+    pub(crate) code: u16,
+    pub(crate) text: String,
     pub(super) ends: Ends,
     /// What the log says.
-    pub(super) refusal: Refusal,
+    pub(crate) refusal: Refusal,
 }
 
 /// AMQP's reply codes.
@@ -156,4 +156,31 @@ pub(super) fn code_of(refusal: Refusal) -> (u16, Ends) {
         _ => return (code::CONNECTION_FORCED, Ends::Connection),
     };
     (code, Ends::Channel)
+}
+
+/// Returns an error about a queue, in the words that clients of `RabbitMQ` look for.
+pub(super) fn queue_problem(refusal: Refusal, name: &str) -> Problem {
+    match refusal {
+        Refusal::NoSuchQueue => Problem::said(refusal, format!("no queue '{name}'")),
+        Refusal::QueueExclusive => Problem::said(
+            refusal,
+            format!("cannot obtain exclusive access to locked queue '{name}'"),
+        ),
+        _ => Problem::about(refusal, name),
+    }
+}
+
+/// Like [`queue_problem`], but keeps the text of a denial, which names the user and the permission.
+pub(super) fn admin_problem(refused: courant::Refused, queue: &str) -> Problem {
+    match refused.refusal {
+        Refusal::NotAllowed => refused.into(),
+        refusal => queue_problem(refusal, queue),
+    }
+}
+
+pub(super) fn exchange_problem(refusal: Refusal, name: &str) -> Problem {
+    match refusal {
+        Refusal::NoSuchExchange => Problem::said(refusal, format!("no exchange '{name}'")),
+        _ => Problem::about(refusal, name),
+    }
 }

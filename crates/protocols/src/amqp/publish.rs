@@ -10,8 +10,8 @@ use super::problem::{Problem, code, code_of};
 use crate::net::connection::Batch;
 use crate::publish;
 use courant::{
-    ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties, Published, Refusal,
-    Selector, Ticket, TransactionError, Verdict,
+    ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties, Published,
+    REPLY_ADDRESS_PREFIX, Refusal, Selector, Ticket, TransactionError, Verdict,
 };
 use courant_wire::amqp::method::{self, Publish, id};
 use courant_wire::amqp::{Basic, FrameKind, frame};
@@ -76,6 +76,13 @@ enum Untaken {
     Wrong,
 }
 
+/// Returns true if an unroutable message is returned. A direct reply never is.
+fn is_returned(publish: &Publish<'_>) -> bool {
+    publish.is_mandatory
+        && !(publish.exchange.is_empty()
+            && publish.key.starts_with(REPLY_ADDRESS_PREFIX.as_bytes()))
+}
+
 fn untaken(refusal: Refusal, publish: &Publish<'_>) -> Untaken {
     match refusal {
         Refusal::NoSuchQueue | Refusal::BadName if publish.exchange.is_empty() => {
@@ -110,15 +117,28 @@ impl Channel {
         let level = if wants_disk { ConfirmLevel::Committed } else { ConfirmLevel::Memory };
         let delivery_mode = basic.delivery_mode.filter(|_| is_durable);
         if *basic != (Basic { delivery_mode, ..Basic::default() }) {
-            let own =
-                |to: &str| (to == REPLY_TO).then(|| self.reply_queue.clone().unwrap_or_default());
-            let said = PublishProperties::read(*basic, own, self.session.now_ms())?;
+            let address = self.reply_address(basic)?;
+            let said =
+                PublishProperties::read((*basic, message.header), address, self.session.now_ms())?;
             batch.said.push((batch.messages.len(), said));
         }
         let (properties, payload) = (&Properties::NONE, message.body);
         let outgoing = Outgoing { to, properties, payload, level, is_durable };
         batch.messages.push((message, outgoing));
         Ok(())
+    }
+
+    /// Returns the address that replaces `reply_to` in a request for a direct reply.
+    fn reply_address(&self, basic: &Basic<'_>) -> Result<Option<&str>, Problem> {
+        match (basic.reply_to, &self.reply_consumer) {
+            (Some(REPLY_TO), Some((address, _))) => Ok(Some(address)),
+            (Some(REPLY_TO), None) => {
+                let text =
+                    format!("fast reply consumer does not exist: consume from {REPLY_TO} first");
+                Err(Problem::channel(code::PRECONDITION_FAILED, text))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// The number of a destination: that of the last one if it is the same.
@@ -178,12 +198,12 @@ impl Channel {
             if !matches!(untaken(refusal, &message.publish), Untaken::Unroutable) {
                 return Err(self.session.rejection(outgoing.to, refusal).into());
             }
-            if !message.publish.is_mandatory {
+            if !is_returned(&message.publish) {
                 self.session.drop_rejected(outgoing.to, refusal);
             }
             let (outbox, channel, out) = (self.session.outbox(), self.number, &mut self.replies);
             let mut answers = Answers { outbox, channel, out, acked: None, after: None };
-            if message.publish.is_mandatory {
+            if is_returned(&message.publish) {
                 answers.returned(message, self.frame_max);
             }
             answers.send();
@@ -193,7 +213,7 @@ impl Channel {
         let mut answers = Answers { outbox, channel, out, acked: None, after: None };
         for ((message, _), outcome) in batch.messages.iter().zip(self.session.outcomes()) {
             let is_unroutable = outcome.is_ok_and(|published| published.is_unroutable);
-            if is_unroutable && message.publish.is_mandatory {
+            if is_unroutable && is_returned(&message.publish) {
                 answers.returned(message, self.frame_max);
             }
         }
@@ -216,6 +236,7 @@ impl Channel {
             };
             let untaken = match outcome {
                 Ok(Published { is_unroutable: true, .. }) => Some(Untaken::Unroutable),
+                Ok(_) if self.session.is_partial(index) => Some(Untaken::Nacked),
                 Ok(_) => None,
                 Err(refusal) => Some(untaken(*refusal, &message.publish)),
             };
@@ -231,7 +252,7 @@ impl Channel {
             }
             if let Err(refusal) = outcome {
                 let is_told = if matches!(untaken, Some(Untaken::Unroutable)) {
-                    message.publish.is_mandatory
+                    is_returned(&message.publish)
                 } else {
                     self.confirmed.is_some()
                 };
@@ -246,7 +267,7 @@ impl Channel {
             let after = outcome.as_ref().ok().and_then(|it| Some((it.after?, it.level)));
             answers.wait_for(after);
             match untaken {
-                Some(Untaken::Unroutable) if message.publish.is_mandatory => {
+                Some(Untaken::Unroutable) if is_returned(&message.publish) => {
                     answers.returned(message, self.frame_max);
                 }
                 Some(Untaken::Waits | Untaken::Nacked) => {

@@ -5,12 +5,11 @@
 use super::channel::Channel;
 use super::problem::{Problem, code};
 use super::publish::{Incoming, PublishBatch};
-use crate::consumer::Verdicts;
-use courant::Verdict;
+use courant::{Handle, Selector, Verdict};
 use courant_wire::amqp::{ContentHeader, Method};
 
-/// Messages and acknowledgements of one transaction.
-const OPERATIONS_MAX: usize = 10_000;
+/// The most messages of one transaction.
+const MESSAGES_MAX: usize = 10_000;
 /// Bytes of its messages.
 const BYTES_MAX: usize = 64 << 20;
 /// What waits for its commit.
@@ -19,14 +18,14 @@ pub(super) struct Transaction {
     /// Method, header and body of each message.
     messages: Vec<(Vec<u8>, Vec<u8>, Vec<u8>)>,
     bytes: usize,
-    /// Delivery tags, each with whether it means all up to it.
-    pub(super) verdicts: Vec<(u64, bool, Verdict)>,
+    /// The deliveries to acknowledge, each with its tag.
+    pub(super) verdicts: Vec<(u64, Handle, Verdict)>,
 }
 
 impl Transaction {
     pub(super) fn add(&mut self, method: &[u8], header: &[u8], body: &[u8]) -> Result<(), Problem> {
         self.bytes += header.len() + body.len();
-        if self.bytes > BYTES_MAX || self.messages.len() + self.verdicts.len() >= OPERATIONS_MAX {
+        if self.bytes > BYTES_MAX || self.messages.len() >= MESSAGES_MAX {
             let text = "the transaction is too large: commit more often";
             return Err(Problem::channel(code::PRECONDITION_FAILED, text));
         }
@@ -44,7 +43,18 @@ impl Channel {
         };
         let done = self.commit_all(&transaction).await;
         self.transaction = Some(Transaction::default());
+        self.release_gets();
         done
+    }
+
+    /// Discards the messages and acknowledgments since the last commit.
+    pub(super) fn roll_back(&mut self) -> Result<(), Problem> {
+        let Some(transaction) = self.transaction.as_mut().map(std::mem::take) else {
+            let text = "channel is not transactional";
+            return Err(Problem::channel(code::PRECONDITION_FAILED, text));
+        };
+        self.unsettled.restore(transaction.verdicts.iter().map(|(tag, handle, _)| (*tag, *handle)));
+        Ok(())
     }
 
     async fn commit_all(&mut self, transaction: &Transaction) -> Result<(), Problem> {
@@ -55,11 +65,15 @@ impl Channel {
             let message = Incoming { start: place, publish, header, body };
             self.add(message, &content.basic, &mut batch)?;
         }
-        let mut verdicts = Verdicts::default();
-        for (tag, is_multiple, verdict) in &transaction.verdicts {
-            // One that was settled before is no error any more.
-            let _ = self.add_verdicts((*tag, *is_multiple), *verdict, &mut verdicts);
-        }
-        self.publish_together(&mut batch, &verdicts.all).await
+        // A delivery from a queue that has been deleted needs no acknowledgment.
+        let is_moot = |tag, handle| {
+            self.session.is_orphan(handle)
+                || self.unsettled.precedes_deletion(tag) && !self.session.is_unacked(handle)
+        };
+        let verdicts =
+            transaction.verdicts.iter().filter(|(tag, handle, _)| !is_moot(*tag, *handle));
+        let verdicts: Vec<_> =
+            verdicts.map(|(_, handle, it)| (Selector::One(*handle), *it)).collect();
+        self.publish_together(&mut batch, &verdicts).await
     }
 }

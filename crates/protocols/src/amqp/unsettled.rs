@@ -18,6 +18,10 @@ struct Tags {
     count: usize,
     /// What was fetched and is not written yet; nothing for what needs no acknowledgement.
     fetched: VecDeque<Option<Handle>>,
+    /// The tags that `basic.get` has given. Some of them may have been acknowledged since.
+    gets: Vec<u64>,
+    /// The last tag that was given before the queue of a consumer was deleted.
+    before_deletion: u64,
 }
 
 impl Tags {
@@ -28,6 +32,11 @@ impl Tags {
             self.count += 1;
         }
         self.last
+    }
+
+    fn is_open(&self, tag: u64) -> bool {
+        let found = self.open.binary_search_by_key(&tag, |(tag, _)| *tag);
+        found.ok().and_then(|at| self.open.get(at)).is_some_and(|(_, it)| it.lease != Lease::NONE)
     }
 
     /// Drops what has no lease, where that is much.
@@ -74,24 +83,59 @@ impl Unsettled {
     pub(super) fn give_fetched(&self) -> u64 {
         let mut tags = self.lock();
         let handle = tags.fetched.pop_front().flatten();
-        tags.give(handle)
+        if tags.gets.len() > 2 * tags.count + 64 {
+            tags.gets = tags.gets.iter().copied().filter(|tag| tags.is_open(*tag)).collect();
+        }
+        let tag = tags.give(handle);
+        tags.gets.push(tag);
+        tag
     }
 
-    /// Returns true if there is something that a tag stands for.
-    pub(super) fn is_open(&self, tag: u64, is_multiple: bool) -> bool {
+    /// Returns the unacked tags that `basic.get` has given.
+    pub(super) fn open_gets(&self) -> Vec<u64> {
         let tags = self.lock();
-        let found = tags.open.binary_search_by_key(&tag, |(tag, _)| *tag);
-        let found = found.ok().and_then(|at| tags.open.get(at));
-        tag == 0 && is_multiple || found.is_some_and(|(_, handle)| handle.lease != Lease::NONE)
+        tags.gets.iter().copied().filter(|tag| tags.is_open(*tag)).collect()
+    }
+
+    pub(super) fn note_deleted_queue(&self) {
+        let mut tags = self.lock();
+        tags.before_deletion = tags.last;
+    }
+
+    /// Returns true if a delivery may have ended with the deletion of its queue.
+    pub(super) fn precedes_deletion(&self, tag: u64) -> bool {
+        tag <= self.lock().before_deletion
+    }
+
+    /// Makes deliveries unacked again after a rollback.
+    pub(super) fn restore(&self, deliveries: impl Iterator<Item = (u64, Handle)>) {
+        let mut tags = self.lock();
+        tags.open.retain(|(_, handle)| handle.lease != Lease::NONE);
+        tags.open.extend(deliveries);
+        tags.open.make_contiguous().sort_by_key(|(tag, _)| *tag);
+        tags.count = tags.open.len();
+    }
+
+    /// Returns true if a tag belongs to an unacked delivery.
+    pub(super) fn is_open(&self, tag: u64) -> bool {
+        self.lock().is_open(tag)
     }
 
     /// Takes out what a tag stands for; with `is_multiple` all up to it, and with 0 all there are.
     /// Returns false if there is no such tag.
-    pub(super) fn take(&self, tag: u64, is_multiple: bool, mut take: impl FnMut(Handle)) -> bool {
+    pub(super) fn take(
+        &self,
+        tag: u64,
+        is_multiple: bool,
+        mut take: impl FnMut(u64, Handle),
+    ) -> bool {
         let mut tags = self.lock();
         let is_open = |(_, handle): &(u64, Handle)| handle.lease != Lease::NONE;
         if tag == 0 && is_multiple {
-            tags.open.iter().filter(|open| is_open(open)).for_each(|(_, handle)| take(*handle));
+            tags.open
+                .iter()
+                .filter(|open| is_open(open))
+                .for_each(|(tag, handle)| take(*tag, *handle));
             tags.open.clear();
             tags.count = 0;
             return true;
@@ -103,11 +147,11 @@ impl Unsettled {
         if is_multiple {
             let taken: Vec<_> = tags.open.drain(..=at).filter(is_open).collect();
             tags.count -= taken.len();
-            for (_, handle) in taken {
-                take(handle);
+            for (tag, handle) in taken {
+                take(tag, handle);
             }
         } else if let Some((_, handle)) = tags.open.get_mut(at) {
-            take(*handle);
+            take(tag, *handle);
             handle.lease = Lease::NONE;
             tags.count -= 1;
         }
@@ -122,7 +166,7 @@ mod tests {
 
     fn taken(unsettled: &Unsettled, tag: u64, is_multiple: bool) -> Option<Vec<u64>> {
         let mut taken = Vec::new();
-        unsettled.take(tag, is_multiple, |handle| taken.push(handle.seq)).then_some(taken)
+        unsettled.take(tag, is_multiple, |_, handle| taken.push(handle.seq)).then_some(taken)
     }
 
     #[test]

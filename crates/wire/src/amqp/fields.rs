@@ -2,6 +2,10 @@
 
 use super::WireError;
 
+/// Replaces a property or a field name that is not UTF-8. The original bytes are available from
+/// [`RawProperties`](super::RawProperties) and [`Table::entries`](super::Table::entries).
+pub const NOT_UTF8: &str = "\u{fffd}";
+
 /// What is left of the bytes that fields are read from.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Fields<'a> {
@@ -57,6 +61,11 @@ impl<'a> Fields<'a> {
     pub(super) fn text(&mut self) -> Result<&'a str, WireError> {
         let bytes = self.short()?;
         std::str::from_utf8(bytes).map_err(|_| self.cut_off())
+    }
+
+    /// Like [`Self::text`], but returns [`NOT_UTF8`] for other bytes.
+    pub(super) fn any_text(&mut self) -> Result<&'a str, WireError> {
+        Ok(std::str::from_utf8(self.short()?).unwrap_or(NOT_UTF8))
     }
 
     /// Up to 4 GiB.

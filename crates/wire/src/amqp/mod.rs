@@ -10,9 +10,10 @@ pub mod method;
 pub mod properties;
 pub mod table;
 
+pub use fields::NOT_UTF8;
 pub use frame::{Frame, FrameKind, Read};
 pub use method::{Method, MethodId};
-pub use properties::{Basic, ContentHeader};
+pub use properties::{Basic, ContentHeader, RawProperties};
 pub use table::{Field, List, Table, TableWriter};
 
 use thiserror::Error;

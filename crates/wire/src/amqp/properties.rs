@@ -55,9 +55,9 @@ macro_rules! properties {
 
 properties! {
     /// MIME type.
-    content_type: &'a str, 15, text, put_text;
+    content_type: &'a str, 15, any_text, put_text;
     /// MIME encoding.
-    content_encoding: &'a str, 14, text, put_text;
+    content_encoding: &'a str, 14, any_text, put_text;
     /// Headers.
     headers: Table<'a>, 13, table, put_table;
     /// 1 for a message that may be lost, 2 for one that may not.
@@ -67,21 +67,21 @@ properties! {
     /// Matches a reply to its request.
     correlation_id: &'a [u8], 10, short, put_short;
     /// Where a reply should go.
-    reply_to: &'a str, 9, text, put_text;
+    reply_to: &'a str, 9, any_text, put_text;
     /// How long it is of use: milliseconds in digits.
-    expiration: &'a str, 8, text, put_text;
+    expiration: &'a str, 8, any_text, put_text;
     /// The application's own id.
-    message_id: &'a str, 7, text, put_text;
+    message_id: &'a str, 7, any_text, put_text;
     /// Seconds since 1970.
     timestamp: u64, 6, u64, put_u64;
     /// What kind of message it is.
-    kind: &'a str, 5, text, put_text;
+    kind: &'a str, 5, any_text, put_text;
     /// The user who publishes it.
-    user_id: &'a str, 4, text, put_text;
+    user_id: &'a str, 4, any_text, put_text;
     /// The application that publishes it.
-    app_id: &'a str, 3, text, put_text;
+    app_id: &'a str, 3, any_text, put_text;
     /// Means nothing any more.
-    cluster_id: &'a str, 2, text, put_text;
+    cluster_id: &'a str, 2, any_text, put_text;
 }
 
 fn put_text(out: &mut Vec<u8>, text: &str) {
@@ -147,5 +147,57 @@ impl<'a> ContentHeader<'a> {
             out.extend_from_slice(&self.body_size.to_be_bytes());
             self.basic.write(out);
         });
+    }
+}
+
+/// The properties of a message in their encoded form, indexed by their flag bits.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RawProperties<'a>([Option<&'a [u8]>; 16]);
+
+impl<'a> RawProperties<'a> {
+    /// The position of the property flags in the payload of a header frame.
+    pub const OFFSET: usize = 12;
+    /// The flag bit of `headers`.
+    pub const HEADERS: usize = 13;
+    /// The flag bit of `reply_to`.
+    pub const REPLY_TO: usize = 9;
+    /// The flag bit of `expiration`.
+    pub const EXPIRATION: usize = 8;
+
+    /// Splits the property flags and the properties that follow them.
+    pub fn read(bytes: &'a [u8]) -> Result<Self, WireError> {
+        let (mut fields, mut raw) = (Fields::new(bytes, HEADER), Self::default());
+        let flags = fields.u16()?;
+        for bit in (2..16).rev().filter(|bit| flags >> bit & 1 == 1) {
+            let start = fields.left;
+            match bit {
+                Self::HEADERS => fields.long()?,
+                11 | 12 => fields.take(1)?,
+                6 => fields.take(8)?,
+                _ => fields.short()?,
+            };
+            raw.0[bit] = start.get(..start.len() - fields.left.len());
+        }
+        Ok(raw)
+    }
+
+    /// Removes the property with this flag bit.
+    pub fn remove(&mut self, bit: usize) {
+        self.0.get_mut(bit).map(Option::take);
+    }
+
+    /// Adds the properties of `other` that are missing here.
+    #[must_use]
+    pub fn or(self, other: Self) -> Self {
+        Self(std::array::from_fn(|bit| self.0[bit].or(other.0[bit])))
+    }
+
+    /// Appends the property flags and the properties.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        let flags = self.0.iter().rev().fold(0_u16, |all, it| all << 1 | u16::from(it.is_some()));
+        out.extend_from_slice(&flags.to_be_bytes());
+        for bytes in self.0.iter().rev().flatten() {
+            out.extend_from_slice(bytes);
+        }
     }
 }

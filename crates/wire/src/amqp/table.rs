@@ -45,6 +45,11 @@ pub enum Field<'a> {
 }
 
 impl Field<'_> {
+    /// Appends the type and the value.
+    pub fn write(self, out: &mut Vec<u8>) {
+        put_value(out, self);
+    }
+
     /// The whole number that it is.
     pub fn whole(&self) -> Option<i64> {
         if let Self::Int(_, number) = self { Some(*number) } else { None }
@@ -70,7 +75,8 @@ fn value<'a>(fields: &mut Fields<'a>) -> Result<Field<'a>, WireError> {
         b'u' => int(fields.u16()?.into()),
         b'I' => int(i32::from_be_bytes(fields.array()?).into()),
         b'i' => int(fields.u32()?.into()),
-        b'l' => int(i64::from_be_bytes(fields.array()?)),
+        // `RabbitMQ` reads both as signed, and writes `l`.
+        b'l' | b'L' => Field::Int(b'l', i64::from_be_bytes(fields.array()?)),
         b'f' => Field::Float(f32::from_be_bytes(fields.array()?)),
         b'd' => Field::Double(f64::from_be_bytes(fields.array()?)),
         b'D' => Field::Decimal(fields.u8()?, fields.u32()?),
@@ -98,7 +104,7 @@ fn check(field: Field<'_>, depth: usize) -> Result<(), WireError> {
         Field::Table(Table(bytes)) => {
             let mut fields = Fields::new(bytes, TABLE);
             while !fields.left.is_empty() {
-                fields.text()?;
+                fields.short()?;
                 check(value(&mut fields)?, depth - 1)?;
             }
         }
@@ -127,7 +133,13 @@ impl<'a> Table<'a> {
     /// Names and values, in order.
     pub fn iter(&self) -> impl Iterator<Item = (&'a str, Field<'a>)> + use<'a> {
         let mut fields = Fields::new(self.0, TABLE);
-        std::iter::from_fn(move || Some((fields.text().ok()?, value(&mut fields).ok()?)))
+        std::iter::from_fn(move || Some((fields.any_text().ok()?, value(&mut fields).ok()?)))
+    }
+
+    /// Like [`Self::iter`], with the names as they were sent.
+    pub fn entries(&self) -> impl Iterator<Item = (&'a [u8], Field<'a>)> + use<'a> {
+        let mut fields = Fields::new(self.0, TABLE);
+        std::iter::from_fn(move || Some((fields.short().ok()?, value(&mut fields).ok()?)))
     }
 
     /// The first value of that name.
@@ -137,6 +149,12 @@ impl<'a> Table<'a> {
 }
 
 impl<'a> List<'a> {
+    /// Checks encoded values, which do not include their total length.
+    pub fn new(bytes: &'a [u8]) -> Result<Self, WireError> {
+        check(Field::List(Self(bytes)), DEPTH_MAX)?;
+        Ok(Self(bytes))
+    }
+
     /// The tables among the values.
     pub fn tables(&self) -> impl Iterator<Item = Table<'a>> + use<'a> {
         self.iter()
@@ -162,7 +180,12 @@ impl TableWriter<'_> {
 
     /// Adds a field.
     pub fn add(&mut self, name: &str, field: Field<'_>) -> &mut Self {
-        put_short(self.0, name.as_bytes());
+        self.add_entry(name.as_bytes(), field)
+    }
+
+    /// Adds a field whose name need not be UTF-8.
+    pub fn add_entry(&mut self, name: &[u8], field: Field<'_>) -> &mut Self {
+        put_short(self.0, name);
         put_value(self.0, field);
         self
     }
@@ -244,13 +267,17 @@ fn put_value(out: &mut Vec<u8>, field: Field<'_>) {
             out.push(b'x');
             put_long(out, bytes);
         }
-        Field::List(List(bytes)) => {
+        Field::List(list) => {
             out.push(b'A');
-            put_long(out, bytes);
+            put_sized(out, |out| list.iter().for_each(|field| put_value(out, field)));
         }
-        Field::Table(Table(bytes)) => {
+        Field::Table(table) => {
             out.push(b'F');
-            put_long(out, bytes);
+            TableWriter::write(out, |writer| {
+                for (name, field) in table.entries() {
+                    writer.add_entry(name, field);
+                }
+            });
         }
     }
 }

@@ -30,7 +30,7 @@ const DEV_ARROWS: &[(&str, &[&str])] =
 
 /// Pure leaf → the only packages it may ship with: no runtime, file, clock or chance among them.
 const PURE: &[(&str, &[&str])] = &[
-    ("engine", &["hashbrown", "foldhash", "thiserror"]),
+    ("engine", &["fancy-regex", "hashbrown", "foldhash", "thiserror"]),
     ("wire", &["memchr", "serde", "serde_json", "thiserror"]),
 ];
 

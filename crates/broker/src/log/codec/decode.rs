@@ -2,18 +2,18 @@
 
 use crate::error::CodecError;
 use crate::log::codec::{
-    ACKED, BLOCK_RESERVED, BOUND, CUT_SHORT, EXCHANGE_BOUND, EXCHANGE_DECLARED, EXCHANGE_DELETED,
-    EXCHANGE_UNBOUND, FORKED, HAS_DEADLINE, HAS_KEY, HAS_NOT_BEFORE, HAS_ORIGIN, HAS_PRIORITY,
-    KEY_USED, NAMESPACE_DECLARED, OPENED, ORIGIN_BYTES, PUBLISHED, PUBLISHED_FIXED, QUEUE_CHANGED,
-    QUEUE_DECLARED, QUEUE_DELETED, QUEUE_RENAMED, RETURNED, REWOUND, SCHEDULE_ENDED, SCHEDULE_RAN,
-    SCHEDULE_SET, SETTLED, UNBOUND, VERSION, WORKER_BEGUN, WORKER_ENDED, newest_version,
-    oldest_version, rare_flags,
+    ACKED, BLOCK_RESERVED, BOUND, CUT_SHORT, DEFINED, EXCHANGE_BOUND, EXCHANGE_DECLARED,
+    EXCHANGE_DELETED, EXCHANGE_UNBOUND, FORKED, HAS_DEADLINE, HAS_HEAD_BYTES, HAS_KEY,
+    HAS_NOT_BEFORE, HAS_ORIGIN, HAS_PRIORITY, KEY_USED, NAMESPACE_DECLARED, OPENED, ORIGIN_BYTES,
+    PUBLISHED, PUBLISHED_FIXED, QUEUE_CHANGED, QUEUE_DECLARED, QUEUE_DELETED, QUEUE_RENAMED,
+    RETURNED, REWOUND, SCHEDULE_ENDED, SCHEDULE_RAN, SCHEDULE_SET, SETTLED, UNBOUND, VERSION,
+    WORKER_BEGUN, WORKER_ENDED, newest_version, oldest_version, rare_flags,
 };
 use courant_engine::record::{Acked, SeqRange, Targets};
 use courant_engine::worker::{WorkerId, WorkerKind};
 use courant_engine::{
-    Attempts, Back, Cause, Conditions, ExchangeId, ExchangeKind, ExchangeSpec, NEVER, Name,
-    NamespaceId, Origin, PRIORITY_MAX, QueueId, QueuePolicies, Record, ReturnCause, UsedKey,
+    Attempts, Back, Cause, Conditions, Definition, ExchangeId, ExchangeKind, ExchangeSpec, NEVER,
+    Name, NamespaceId, Origin, QueueId, QueuePolicies, Record, ReturnCause, UsedKey,
 };
 use std::sync::Arc;
 
@@ -90,7 +90,7 @@ pub(crate) fn decode<'a>(
             if flags & !HAS_DEADLINE != 0 {
                 origin = take_rare(flags, &mut fields, &mut conditions)?;
                 let is_so = rare_flags(&conditions, origin) == flags & !HAS_DEADLINE;
-                if version == VERSION || !is_so || conditions.priority > PRIORITY_MAX {
+                if version == VERSION || !is_so {
                     return Err(CodecError::Value);
                 }
             }
@@ -118,6 +118,9 @@ pub(crate) fn decode<'a>(
             if fields.0.is_empty() { Ok(record) } else { Err(CodecError::Length) }
         }
         SCHEDULE_SET | SCHEDULE_ENDED | SCHEDULE_RAN => decode_schedule(kind, (seq, size), fields),
+        DEFINED => {
+            Ok(Record::Defined(Arc::new(Definition::decode(head).ok_or(CodecError::Value)?)))
+        }
         _ => decode_topology((kind, version), fields),
     }
 }
@@ -178,13 +181,17 @@ fn take_rare(
     if flags & HAS_PRIORITY != 0 {
         [conditions.priority] = fields.take()?;
     }
-    if flags & HAS_ORIGIN == 0 {
-        return Ok(None);
+    let mut origin = None;
+    if flags & HAS_ORIGIN != 0 {
+        let (queue, seq) = (QueueId(fields.u32()?), fields.u64()?);
+        let [cause] = fields.take()?;
+        let cause = Cause::from_number(cause).ok_or(CodecError::Value)?;
+        origin = Some(Origin { queue, seq, cause });
     }
-    let (queue, seq) = (QueueId(fields.u32()?), fields.u64()?);
-    let [cause] = fields.take()?;
-    let cause = Cause::from_number(cause).ok_or(CodecError::Value)?;
-    Ok(Some(Origin { queue, seq, cause }))
+    if flags & HAS_HEAD_BYTES != 0 {
+        conditions.head_bytes = fields.u32()?;
+    }
+    Ok(origin)
 }
 
 /// Version 1 counts deliveries only: which of them failed is not known, so none did.
@@ -223,7 +230,7 @@ pub(crate) fn first_target(kind: u8, head: &[u8]) -> Option<QueueId> {
     let flags = u16::from_le_bytes(*head.first_chunk()?);
     let has = |flag, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
     let wide = has(HAS_DEADLINE, 8) + has(HAS_NOT_BEFORE, 8) + has(HAS_KEY, 8);
-    let rest = has(HAS_PRIORITY, 1) + has(HAS_ORIGIN, ORIGIN_BYTES);
+    let rest = has(HAS_PRIORITY, 1) + has(HAS_ORIGIN, ORIGIN_BYTES) + has(HAS_HEAD_BYTES, 4);
     let targets = head.get(PUBLISHED_FIXED + wide + rest..)?;
     targets.first_chunk().map(|id| QueueId(u32::from_le_bytes(*id)))
 }

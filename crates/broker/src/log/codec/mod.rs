@@ -7,6 +7,7 @@
 mod decode;
 
 use courant_engine::internal::is_internal;
+use courant_engine::limits::PRIORITY_DEFAULT_MAX;
 use courant_engine::{
     Back, Cause, Conditions, ExchangeId, NEVER, Origin, Record, ReturnCause, UsedKey,
 };
@@ -25,6 +26,7 @@ const KEY_USED: u8 = 0x17;
 const SCHEDULE_SET: u8 = 0x18;
 const SCHEDULE_ENDED: u8 = 0x19;
 const SCHEDULE_RAN: u8 = 0x1a;
+const DEFINED: u8 = 0x1b;
 const OPENED: u8 = 0x20;
 const BLOCK_RESERVED: u8 = 0x21;
 const NAMESPACE_DECLARED: u8 = 0x22;
@@ -56,6 +58,7 @@ const HAS_NOT_BEFORE: u16 = 2;
 const HAS_KEY: u16 = 4;
 const HAS_PRIORITY: u16 = 8;
 const HAS_ORIGIN: u16 = 16;
+const HAS_HEAD_BYTES: u16 = 32;
 /// The origin: queue, number and cause.
 const ORIGIN_BYTES: usize = 4 + 8 + 1;
 
@@ -64,6 +67,7 @@ pub(crate) const PUBLISHED_BYTES_MAX: usize = PUBLISHED_FIXED
     + 3 * 8
     + 1
     + ORIGIN_BYTES
+    + 4
     + limits::FRAME_HEADER_BYTES
     + limits::FRAME_ALIGN_BYTES;
 
@@ -84,6 +88,7 @@ pub(crate) fn kind(record: &Record<'_>) -> u8 {
         Record::ScheduleSet { .. } => SCHEDULE_SET,
         Record::ScheduleEnded { .. } => SCHEDULE_ENDED,
         Record::ScheduleRan { .. } => SCHEDULE_RAN,
+        Record::Defined(_) => DEFINED,
         Record::Opened { .. } => OPENED,
         Record::CutShort { .. } => CUT_SHORT,
         Record::BlockReserved { .. } => BLOCK_RESERVED,
@@ -119,7 +124,8 @@ impl Form {
     /// That of a published record.
     pub(crate) fn of_published(conditions: &Conditions, origin: Option<Origin>) -> Self {
         if conditions.is_special() || origin.is_some() {
-            Self { kind: PUBLISHED, version: 2, folder: 4 }
+            let is_new = conditions.head_bytes > 0 || conditions.priority > PRIORITY_DEFAULT_MAX;
+            Self { kind: PUBLISHED, version: 2, folder: if is_new { 7 } else { 4 } }
         } else {
             Self::PLAIN
         }
@@ -135,7 +141,9 @@ impl Form {
             Record::QueueDeclared { name, policies, .. } if is_internal(name.as_str()) => {
                 (if policies.is_old() { 2 } else { 3 }, 7)
             }
-            Record::QueueRenamed { .. } | Record::KeyUsed { .. } => (VERSION, 7),
+            Record::QueueRenamed { .. } | Record::KeyUsed { .. } | Record::Defined(_) => {
+                (VERSION, 7)
+            }
             Record::QueueDeclared { policies, .. } if policies.is_old() => (2, 2),
             Record::QueueDeclared { policies, .. } => (3, policies.folder_version()),
             Record::QueueChanged { policies, .. } => (VERSION, policies.folder_version().max(4)),
@@ -190,6 +198,7 @@ pub(crate) fn name(kind: u8) -> Option<&'static str> {
         SCHEDULE_SET => "schedule-set",
         SCHEDULE_ENDED => "schedule-ended",
         SCHEDULE_RAN => "schedule-ran",
+        DEFINED => "defined",
         OPENED => "opened",
         BLOCK_RESERVED => "block-reserved",
         NAMESPACE_DECLARED => "namespace-declared",
@@ -242,6 +251,7 @@ fn rare_flags(conditions: &Conditions, origin: Option<Origin>) -> u16 {
         | flag(conditions.key > 0, HAS_KEY)
         | flag(conditions.priority > 0, HAS_PRIORITY)
         | flag(origin.is_some(), HAS_ORIGIN)
+        | flag(conditions.head_bytes > 0, HAS_HEAD_BYTES)
 }
 
 #[cold]
@@ -257,6 +267,9 @@ fn put_rare(out: &mut Vec<u8>, conditions: &Conditions, origin: Option<Origin>) 
         out.extend_from_slice(&queue.0.to_le_bytes());
         out.extend_from_slice(&seq.to_le_bytes());
         out.push(cause as u8);
+    }
+    if conditions.head_bytes > 0 {
+        out.extend_from_slice(&conditions.head_bytes.to_le_bytes());
     }
 }
 
@@ -373,6 +386,7 @@ fn encode_topology(record: &Record<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(&queue.0.to_le_bytes());
             out.extend_from_slice(&below.to_le_bytes());
         }
+        Record::Defined(ref definition) => definition.encode(out),
         Record::WorkerEnded { id } => out.extend_from_slice(&id.0.to_le_bytes()),
         Record::QueueDeleted { id } => out.extend_from_slice(&id.0.to_le_bytes()),
         Record::Bound { exchange, queue, key } | Record::Unbound { exchange, queue, key } => {

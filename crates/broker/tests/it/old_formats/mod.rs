@@ -3,6 +3,7 @@
 //! `2a4f856` was written by that commit and has every kind of record that it writes. What came
 //! later is in the others, and all together have all that can be written.
 
+mod definitions;
 mod memory;
 mod policies;
 
@@ -275,6 +276,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     bulk(&broker, "timed bulk", Some(policies::FAR_MS)).await;
     policies::write(&broker, "early").await;
     memory::write(&broker, "early").await;
+    definitions::write(&broker, "early").await;
     for _ in 0..2 {
         assert!(tokio::task::block_in_place(|| keep_up(&broker)));
     }
@@ -286,6 +288,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     queues(&broker).await;
     policies::write(&broker, "late").await;
     memory::write(&broker, "late").await;
+    definitions::write(&broker, "late").await;
     // Without a close: the next opening says so in a record.
     disk.kill();
     drop(broker);
@@ -327,7 +330,8 @@ async fn check(files: BTreeMap<String, Vec<u8>>) -> BTreeSet<String> {
     for kind in record_kinds() {
         // A second block of numbers comes after 2³² messages, queues change since version 4 and
         // remember since version 6: one fixture has each of these records.
-        let is_rare = ["block-reserved", "queue-changed", "queue-renamed"].contains(&kind)
+        let is_rare = ["block-reserved", "queue-changed", "queue-renamed", "defined"]
+            .contains(&kind)
             || memory::KINDS.contains(&kind);
         assert!(facts.contains(kind) || is_rare, "{kind} is not in {facts:?}");
     }
@@ -346,6 +350,10 @@ async fn check(files: BTreeMap<String, Vec<u8>>) -> BTreeSet<String> {
     }
     if facts.contains("queue-changed") {
         check_queues(&broker).await;
+    }
+    if facts.contains("defined") {
+        definitions::check(&broker, "early").await;
+        definitions::check(&broker, "late").await;
     }
     if facts.contains("rewound") {
         memory::check(&broker, "early").await;
@@ -373,7 +381,7 @@ async fn every_fixture_opens() {
         }
         facts.extend(check(files).await);
     }
-    for fact in FACTS.into_iter().chain(memory::KINDS).chain(["block-reserved"]) {
+    for fact in FACTS.into_iter().chain(memory::KINDS).chain(["block-reserved", "defined"]) {
         assert!(facts.contains(fact), "no fixture has {fact}");
     }
 }

@@ -3,6 +3,7 @@
 
 mod table;
 
+use crate::limits::PRIORITY_DEFAULT_MAX;
 use crate::setting::policies::{Backoff, QueuePolicies, weights_in};
 use std::fmt;
 use std::sync::Arc;
@@ -78,6 +79,8 @@ const LAST_OLD: u8 = 9;
 const LAST_OF_VERSION_4: u8 = 17;
 /// The same of version 5.
 const LAST_OF_VERSION_5: u8 = 18;
+/// The last tag of format 6.
+const LAST_OF_VERSION_6: u8 = 25;
 
 /// Its number is always in the record: what is usual may change.
 const VISIBILITY: u8 = 1;
@@ -103,7 +106,11 @@ impl Policy {
 
     /// Puts the usual value in the place of the one that a queue has.
     pub fn reset(&self, policies: &mut QueuePolicies) {
+        // The type comes first, because the ranges of other settings depend on it.
         let mut others = QueuePolicies::default();
+        if self.name != "queue_type" {
+            others.queue_type = policies.queue_type;
+        }
         for policy in POLICIES.iter().filter(|policy| policy.name != self.name) {
             if let Some(value) = policy.get(policies) {
                 // Its own value is within its range.
@@ -115,7 +122,12 @@ impl Policy {
 
     /// Puts a value into the policies, which have to take it.
     pub fn set(&self, policies: &mut QueuePolicies, value: PolicyValue) -> Result<(), BadValue> {
-        let range = self.range.0..=self.range.1;
+        let min = match self.name {
+            "max_length" | "max_bytes" | "message_ttl" if policies.follows_rabbitmq() => 0,
+            "expires" if policies.follows_rabbitmq() => 1,
+            _ => self.range.0,
+        };
+        let range = min..=self.range.1;
         match (self.access, value) {
             (Access::Number(_, set), PolicyValue::Number(number)) if range.contains(&number) => {
                 set(policies, number);
@@ -172,6 +184,14 @@ impl Policy {
         }
     }
 }
+
+impl PartialEq for Policy {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for Policy {}
 
 impl fmt::Debug for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -232,9 +252,14 @@ impl QueuePolicies {
         POLICIES.iter().filter_map(chosen)
     }
 
-    /// The name of the first policy in which the two differ.
+    /// Returns the first setting in which this declaration differs from an existing queue. The
+    /// settings that come from AMQP count only if the declaration names them.
     pub fn differing(&self, other: &Self) -> Option<&'static str> {
-        let differs = |policy: &&Policy| policy.get(self) != policy.get(other);
+        let differs = |policy: &&Policy| {
+            let value = policy.get(self);
+            value != policy.get(other)
+                && (policy.tag <= LAST_OF_VERSION_6 || value != policy.usual())
+        };
         POLICIES.iter().find(differs).map(|policy| policy.name)
     }
 
@@ -255,6 +280,8 @@ impl QueuePolicies {
     /// The version of a folder whose readers know all of them.
     pub fn folder_version(&self) -> u32 {
         match self.tags().last() {
+            _ if self.max_priority > PRIORITY_DEFAULT_MAX => 7,
+            Some((tag, _)) if tag > LAST_OF_VERSION_6 => 7,
             Some((tag, _)) if tag > LAST_OF_VERSION_5 => 6,
             Some((tag, _)) if tag > LAST_OF_VERSION_4 => 5,
             Some((tag, _)) if tag > LAST_OLD => 4,

@@ -5,7 +5,7 @@ use crate::limits::{
     QUEUE_LENGTH_MAX, TTL_MS_MAX, UNUSED_MS_MIN, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN,
 };
 use crate::setting::options::Overflow;
-use crate::setting::policies::Backoff;
+use crate::setting::policies::{AmqpOverflow, Backoff, QueueType};
 use crate::setting::policy::{Access, Policy, PolicyForm, VISIBILITY};
 
 const YES_NO: &str = "yes or no";
@@ -72,7 +72,8 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Count,
         range: (1, QUEUE_LENGTH_MAX),
         takes: "a number of messages from 1 to 1099511627776 (2⁴⁰)",
-        about: "Hold at most this many messages, delivered but unacknowledged ones included",
+        about: "Hold at most this many messages. A native queue also counts unacked and delayed \
+                ones",
         tag: 3,
         access: Access::Number(|of| of.max_length, |of, value| of.options.max_length = Some(value)),
     },
@@ -242,7 +243,7 @@ pub const POLICIES: &[Policy] = &[
         name: "max_priority",
         form: PolicyForm::Count,
         range: (0, PRIORITY_MAX as u64),
-        takes: "a number from 0 to 31",
+        takes: "a number from 0 to 255",
         about: "Treat higher priorities of messages as this one; 0 keeps the order in which they \
                 came",
         tag: 18,
@@ -334,6 +335,69 @@ pub const POLICIES: &[Policy] = &[
             |of, value| of.key_weights = Some(value),
         ),
     },
+    Policy {
+        name: "queue_type",
+        form: PolicyForm::Word(QUEUE_TYPES),
+        range: (1, QUEUE_TYPES.len() as u64),
+        takes: "native, classic or quorum",
+        about: "The rules that the queue follows. A queue declared over AMQP is classic or quorum",
+        tag: 26,
+        access: Access::Number(
+            |of| Some(of.queue_type as u64),
+            |of, value| {
+                of.queue_type = match value {
+                    2 => QueueType::Classic,
+                    3 => QueueType::Quorum,
+                    _ => QueueType::Native,
+                };
+            },
+        ),
+    },
+    Policy {
+        name: "amqp_overflow",
+        form: PolicyForm::Word(AMQP_OVERFLOWS),
+        range: (1, AMQP_OVERFLOWS.len() as u64),
+        takes: "unset, drop-head, reject-publish or reject-publish-dlx",
+        about: "The `x-overflow` argument of the declaration. `overflow` decides whether a full \
+                queue rejects a message",
+        tag: 27,
+        access: Access::Number(
+            |of| Some(of.amqp_overflow as u64),
+            |of, value| {
+                of.amqp_overflow = match value {
+                    2 => AmqpOverflow::DropHead,
+                    3 => AmqpOverflow::RejectPublish,
+                    4 => AmqpOverflow::RejectPublishDlx,
+                    _ => AmqpOverflow::Unset,
+                };
+            },
+        ),
+    },
+    Policy {
+        name: "consumer_timeout",
+        form: PolicyForm::Milliseconds,
+        range: (VISIBILITY_MS_MIN, VISIBILITY_MS_MAX),
+        takes: "milliseconds from 100 to 43200000 (12 hours)",
+        about: "Redeliver a message that an AMQP consumer has not acknowledged within this time",
+        tag: 28,
+        access: Access::Number(
+            |of| of.consumer_timeout_ms,
+            |of, value| of.consumer_timeout_ms = Some(value),
+        ),
+    },
+];
+
+const QUEUE_TYPES: &[(&str, &str)] = &[
+    ("native", "Limits count all messages with their properties"),
+    ("classic", "Limits count the bodies of ready messages, as in RabbitMQ"),
+    ("quorum", "Like classic, and reported as a quorum queue"),
+];
+
+const AMQP_OVERFLOWS: &[(&str, &str)] = &[
+    ("unset", "A policy may choose the overflow behavior"),
+    ("drop-head", "Declared with drop-head"),
+    ("reject-publish", "Declared with reject-publish"),
+    ("reject-publish-dlx", "A rejected AMQP or MQTT message is also dead-lettered"),
 ];
 
 /// Longest time for which a deduplication key counts.

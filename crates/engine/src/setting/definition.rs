@@ -1,0 +1,186 @@
+//! Policies, the AMQP options of exchanges, and the labels of bindings, in their stored form.
+//!
+//! Records and snapshots use the same encoding, which `docs/internals/storage-format.md` describes.
+
+use std::sync::Arc;
+
+use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
+use crate::exchange::{ExchangeExtras, Key, Target};
+use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
+use crate::setting::policy::{Policy, PolicyValue};
+use crate::setting::rule::{ApplyTo, PolicyRule};
+
+const POLICY: u8 = 1;
+const POLICY_DELETED: u8 = 2;
+const EXCHANGE: u8 = 3;
+const LABEL: u8 = 4;
+
+/// A change to one of these definitions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Definition {
+    /// A policy was created or replaced.
+    Policy(NamespaceId, Arc<PolicyRule>),
+    /// The policy with this name was deleted. The flag is set for an operator policy.
+    PolicyDeleted(NamespaceId, String, bool),
+    /// An exchange has these options.
+    Exchange(ExchangeId, ExchangeExtras),
+    /// A label was added to a binding, or removed from it.
+    Label {
+        /// The destination, the source and the key.
+        binding: (Target, ExchangeId, Key),
+        /// The label.
+        label: Key,
+        /// Whether it was added.
+        is_added: bool,
+    },
+}
+
+impl Definition {
+    /// Appends the stored form.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Policy(namespace, rule) => {
+                out.push(POLICY);
+                put_u32(out, namespace.0);
+                put_rule(out, rule);
+            }
+            Self::PolicyDeleted(namespace, name, is_operator) => {
+                out.push(POLICY_DELETED);
+                put_u32(out, namespace.0);
+                put_bytes(out, name.as_bytes());
+                out.push((*is_operator).into());
+            }
+            Self::Exchange(id, extras) => {
+                out.push(EXCHANGE);
+                put_u32(out, id.0);
+                out.push(extras.durable.is_some().into());
+                out.extend(extras.durable.map(u8::from));
+                out.push(extras.is_delayed.into());
+                put_optional(out, extras.alternate.as_ref().map(Name::as_str));
+                put_optional(out, extras.hash_header.as_deref());
+                put_optional(out, extras.hash_property.as_deref());
+            }
+            Self::Label { binding: (target, exchange, key), label, is_added } => {
+                let (Target::Queue(QueueId(id)) | Target::Exchange(ExchangeId(id))) = *target;
+                out.extend_from_slice(&[LABEL, matches!(target, Target::Exchange(_)).into()]);
+                put_u32(out, id);
+                put_u32(out, exchange.0);
+                put_bytes(out, key);
+                put_bytes(out, label);
+                out.push((*is_added).into());
+            }
+        }
+    }
+
+    /// Reads the stored form. Returns `None` if it is invalid.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut input = Input::new(bytes);
+        Self::take(&mut input).ok().filter(|_| input.left() == 0)
+    }
+
+    pub(crate) fn take(input: &mut Input<'_>) -> Result<Self, Bad> {
+        Ok(match input.u8()? {
+            POLICY => Self::Policy(NamespaceId(input.u32()?), Arc::new(take_rule(input)?)),
+            POLICY_DELETED => {
+                Self::PolicyDeleted(NamespaceId(input.u32()?), take_text(input)?, take_flag(input)?)
+            }
+            EXCHANGE => {
+                let id = ExchangeId(input.u32()?);
+                let durable = take_flag(input)?.then(|| take_flag(input)).transpose()?;
+                let is_delayed = take_flag(input)?;
+                let alternate = take_optional(input)?.map(|it| Name::new(it.as_bytes()));
+                let alternate = alternate.transpose().map_err(|_| input.bad("an alternate"))?;
+                let (hash_header, hash_property) = (take_optional(input)?, take_optional(input)?);
+                let extras =
+                    ExchangeExtras { durable, is_delayed, alternate, hash_header, hash_property };
+                Self::Exchange(id, extras)
+            }
+            LABEL => {
+                let target = match (take_flag(input)?, input.u32()?) {
+                    (true, id) => Target::Exchange(ExchangeId(id)),
+                    (false, id) => Target::Queue(QueueId(id)),
+                };
+                let binding = (target, ExchangeId(input.u32()?), take_bytes(input)?.into());
+                Self::Label {
+                    binding,
+                    label: take_bytes(input)?.into(),
+                    is_added: take_flag(input)?,
+                }
+            }
+            _ => return Err(input.bad("the type of a definition")),
+        })
+    }
+}
+
+fn put_rule(out: &mut Vec<u8>, rule: &PolicyRule) {
+    put_bytes(out, rule.name.as_bytes());
+    put_bytes(out, rule.pattern.as_bytes());
+    out.extend_from_slice(&[rule.apply_to as u8, rule.is_operator.into()]);
+    put_u32(out, rule.priority.cast_unsigned());
+    put_optional(out, rule.alternate.as_deref());
+    put_optional(out, rule.rabbitmq_definition.as_deref());
+    put_count(out, rule.settings.len());
+    for (setting, value) in &rule.settings {
+        put_bytes(out, setting.name.as_bytes());
+        out.push(matches!(value, PolicyValue::Text(_)).into());
+        match value {
+            PolicyValue::Number(number) => put_u64(out, *number),
+            PolicyValue::Text(text) => put_bytes(out, text.as_bytes()),
+        }
+    }
+}
+
+fn take_rule(input: &mut Input<'_>) -> Result<PolicyRule, Bad> {
+    let mut rule = PolicyRule::new(&take_text(input)?, &take_text(input)?);
+    let number = input.u8()?;
+    let apply_to = ApplyTo::ALL.into_iter().find(|it| *it as u8 == number);
+    rule.apply_to = apply_to.ok_or(input.bad("the objects of a policy"))?;
+    rule.is_operator = take_flag(input)?;
+    rule.priority = input.u32()?.cast_signed();
+    rule.alternate = take_optional(input)?;
+    rule.rabbitmq_definition = take_optional(input)?;
+    for _ in 0..input.count(9)? {
+        let setting = Policy::find(&take_text(input)?).ok_or(input.bad("a setting"))?;
+        let value = if take_flag(input)? {
+            PolicyValue::Text(take_text(input)?.into())
+        } else {
+            PolicyValue::Number(input.u64()?)
+        };
+        rule.settings.push((setting, value));
+    }
+    Ok(rule)
+}
+
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_count(out, bytes.len());
+    out.extend_from_slice(bytes);
+}
+
+fn put_optional(out: &mut Vec<u8>, text: Option<&str>) {
+    out.push(text.is_some().into());
+    if let Some(text) = text {
+        put_bytes(out, text.as_bytes());
+    }
+}
+
+fn take_flag(input: &mut Input<'_>) -> Result<bool, Bad> {
+    match input.u8()? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(input.bad("a flag")),
+    }
+}
+
+fn take_bytes<'a>(input: &mut Input<'a>) -> Result<&'a [u8], Bad> {
+    let len = input.count(1)?;
+    input.take(len)
+}
+
+fn take_text(input: &mut Input<'_>) -> Result<String, Bad> {
+    let text = std::str::from_utf8(take_bytes(input)?);
+    text.map(str::to_owned).map_err(|_| input.bad("a text"))
+}
+
+fn take_optional(input: &mut Input<'_>) -> Result<Option<String>, Bad> {
+    take_flag(input)?.then(|| take_text(input)).transpose()
+}

@@ -1,0 +1,71 @@
+//! Applies [`Definition`]s to the durable state, and lists them for snapshots.
+
+use std::sync::Arc;
+
+use crate::exchange::ExchangeExtras;
+use crate::name::{ExchangeId, Name};
+use crate::setting::definition::Definition;
+use crate::state::durable::DurableState;
+
+impl DurableState {
+    /// Stores a definition, and returns true if its object exists. After a change of policies, the
+    /// caller has to apply them again.
+    pub(crate) fn define(&mut self, definition: &Definition) -> bool {
+        match definition {
+            Definition::Policy(namespace, rule) => {
+                let exists = self.namespaces.contains_key(namespace);
+                if exists {
+                    self.policies.set(*namespace, rule);
+                }
+                exists
+            }
+            Definition::PolicyDeleted(namespace, name, is_operator) => {
+                self.policies.delete(*namespace, name, *is_operator)
+            }
+            Definition::Exchange(id, extras) => {
+                let Some(exchange) = self.exchanges.get_mut(id) else { return false };
+                exchange.extras = extras.clone();
+                self.name_alternate(*id);
+                true
+            }
+            Definition::Label { binding, label, is_added } => {
+                self.bindings.label(binding, label, *is_added)
+            }
+        }
+    }
+
+    /// Updates the alternate exchange that an exchange has by its extras or by a policy.
+    pub(crate) fn name_alternate(&mut self, id: ExchangeId) {
+        let Some(exchange) = self.exchanges.get_mut(&id) else { return };
+        let namespace = exchange.namespace;
+        let named = exchange.extras.alternate.clone().or_else(|| {
+            let rule = self.policies.find((namespace, exchange.name.as_str()), None, false)?;
+            Name::new(rule.alternate.as_ref()?.as_bytes()).ok()
+        });
+        if let Some(name) = &named {
+            self.named_alternates.add(&(namespace, name.clone()));
+        }
+        if let Some(name) = std::mem::replace(&mut exchange.named_alternate, named) {
+            self.named_alternates.remove(&(namespace, name), 1);
+        }
+    }
+
+    /// Returns the definitions that recreate the current ones.
+    pub(crate) fn definitions(&self) -> impl Iterator<Item = Definition> {
+        let policies = self.namespaces.keys().flat_map(|namespace| {
+            self.policies
+                .of(*namespace)
+                .map(|rule| Definition::Policy(*namespace, Arc::clone(rule)))
+        });
+        let exchanges = self.exchanges.values().filter(|it| it.extras != ExchangeExtras::default());
+        let exchanges = exchanges.map(|it| Definition::Exchange(it.id, it.extras.clone()));
+        let labels = self.bindings.labels.iter().flat_map(|(binding, labels)| {
+            labels.iter().map(|label| Definition::Label {
+                binding: binding.clone(),
+                label: Arc::clone(label),
+                is_added: true,
+            })
+        });
+        policies.chain(exchanges).chain(labels)
+    }
+}

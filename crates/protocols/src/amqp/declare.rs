@@ -1,0 +1,221 @@
+//! Declares queues, exchanges and bindings from AMQP arguments. The management API uses this too.
+
+use courant::{
+    AdminRequest, BindTo, BindingRule, ExchangeExtras, ExchangeKind, ExchangeOptions, Name,
+    Operation, Refusal, Resource, Session,
+};
+use courant_wire::amqp::{Field, Table, TableWriter};
+
+use super::arguments::{QueueArguments, filter, nested_values};
+use super::problem::{Problem, admin_problem, code, exchange_problem, queue_problem};
+
+/// Clients cannot create names with this prefix.
+pub(super) const RESERVED: &str = "amq.";
+/// Before format 7, an alternate exchange was reached through a fanout exchange with this prefix.
+pub const STAND_IN: &str = "amq.alternate.";
+const ALTERNATE: &str = "alternate-exchange";
+
+/// Creates a queue, or verifies that it exists with the same arguments. `flags` are durable,
+/// exclusive and auto-delete. Returns true if the queue is new.
+pub(crate) async fn queue(
+    session: &mut Session,
+    (name, is_generated): (&str, bool),
+    flags: (bool, bool, bool),
+    arguments: Table<'_>,
+) -> Result<bool, Problem> {
+    let wanted = QueueArguments::read(flags, arguments)?;
+    match session.queue_policies(name, Operation::Configure) {
+        Ok(there) if there.exclusive != wanted.policies.exclusive => {
+            Err(queue_problem(Refusal::QueueExclusive, name))
+        }
+        Ok(there) => match wanted.difference(&there) {
+            Some(argument) => Err(inequivalent(argument, "queue", name)),
+            None => Ok(false),
+        },
+        Err(Refusal::NoSuchQueue) if name.starts_with(RESERVED) && !is_generated => {
+            Err(reserved("queue", name))
+        }
+        Err(Refusal::NoSuchQueue) => {
+            session.admin(AdminRequest::DeclareQueue(name, wanted.policies)).await?;
+            Ok(true)
+        }
+        Err(refusal) => Err(queue_problem(refusal, name)),
+    }
+}
+
+/// Creates an exchange, or verifies that it exists with the same type and arguments. `flags` are
+/// durable, auto-delete and internal. Returns true if the exchange is new.
+pub(crate) async fn exchange(
+    session: &mut Session,
+    (name, kind): (&str, &str),
+    (is_durable, auto_delete, is_internal): (bool, bool, bool),
+    arguments: Table<'_>,
+) -> Result<bool, Problem> {
+    not_default(name)?;
+    let (kind, mut wanted) = exchange_arguments(kind, arguments)?;
+    wanted.durable = Some(is_durable);
+    let mut options = ExchangeOptions { kind, is_internal, auto_delete, alternate: None };
+    let exists = session.has_exchange(name);
+    if name.starts_with(RESERVED) && !exists {
+        return Err(reserved("exchange", name));
+    }
+    let has_extras = |session: &Session| {
+        session.probe_exchange(name).ok().map(|(it, _)| it).filter(|it| it.durable.is_some())
+    };
+    // An exchange from another protocol or an earlier release has its alternate among its options.
+    let alternate = wanted.alternate.as_ref().map(Name::as_str);
+    let stand_in = alternate.map(|alternate| format!("{STAND_IN}{alternate}"));
+    if exists && has_extras(session).is_none() {
+        options.alternate = stand_in.as_deref();
+        if session.exchange_difference(name, options).is_some() {
+            options.alternate = alternate;
+        }
+    }
+    match session.declare_exchange_with(name, options, &wanted).await {
+        Ok(true) => connect_stand_in(session, name).await.map(|()| true),
+        Ok(false) => match has_extras(session).and_then(|there| difference(&wanted, &there)) {
+            Some(argument) => Err(inequivalent(argument, "exchange", name)),
+            None => Ok(false),
+        },
+        Err(it) if matches!(it.refusal, Refusal::DeclaredOtherwise | Refusal::NoSuchExchange) => {
+            let argument = match session.exchange_difference(name, options) {
+                Some("kind") | None => "type",
+                Some("alternate") => ALTERNATE,
+                Some(other) => other,
+            };
+            Err(inequivalent(argument, "exchange", name))
+        }
+        Err(refused) => Err(refused.into()),
+    }
+}
+
+fn difference(wanted: &ExchangeExtras, there: &ExchangeExtras) -> Option<&'static str> {
+    let differences = [
+        (wanted.is_delayed != there.is_delayed, "type"),
+        (wanted.durable != there.durable, "durable"),
+        (wanted.alternate != there.alternate, ALTERNATE),
+    ];
+    differences.into_iter().find_map(|(differs, argument)| differs.then_some(argument))
+}
+
+fn exchange_arguments(
+    kind: &str,
+    arguments: Table<'_>,
+) -> Result<(ExchangeKind, ExchangeExtras), Problem> {
+    let invalid = |argument: &str, expected: &str| {
+        let text = format!("invalid arg '{argument}' for exchange: it must be {expected}");
+        Problem::channel(code::PRECONDITION_FAILED, text)
+    };
+    let text = |argument| match arguments.get(argument) {
+        None => Ok(None),
+        Some(Field::Text(bytes)) if bytes.len() <= 255 => {
+            std::str::from_utf8(bytes).map(Some).map_err(|_| invalid(argument, "UTF-8"))
+        }
+        Some(_) => Err(invalid(argument, "a string of at most 255 bytes")),
+    };
+    let mut extras = ExchangeExtras::default();
+    extras.is_delayed = kind == "x-delayed-message";
+    let word = if extras.is_delayed { text("x-delayed-type")?.unwrap_or_default() } else { kind };
+    let kind = match ExchangeKind::from_word(word) {
+        Some(kind) => kind,
+        None if word == "x-consistent-hash" => ExchangeKind::Hash,
+        None if extras.is_delayed => return Err(invalid("x-delayed-type", "an exchange type")),
+        // RabbitMQ 3 closes the connection, and its clients wait for that.
+        None => {
+            let text = format!("unknown exchange type '{kind}'");
+            return Err(Problem::connection(code::COMMAND_INVALID, text));
+        }
+    };
+    let alternate = text(ALTERNATE)?.filter(|it| !it.is_empty()).map(|it| Name::new(it.as_bytes()));
+    extras.alternate = alternate.transpose().map_err(|_| invalid(ALTERNATE, "an exchange name"))?;
+    if kind == ExchangeKind::Hash {
+        let (header, property) = (text("hash-header")?, text("hash-property")?);
+        if header.is_some() && property.is_some() {
+            return Err(invalid("hash-property", "omitted if 'hash-header' is given"));
+        }
+        if !matches!(property, None | Some("message_id" | "correlation_id" | "timestamp")) {
+            return Err(invalid("hash-property", "message_id, correlation_id or timestamp"));
+        }
+        extras.hash_header = header.map(str::to_owned);
+        extras.hash_property = property.map(str::to_owned);
+    }
+    Ok((kind, extras))
+}
+
+/// Binds a new exchange to the [`STAND_IN`] that an earlier release created for its name.
+async fn connect_stand_in(session: &mut Session, name: &str) -> Result<(), Problem> {
+    let stand_in = format!("{STAND_IN}{name}");
+    if session.has_exchange(&stand_in) && session.inspect_exchange(&stand_in).is_ok() {
+        let (from, to) = (Resource::Exchange(&stand_in), Resource::Exchange(name));
+        session.admin(AdminRequest::Bind(from, to, BindingRule::Key(b""))).await?;
+    }
+    Ok(())
+}
+
+/// Creates a binding, or removes it if it exists.
+///
+/// The part of a binding that does not affect routing becomes its label: the routing key for a
+/// headers exchange, and otherwise the encoded arguments, sorted by name.
+pub(crate) async fn binding(
+    session: &mut Session,
+    (from, to): (&str, Resource<'_>),
+    (key, arguments): (&[u8], Table<'_>),
+    is_bind: bool,
+) -> Result<(), Problem> {
+    not_default(from)?;
+    let target = match to {
+        Resource::Queue(name) => BindTo::Queue(name),
+        _ => not_default(to.name()).map(|()| BindTo::Exchange(to.name()))?,
+    };
+    let (nested, mut encoded) = (nested_values(arguments), Vec::new());
+    let (rule, label) = if session.exchange_kind(from, target) == Some(ExchangeKind::Headers) {
+        (BindingRule::Headers(filter(arguments, &nested)?), key)
+    } else {
+        let mut entries: Vec<_> = arguments.entries().collect();
+        entries.sort_by_key(|(name, _)| *name);
+        TableWriter::write(&mut encoded, |table| {
+            for (name, field) in entries {
+                table.add_entry(name, field);
+            }
+        });
+        (BindingRule::Key(key), encoded.get(4..).unwrap_or_default())
+    };
+    let binding = (Resource::Exchange(from), to, &rule);
+    let done = if is_bind {
+        session.bind_labeled(binding, label).await
+    } else {
+        session.unbind_labeled(binding, label).await
+    };
+    let Err(refused) = done else { return Ok(()) };
+    match refused.refusal {
+        Refusal::NoSuchBinding | Refusal::NoSuchQueue | Refusal::NoSuchExchange if !is_bind => {
+            Ok(())
+        }
+        Refusal::NoSuchExchange => Err(exchange_problem(
+            refused.refusal,
+            if session.has_exchange(from) { to.name() } else { from },
+        )),
+        _ => Err(admin_problem(refused, to.name())),
+    }
+}
+
+/// The default exchange cannot be declared, deleted or bound.
+pub(super) fn not_default(exchange: &str) -> Result<(), Problem> {
+    if exchange.is_empty() {
+        let text = "operation not permitted on the default exchange";
+        return Err(Problem::channel(code::ACCESS_REFUSED, text));
+    }
+    Ok(())
+}
+
+pub(super) fn reserved(what: &str, name: &str) -> Problem {
+    let text = format!("{what} name '{name}' contains reserved prefix 'amq.*'");
+    Problem::channel(code::ACCESS_REFUSED, text)
+}
+
+fn inequivalent(argument: &str, what: &str, name: &str) -> Problem {
+    let text = format!(
+        "inequivalent arg '{argument}' for {what} '{name}': it was declared with another value"
+    );
+    Problem::channel(code::PRECONDITION_FAILED, text)
+}
