@@ -9,9 +9,12 @@ use courant_engine::{
 };
 use courant_storage::{Purpose, Urgency};
 
-use crate::admin::{AdminRequest, BindingRule, Resource};
+use crate::admin::{AdminRequest, BindingRule, Item, Page, Resource};
 use crate::error::Refused;
 use crate::session::Session;
+
+/// The most policies on a page. Each can have a long definition.
+const PAGE_MAX: usize = 100;
 
 /// The source, the destination and the rule of a binding.
 type Binding<'a, 'r> = (Resource<'a>, Resource<'a>, &'r BindingRule<'a>);
@@ -53,6 +56,17 @@ impl Session {
     pub fn policies(&self) -> Result<Vec<Arc<PolicyRule>>, Refused> {
         let listed = self.shard.lock().engine.list_policies(self.id);
         listed.map_err(|refusal| self.explained(refusal, "policies"))
+    }
+
+    /// Returns one page of [`Self::policies`]. Like every list, it omits what the user may not
+    /// inspect.
+    pub fn policy_page(&self, after: Option<&str>, count: usize) -> Page {
+        let place = |rule: &PolicyRule| format!("{}{}", u8::from(rule.is_operator), rule.name);
+        let mut rules = self.shard.lock().engine.list_policies(self.id).unwrap_or_default();
+        rules.retain(|rule| after.is_none_or(|after| *place(rule) > *after));
+        let count = count.clamp(1, PAGE_MAX);
+        let next = rules.get(count - 1).filter(|_| rules.len() > count).map(|last| place(last));
+        Page { items: rules.into_iter().take(count).map(Item::Policy).collect(), next }
     }
 
     /// Returns the settings that are in effect for a queue, and where each comes from.

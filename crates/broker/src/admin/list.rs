@@ -104,6 +104,8 @@ pub enum Item {
     Message(Box<BrowsedMessage>),
     /// A schedule.
     Schedule(Box<ScheduleReport>),
+    /// A policy.
+    Policy(std::sync::Arc<courant_engine::PolicyRule>),
 }
 
 impl Session {

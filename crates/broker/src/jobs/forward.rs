@@ -6,7 +6,7 @@ use crate::message::envelope;
 use crate::shard::Shard;
 use crate::shard::state::State;
 use courant_engine::{
-    Header, Leaving, NoRoom, Origin, Properties, Publish, Refusal, Route, RouteBy,
+    Header, Leaving, NoRoom, Origin, Properties, Publish, QueueId, Refusal, Route, RouteBy,
 };
 use courant_storage::{OpenBatch, Purpose, Urgency};
 
@@ -67,7 +67,7 @@ impl Shard {
         envelope::encode(&mut envelope, *name, publisher, properties);
         let size = size_of_message(envelope.len(), payload.len())?;
         let bytes = (size, u32::try_from(payload.len()).unwrap_or(size));
-        let route = with_capacity((self, state), route, bytes, how.skips_full)?;
+        let (route, rejecting) = with_capacity((self, state), route, bytes, how.skips_full)?;
         let mut conditions = conditions_of(self.clock.now_ms(), properties)?;
         conditions.head_bytes = if route.counts_bodies { size - bytes.1 } else { 0 };
         let Leaving { queue, seq, cause, .. } = *leaving;
@@ -89,6 +89,7 @@ impl Shard {
             })?;
         }
         let seq = admitted?;
+        state.engine.expect_rejected(seq, &rejecting);
         if !route.transient.is_empty() {
             let mut open = OpenBatch::new();
             open.push_with(self.meta(Form::PLAIN, seq), |_| {}, write);
@@ -103,15 +104,16 @@ impl Shard {
     }
 }
 
-/// Returns the route of a moved message, without the full queues that it may skip.
+/// Returns the route of a moved message, without the full queues that it may skip, and the queues
+/// on that route that will dead-letter it because they are full.
 fn with_capacity(
     (shard, state): (&Shard, &mut State),
     route: Route,
     bytes: (u32, u32),
     skips_full: bool,
-) -> Result<Route, Refusal> {
+) -> Result<(Route, Vec<QueueId>), Refusal> {
     let refusal = match state.engine.find_room(&route, bytes, false) {
-        Ok(()) => return Ok(route),
+        Ok(()) => return Ok((route, Vec::new())),
         Err(NoRoom::Refused(refusal)) => refusal,
         Err(NoRoom::Held) => Refusal::QueueFull,
     };
@@ -120,5 +122,5 @@ fn with_capacity(
         return Err(refusal);
     }
     state.report_full(shard, &partial);
-    Ok(partial.route)
+    Ok((partial.route, partial.dead_lettering))
 }

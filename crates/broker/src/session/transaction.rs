@@ -192,8 +192,9 @@ impl Session {
             })?;
             let mut targets = route.durable.to_vec();
             route.transient.iter().for_each(|id| targets.extend_from_slice(&id.0.to_le_bytes()));
-            state.engine.note_in_flight(size, &targets);
-            noted.push((size, targets));
+            let counted = if route.counts_bodies { body } else { size };
+            state.engine.note_in_flight(counted, &targets);
+            noted.push((counted, targets));
         }
         Ok(())
     }

@@ -152,6 +152,7 @@ impl Fact {
                 Self::QueueChanged { id, policies: Arc::clone(policies) }
             }
             Record::QueueRenamed { .. } => unreachable!("only the broker's migration renames"),
+            Record::Defined(_) => unreachable!("the model has no policies by pattern"),
             Record::QueueDeleted { id } => Self::QueueDeleted { id },
             Record::Bound { exchange, queue, key } => {
                 Self::Bound { exchange, queue, key: key.to_vec() }

@@ -6,8 +6,10 @@
 
 use super::death::HOPS;
 use super::problem::{Problem, code};
+use super::publish::REPLY_TO;
 use crate::publish::Describe;
 use courant::{AmqpExtension, DEAD_LETTER_HEADERS, Header, Properties, Value};
+use courant_wire::amqp::ContentHeader;
 use courant_wire::amqp::{Basic, Field, NOT_UTF8, RawProperties, Table, TableWriter};
 
 /// Due messages are found by a timer, so a shorter TTL would expire before any delivery.
@@ -170,15 +172,40 @@ fn is_reproduced(headers: Table<'_>) -> bool {
     !headers.is_empty() && plain.count() == headers.iter().count()
 }
 
-/// Adds the headers, as they were sent, and the further routing keys to an extension.
-fn keep_headers(extension: &mut Vec<u8>, headers: Table<'_>) {
+/// Returns the encoded fields of the headers that consumers see.
+fn without_blind_copies(headers: Table<'_>) -> Vec<u8> {
     let mut table = Vec::new();
     TableWriter::write(&mut table, |table| {
         for (name, field) in headers.entries().filter(|(name, _)| *name != BLIND_COPY.as_bytes()) {
             table.add_entry(name, field);
         }
     });
-    AmqpExtension::put(extension, AmqpExtension::HEADERS, table.get(4..).unwrap_or_default());
+    // The written table begins with its length.
+    table.drain(..4);
+    table
+}
+
+/// Returns the payload of the header frame for a returned message, which has the headers and the
+/// reply address that a consumer would have seen.
+pub(super) fn returned_header(header: &[u8], reply_address: Option<&str>) -> Option<Vec<u8>> {
+    let mut content = ContentHeader::read(header).ok()?;
+    let fields = content.basic.headers.map(without_blind_copies);
+    let headers = fields.as_deref().map(Table::new).transpose().ok()?;
+    let reply_to = reply_address.filter(|_| content.basic.reply_to == Some(REPLY_TO));
+    content.basic = Basic { headers, reply_to, ..Basic::default() };
+    let mut frame = Vec::new();
+    content.write(&mut frame, 0);
+    // A frame has 7 bytes before its payload.
+    let changed = RawProperties::read(frame.get(7 + RawProperties::OFFSET..)?).ok()?;
+    let (start, properties) = header.split_at_checked(RawProperties::OFFSET)?;
+    let mut payload = start.to_vec();
+    changed.or(RawProperties::read(properties).ok()?).write(&mut payload);
+    Some(payload)
+}
+
+/// Adds the headers, as they were sent, and the further routing keys to an extension.
+fn keep_headers(extension: &mut Vec<u8>, headers: Table<'_>) {
+    AmqpExtension::put(extension, AmqpExtension::HEADERS, &without_blind_copies(headers));
     for (name, tag) in
         [(COPY, AmqpExtension::COPY_KEY), (BLIND_COPY, AmqpExtension::BLIND_COPY_KEY)]
     {

@@ -5,7 +5,7 @@
 //! frames of other channels, is collected ([`Arriving`](super::channel::Arriving)).
 
 use super::channel::Channel;
-use super::message::{PERSISTENT, PublishProperties, copies};
+use super::message::{PERSISTENT, PublishProperties, copies, returned_header};
 use super::problem::{Problem, code, code_of};
 use crate::net::connection::Batch;
 use crate::publish;
@@ -202,19 +202,21 @@ impl Channel {
                 self.session.drop_rejected(outgoing.to, refusal);
             }
             let (outbox, channel, out) = (self.session.outbox(), self.number, &mut self.replies);
+            let reply_address = self.reply_consumer.as_ref().map(|(address, _)| &**address);
             let mut answers = Answers { outbox, channel, out, acked: None, after: None };
             if is_returned(&message.publish) {
-                answers.returned(message, self.frame_max);
+                answers.returned(message, reply_address, self.frame_max);
             }
             answers.send();
             batch.remove(place);
         }
         let (outbox, channel, out) = (self.session.outbox(), self.number, &mut self.replies);
+        let reply_address = self.reply_consumer.as_ref().map(|(address, _)| &**address);
         let mut answers = Answers { outbox, channel, out, acked: None, after: None };
         for ((message, _), outcome) in batch.messages.iter().zip(self.session.outcomes()) {
             let is_unroutable = outcome.is_ok_and(|published| published.is_unroutable);
             if is_unroutable && is_returned(&message.publish) {
-                answers.returned(message, self.frame_max);
+                answers.returned(message, reply_address, self.frame_max);
             }
         }
         answers.send();
@@ -228,6 +230,7 @@ impl Channel {
     fn answer(&mut self, batch: &PublishBatch<'_>) -> Result<Result<(), usize>, Problem> {
         let (outcomes, outbox) = (self.session.outcomes(), self.session.outbox());
         let (channel, out) = (self.number, &mut self.replies);
+        let reply_address = self.reply_consumer.as_ref().map(|(address, _)| &**address);
         let mut answers = Answers { outbox, channel, out, acked: None, after: None };
         for (index, (message, outgoing)) in batch.messages.iter().enumerate() {
             let Some(outcome) = outcomes.get(index) else {
@@ -268,7 +271,7 @@ impl Channel {
             answers.wait_for(after);
             match untaken {
                 Some(Untaken::Unroutable) if is_returned(&message.publish) => {
-                    answers.returned(message, self.frame_max);
+                    answers.returned(message, reply_address, self.frame_max);
                 }
                 Some(Untaken::Waits | Untaken::Nacked) => {
                     if let Some(tag) = tag {
@@ -326,14 +329,16 @@ impl Answers<'_> {
     }
 
     /// Gives a message back that reached nobody.
-    fn returned(&mut self, message: &Incoming<'_>, frame_max: usize) {
+    fn returned(&mut self, message: &Incoming<'_>, reply_address: Option<&str>, frame_max: usize) {
         self.end_acked();
         let Incoming { publish: Publish { exchange, key, .. }, header, body, .. } = *message;
         method::write(self.out, self.channel, id::RETURN, |arguments| {
             let arguments = arguments.u16(code::NO_ROUTE).short(b"NO_ROUTE");
             arguments.short(exchange.as_bytes()).short(key)
         });
-        let put = |out: &mut Vec<u8>| out.extend_from_slice(header);
+        let translated = returned_header(header, reply_address);
+        let put =
+            |out: &mut Vec<u8>| out.extend_from_slice(translated.as_deref().unwrap_or(header));
         frame::write(self.out, FrameKind::Header, self.channel, put);
         frame::write_body(self.out, self.channel, body, frame_max);
     }

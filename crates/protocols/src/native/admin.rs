@@ -3,12 +3,12 @@
 //! door in frames.
 
 use crate::native::option::{OwnedHeader, not_text, text};
-use crate::native::{item, schedule};
+use crate::native::{item, policy, schedule};
 use crate::refusal::Refused;
 use courant::{
-    AdminAnswer, AdminRequest, BadValue, BindingRule, Collection, Destination, ExchangeKind,
-    ExchangeOptions, HeaderFilter, HeaderMode, ListRequest, MessageId, Policy, PolicyValue,
-    QueuePolicies, Refusal, Resource, Session, Since, SortBy,
+    AdminAnswer, AdminRequest, BadValue, BindingRule, Collection, Destination, ExchangeExtras,
+    ExchangeKind, ExchangeOptions, HeaderFilter, HeaderMode, ListRequest, MessageId, Policy,
+    PolicyValue, QueuePolicies, Refusal, Resource, Session, Since, SortBy,
 };
 use courant_wire::text::{Command, DestinationKind, Key, Line, Listed, Options, Verb, WireError};
 use courant_wire::{Excerpt, Handle};
@@ -38,6 +38,9 @@ pub(crate) async fn ask(
         }
         Command::Delete { destination, .. } if destination.kind == DestinationKind::Schedule => {
             session.admin(AdminRequest::EndSchedule(destination.name(&mut buffer)?)).await
+        }
+        Command::Delete { destination, options } if destination.kind == DestinationKind::Policy => {
+            return policy::delete(session, destination.name(&mut buffer)?, options).await;
         }
         Command::Delete { destination, options } => {
             let what = resource(destination, subscriber, &mut buffer)?;
@@ -97,14 +100,17 @@ async fn list(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswe
             }
             let of = of.as_ref().map(|of| resource(of, None, &mut buffer)).transpose()?;
             let after = text(options, Key::After)?;
-            let Some(what) = collection(*what) else { return Ok(AdminAnswer::Done) };
+            let count =
+                options.number(Key::Count).map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+            let Some(what) = collection(*what) else {
+                let page = session.policy_page(after.as_deref(), count.unwrap_or(usize::MAX));
+                return Ok(AdminAnswer::Listed(page));
+            };
             let mut wanted = ListRequest::new(what);
             (wanted.of, wanted.after) = (of, after.as_deref());
             wanted.is_slow = options.yes_no(Key::Slow) == Some(true);
             wanted.with_internal = options.yes_no(Key::Internal) == Some(true);
-            if let Some(count) = options.number(Key::Count) {
-                wanted.count = usize::try_from(count).unwrap_or(usize::MAX);
-            }
+            wanted.count = count.unwrap_or(wanted.count);
             session.admin(AdminRequest::List(wanted)).await
         }
         _ => Ok(AdminAnswer::Done),
@@ -220,7 +226,7 @@ fn queue<'a>(
 }
 
 /// Says an answer.
-pub(crate) fn words(answer: &AdminAnswer) -> Words {
+pub(crate) fn words(session: &Session, answer: &AdminAnswer) -> Words {
     let ok = |ok| Words { items: Vec::new(), ok };
     match answer {
         AdminAnswer::Named(name) => ok(fields(|line| line.text("queue", name.as_bytes()))),
@@ -236,7 +242,9 @@ pub(crate) fn words(answer: &AdminAnswer) -> Words {
                 line.token("refused", format!("{handle},{}", refusal.name()).as_bytes())
             })
         })),
-        AdminAnswer::Shown(shown) => ok(fields(|line| item::shown(line, shown))),
+        AdminAnswer::Shown(shown) => {
+            ok(fields(|line| policy::details(item::shown(line, shown), session, shown, true)))
+        }
         AdminAnswer::Stats(stats) => ok(fields(|line| {
             stats.iter().fold(line, |line, (name, value)| line.number(name, value))
         })),
@@ -250,7 +258,13 @@ pub(crate) fn words(answer: &AdminAnswer) -> Words {
             ok: fields(|line| line.number("count", found.len() as u64)),
         },
         AdminAnswer::Listed(page) => Words {
-            items: page.items.iter().map(|one| fields(|line| item::listed(line, one))).collect(),
+            items: page
+                .items
+                .iter()
+                .map(|one| {
+                    fields(|line| policy::details(item::listed(line, one), session, one, false))
+                })
+                .collect(),
             ok: fields(|line| {
                 let line = line.number("count", page.items.len() as u64);
                 match &page.next {
@@ -281,9 +295,12 @@ async fn declare(
     if kind == DestinationKind::Schedule {
         return schedule::declare(session, destination, options).await;
     }
+    if kind == DestinationKind::Policy {
+        return policy::declare(session, destination.name(&mut buffer)?, options).await;
+    }
     if kind == DestinationKind::Namespace {
         let name = destination.name(&mut buffer)?;
-        no_policies(options)?;
+        no_policies(options, &[])?;
         return Ok(session.admin(AdminRequest::DeclareNamespace(name)).await?);
     }
     if kind == DestinationKind::Queue && destination.raw_name.raw().is_empty() {
@@ -308,12 +325,32 @@ async fn declare(
             AdminRequest::DeclareSubscriber(topic, name, policies(options)?)
         }
         Resource::Topic(name) | Resource::Exchange(name) => {
-            no_policies(options)?;
+            no_policies(options, &policy::EXTRAS)?;
             let exchange = exchange_options(kind, options, alternate.as_deref());
+            if let Some(extras) = policy::extras(exchange.kind, options)? {
+                return declare_with_extras(session, name, exchange, &extras).await;
+            }
             AdminRequest::DeclareExchange(name, exchange)
         }
     };
     Ok(session.admin(request).await?)
+}
+
+/// Creates an exchange with AMQP options, or verifies that it exists and routes in the same way.
+async fn declare_with_extras(
+    session: &mut Session,
+    name: &str,
+    options: ExchangeOptions<'_>,
+    extras: &ExchangeExtras,
+) -> Result<AdminAnswer, Refused> {
+    if !session.declare_exchange_with(name, options, extras).await? {
+        let (mut there, _) = session.probe_exchange(name).map_err(|it| Refused::about(it, name))?;
+        there.durable = extras.durable;
+        if there != *extras {
+            return Err(Refused::about(Refusal::DeclaredOtherwise, name));
+        }
+    }
+    Ok(AdminAnswer::Done)
 }
 
 /// What a destination is, and its name unescaped. A topic with the name of a subscriber is that.
@@ -328,9 +365,13 @@ fn resource<'a>(
         (DestinationKind::Topic, Some(subscriber)) => Resource::Subscriber(name, subscriber),
         (DestinationKind::Topic, None) => Resource::Topic(name),
         // Commands about schedules do not ask this.
-        (DestinationKind::Exchange | DestinationKind::Namespace | DestinationKind::Schedule, _) => {
-            Resource::Exchange(name)
-        }
+        (
+            DestinationKind::Exchange
+            | DestinationKind::Namespace
+            | DestinationKind::Schedule
+            | DestinationKind::Policy,
+            _,
+        ) => Resource::Exchange(name),
     })
 }
 
@@ -355,8 +396,12 @@ fn changes(
     options: &Options<'_>,
     is_change: bool,
 ) -> Result<Vec<(&'static Policy, Option<PolicyValue>)>, Refused> {
-    let mut seen: Vec<(&Policy, _)> = Vec::new();
-    for (name, value) in options.policies() {
+    let (mut seen, mut checked): (Vec<(&Policy, _)>, _) = (Vec::new(), QueuePolicies::default());
+    // The ranges of some settings depend on the type.
+    let mut named: Vec<_> = options.policies().collect();
+    named.sort_by_key(|(name, _)| *name != "queue_type");
+
+    for (name, value) in named {
         let policy = Policy::find(name).ok_or_else(|| unknown(name))?;
         if seen.iter().any(|(other, _)| other.name == policy.name) {
             let sentence = format!("the option {name} is given twice");
@@ -370,7 +415,7 @@ fn changes(
             continue;
         }
         let read = policy.parse(value).and_then(|value| {
-            policy.set(&mut QueuePolicies::default(), value.clone())?;
+            policy.set(&mut checked, value.clone())?;
             Ok(value)
         });
         let read = read.map_err(|why| {
@@ -388,8 +433,10 @@ fn changes(
 }
 
 /// Refuses policies of what is no queue. Exchanges have `auto_delete` too.
-fn no_policies(options: &Options<'_>) -> Result<(), Refused> {
-    let mut others = options.policies().filter(|(name, _)| *name != Key::AutoDelete.name());
+fn no_policies(options: &Options<'_>, allowed: &[&str]) -> Result<(), Refused> {
+    let mut others = options
+        .policies()
+        .filter(|(name, _)| *name != Key::AutoDelete.name() && !allowed.contains(name));
     let Some((name, _)) = others.next() else { return Ok(()) };
     if Policy::find(name).is_none() {
         return Err(unknown(name));
@@ -440,7 +487,7 @@ fn binding_rule<'a>(
     BindingRule::Headers(HeaderFilter { mode, headers })
 }
 
-/// What LIST goes through page by page; an overview is all on one.
+/// Returns the broker's collection for a list. The overview and the policies have none.
 fn collection(listed: Listed) -> Option<Collection> {
     Some(match listed {
         Listed::Queues => Collection::Queues,
@@ -452,6 +499,6 @@ fn collection(listed: Listed) -> Option<Collection> {
         Listed::Namespaces => Collection::Namespaces,
         Listed::Messages => Collection::Messages,
         Listed::Schedules => Collection::Schedules,
-        Listed::Overview => return None,
+        Listed::Overview | Listed::Policies => return None,
     })
 }

@@ -1,7 +1,7 @@
 //! What is said of a thing in words: the fields of its ITEM in a LIST, and of the OK of its STATS.
 
 use crate::native::admin::fields;
-use crate::native::option;
+use crate::native::{option, policy};
 use courant::{
     BrowsedMessage, ExchangeKind, Finding, FoundQueue, HeaderFilter, Item, ListedBinding,
     ListedExchange, ListedQueue, Listening, MessageState, Overview, QueueCounts, QueuePolicies,
@@ -29,6 +29,7 @@ pub(crate) fn shown<'o>(line: Line<'o>, item: &Item) -> Line<'o> {
     match item {
         Item::Exchange(_, exchange) => self::exchange(line, exchange),
         Item::Queue(_, queue) => self::queue(line, queue),
+        Item::Policy(rule) => policy::report(line, rule),
         Item::Binding(binding) => self::binding(line, binding),
         Item::Subscription(report) => subscription(line, report),
         Item::Session(report) => session(line, report),

@@ -9,6 +9,7 @@ pub(crate) mod binary;
 pub(crate) mod handshake;
 pub(crate) mod item;
 pub(crate) mod option;
+mod policy;
 pub(crate) mod schedule;
 pub(crate) mod text;
 pub(crate) mod transaction;

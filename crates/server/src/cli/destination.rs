@@ -65,7 +65,7 @@ impl Destination {
             DestinationKind::Queue => courant_client::Destination::queue(name),
             DestinationKind::Topic => courant_client::Destination::topic(name),
             DestinationKind::Exchange => courant_client::Destination::exchange(name, b""),
-            DestinationKind::Namespace | DestinationKind::Schedule => {
+            DestinationKind::Namespace | DestinationKind::Schedule | DestinationKind::Policy => {
                 anyhow::bail!("{self} takes no messages")
             }
         };

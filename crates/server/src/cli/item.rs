@@ -52,11 +52,12 @@ const COUNTS: &[&str] = &[
 ];
 const TIMES: &[&str] = &["age", "idle"];
 const MOMENTS: &[&str] = &["since", "next", "ran"];
-const FLAGS: &[&str] = &["internal", "more", "stalled"];
+const FLAGS: &[&str] = &["internal", "more", "stalled", "operator"];
 
 impl Kind {
     fn of(key: &str) -> Self {
-        if let Some(policy) = Policy::find(key) {
+        // A value from a policy has a prefix, as in `policy.max_length`.
+        if let Some(policy) = key.rsplit('.').next().and_then(Policy::find) {
             return match policy.form {
                 PolicyForm::YesNo => Self::Flag,
                 PolicyForm::Count => Self::Count,
@@ -93,7 +94,7 @@ impl Kind {
     /// The value for a program: numbers in their smallest unit.
     fn json(self, value: &str) -> Value {
         match (self, value) {
-            (Self::Flag, "yes" | "no") => json!(value == "yes"),
+            (Self::Flag | Self::Count, "yes" | "no") => json!(value == "yes"),
             (Self::Count | Self::Bytes | Self::Time | Self::Timestamp, _) => {
                 value.parse::<u64>().map_or_else(|_| json!(value), |number| json!(number))
             }

@@ -243,7 +243,9 @@ fn check(destination: &Destination<'_>) -> Result<u8, RequestError> {
         DestinationKind::Queue => Ok(1),
         DestinationKind::Topic => Ok(2),
         DestinationKind::Exchange => Ok(3),
-        DestinationKind::Namespace | DestinationKind::Schedule => Err(RequestError::Namespace),
+        DestinationKind::Namespace | DestinationKind::Schedule | DestinationKind::Policy => {
+            Err(RequestError::Namespace)
+        }
     }
 }
 

@@ -305,11 +305,12 @@ pub enum Listed {
     Messages,
     Overview,
     Schedules,
+    Policies,
 }
 
 impl Listed {
     /// All of them.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Queues,
         Self::Exchanges,
         Self::Bindings,
@@ -320,6 +321,7 @@ impl Listed {
         Self::Messages,
         Self::Overview,
         Self::Schedules,
+        Self::Policies,
     ];
 
     /// The word on the line.
@@ -335,6 +337,7 @@ impl Listed {
             Self::Messages => "messages",
             Self::Overview => "overview",
             Self::Schedules => "schedules",
+            Self::Policies => "policies",
         }
     }
 

@@ -312,13 +312,15 @@ fn check_subject(
     destination: Destination<'_>,
     options: &Options<'_>,
 ) -> Result<(), WireError> {
-    use DestinationKind::{Exchange, Namespace, Queue, Schedule, Topic};
+    use DestinationKind::{Exchange, Namespace, Policy, Queue, Schedule, Topic};
     let kind = destination.kind;
     let is_queue = kind == Queue || kind == Topic && options.get(Key::Name).is_some();
     for (key, _) in options.iter() {
         let (goes, other) = match key {
             Key::Req => (true, ""),
             Key::Name => (kind == Topic, "anything but a topic"),
+            Key::Operator => (kind == Policy, "anything but a policy"),
+            Key::Alternate if kind == Policy => (true, ""),
             Key::Kind | Key::Internal | Key::Alternate => {
                 (kind == Exchange, "anything but an exchange")
             }
@@ -328,6 +330,7 @@ fn check_subject(
             Key::RoutingKey | Key::Ttl | Key::ContentType => {
                 (kind == Schedule, "anything but a schedule")
             }
+            Key::Passive | Key::IfUnused if kind == Policy => (false, "a policy"),
             Key::Passive | Key::IfUnused => {
                 (![Namespace, Schedule].contains(&kind), "a namespace or a schedule")
             }
@@ -395,7 +398,9 @@ fn take_destination<'a>(verb: Verb, rest: &mut &'a [u8]) -> Result<Destination<'
     let destination = match verb {
         Verb::Declare => Destination::parse_declared(word),
         Verb::Run => Destination::parse_schedule(word),
-        Verb::Delete => Destination::parse_schedule(word).or_else(|| Destination::parse(word)),
+        Verb::Delete => Destination::parse_schedule(word)
+            .or_else(|| Destination::parse_policy(word))
+            .or_else(|| Destination::parse(word)),
         _ => Destination::parse(word),
     };
     let destination =

@@ -16,6 +16,8 @@ pub enum DestinationKind {
     Namespace,
     /// `schedule:`, of DECLARE, DELETE and RUN.
     Schedule,
+    /// `policy:`, of DECLARE and DELETE.
+    Policy,
 }
 
 impl DestinationKind {
@@ -27,6 +29,7 @@ impl DestinationKind {
             Self::Exchange => "exchange",
             Self::Namespace => "namespace",
             Self::Schedule => "schedule",
+            Self::Policy => "policy",
         }
     }
 }
@@ -55,8 +58,8 @@ impl<'a> Destination<'a> {
             let (kind, raw_name) = (DestinationKind::Namespace, Text::new(name));
             return if name.is_empty() { None } else { Some(Self { kind, raw_name }) };
         }
-        if let Some(schedule) = Self::parse_schedule(word) {
-            return Some(schedule);
+        if let Some(found) = Self::parse_schedule(word).or_else(|| Self::parse_policy(word)) {
+            return Some(found);
         }
         if word == b"queue:" {
             return Some(Self { kind: DestinationKind::Queue, raw_name: Text::plain(b"") });
@@ -68,6 +71,12 @@ impl<'a> Destination<'a> {
     pub(crate) fn parse_schedule(word: &'a [u8]) -> Option<Self> {
         let name = word.strip_prefix(b"schedule:").filter(|name| !name.is_empty())?;
         Some(Self { kind: DestinationKind::Schedule, raw_name: Text::new(name) })
+    }
+
+    /// `policy:NAME`.
+    pub(crate) fn parse_policy(word: &'a [u8]) -> Option<Self> {
+        let name = word.strip_prefix(b"policy:").filter(|name| !name.is_empty())?;
+        Some(Self { kind: DestinationKind::Policy, raw_name: Text::new(name) })
     }
 
     /// As [`Destination::parse`] for a word that is known to have no `%`.

@@ -249,7 +249,7 @@ keys! {
     ).repeated().carried();
     Mandatory: row(K::Mandatory, "mandatory", PUB, YES_NO, "yes or no");
     Weight: row(
-        K::Weight, "weight", BINDS, Form::Number(1, 1000), "a number from 1 to 1000",
+        K::Weight, "weight", BINDS, Form::Number(1, 1_000_000), "a number from 1 to 1000000",
     );
     Match: row(
         K::Match, "match", BINDS, MATCHES, "any, all, any-with-x or all-with-x",
@@ -272,6 +272,7 @@ keys! {
         "name, ready, open, bytes, oldest, published or delivered",
     );
     Since: row(K::Since, "since", BACK, Form::Number(0, ANY), "milliseconds since 1970");
+    Operator: row(K::Operator, "operator", DECLARE | DELETE, YES_NO, "yes or no");
 }
 
 // A set of keys is a u64.

@@ -25,7 +25,7 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "protocols",
-        "clock refusal subscriptions consumer net publish telemetry native amqp mqtt http lib",
+        "clock refusal subscriptions consumer net publish telemetry amqp native mqtt http lib",
     ),
 ];
 

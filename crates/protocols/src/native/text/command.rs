@@ -186,7 +186,8 @@ impl Handler {
             Command::Connect { .. } => Err(Refused::about(Refusal::AlreadyConnected, "")),
             // PUB, settles and PING are the reader's; PONG has no reply.
             _ => {
-                let words = admin::words(&admin::ask(&mut self.session, command).await?);
+                let answer = admin::ask(&mut self.session, command).await?;
+                let words = admin::words(&self.session, &answer);
                 for fields in &words.items {
                     self.replies.extend_from_slice(b"ITEM");
                     self.replies.extend_from_slice(fields);

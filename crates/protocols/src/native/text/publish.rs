@@ -264,9 +264,10 @@ fn to<'a>(kind: DestinationKind, name: &'a str, key: &'a [u8]) -> courant::Desti
         DestinationKind::Queue => courant::Destination::Queue(name),
         DestinationKind::Topic => courant::Destination::Topic(name),
         // Nobody publishes to a namespace or a schedule: the decoder knows.
-        DestinationKind::Exchange | DestinationKind::Namespace | DestinationKind::Schedule => {
-            courant::Destination::Exchange(name, key)
-        }
+        DestinationKind::Exchange
+        | DestinationKind::Namespace
+        | DestinationKind::Schedule
+        | DestinationKind::Policy => courant::Destination::Exchange(name, key),
     }
 }
 

@@ -82,6 +82,8 @@ enum What {
     Namespaces,
     #[value(alias = "schedule")]
     Schedules,
+    #[value(alias = "policy")]
+    Policies,
     #[value(alias = "message")]
     Messages,
 }
@@ -97,12 +99,18 @@ impl What {
             Self::Workers => "workers",
             Self::Namespaces => "namespaces",
             Self::Schedules => "schedules",
+            Self::Policies => "policies",
             Self::Messages => "messages",
         }
     }
 }
 
 impl List {
+    /// Returns the command `courant ls policies`.
+    pub(super) fn policies(json: bool, endpoint: Endpoint) -> Self {
+        Self { what: What::Policies, of: None, slow: false, internal: false, json, endpoint }
+    }
+
     /// What can only be wrong together.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
         if self.slow && !matches!(self.what, What::Sessions | What::Subscriptions) {

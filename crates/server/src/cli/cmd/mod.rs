@@ -30,6 +30,7 @@ mod list;
 mod manual;
 mod move_messages;
 mod policies;
+mod policy;
 mod publish;
 mod purge;
 mod restore;
@@ -83,6 +84,7 @@ enum Command {
     /// Remove a binding
     Unbind(bind::Bind),
     Set(set::Set),
+    Policy(policy::Policies),
     /// Stop the deliveries of a queue; messages still come in
     Pause(set::Pause),
     /// Let the deliveries of a queue go on
@@ -146,6 +148,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Bind(bind) => run_client(bind.bind()),
         Command::Unbind(bind) => run_client(bind.unbind()),
         Command::Set(set) => run_client(set.run()),
+        Command::Policy(policy) => run_client(policy.run()),
         Command::Pause(pause) => run_client(pause.pause()),
         Command::Resume(pause) => run_client(pause.resume()),
         Command::Purge(purge) => run_client(purge.run()),

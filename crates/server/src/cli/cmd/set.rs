@@ -81,7 +81,12 @@ pub(super) fn quantity_of(policy: &Policy, typed: &str) -> Result<u64, String> {
         PolicyForm::Bytes => (bytes(typed) == Some(0), parse_bytes(typed)),
         _ => (typed.trim() == "0" || time(typed).is_some_and(|it| it.is_zero()), parse_ms(typed)),
     };
-    if is_zero && policy.range.0 == 0 { Ok(0) } else { parsed }
+    // A classic queue allows 0 for these. The caller checks the range.
+    if is_zero && (policy.range.0 == 0 || ["max_bytes", "message_ttl"].contains(&policy.name)) {
+        Ok(0)
+    } else {
+        parsed
+    }
 }
 
 /// Stop the deliveries of a queue, or let them go on

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Args;
+use courant::Policy;
 use courant_wire::text::Line;
 use serde_json::Value;
 
@@ -18,6 +19,9 @@ use crate::shell;
 
 /// Bindings, or subscriptions, that are shown; `courant ls` has all of them.
 const SHOWN_MAX: usize = 1000;
+
+/// The fields that name policies. They are also the prefixes of the settings from those policies.
+const SOURCES: [&str; 2] = ["policy", "operator_policy"];
 
 const HELP: &str = "\
 A queue is shown with its counts, the options that are not the defaults, how many
@@ -122,11 +126,35 @@ impl Shown {
         item::object(members) + "\n"
     }
 
+    /// Returns each field with its value. If a policy applies, the settings name their sources.
+    fn rows(&self) -> Vec<[String; 2]> {
+        let item = &self.item;
+        let has_policy = SOURCES.iter().any(|source| item.get(source).is_some());
+        let is_replaced = |key| SOURCES.iter().any(|it| item.get(&format!("{it}.{key}")).is_some());
+        let row = |(key, value)| {
+            let (text, key): (_, &str) = (shown(key, value), key);
+            let Some((source, setting)) = key.split_once('.') else {
+                let is_setting = has_policy && Policy::find(key).is_some();
+                return [
+                    key.to_owned(),
+                    if is_setting { format!("{text} (declared)") } else { text },
+                ];
+            };
+            let name = item.shown(source).or_else(|| item.shown(SOURCES[1])).unwrap_or_default();
+            let declared =
+                item.shown(setting).map(|it| format!(", declared as {it}")).unwrap_or_default();
+            [
+                setting.to_owned(),
+                format!("{text} (from {} {name}{declared})", source.replace('_', " ")),
+            ]
+        };
+        item.iter().filter(|(key, _)| !is_replaced(*key)).map(row).collect()
+    }
+
     /// A field a line, values one below the other; then a table for each part. Returns true if
     /// the terminal is too narrow for a table.
     fn tables(&self, text: &mut String, width: Option<usize>) -> bool {
-        let rows = self.item.iter().map(|(key, value)| [key.to_owned(), shown(key, value)]);
-        Table::plain(&[Align::Left; 2]).write(text, &rows.collect::<Vec<_>>());
+        Table::plain(&[Align::Left; 2]).write(text, &self.rows());
         let mut is_narrow = false;
         for Part { what, items, is_cut } in self.parts.iter().filter(|part| !part.items.is_empty())
         {

@@ -10,6 +10,7 @@ use courant::{POLICIES, Policy, QueuePolicies};
 use courant_wire::text::{DestinationKind, Line, request};
 use serde_json::{Value, json};
 
+use crate::cli::cmd::policy::{self, PolicyOptions};
 use crate::cli::cmd::topology::file::{Binding, Exchange, Topology};
 use crate::cli::cmd::topology::there::There;
 use crate::cli::destination::Escaped;
@@ -28,6 +29,9 @@ pub(super) struct Plan {
 /// One thing to do.
 #[derive(Debug)]
 pub(super) enum Step {
+    /// Whether it is an operator policy, its name, and its options.
+    SetPolicy((bool, String), PolicyOptions),
+    DeletePolicy((bool, String)),
     MakeExchange(String, Exchange),
     MakeQueue(String, QueuePolicies),
     /// Each policy with its old and its new value.
@@ -43,9 +47,15 @@ impl Plan {
     /// Compares what is there with what is wanted.
     pub(super) fn new(there: &There, wanted: &Topology, deletes: bool) -> anyhow::Result<Self> {
         let mut plan = Self::default();
+        let changed =
+            wanted.policies.iter().filter(|(key, it)| there.topology.policies.get(key) != Some(it));
+        plan.steps
+            .extend(changed.map(|(key, options)| Step::SetPolicy(key.clone(), options.clone())));
         plan.make_exchanges(&there.topology, wanted)?;
         for (name, policies) in &wanted.queues {
-            match there.topology.queues.get(name) {
+            let now = there.topology.queues.get(name);
+            let policies = &with_amqp_settings(policies, now);
+            match now {
                 None => plan.steps.push(Step::MakeQueue(name.clone(), policies.clone())),
                 Some(now) if now.durable != policies.durable => bail!(
                     "queue:{name} has another durable, which cannot be changed: empty and delete \
@@ -123,6 +133,8 @@ impl Plan {
         // The others go with their ends.
         let bindings = now.bindings.difference(&wanted.bindings).filter(stays);
         let steps = bindings.cloned().map(Step::Unbind).chain(queues).chain(exchanges);
+        let policies = now.policies.keys().filter(|key| !wanted.policies.contains_key(key));
+        let steps = steps.chain(policies.cloned().map(Step::DeletePolicy));
         if deletes {
             self.steps.extend(steps);
         } else {
@@ -143,6 +155,20 @@ impl Plan {
     }
 }
 
+/// A file that does not name a queue's type leaves the settings alone that AMQP has declared.
+fn with_amqp_settings(wanted: &QueuePolicies, now: Option<&QueuePolicies>) -> QueuePolicies {
+    let mut settings = wanted.clone();
+    if let Some(now) = now.filter(|now| now.follows_rabbitmq() && !wanted.follows_rabbitmq()) {
+        (settings.queue_type, settings.amqp_overflow) = (now.queue_type, now.amqp_overflow);
+        settings.consumer_timeout_ms = wanted.consumer_timeout_ms.or(now.consumer_timeout_ms);
+    }
+    settings
+}
+
+fn policy_word((is_operator, name): &(bool, String)) -> String {
+    format!("policy:{}{}", Escaped(name), if *is_operator { " operator:yes" } else { "" })
+}
+
 /// Policies that differ, with the words for both values.
 fn changes(now: &QueuePolicies, wanted: &QueuePolicies) -> Vec<(&'static str, String, String)> {
     let text = |policy: &Policy, policies| {
@@ -158,6 +184,12 @@ impl Step {
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let queue = DestinationKind::Queue;
         match self {
+            Self::SetPolicy((is_operator, name), options) => {
+                policy::write(out, (*is_operator, name), Some(options))
+            }
+            Self::DeletePolicy((is_operator, name)) => {
+                policy::write(out, (*is_operator, name), None)
+            }
             Self::MakeExchange(name, exchange) => {
                 let line = request::declare_line(out, DestinationKind::Exchange, name.as_bytes());
                 let kind = format!("{:?}", exchange.kind).to_lowercase();
@@ -168,8 +200,15 @@ impl Step {
                 if exchange.auto_delete {
                     line = line.yes_no("auto_delete", true);
                 }
-                if let Some(alternate) = &exchange.alternate {
-                    line = line.text("alternate", alternate.as_bytes());
+                if exchange.delayed {
+                    line = line.yes_no("delayed", true);
+                }
+                for (key, text) in [
+                    ("alternate", &exchange.alternate),
+                    ("hash_header", &exchange.hash_header),
+                    ("hash_property", &exchange.hash_property),
+                ] {
+                    line = text.iter().fold(line, |line, text| line.text(key, text.as_bytes()));
                 }
                 line.end();
             }
@@ -220,6 +259,11 @@ impl fmt::Display for Step {
                     write!(f, " {policy}:{} → {}", Escaped(now), Escaped(wanted))
                 })
             }
+            Self::SetPolicy(key, options) => {
+                write!(f, "+ {}", policy_word(key))?;
+                options.iter().try_for_each(|(key, value)| write!(f, " {key}:{}", Escaped(value)))
+            }
+            Self::DeletePolicy(key) => write!(f, "- {}", policy_word(key)),
             Self::Bind(binding) => write!(f, "+ {binding}"),
             Self::Unbind(binding) => write!(f, "- {binding}"),
             Self::DeleteQueue(name, messages) => {

@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use anyhow::{Context, anyhow, bail};
-use courant::{POLICIES, Policy, PolicyForm, PolicyValue, QueuePolicies};
+use courant::{POLICIES, Policy, QueuePolicies};
 use courant_wire::text::{DestinationKind, HeaderForm, Line};
 use serde::de::IntoDeserializer as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use toml::Value;
 
+use crate::cli::cmd::policy::PolicyOptions;
 use crate::cli::cmd::set::value_of;
+use crate::cli::cmd::topology::policies;
+use crate::cli::cmd::topology::values::{filed, word};
 use crate::cli::destination::{Destination, Escaped};
 use crate::encoding::with_hint;
-use crate::quantity::{bytes_text, time_text};
 use crate::visible;
 
 /// Queues, exchanges and bindings.
@@ -22,6 +24,8 @@ pub(super) struct Topology {
     pub(super) queues: BTreeMap<String, QueuePolicies>,
     pub(super) exchanges: BTreeMap<String, Exchange>,
     pub(super) bindings: BTreeSet<Binding>,
+    /// The key is whether it is an operator policy, and its name.
+    pub(super) policies: BTreeMap<(bool, String), PolicyOptions>,
 }
 
 /// How an exchange routes.
@@ -36,6 +40,12 @@ pub(super) struct Exchange {
     pub(super) auto_delete: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) alternate: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) delayed: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) hash_header: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) hash_property: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -66,6 +76,10 @@ pub(super) struct Binding {
 #[serde(deny_unknown_fields, default)]
 struct File {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    policies: BTreeMap<String, BTreeMap<String, Value>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    operator_policies: BTreeMap<String, BTreeMap<String, Value>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     queues: BTreeMap<String, BTreeMap<String, Value>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     exchanges: BTreeMap<String, Exchange>,
@@ -91,16 +105,6 @@ struct FiledBinding {
     headers: BTreeMap<String, Value>,
 }
 
-/// A value of the file in the words of the text protocol.
-fn word(value: &Value) -> anyhow::Result<String> {
-    Ok(match value {
-        Value::String(text) => text.clone(),
-        Value::Integer(number) => number.to_string(),
-        Value::Boolean(is) => if *is { "yes" } else { "no" }.to_owned(),
-        other => bail!("{other} is no text, whole number, true or false"),
-    })
-}
-
 impl Topology {
     /// Reads a file.
     pub(super) fn read(text: &str) -> anyhow::Result<Self> {
@@ -113,6 +117,12 @@ impl Topology {
             }
             let policies = policies_of(&policies).with_context(|| format!("queue {name}"))?;
             read.queues.insert(name, policies);
+        }
+        for (is_operator, tables) in [(false, file.policies), (true, file.operator_policies)] {
+            for (name, table) in tables {
+                let options = policies::read(&table).with_context(|| format!("policy {name}"))?;
+                read.policies.insert((is_operator, name), options);
+            }
         }
         for binding in file.bindings {
             let about = format!("the binding from {} to {}", binding.from, binding.to);
@@ -129,7 +139,13 @@ impl Topology {
                 .map(|(policy, value)| (policy.name.to_owned(), filed(policy, &value)));
             (name.clone(), policies.collect())
         });
+        let [ordinary, operator_policies] = [false, true].map(|is_operator| {
+            let all = self.policies.iter().filter(|((it, _), _)| *it == is_operator);
+            all.map(|((_, name), options)| (name.clone(), policies::table(options))).collect()
+        });
         let file = File {
+            policies: ordinary,
+            operator_policies,
             queues: queues.collect(),
             exchanges: self.exchanges.clone(),
             bindings: self.bindings.iter().map(Binding::filed).collect(),
@@ -144,8 +160,11 @@ impl Topology {
 
 fn policies_of(said: &BTreeMap<String, Value>) -> anyhow::Result<QueuePolicies> {
     let mut policies = QueuePolicies::default();
+    let mut said: Vec<_> =
+        said.iter().map(|(name, it)| (name.to_lowercase().replace('-', "_"), it)).collect();
+    // The ranges of some settings depend on the type.
+    said.sort_by_key(|(name, _)| name != "queue_type");
     for (name, value) in said {
-        let name = name.to_lowercase().replace('-', "_");
         let policy = Policy::find(&name).filter(|policy| policy.name != "exclusive");
         let policy = policy.ok_or_else(|| {
             let names: Vec<_> = POLICIES.iter().map(|policy| policy.name).collect();
@@ -158,21 +177,6 @@ fn policies_of(said: &BTreeMap<String, Value>) -> anyhow::Result<QueuePolicies> 
     match policies.contradiction() {
         Some(sentence) => bail!("{sentence}"),
         None => Ok(policies),
-    }
-}
-
-/// A policy as people write it.
-fn filed(policy: &Policy, value: &PolicyValue) -> Value {
-    match (policy.form, value) {
-        (PolicyForm::YesNo, PolicyValue::Number(number)) => Value::Boolean(*number == 1),
-        (PolicyForm::Milliseconds, PolicyValue::Number(ms)) => {
-            Value::String(time_text(std::time::Duration::from_millis(*ms)))
-        }
-        (PolicyForm::Bytes, PolicyValue::Number(bytes)) => Value::String(bytes_text(*bytes)),
-        (PolicyForm::Count, PolicyValue::Number(number)) => {
-            Value::Integer(i64::try_from(*number).unwrap_or(i64::MAX))
-        }
-        _ => Value::String(policy.text(value)),
     }
 }
 

@@ -15,7 +15,9 @@ use crate::encoding;
 
 mod changes;
 mod file;
+mod policies;
 mod there;
+mod values;
 
 use crate::cli::cmd::topology::changes::Plan;
 use crate::cli::cmd::topology::file::Topology;
@@ -23,8 +25,8 @@ use crate::cli::cmd::topology::there::There;
 use crate::shell;
 
 const HELP: &str = "\
-The file says which queues, exchanges and bindings there are to be. A policy that it
-does not name has its usual value. What is at the broker and not in the file stays,
+The file says which queues, exchanges, bindings and policies should exist. A setting that
+it omits has its default. What is at the broker and not in the file stays,
 unless you say --delete. Queues that come and go by themselves (auto_delete, dead-letter
 queues that the broker made) are touched only if the file names them; those of a
 connection or a device, and exchanges whose names begin with amq., never are.
@@ -32,6 +34,10 @@ connection or a device, and exchanges whose names begin with amq., never are.
   [queues.orders]
   max_length = 100000
   retry_delay = \"10s\"
+
+  [policies.retries]
+  pattern = \"^orders\"
+  max_attempts = 5
 
   [exchanges.logs]
   kind = \"topic\"

@@ -8,6 +8,7 @@ use serde::de::IntoDeserializer as _;
 use serde::de::value::Error as NoKind;
 
 use crate::cli::cmd::list::Pages;
+use crate::cli::cmd::policy::options_of;
 use crate::cli::cmd::topology::file::{Binding, Exchange, Kind, Topology};
 use crate::cli::item::Item;
 use crate::cli::session::Session;
@@ -49,7 +50,13 @@ impl There {
     pub(super) async fn read(session: &Session) -> anyhow::Result<Self> {
         let queues = all(session, "queues").await?;
         let exchanges = all(session, "exchanges").await?;
-        Ok(Self::of(&queues, &exchanges, &all(session, "bindings").await?))
+        let mut there = Self::of(&queues, &exchanges, &all(session, "bindings").await?);
+        for item in all(session, "policies").await? {
+            let key =
+                (is_set(&item, "operator"), item.get("policy").unwrap_or_default().to_owned());
+            there.topology.policies.insert(key, options_of(&item));
+        }
+        Ok(there)
     }
 
     /// What a file is to say of it.
@@ -93,7 +100,8 @@ impl There {
 
 fn policies(item: &Item) -> QueuePolicies {
     let mut policies = QueuePolicies::default();
-    for policy in POLICIES {
+    // The ranges of some settings depend on the type, which is among the last.
+    for policy in POLICIES.iter().rev() {
         if let Some(Ok(value)) = item.get(policy.name).map(|text| policy.parse(text)) {
             // The broker has it.
             let _ = policy.set(&mut policies, value);
@@ -110,6 +118,9 @@ fn exchange(item: &Item) -> Exchange {
         internal: is_set(item, "internal"),
         auto_delete: is_set(item, "auto_delete"),
         alternate: item.get("alternate").map(str::to_owned),
+        delayed: is_set(item, "delayed"),
+        hash_header: item.get("hash_header").map(str::to_owned),
+        hash_property: item.get("hash_property").map(str::to_owned),
     }
 }
 

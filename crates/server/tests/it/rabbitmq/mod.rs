@@ -1,0 +1,9 @@
+//! Programs on which Courant once differed from `RabbitMQ`, with the outcomes that `RabbitMQ` has.
+
+mod dead_letters;
+mod declarations;
+mod delivery;
+mod limits;
+mod plugins;
+pub mod program;
+mod properties;
