@@ -261,6 +261,16 @@ impl OpenBatch {
         self.bytes.capacity() + self.lanes.capacity_bytes()
     }
 
+    /// Returns the capacity of the buffer alone.
+    pub(crate) fn buffer_bytes(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// Returns an upper bound of the length on disk after `more` bytes are added.
+    pub(crate) fn padded_bytes_with(&self, more: usize) -> usize {
+        more.saturating_add(self.bytes.len() + SECTOR_BYTES)
+    }
+
     /// Header, frames and padding, for the log thread.
     pub(crate) fn bytes_mut(&mut self) -> &mut Vec<u8> {
         &mut self.bytes

@@ -2,9 +2,9 @@
 //!
 //! What the log writes is not read back through the file as long as it is in the tail, and a page
 //! of the cache costs several times what its write does. So sectors go straight to the disk
-//! (`O_DIRECT`), through a buffer with the alignment that this wants; everything else, and every
-//! file system that does not know it, is written as usual. The kernel keeps both views of the file
-//! the same.
+//! (`O_DIRECT`), and are first copied to an aligned buffer if they are not aligned in memory. Other
+//! writes, and file systems without `O_DIRECT`, use the page cache. The kernel keeps both views of
+//! the file consistent.
 
 use std::fs;
 use std::io;
@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::limits::SECTOR_BYTES;
 
 /// What memory has to be aligned to; enough for every disk there is.
-const ALIGN_BYTES: usize = 4096;
-/// Most bytes of one write.
+pub(crate) const ALIGN_BYTES: usize = 4096;
+/// The most bytes of one write that needs a copy.
 const STAGING_BYTES: usize = 1 << 20;
 /// The log and its filler.
 const SPARES_MAX: usize = 2;
@@ -59,10 +59,16 @@ impl Direct {
         if !is_aligned || self.is_refused.load(Ordering::Relaxed) {
             return None;
         }
-        let len = (bytes.len() / SECTOR_BYTES * SECTOR_BYTES).min(STAGING_BYTES);
-        let mut buffer = self.staging.take();
-        let written = self.write_from(&mut buffer, bytes.get(..len)?, offset);
-        self.staging.give(buffer);
+        let sectors = bytes.get(..bytes.len() / SECTOR_BYTES * SECTOR_BYTES)?;
+        let written = if sectors.as_ptr().addr().is_multiple_of(ALIGN_BYTES) {
+            self.file.write_at(sectors, offset)
+        } else {
+            let mut buffer = self.staging.take();
+            let part = sectors.get(..STAGING_BYTES).unwrap_or(sectors);
+            let written = self.write_from(&mut buffer, part, offset);
+            self.staging.give(buffer);
+            written
+        };
         match written {
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::INVAL.raw_os_error()) => {
                 self.is_refused.store(true, Ordering::Relaxed);

@@ -29,6 +29,7 @@ mod room;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::cast_possible_truncation, reason = "test machinery: small numbers from dice")]
 pub mod sim;
+mod spares;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::cast_possible_truncation, reason = "test machinery: small numbers from dice")]

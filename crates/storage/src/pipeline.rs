@@ -22,6 +22,7 @@ use crate::error::{AppendError, CloseError, Poison, StartError};
 use crate::frame::{LaneId, Offset, Seq};
 use crate::limits::{FULL_DISK_PAUSE_MS, OPENING_BYTES};
 use crate::room::{NoRoom, Room};
+use crate::spares::Spares;
 use crate::store::{Listener, Purpose, Ticket, Urgency};
 use crate::tail::Tail;
 
@@ -97,6 +98,8 @@ struct Shared {
     in_flight_bytes: AtomicUsize,
     committed_bytes: AtomicU64,
     tail: RwLock<Tail>,
+    /// No other lock is taken while this one is held.
+    spares: Mutex<Spares>,
 }
 
 /// The way from an append to its commit; shared by every store.
@@ -126,6 +129,7 @@ impl Pipeline {
             in_flight_bytes: AtomicUsize::new(0),
             committed_bytes: AtomicU64::new(0),
             tail: RwLock::new(Tail::new(options.cache_bytes_max)),
+            spares: Mutex::default(),
         };
         Pipeline { shared: Arc::new(shared), thread: Mutex::new(None) }
     }
@@ -187,6 +191,11 @@ impl Pipeline {
                 intake.refused.of_disk = true;
                 return Err(AppendError::DiskFull);
             }
+        }
+        if let Purpose::Messages { bytes } = purpose
+            && Spares::should_grow(&intake.open, bytes)
+        {
+            shared.spares().grow(&mut intake.open, bytes);
         }
         let was_empty = intake.open.is_empty();
         let (frames, bytes) = (intake.open.len(), intake.open.len_bytes());
@@ -303,6 +312,10 @@ impl Shared {
         self.intake.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn spares(&self) -> MutexGuard<'_, Spares> {
+        self.spares.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn poison(&self, cause: &Poison) {
         self.intake().phase = Phase::Poisoned(cause.clone());
     }
@@ -335,15 +348,7 @@ struct LogThread<S> {
     unsynced_since: Option<Instant>,
     /// Since when there is something that no seal covers.
     unsealed_since: Option<Instant>,
-    /// Allocations to be used again.
-    spares: Vec<OpenBatch>,
 }
-
-/// A batch with a larger allocation than this is not kept for another use unless it was needed.
-const SPARE_BYTES_MAX: usize = 4 << 20;
-/// A smaller batch moves to an allocation of its own size, so that the tail holds no air.
-const COMPACT_BYTES_MAX: usize = 64 << 10;
-const SPARES_MAX: usize = 4;
 
 impl<S: Sink> LogThread<S> {
     fn new(shared: Arc<Shared>, sink: S, listener: Arc<dyn Listener>) -> LogThread<S> {
@@ -355,7 +360,6 @@ impl<S: Sink> LogThread<S> {
             soon_since: None,
             unsynced_since: None,
             unsealed_since: None,
-            spares: Vec::new(),
         }
     }
 
@@ -371,6 +375,7 @@ impl<S: Sink> LogThread<S> {
                 }
                 Step::Seal => {
                     self.unsealed_since = None;
+                    self.shared.spares().shrink();
                     match self.sink.seal(false) {
                         // It is tried again when the next one is due.
                         Err(cause) if cause.passes() => {
@@ -443,7 +448,7 @@ impl<S: Sink> LogThread<S> {
             if !waited_for && !past(self.soon_since, self.shared.options.write_delay) {
                 return None;
             }
-            let empty = self.spares.pop().unwrap_or_default();
+            let empty = self.shared.spares().take();
             let batch = std::mem::replace(&mut intake.open, empty);
             intake.writing_bytes = batch.len_bytes();
             intake.urgent = false;
@@ -480,7 +485,7 @@ impl<S: Sink> LogThread<S> {
             self.wait_out(cause, Duration::from_millis(pause_ms))?;
             pause_ms = (2 * pause_ms).min(FULL_DISK_PAUSE_MS);
         }
-        let batch = self.compact(batch).into_batch(ticket);
+        let batch = self.shared.spares().compact(batch).into_batch(ticket);
         self.unsynced.push(Arc::new(batch));
         self.listener.written(ticket);
         if sync {
@@ -520,16 +525,12 @@ impl<S: Sink> LogThread<S> {
         Ok(())
     }
 
-    fn keep_tail(&mut self) {
-        let spares = &mut self.spares;
+    fn keep_tail(&self) {
         let mut tail = self.shared.tail.write().unwrap_or_else(PoisonError::into_inner);
         for batch in &self.unsynced {
             tail.push(batch, |evicted| {
-                if spares.len() < SPARES_MAX
-                    && let Ok(batch) = Arc::try_unwrap(evicted)
-                    && batch.capacity_bytes() <= SPARE_BYTES_MAX
-                {
-                    spares.push(OpenBatch::recycle(batch));
+                if let Ok(batch) = Arc::try_unwrap(evicted) {
+                    self.shared.spares().recycle(batch);
                 }
             });
         }
@@ -541,19 +542,6 @@ impl<S: Sink> LogThread<S> {
         if before - bytes <= low && std::mem::take(&mut self.shared.intake().refused.for_now) {
             self.listener.room();
         }
-    }
-
-    fn compact(&mut self, mut batch: OpenBatch) -> OpenBatch {
-        let wasteful = batch.capacity_bytes() > 2 * batch.bytes_mut().len();
-        if !wasteful || batch.bytes_mut().len() > COMPACT_BYTES_MAX {
-            return batch;
-        }
-        let small = batch.compacted();
-        if self.spares.len() < SPARES_MAX && batch.capacity_bytes() <= SPARE_BYTES_MAX {
-            batch.clear();
-            self.spares.push(batch);
-        }
-        small
     }
 }
 

@@ -7,6 +7,9 @@
 //! How far ahead: twice what was written since the start, between [`AHEAD_BYTES_MIN`] and the
 //! option, so that a log that is hardly used costs nothing.
 //!
+//! While batches are large, no zeros are written. They would double the disk traffic to save a
+//! cost that is paid once per sync.
+//!
 //! Zeros are written and synced through a handle of the filler's own: an error of its sync is thus
 //! also reported to the log's own sync, and here only ends the filling. What a failed filling left
 //! is overwritten by the log, which writes what it needs itself.
@@ -15,6 +18,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
+use crate::direct::ALIGN_BYTES;
 use crate::disk::write_full;
 use crate::error::Poison;
 use crate::limits::FULL_DISK_PAUSE_MS;
@@ -24,6 +28,9 @@ use crate::wal::segment::Segment;
 
 const AHEAD_BYTES_MIN: u64 = 1 << 20;
 const STEP_BYTES: u64 = 1 << 20;
+/// After a batch of this size, no zeros are written for the next [`SKIPPED_BATCHES`] batches.
+const LARGE_BATCH_BYTES: u64 = 1 << 20;
+const SKIPPED_BATCHES: u32 = 16;
 
 /// A running filler; dropping it ends and joins it.
 pub(crate) struct Filler {
@@ -47,6 +54,8 @@ struct Progress {
     written_bytes: u64,
     /// Zeros are wanted, and there was space for them so far.
     fills: bool,
+    /// The number of small batches after which zeros are written again.
+    skips: u32,
     /// The thread waits for a full disk.
     pauses: bool,
     stopped: bool,
@@ -76,6 +85,7 @@ impl Filler {
             written_to,
             written_bytes: 0,
             fills: directory.options.fill_ahead_bytes > 0,
+            skips: 0,
             pauses: false,
             stopped: false,
         };
@@ -97,7 +107,10 @@ impl Filler {
             progress.segment = Arc::clone(segment);
             progress.written_to = 0;
         }
-        progress.written_bytes += written_to.saturating_sub(progress.written_to);
+        let added = written_to.saturating_sub(progress.written_to);
+        let is_large = added >= LARGE_BATCH_BYTES;
+        progress.skips = if is_large { SKIPPED_BATCHES } else { progress.skips.saturating_sub(1) };
+        progress.written_bytes += added;
         progress.written_to = written_to;
         let begins_to_pause = self.shared.is_full() && !progress.pauses;
         let wakes = begins_to_pause || self.shared.task(&progress).is_some();
@@ -122,7 +135,7 @@ impl Progress {
     fn is_worth_filling(&self, segment: &Segment, end: u64) -> bool {
         let (taken, up_to) = (segment.taken(), end.min(segment.size()));
         let is_last = up_to == segment.size() && taken < up_to;
-        self.fills && (taken + STEP_BYTES <= up_to || is_last)
+        self.fills && self.skips == 0 && (taken + STEP_BYTES <= up_to || is_last)
     }
 }
 
@@ -132,10 +145,11 @@ impl Shared {
     }
 
     fn run(&self) {
-        let zeros = vec![0; usize::try_from(STEP_BYTES).unwrap_or(0)];
+        let buffer = vec![0; usize::try_from(STEP_BYTES).unwrap_or(0) + ALIGN_BYTES];
+        let zeros = buffer.get(buffer.as_ptr().align_offset(ALIGN_BYTES)..).unwrap_or(&buffer);
         while let Some(task) = self.next() {
             let done = match task {
-                Task::Fill { segment, up_to } => match self.fill(&segment, up_to, &zeros) {
+                Task::Fill { segment, up_to } => match self.fill(&segment, up_to, zeros) {
                     Err(Poison::DiskFull { .. }) => {
                         self.progress().fills = false;
                         Ok(())

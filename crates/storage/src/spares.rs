@@ -1,0 +1,133 @@
+//! Buffers of old batches, kept for reuse. The pages of a new buffer have to be faulted in and
+//! zeroed, which for large messages costs more than writing them to disk.
+
+use crate::batch::{Batch, OpenBatch};
+
+/// The most buffers that are kept, and their total capacity.
+const SPARES_MAX: usize = 12;
+const BYTES_MAX: usize = 32 << 20;
+/// A larger buffer is only given to a batch that needs it, and only kept while the log is busy.
+const SMALL_BYTES_MAX: usize = 1 << 20;
+/// A batch up to this size grows by itself, and ends in a buffer of its own size.
+const COMPACT_BYTES_MAX: usize = 64 << 10;
+/// A growing batch gets a buffer of at most this many times its size. The tail counts capacity, so
+/// a larger one would push other batches out of it.
+const SLACK_MAX: usize = 4;
+
+/// Empty batches, in ascending order of capacity.
+#[derive(Debug, Default)]
+pub(crate) struct Spares(Vec<OpenBatch>);
+
+impl Spares {
+    /// Returns an empty batch.
+    pub(crate) fn take(&mut self) -> OpenBatch {
+        let small = self.0.iter().rposition(|spare| spare.buffer_bytes() <= SMALL_BYTES_MAX);
+        small.map(|at| self.0.remove(at)).unwrap_or_default()
+    }
+
+    /// Returns true if `open` should be passed to [`Self::grow`] before `more` bytes are added.
+    #[inline]
+    pub(crate) fn should_grow(open: &OpenBatch, more: usize) -> bool {
+        open.padded_bytes_with(more) > open.buffer_bytes().max(COMPACT_BYTES_MAX)
+    }
+
+    /// Moves `open` to a buffer that has capacity for `more` bytes.
+    pub(crate) fn grow(&mut self, open: &mut OpenBatch, more: usize) {
+        let needed = open.padded_bytes_with(more);
+        let fits = needed..=needed.saturating_mul(SLACK_MAX);
+        let found = self.0.iter().rposition(|spare| fits.contains(&spare.buffer_bytes()));
+        let mut other = found.map(|at| self.0.remove(at)).unwrap_or_default();
+        if found.is_none() {
+            // `more` is only an upper bound, so a huge one is left to the vector's own growth.
+            let capacity = needed.min(BYTES_MAX).next_power_of_two();
+            *other.bytes_mut() = Vec::with_capacity(capacity);
+        }
+        other.bytes_mut().clear();
+        other.bytes_mut().extend_from_slice(open.bytes_mut());
+        std::mem::swap(open.bytes_mut(), other.bytes_mut());
+        self.keep(other);
+    }
+
+    /// Keeps the buffer of a batch that is no longer needed.
+    pub(crate) fn recycle(&mut self, batch: Batch) {
+        self.keep(OpenBatch::recycle(batch));
+    }
+
+    /// Moves a small batch out of a buffer that is much too large for it.
+    pub(crate) fn compact(&mut self, mut batch: OpenBatch) -> OpenBatch {
+        let len = batch.bytes_mut().len();
+        if len > COMPACT_BYTES_MAX || batch.capacity_bytes() <= 2 * len {
+            return batch;
+        }
+        let small = batch.compacted();
+        self.keep(batch);
+        small
+    }
+
+    /// Frees the large buffers.
+    pub(crate) fn shrink(&mut self) {
+        self.0.retain(|spare| spare.buffer_bytes() <= SMALL_BYTES_MAX);
+    }
+
+    /// Adds a buffer. If there are too many, the smallest goes, because it is cheapest to replace.
+    fn keep(&mut self, mut batch: OpenBatch) {
+        let kept: usize = self.0.iter().map(OpenBatch::capacity_bytes).sum();
+        if kept + batch.capacity_bytes() > BYTES_MAX {
+            return;
+        }
+        batch.clear();
+        let at = self.0.partition_point(|spare| spare.buffer_bytes() <= batch.buffer_bytes());
+        self.0.insert(at, batch);
+        if self.0.len() > SPARES_MAX {
+            self.0.remove(0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame::{FrameMeta, LaneId, Seq};
+    use crate::kind;
+    use crate::store::Ticket;
+
+    const META: FrameMeta = FrameMeta {
+        kind: kind::CALLERS_FIRST,
+        version: 0,
+        critical: false,
+        lane: LaneId(0),
+        seq: Seq(1),
+        term: 1,
+    };
+
+    #[test]
+    fn a_growing_batch_keeps_its_frames_and_reuses_a_large_buffer() {
+        let (mut spares, mut buffers) = (Spares::default(), Vec::new());
+        for _ in 0..2 {
+            let mut open = spares.take();
+            let at = open.push(META, &[b"head"], &[b"body"]);
+            assert!(!Spares::should_grow(&open, 1000) && Spares::should_grow(&open, 3 << 20));
+            spares.grow(&mut open, 3 << 20);
+            assert!(!Spares::should_grow(&open, 3 << 20));
+            assert!(spares.0.iter().all(|spare| spare.buffer_bytes() <= SMALL_BYTES_MAX));
+            buffers.push(open.bytes_mut().as_ptr());
+            let batch = open.into_batch(Ticket(0));
+            assert_eq!((batch.find(LaneId(0), Seq(1)), batch.body(at)), (Some(at), &b"body"[..]));
+            spares.recycle(batch);
+        }
+        assert_eq!(buffers[0], buffers[1]);
+    }
+
+    #[test]
+    fn large_buffers_are_limited_and_freed_when_the_log_is_idle() {
+        let mut spares = Spares::default();
+        for bytes in [1000, 15 << 20, 15 << 20, 15 << 20] {
+            let mut batch = OpenBatch::new();
+            batch.bytes_mut().reserve_exact(bytes);
+            spares.keep(batch);
+        }
+        assert_eq!(spares.0.len(), 3);
+        spares.shrink();
+        assert_eq!(spares.0.len(), 1);
+    }
+}
