@@ -23,5 +23,6 @@ pub mod path;
 pub mod peer;
 pub mod protocol;
 pub mod redis_stream;
+pub mod relay;
 pub mod route;
 pub mod server;

@@ -1,7 +1,7 @@
 //! Other brokers under the same load in the same run, where they are installed: each started on
 //! loopback, on a port that is free, with its data in a folder of its own.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -12,6 +12,7 @@ use crate::jetstream::JETSTREAM;
 use crate::mqtt::{MOSQUITTO, MOSQUITTO_DURABLE};
 use crate::protocol::{NATS, Protocol, REDIS};
 use crate::redis_stream::REDIS_STREAM;
+use crate::relay::{self, RELAY};
 use crate::server::{Server, binary, free_port};
 
 /// What one is started for.
@@ -59,6 +60,17 @@ pub const PEERS: &[Peer] = &[
         commands: |place| Ok(vec![courant(place, "--mqtt")?]),
     },
     Peer {
+        protocol: RELAY,
+        durable: None,
+        program: OURSELVES,
+        version: &["echo", "part of rivals"],
+        commands: |place| {
+            let mut command = Command::new(std::env::current_exe()?);
+            command.args([relay::ARGUMENT, &place.port.to_string()]);
+            Ok(vec![command])
+        },
+    },
+    Peer {
         protocol: NATS,
         durable: Some(JETSTREAM),
         program: "nats-server",
@@ -91,12 +103,18 @@ pub const PEERS: &[Peer] = &[
 /// Debian's; the one on the PATH changes to another user first.
 const RABBITMQ_PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 
+/// Returns the `rabbitmq-server` script that `RABBITMQ_SERVER` names instead of Debian's.
+fn other_rabbitmq() -> Option<PathBuf> {
+    std::env::var_os("RABBITMQ_SERVER").map(PathBuf::from)
+}
+
 /// Stands for the binary that is measured.
 const OURSELVES: &str = "";
 
 fn courant(place: &Place<'_>, door: &str) -> Result<Command> {
     let mut command = Command::new(binary()?);
-    command.args(["serve", "--native", "127.0.0.1:0", "--http", "off", "--log", "warn"]);
+    command.args(["serve", "--http", "off", "--log", "warn"]);
+    command.args(["--native", &format!("127.0.0.1:{}", free_port()?)]);
     for other in ["--amqp", "--mqtt"].iter().filter(|other| **other != door) {
         command.args([other, "off"]);
     }
@@ -132,11 +150,12 @@ fn rabbitmq(place: &Place<'_>) -> Result<Vec<Command>> {
     let settings = format!("listeners.tcp.1 = 127.0.0.1:{}\n", place.port);
     std::fs::write(folder.join("rabbitmq.conf"), settings)?;
     std::fs::write(folder.join("plugins"), "")?;
-    let mut broker = Command::new(RABBITMQ_PROGRAM);
+    let mut broker = Command::new(other_rabbitmq().unwrap_or_else(|| RABBITMQ_PROGRAM.into()));
     broker
         // Else a shell stays between the broker and us.
         .env("RUNNING_UNDER_SYSTEMD", "true")
         .env("ERL_EPMD_PORT", &mapper_port)
+        .env("ERL_EPMD_ADDRESS", "127.0.0.1")
         .env("HOME", folder)
         .env("RABBITMQ_NODENAME", "peer@localhost")
         .env("RABBITMQ_DIST_PORT", free_port()?.to_string())
@@ -173,13 +192,23 @@ impl Peer {
         if self.program == OURSELVES {
             return true;
         }
+        if let Some(script) = self.replacement() {
+            return script.is_file();
+        }
         let path = std::env::var_os("PATH").unwrap_or_default();
         // An absolute path replaces the folder.
         std::env::split_paths(&path).any(|folder| folder.join(self.program).is_file())
     }
 
-    /// What it calls its version.
+    fn replacement(&self) -> Option<PathBuf> {
+        other_rabbitmq().filter(|_| self.program == RABBITMQ_PROGRAM)
+    }
+
+    /// Returns its version, or the path of a program that is not the packaged one.
     pub fn version(&self) -> Result<String> {
+        if let Some(script) = self.replacement() {
+            return Ok(script.display().to_string());
+        }
         let (program, arguments) = self.version.split_first().context("no program")?;
         let ourselves = binary()?;
         let program = if *program == OURSELVES { ourselves.as_path() } else { Path::new(program) };

@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -26,9 +27,22 @@ pub struct Server {
     data: TempDir,
 }
 
-/// A port of loopback that nobody has now.
+/// Returns an unused loopback port. `COURANT_BENCH_PORTS=FIRST-LAST` limits the choice to a range.
 pub(crate) fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    static TRIED: AtomicUsize = AtomicUsize::new(0);
+    let Ok(range) = std::env::var("COURANT_BENCH_PORTS") else {
+        return Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port());
+    };
+    let ends =
+        range.split_once('-').and_then(|(first, last)| first.parse().ok().zip(last.parse().ok()));
+    let (first, last): (u16, u16) =
+        ends.with_context(|| format!("COURANT_BENCH_PORTS is {range:?}, not FIRST-LAST"))?;
+    // Ports are given out in turn, because the caller may not have bound the last one yet.
+    let ports = first..=last;
+    let next = |_| ports.clone().nth(TRIED.fetch_add(1, Ordering::Relaxed) % ports.len());
+    let mut candidates = (0..ports.len()).filter_map(next);
+    let found = candidates.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
+    found.with_context(|| format!("all ports of COURANT_BENCH_PORTS={range} are in use"))
 }
 
 /// Programs that a broker needs beside it; killed when they are dropped.
@@ -65,18 +79,8 @@ impl Server {
     pub fn start(binary: &Path, folder: &Path) -> Result<Server> {
         let data = TempDir::with_prefix_in("courant-speed-", folder)?;
         let mut child = Command::new(binary)
-            .args([
-                "serve",
-                "--amqp",
-                "off",
-                "--mqtt",
-                "off",
-                "--native",
-                "127.0.0.1:0",
-                "--log",
-                "warn",
-                "--data",
-            ])
+            .args(["serve", "--amqp", "off", "--mqtt", "off", "--http", "off", "--log", "warn"])
+            .args(["--native", &format!("127.0.0.1:{}", free_port()?), "--data"])
             .arg(data.path())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

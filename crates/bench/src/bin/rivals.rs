@@ -10,13 +10,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
+use courant_bench::amqp::RABBITMQ;
 use courant_bench::comparison::{Comparison, Measure};
 use courant_bench::cost::Meter;
 use courant_bench::durable::DurablePeer;
 use courant_bench::own::{Own, durable_load};
 use courant_bench::peer::{PEERS, Peer};
 use courant_bench::protocol::LivePeer;
+use courant_bench::relay::{self, RELAY};
 use courant_bench::server::{Server, binary};
+use courant_load::answered::AnsweredLoad;
 use courant_load::courant::Door;
 use courant_load::figure::float;
 use courant_load::latency::LatencyLoad;
@@ -36,7 +39,33 @@ enum Workload {
     Latency,
     /// Durable queue, 256 bytes, 1,000 in flight: confirm, deliver, acknowledge
     Durable,
+    /// Live path, 4 KiB, compared with a process that only relays the bytes
+    #[value(name = "live-4k")]
+    Live4k,
+    /// The same with 64 KiB
+    #[value(name = "live-64k")]
+    Live64k,
+    /// Durable queue, 64 KiB, 100 in flight, compared with rabbitmq-server
+    #[value(name = "durable-64k")]
+    Durable64k,
 }
+
+impl Workload {
+    /// Returns the row name of a large-message workload, the broker whose CPU time the others are
+    /// divided by, and the name of that ratio.
+    fn baseline(self) -> Option<(&'static str, &'static str, Measure)> {
+        match self {
+            Workload::Live4k => Some((LIVE_4K, RELAY.name, OF_RELAY)),
+            Workload::Live64k => Some((LIVE_64K, RELAY.name, OF_RELAY)),
+            Workload::Durable64k => Some((DURABLE_64K, RABBITMQ.name, OF_RABBITMQ)),
+            _ => None,
+        }
+    }
+}
+
+const LIVE_4K: &str = "live 4 KiB, 1→1";
+const LIVE_64K: &str = "live 64 KiB, 1→1";
+const DURABLE_64K: &str = "durable 64 KiB";
 
 /// Measure Courant and other brokers under the same load
 #[derive(Debug, Parser)]
@@ -61,6 +90,11 @@ struct Arguments {
 }
 
 fn main() -> Result<()> {
+    if let [_, argument, port] = &std::env::args().collect::<Vec<_>>()[..]
+        && argument == relay::ARGUMENT
+    {
+        return relay::serve(&std::net::TcpListener::bind(("127.0.0.1", port.parse()?))?);
+    }
     let mut arguments = Arguments::parse();
     if arguments.workloads.is_empty() {
         arguments.workloads = Workload::value_variants().to_vec();
@@ -105,6 +139,8 @@ struct Run {
     arguments: Arguments,
     brokers: Vec<Broker>,
     comparison: Comparison,
+    /// Each broker's CPU time per message in the current workload, in microseconds.
+    spent: Vec<(usize, f64)>,
     has_own_failed: bool,
 }
 
@@ -117,7 +153,8 @@ impl Run {
         let mut names: Vec<_> = named.collect();
         for peer in PEERS {
             let name = peer.protocol.name.to_owned();
-            let is_wanted = arguments.peers.is_empty() || arguments.peers.contains(&name);
+            let is_wanted =
+                arguments.peers.is_empty() || arguments.peers.contains(&name) || name == RELAY.name;
             let version = match peer.is_installed() {
                 _ if !is_wanted => "NOT measured: not asked for".to_owned(),
                 false => "NOT measured: not installed".to_owned(),
@@ -126,7 +163,8 @@ impl Run {
             brokers.push(Broker::Peer(peer));
             names.push((name, version));
         }
-        Ok(Run { arguments, brokers, comparison: Comparison::new(names), has_own_failed: false })
+        let comparison = Comparison::new(names);
+        Ok(Run { arguments, brokers, comparison, spent: Vec::new(), has_own_failed: false })
     }
 
     /// Other work on the machine spoils figures: the reader must see it.
@@ -141,7 +179,7 @@ impl Run {
         self.remark_load(round);
         for workload in self.arguments.workloads.clone() {
             for at in 0..self.brokers.len() {
-                if !self.takes_part(at) {
+                if !self.takes_part(at, workload) {
                     continue;
                 }
                 if let Err(error) = self.measure(at, workload) {
@@ -152,12 +190,29 @@ impl Run {
                     ));
                 }
             }
+            self.add_ratios(workload);
         }
     }
 
-    fn takes_part(&self, at: usize) -> bool {
+    /// Divides each broker's CPU time in this round by that of the workload's baseline.
+    fn add_ratios(&mut self, workload: Workload) {
+        let spent = std::mem::take(&mut self.spent);
+        let Some((name, baseline, ratio)) = workload.baseline() else { return };
+        let base = spent.iter().find(|(at, _)| self.brokers[*at].name() == baseline);
+        for (at, us) in &spent {
+            self.comparison.add(*at, name, CPU, *us);
+            if let Some((_, base)) = base {
+                self.comparison.add(*at, name, ratio, us / base);
+            }
+        }
+    }
+
+    fn takes_part(&self, at: usize, workload: Workload) -> bool {
         let wanted = &self.arguments.peers;
         let Broker::Peer(peer) = self.brokers[at] else { return true };
+        if peer.protocol.name == RELAY.name {
+            return matches!(workload, Workload::Live4k | Workload::Live64k);
+        }
         let is_wanted = wanted.is_empty() || wanted.iter().any(|name| name == peer.protocol.name);
         is_wanted && peer.is_installed()
     }
@@ -171,16 +226,24 @@ impl Run {
     }
 
     fn measure(&mut self, at: usize, workload: Workload) -> Result<()> {
-        let server = self.start(at, workload == Workload::Durable)?;
+        let server =
+            self.start(at, matches!(workload, Workload::Durable | Workload::Durable64k))?;
+        let queue = durable_load(self.duration());
         match workload {
-            Workload::Live => self.live(at, &server, ("live 16 B, 1→1", 1, 1)),
-            Workload::FanOut => self.live(at, &server, ("live 16 B, 1→100", 1, 100)),
-            Workload::FanIn => self.live(at, &server, ("live 16 B, 100→1", 100, 1)),
+            Workload::Live => self.live(at, &server, ("live 16 B, 1→1", 1, 1), 16),
+            Workload::FanOut => self.live(at, &server, ("live 16 B, 1→100", 1, 100), 16),
+            Workload::FanIn => self.live(at, &server, ("live 16 B, 100→1", 100, 1), 16),
             Workload::Latency => {
                 self.latency(at, &server, ("latency at 5,000/s", 5_000))?;
                 self.latency(at, &server, ("latency at 50,000/s", 50_000))
             }
-            Workload::Durable => self.durable(at, &server),
+            Workload::Durable => self.durable(at, &server, "durable 256 B", &queue),
+            Workload::Live4k => self.live(at, &server, (LIVE_4K, 1, 1), 4 << 10),
+            Workload::Live64k => self.live(at, &server, (LIVE_64K, 1, 1), 64 << 10),
+            Workload::Durable64k => {
+                let load = AnsweredLoad { body_bytes: 64 << 10, window: 100, ..queue };
+                self.durable(at, &server, DURABLE_64K, &load)
+            }
         }
     }
 
@@ -189,8 +252,10 @@ impl Run {
         at: usize,
         server: &Server,
         (name, publishers, subscribers): (&'static str, usize, usize),
+        body_bytes: usize,
     ) -> Result<()> {
-        let load = LiveLoad::new(publishers, subscribers, self.duration());
+        let load =
+            LiveLoad { body_bytes, ..LiveLoad::new(publishers, subscribers, self.duration()) };
         let costs = match self.brokers[at] {
             Broker::Own(door) => Own::new(server, door)?.live(&load)?,
             Broker::Peer(peer) => {
@@ -200,6 +265,7 @@ impl Run {
             }
         };
         let messages = float(costs.messages);
+        self.spent.push((at, float(costs.broker_ns) / messages / 1e3));
         self.comparison.add(at, name, RATE, messages / costs.seconds);
         self.comparison.add(at, name, PER_CPU_SECOND, messages / float(costs.broker_ns) * 1e9);
         Ok(())
@@ -230,19 +296,25 @@ impl Run {
         Ok(())
     }
 
-    fn durable(&mut self, at: usize, server: &Server) -> Result<()> {
-        let load = durable_load(self.duration());
+    fn durable(
+        &mut self,
+        at: usize,
+        server: &Server,
+        name: &'static str,
+        load: &AnsweredLoad,
+    ) -> Result<()> {
         let (run, costs) = match self.brokers[at] {
-            Broker::Own(door) => Own::new(server, door)?.durable(&load)?,
+            Broker::Own(door) => Own::new(server, door)?.durable(load)?,
             Broker::Peer(peer) => {
                 let kept = peer.durable.context("it keeps no messages in this protocol")?;
                 let (path, mut meter) = (DurablePeer(server, &kept), Meter::new(server));
-                let run = answered::run(&path, &load, &Watch::default(), &mut || meter.read())?;
+                let run = answered::run(&path, load, &Watch::default(), &mut || meter.read())?;
                 let costs = meter.costs(&run.ran)?;
                 (run, costs)
             }
         };
-        let (name, messages) = ("durable 256 B", float(costs.messages));
+        let messages = float(costs.messages);
+        self.spent.push((at, float(costs.broker_ns) / messages / 1e3));
         self.comparison.add(at, name, CONFIRMED, messages / run.published_seconds);
         self.comparison.add(at, name, RATE, messages / costs.seconds);
         self.comparison.add(at, name, PER_CPU_SECOND, messages / float(costs.broker_ns) * 1e9);
@@ -260,6 +332,8 @@ const PER_CPU_SECOND: Measure = rate("deliveries per CPU second");
 const P50: Measure = time("p50", "µs", 1);
 const P99: Measure = time("p99", "µs", 1);
 const CPU: Measure = time("broker CPU", "µs/msg", 2);
+const OF_RELAY: Measure = time("CPU time ÷ relay's", "ratio", 2);
+const OF_RABBITMQ: Measure = time("CPU time ÷ RabbitMQ's", "ratio", 2);
 
 const fn rate(name: &'static str) -> Measure {
     Measure { name, unit: "msg/s", decimals: 0, more_is_better: true }
