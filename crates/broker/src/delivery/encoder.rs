@@ -1,12 +1,18 @@
 //! What is being encoded for a client: the door's outlet, and what waits for a disk.
 
+use crate::alarm::Alarm;
 use crate::delivery::body::{Placed, Source};
-use crate::delivery::outlet::{Message, Outlet, Tag};
+use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::delivery::pending::{Item, Queue};
-use courant_engine::Delivery;
+use courant_engine::{Cause, Delivery, Refusal};
 use courant_storage::Batch;
+use std::pin::Pin;
+
+/// The size from which bodies are announced to the outlet.
+const LARGE_BYTES: usize = 2048;
 
 /// The encoding end of an outbox.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about a client")]
 pub(crate) struct Pipe {
     pub(crate) outlet: Box<dyn Outlet>,
     /// Swapped with the inbox's; empty between flushes.
@@ -20,6 +26,8 @@ pub(crate) struct Pipe {
     /// The reader has this outbox on its list.
     pub(crate) has_reader: bool,
     pub(crate) is_gone: bool,
+    /// The connection has ended, so the outlet is dropped once no task writes to it.
+    pub(crate) is_ending: bool,
 }
 
 impl Pipe {
@@ -32,7 +40,13 @@ impl Pipe {
             has_writer: false,
             has_reader: false,
             is_gone: false,
+            is_ending: false,
         }
+    }
+
+    /// Drops the outlet, and with it the socket and its buffers.
+    pub(crate) fn drop_outlet(&mut self) {
+        self.outlet = Box::new(Released);
     }
 
     /// Encodes everything in `queue` whose body is at hand; the rest goes to `waiting`.
@@ -46,6 +60,9 @@ impl Pipe {
             self.queue.bytes.clear();
             self.queue.items.clear();
             return;
+        }
+        if self.queue.deliveries.front().is_some_and(is_large) && self.is_all_in_memory() {
+            reserve(&mut *self.outlet, self.queue.deliveries.iter());
         }
         let mut at = 0;
         let mut part = Vec::new();
@@ -76,6 +93,12 @@ impl Pipe {
             }
         }
         self.queue.bytes.clear();
+    }
+
+    /// Returns true if no delivery has to wait for a disk read.
+    fn is_all_in_memory(&self) -> bool {
+        let is_on_disk = |item: &Item| matches!(item, Item::Run(_, Source::Disk, _));
+        self.waiting.items.is_empty() && !self.queue.items.iter().any(is_on_disk)
     }
 
     /// Lets deliveries wait for their turn. A durable body that waits is read again: the batch that
@@ -112,6 +135,7 @@ impl Pipe {
 
     /// Sends the next `count` deliveries, whose bodies were on disk.
     pub(crate) fn supply(&mut self, shard: u16, bodies: &Batch, mut count: usize) {
+        reserve(&mut *self.outlet, self.waiting.deliveries.iter().take(count));
         while count > 0
             && let Some(Item::Run(tag, Source::Disk, left)) = self.waiting.items.front_mut()
         {
@@ -139,6 +163,7 @@ impl Pipe {
             match item {
                 Item::Run(_, Source::Disk, _) => return,
                 Item::Run(tag, Source::Memory(batch), count) => {
+                    reserve(&mut *self.outlet, self.waiting.deliveries.range(..*count));
                     for placed in self.waiting.deliveries.drain(..*count) {
                         self.waiting_bytes -= placed.bytes();
                         hand(&mut *self.outlet, shard, *tag, &placed, batch.body(placed.at()));
@@ -165,6 +190,51 @@ impl Pipe {
                 Item::Run(..) | Item::Bytes(_) | Item::Blocked(_) | Item::Unblocked => {}
             }
         }
+    }
+}
+
+fn is_large(placed: &Placed) -> bool {
+    placed.bytes() >= LARGE_BYTES
+}
+
+/// Announces deliveries if the first one is large. Small ones are not worth the sum.
+fn reserve<'a>(outlet: &mut dyn Outlet, run: impl Iterator<Item = &'a Placed> + Clone) {
+    if run.clone().next().is_some_and(is_large) {
+        outlet.reserve(run.map(|placed| placed.bytes() + framing_bytes(placed.bytes())).sum());
+    }
+}
+
+/// Estimates what a protocol adds to a body: a header, and 8 bytes per AMQP frame of 4 KiB.
+fn framing_bytes(body_bytes: usize) -> usize {
+    256 + body_bytes / 500
+}
+
+/// Replaces the outlet of a connection that has ended.
+struct Released;
+
+impl Outlet for Released {
+    fn deliver(&mut self, _: Tag, _: &Message<'_>) {}
+
+    fn cancelled(&mut self, _: Tag, _: Cause) {}
+
+    fn blocked(&mut self, _: Alarm) {}
+
+    fn unblocked(&mut self) {}
+
+    fn refused(&mut self, _: Refusal) {}
+
+    fn bytes(&mut self, _: &mut Vec<u8>) {}
+
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
+    fn flush(&mut self) -> Flush {
+        Flush::Gone
+    }
+
+    fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(std::future::ready(()))
     }
 }
 

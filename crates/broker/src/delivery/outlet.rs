@@ -109,6 +109,18 @@ pub trait Outlet: Send {
     /// only clears the vector afterwards.
     fn bytes(&mut self, bytes: &mut Vec<u8>);
 
+    /// Announces deliveries of about this many bytes, so that a buffer can be allocated once.
+    fn reserve(&mut self, bytes: usize) {
+        let _ = bytes;
+    }
+
+    /// Like [`Self::bytes`], for an outlet that can write to its client without copying the bytes
+    /// first. Returns false, having added nothing, if it cannot.
+    fn send_borrowed(&mut self, bytes: &[u8]) -> bool {
+        let _ = bytes;
+        false
+    }
+
     /// Everything up to the ticket is committed.
     fn committed(&mut self, up_to: Ticket) {
         let _ = up_to;

@@ -13,7 +13,20 @@ use crate::stats::Stats;
 use courant_engine::MessageId;
 use courant_engine::Refusal;
 use courant_engine::exchange::ALL_TOPICS;
+use std::cell::RefCell;
 use std::sync::Arc;
+
+/// Frames of this length are written from the shared buffer instead of being copied to each outbox.
+const DIRECT_BYTES_MIN: usize = 16 << 10;
+/// A thread's frame buffer is freed if its capacity is larger.
+const KEEP_BYTES: usize = 1 << 20;
+/// An estimate of what a protocol adds to a payload.
+const FRAMING_BYTES: usize = 1024;
+
+thread_local! {
+    /// The encoded frames of a run. It belongs to the thread, so that idle publishers hold none.
+    static FRAMES: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 impl Session {
     /// Finds the live subscribers of a batch whose routes are known. There is no room for it while
@@ -90,7 +103,14 @@ impl Session {
                     outcome.ok().and_then(|it| it.id),
                 )
             });
-            fan_out(&self.shard, &live, &messages, count, &mut buffers.frames, &mut self.touched);
+            let mut frames = FRAMES.take();
+            frames.reserve(first.payload.len() + FRAMING_BYTES);
+            let run = (count, start == batch.len());
+            fan_out(&self.shard, &live, &messages, run, &mut frames, &mut self.touched);
+            if frames.capacity() <= KEEP_BYTES {
+                frames.clear();
+                FRAMES.set(frames);
+            }
         }
         drop(each);
         buffers.routes = routes;
@@ -117,12 +137,13 @@ fn refuse_unheard(outcome: &mut Result<Published, Refusal>) {
     }
 }
 
-/// Encodes a run once per format and adds it to every target.
+/// Encodes a run once per format and adds it to every target. Only the last run of a batch may be
+/// written at once, because one write for several runs costs less than the copies.
 fn fan_out<'a>(
     shard: &Shard,
     targets: &LiveTargets,
     messages: &(impl Iterator<Item = (LiveMessage<'a>, Option<MessageId>)> + Clone),
-    count: u64,
+    (count, is_last): (u64, bool),
     frames: &mut Vec<u8>,
     touched: &mut Touched,
 ) {
@@ -138,7 +159,8 @@ fn fan_out<'a>(
                 target.format.encode_with_id(frames, &message, id);
             }
         }
-        match target.outbox.live(frames, shard.live_wait()) {
+        let is_urgent = is_last && frames.len() >= DIRECT_BYTES_MIN;
+        match target.outbox.live((frames, is_urgent), shard.live_wait()) {
             Ok(()) => {
                 delivered += count;
                 touch(touched, &target.outbox);

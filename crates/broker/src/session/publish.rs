@@ -82,8 +82,6 @@ pub(crate) struct PublishBuffers {
     copies: u64,
     /// Envelope of a message with properties.
     envelope: Vec<u8>,
-    /// Live frames of a run.
-    pub(crate) frames: Vec<u8>,
     /// Where those messages of the batch go whose headers decide it, in order.
     pub(crate) routes: Vec<Result<Route, Refusal>>,
     /// At most how many bytes of the batch are kept in memory.

@@ -4,9 +4,14 @@ use crate::amqp::channel::{Arriving, Channel};
 use crate::amqp::handler::{Batches, Handler, NoRoomAt, Step, unexpected};
 use crate::amqp::problem::{Problem, code};
 use crate::amqp::publish::{Incoming, PublishBatch};
-use courant::limits::MESSAGE_BYTES_MAX;
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{ContentHeader, Frame, FrameKind, Method, Read, frame};
+use tokio::sync::OwnedSemaphorePermit;
+
+/// The largest body, which is also the default of `RabbitMQ`.
+const BODY_BYTES_MAX: u64 = 16 << 20;
+/// What a frame adds to its payload.
+const FRAMING_BYTES: usize = 8;
 
 impl Handler {
     /// Takes a message that is there as a whole. Of others the method and the header are kept.
@@ -24,10 +29,7 @@ impl Handler {
                 return Ok(Step::More(size + wanted));
             }
             Read::Frame(next) if is_next(&next, FrameKind::Header) => next,
-            _ => {
-                self.begin_arriving(frame);
-                return Ok(Step::Done(size));
-            }
+            _ => return self.take_start((frame, None), batches),
         };
         size += header.size();
         let content = match ContentHeader::read(header.payload) {
@@ -38,8 +40,8 @@ impl Handler {
         if content.body_size > 0 {
             match frame::read(ahead.get(size..).unwrap_or_default(), frame_max) {
                 Read::Incomplete(wanted)
-                    if size + wanted <= frame_max
-                        && content.body_size <= (frame_max / 2) as u64 =>
+                    if size + wanted.max(FRAMING_BYTES) <= frame_max
+                        && content.body_size <= (frame_max - size - FRAMING_BYTES) as u64 =>
                 {
                     return Ok(Step::More(size + wanted));
                 }
@@ -50,8 +52,7 @@ impl Handler {
                     size += next.size();
                     body = next.payload;
                 }
-                // Its first part is looked at where there is room for all of it.
-                _ => return Ok(Step::Wait(size)),
+                _ => return self.take_start((frame, Some((header, content.body_size))), batches),
             }
         }
         let Ok(Method::Publish(publish)) = Method::read(frame.payload) else {
@@ -73,6 +74,33 @@ impl Handler {
                 None => channel.add(message, &content.basic, &mut batches.publishes),
             });
         Ok(added.map_or_else(Step::from, |()| Step::Done(size)))
+    }
+
+    /// Keeps the method of a message that arrives in parts, and its header if that is here too. If
+    /// the body has to wait for memory, this leaves both to [`Self::run_content`].
+    #[cold]
+    fn take_start(
+        &mut self,
+        (method, header): (Frame<'_>, Option<(Frame<'_>, u64)>),
+        batches: &mut Batches<'_>,
+    ) -> Result<Step, NoRoomAt> {
+        // Backpressure rewinds the input to an earlier message, which must find nothing arriving.
+        if let Some(end) = self.finish(batches)? {
+            return Ok(Step::Ended(end));
+        }
+        let Some((header, body_size)) = header else {
+            self.begin_arriving(method);
+            return Ok(Step::Done(method.size()));
+        };
+        let consumed = method.size() + header.size();
+        let size = match check_size(body_size) {
+            Ok(size) => size,
+            Err(problem) => return Ok(problem.into()),
+        };
+        let Ok(room) = self.large.try_own_room_for(size) else { return Ok(Step::Wait(consumed)) };
+        self.begin_arriving(method);
+        self.keep_header(header, size, room);
+        Ok(Step::Done(consumed))
     }
 
     /// Takes the beginning of a message that comes in parts: its method, its header, or both.
@@ -108,8 +136,7 @@ impl Handler {
     /// Keeps the header of a message, and waits until there is room for its body.
     async fn begin_body(&mut self, frame: Frame<'_>) -> Result<(), Problem> {
         let content = ContentHeader::read(frame.payload)?;
-        check_size(content.body_size)?;
-        let size = usize::try_from(content.body_size).unwrap_or(usize::MAX);
+        let size = check_size(content.body_size)?;
         // Who has some does not wait for more: what is to come stands behind.
         let has_room = |it: &Channel| it.arriving.as_ref().is_some_and(|it| it.room.is_some());
         let room = if self.open_channels().any(has_room) {
@@ -117,13 +144,17 @@ impl Handler {
         } else {
             self.large.own_room_for(size).await
         };
+        self.keep_header(frame, size, room);
+        Ok(())
+    }
+
+    fn keep_header(&mut self, frame: Frame<'_>, size: usize, room: Option<OwnedSemaphorePermit>) {
         if let Some(arriving) =
             self.channel(frame.channel).and_then(|channel| channel.arriving.as_mut())
         {
             arriving.header = frame.payload.to_vec();
             (arriving.size, arriving.room) = (size, room);
         }
-        Ok(())
     }
 
     /// Takes a part of a message, and publishes it when it is whole.
@@ -160,6 +191,10 @@ impl Handler {
             FrameKind::Body
                 if !arriving.header.is_empty() && before + frame.payload.len() <= arriving.size =>
             {
+                // The declared size is only trusted if that much memory is reserved for it.
+                if arriving.room.is_some() {
+                    arriving.body.reserve_exact(arriving.size - before);
+                }
                 arriving.body.extend_from_slice(frame.payload);
             }
             _ => return Ok(unexpected("another frame than the next part of a message").into()),
@@ -223,11 +258,11 @@ fn check(message: &Incoming<'_>, content: &ContentHeader<'_>, user: &str) -> Res
     }
 }
 
-fn check_size(bytes: u64) -> Result<(), Problem> {
-    if bytes > u64::from(MESSAGE_BYTES_MAX) {
+/// Returns the size of a body, unless it is too large.
+fn check_size(bytes: u64) -> Result<usize, Problem> {
+    usize::try_from(bytes).ok().filter(|_| bytes <= BODY_BYTES_MAX).ok_or_else(|| {
         let text =
-            format!("message size {bytes} is larger than configured max size {MESSAGE_BYTES_MAX}");
-        return Err(Problem::channel(code::PRECONDITION_FAILED, text));
-    }
-    Ok(())
+            format!("message size {bytes} is larger than configured max size {BODY_BYTES_MAX}");
+        Problem::channel(code::PRECONDITION_FAILED, text)
+    })
 }

@@ -28,11 +28,13 @@ mod unsettled;
 use crate::net::acceptor::{Gate, Listening, Serve, Work};
 use crate::net::connection::{converse, read_more};
 use crate::net::door::Door;
+use crate::net::linger;
+use crate::net::log::End;
 use crate::net::options::NativeOptions;
 use crate::net::socket::{Reader, Stream};
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
-use courant::Broker;
+use courant::{Broker, Refusal};
 use courant_wire::amqp::method;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -90,9 +92,13 @@ impl Serve for AmqpDoor {
             let Some(connected) = connected else { return };
             let handshake::Connected { mut handler, mut reader, writer } = connected;
             let user = handler.user.clone();
-            converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)).await;
+            let end = converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)).await;
             let has_quit = handler.has_quit;
             drop(handler);
+            if end == End::Refused(Refusal::Closing) {
+                // A blocking client only answers on its next call, which must not delay the stop.
+                return linger::close(&mut reader, &writer, end).await;
+            }
             if has_quit {
                 // Some clients wait for the end of the stream before they close theirs.
                 writer.shutdown();

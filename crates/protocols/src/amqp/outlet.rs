@@ -199,6 +199,10 @@ impl Outlet for ChannelOutlet {
         self.out.append(&mut self.behind);
     }
 
+    fn reserve(&mut self, bytes: usize) {
+        self.out.reserve(bytes);
+    }
+
     fn held_bytes(&self) -> usize {
         let (bytes, end) = self.added;
         if bytes == 0 {

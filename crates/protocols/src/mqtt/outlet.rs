@@ -181,6 +181,15 @@ impl Outlet for MqttOutlet {
         self.sending.bytes(bytes);
     }
 
+    fn reserve(&mut self, bytes: usize) {
+        self.sending.reserve(bytes);
+    }
+
+    fn send_borrowed(&mut self, bytes: &[u8]) -> bool {
+        self.sending.send_borrowed(bytes);
+        true
+    }
+
     fn held_bytes(&self) -> usize {
         self.sending.held_bytes()
     }

@@ -1,9 +1,8 @@
-//! Bytes in: one task per connection, whatever protocol it speaks.
+//! The read loop: one task per connection, whatever protocol it speaks.
 //!
-//! A read goes into a scratch buffer of the worker thread and is decoded there, all commands of it
-//! in one go. Nothing borrows past the read. What is left (half a command, or commands behind one
-//! that has to wait) is carried over in a buffer of the connection's own. For a large command there
-//! has to be room (`large.rs`).
+//! All commands of a read are decoded in one go, and nothing borrows past the read. The rest (half
+//! a command, or commands after one that has to wait) is carried over (`read_buffer.rs`). A large
+//! command first reserves its memory (`large.rs`).
 //!
 //! Deadlines: CONNECT within [`NativeOptions::handshake_within`], absolutely; a connection that is
 //! quiet is asked by PING, and closed if it stays quiet. No clock is read per read: a timer looks
@@ -16,28 +15,18 @@ use crate::net::backpressure;
 use crate::net::door::Door;
 use crate::net::keepalive::{self, Activity, Ahead};
 use crate::net::log::End;
+pub(crate) use crate::net::read_buffer::read_more;
+use crate::net::read_buffer::{READ_BYTES, consume, poll_take};
 use crate::net::socket::Reader;
 use courant::{Outbox, Refusal, Session};
 use smallvec::SmallVec;
-use std::cell::RefCell;
 use std::future::poll_fn;
-use std::io;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
-use tokio::io::ReadBuf;
 use tokio::sync::{Notify, SemaphorePermit};
 
-/// Bytes of one read.
-pub(crate) const READ_BYTES: usize = 128 * 1024;
-/// A carried buffer that grew beyond this is given back once it is empty.
-const KEEP_BYTES: usize = 16 * 1024;
 /// How long the last replies may take to reach a client that is being closed.
 const LINGER: Duration = Duration::from_secs(2);
-
-thread_local! {
-    static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
 
 /// What one read brings. Who sends a command at a time costs no allocation for each.
 pub(crate) type Batch<T> = SmallVec<[T; 4]>;
@@ -149,14 +138,12 @@ pub(crate) async fn converse(
     let end = do_all(protocol, ends, door).await;
     door.gate.log.ended(user, outbox.client(), (end, protocol.error()), clock::since(start));
     outbox.flush();
-    let _ = tokio::time::timeout(LINGER, outbox.emptied()).await;
-    match end {
-        // Who is silent has crashed, too.
-        End::Disconnected | End::Refused(Refusal::IdleTimeout | Refusal::CommandTimeout) => {
-            protocol.end(true);
-        }
-        End::Quit | End::Refused(_) => protocol.end(false),
+    let is_silent = matches!(end, End::Refused(Refusal::IdleTimeout | Refusal::CommandTimeout));
+    if !is_silent {
+        let _ = tokio::time::timeout(LINGER, outbox.emptied()).await;
     }
+    protocol.end(is_silent || end == End::Disconnected);
+    outbox.release();
     end
 }
 
@@ -177,7 +164,17 @@ async fn do_all(
     let mut room = None;
     let mut stop = take(protocol, carry, &mut room);
     loop {
-        enforce_memory_limit(protocol, (stop, carry.len())).await;
+        if let Some(full) = enforce_memory_limit(protocol, (stop, carry.len())) {
+            let timer = (&mut activity, quiet.as_mut(), ping_every);
+            match Box::pin(keepalive::wait_drained(protocol, (reader, carry), &full, timer)).await {
+                Err(refusal) => return End::Refused(refusal),
+                Ok(1..) if matches!(stop, Stop::Incomplete(_)) && !outbox.is_closed() => {
+                    stop = take(protocol, carry, &mut room);
+                    continue;
+                }
+                Ok(_) => {}
+            }
+        }
         if outbox.is_closed() {
             return closed_by(&outbox);
         }
@@ -232,15 +229,15 @@ async fn do_all(
     }
 }
 
-/// Sees that no more is held for a client than may be, and lets it catch up.
-async fn enforce_memory_limit(protocol: &mut impl Protocol, (stop, carried): (Stop, usize)) {
+/// Enforces the connection's memory limit. Returns an outbox that has to drain before the next
+/// command runs.
+fn enforce_memory_limit(
+    protocol: &mut impl Protocol,
+    (stop, carried): (Stop, usize),
+) -> Option<Arc<Outbox>> {
     let held = carried + protocol.held_bytes();
     protocol.session().enforce_memory_limit(held);
-    if matches!(stop, Stop::Incomplete(_) | Stop::Command(_))
-        && let Some(congested) = protocol.congested()
-    {
-        congested.drained().await;
-    }
+    matches!(stop, Stop::Incomplete(_) | Stop::Command(_)).then(|| protocol.congested()).flatten()
 }
 
 async fn ring(bell: Option<&Notify>) {
@@ -255,39 +252,22 @@ fn closed_by(outbox: &Outbox) -> End {
     outbox.refusal().map_or(End::Disconnected, End::Refused)
 }
 
-/// Reads once and does what was read. `None` at the end of the stream.
+/// Reads once and runs the commands. Returns `None` at the end of the stream.
 async fn read_and_take(
     protocol: &mut impl Protocol,
     reader: &mut Reader,
     carry: &mut Vec<u8>,
     room: &mut Option<SemaphorePermit<'_>>,
 ) -> Option<Stop> {
-    poll_fn(|context| {
-        SCRATCH.with_borrow_mut(|scratch| {
-            scratch.resize(READ_BYTES, 0);
-            let mut buffer = ReadBuf::new(scratch);
-            match reader.poll_read(context, &mut buffer) {
-                Poll::Pending => Poll::Pending,
-                Poll::Ready(Err(_)) => Poll::Ready(None),
-                Poll::Ready(Ok(())) if buffer.filled().is_empty() => Poll::Ready(None),
-                Poll::Ready(Ok(())) => {
-                    let input = buffer.filled();
-                    if carry.is_empty() {
-                        let (consumed, stop) = protocol.take(input);
-                        carry.extend_from_slice(&input[consumed..]);
-                        Poll::Ready(Some(stop))
-                    } else {
-                        carry.extend_from_slice(input);
-                        Poll::Ready(Some(take(protocol, carry, room)))
-                    }
-                }
-            }
-        })
-    })
-    .await
+    let read = poll_fn(|context| poll_take(reader, context, carry, |input| protocol.take(input)));
+    let (consumed, stop) = read.await?;
+    if consumed > 0 {
+        *room = None;
+    }
+    Some(stop)
 }
 
-/// Does what was carried over. Gives back the room of a command that is done.
+/// Runs the carried commands, and releases the reservation of a large one that is done.
 fn take(
     protocol: &mut impl Protocol,
     carry: &mut Vec<u8>,
@@ -297,12 +277,9 @@ fn take(
         return Stop::Incomplete(0);
     }
     let (consumed, stop) = protocol.take(carry);
-    carry.drain(..consumed);
-    if consumed > 0 && room.take().is_some() {
-        carry.shrink_to(READ_BYTES);
-    }
-    if carry.is_empty() && carry.capacity() > KEEP_BYTES {
-        *carry = Vec::new();
+    consume(carry, consumed);
+    if consumed > 0 {
+        *room = None;
     }
     stop
 }
@@ -326,24 +303,4 @@ async fn run_first<P: Protocol>(
     };
     protocol.note_pongs(answered);
     next
-}
-
-/// Reads once and adds what came to the carried bytes.
-pub(crate) async fn read_more(reader: &mut Reader, carry: &mut Vec<u8>) -> io::Result<usize> {
-    poll_fn(|context| {
-        SCRATCH.with_borrow_mut(|scratch| {
-            scratch.resize(READ_BYTES, 0);
-            // A CONNECT is small: what comes behind it is left in the socket.
-            let mut buffer = ReadBuf::new(&mut scratch[..8192]);
-            match reader.poll_read(context, &mut buffer) {
-                Poll::Pending => Poll::Pending,
-                Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-                Poll::Ready(Ok(())) => {
-                    carry.extend_from_slice(buffer.filled());
-                    Poll::Ready(Ok(buffer.filled().len()))
-                }
-            }
-        })
-    })
-    .await
 }

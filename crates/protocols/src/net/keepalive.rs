@@ -64,6 +64,37 @@ pub(crate) fn ask<P: Protocol>(
     Ok(())
 }
 
+/// Waits until the client has caught up with a full outbox, and keeps checking that it is alive.
+///
+/// No command runs meanwhile. The client is alive if it sends anything, which is appended to the
+/// carry, or if it receives anything. Returns the number of bytes that were appended.
+pub(crate) async fn wait_drained<P: Protocol>(
+    protocol: &mut P,
+    (reader, carry): (&mut Reader, &mut Vec<u8>),
+    outbox: &Outbox,
+    (activity, mut quiet, every): (&mut Activity, Pin<&mut Sleep>, Duration),
+) -> Result<usize, Refusal> {
+    let (mut appended, mut may_read, mut pressure) = (0, true, outbox.pressure());
+    loop {
+        tokio::select! {
+            biased;
+            () = outbox.drained() => return Ok(appended),
+            read = read_more(reader, carry), if may_read => {
+                let count = read.unwrap_or(0);
+                appended += count;
+                activity.has_read = true;
+                may_read = count > 0 && appended < AHEAD_BYTES_MAX;
+            }
+            // Without reading, silence cannot be observed, and only the write timeout applies.
+            () = quiet.as_mut(), if may_read => {
+                activity.has_read |= outbox.pressure() < pressure;
+                ask(protocol, activity, carry, quiet.as_mut(), every)?;
+                pressure = outbox.pressure();
+            }
+        }
+    }
+}
+
 /// Answers PINGs, and counts them, as long as nothing else comes: that has to wait for its turn.
 pub(crate) async fn answer<P: Protocol>(
     reader: &mut Reader,

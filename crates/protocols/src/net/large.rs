@@ -4,10 +4,10 @@
 //! is room for all of it: so of many that come at once some are soon done, and the others wait in
 //! their clients. The room is given back when the command is done.
 
-use crate::net::connection::READ_BYTES;
+use crate::net::read_buffer::READ_BYTES;
 use courant::memory;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireError};
 
 /// All that large commands may take where there is much memory.
 const BYTES_MAX: u64 = 256 << 20;
@@ -45,6 +45,15 @@ impl LargeCommands {
     pub(crate) async fn own_room_for(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let permits = self.permits_for(bytes)?;
         Arc::clone(&self.permits).acquire_many_owned(permits).await.ok()
+    }
+
+    /// Like [`Self::own_room_for`], but fails instead of waiting.
+    pub(crate) fn try_own_room_for(
+        &self,
+        bytes: usize,
+    ) -> Result<Option<OwnedSemaphorePermit>, TryAcquireError> {
+        let acquire = |permits| Arc::clone(&self.permits).try_acquire_many_owned(permits);
+        self.permits_for(bytes).map(acquire).transpose()
     }
 
     fn permits_for(&self, bytes: usize) -> Option<u32> {

@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use courant::Refusal;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
@@ -21,6 +22,8 @@ use crate::net::socket::{Reader, Writer};
 const DISCARD_MAX: Duration = Duration::from_secs(2);
 /// A pause after which the client counts as having finished.
 const QUIET: Duration = Duration::from_millis(250);
+/// When the broker stops, a client that sends nothing for this long counts as idle.
+const IDLE: Duration = Duration::from_millis(20);
 
 /// Discards input until its end, a pause or the deadline.
 #[derive(Debug)]
@@ -30,8 +33,9 @@ struct Discard {
 }
 
 impl Discard {
-    fn new() -> Self {
-        Self { quiet: Box::pin(tokio::time::sleep(QUIET)), deadline: clock::ahead(DISCARD_MAX) }
+    /// `first` is the longest wait for the first input.
+    fn new(first: Duration) -> Self {
+        Self { quiet: Box::pin(tokio::time::sleep(first)), deadline: clock::ahead(DISCARD_MAX) }
     }
 
     fn poll(
@@ -57,9 +61,9 @@ impl Discard {
 
 /// Closes a connection. After an error, this first discards what the client still sends.
 pub(crate) async fn close(reader: &mut Reader, writer: &Writer, end: End) {
-    if let End::Refused(_) = end {
+    if let End::Refused(refusal) = end {
         writer.shutdown();
-        let mut discard = Discard::new();
+        let mut discard = Discard::new(if refusal == Refusal::Closing { IDLE } else { QUIET });
         poll_fn(|context| {
             discard.poll(context, |context, buffer| reader.poll_read(context, buffer))
         })
@@ -125,6 +129,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
         let read = |context: &mut Context<'_>, buffer: &mut ReadBuf<'_>| {
             Pin::new(&mut *stream).poll_read(context, buffer)
         };
-        discard.get_or_insert_with(Discard::new).poll(context, read).map(Ok)
+        discard.get_or_insert_with(|| Discard::new(QUIET)).poll(context, read).map(Ok)
     }
 }

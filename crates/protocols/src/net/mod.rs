@@ -13,6 +13,7 @@ pub(crate) mod log;
 pub(crate) mod options;
 pub(crate) mod pipe;
 pub(crate) mod proxy;
+pub(crate) mod read_buffer;
 pub(crate) mod socket;
 pub(crate) mod source;
 pub mod tls;

@@ -14,10 +14,10 @@ use socket2::SockRef;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::Shutdown;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
-use tokio::io::{AsyncRead, ReadBuf};
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -139,6 +139,24 @@ impl Reader {
             Self::Tls(half, tls) => tls.poll_read(half, context, buffer),
             Self::Pipe(pipe) => pipe.poll_read(context, buffer),
         }
+    }
+
+    /// Reads into the spare capacity of `bytes`, and returns the number of bytes. TLS needs
+    /// initialized memory, so only a plain socket can do without `scratch`.
+    pub(crate) fn poll_append(
+        &mut self,
+        context: &mut Context<'_>,
+        bytes: &mut Vec<u8>,
+        scratch: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        if let Self::Plain(half) = self {
+            return pin!(half.read_buf(bytes)).poll(context);
+        }
+        let count_max = scratch.len().min(bytes.capacity() - bytes.len());
+        let mut buffer = ReadBuf::new(&mut scratch[..count_max]);
+        ready!(self.poll_read(context, &mut buffer))?;
+        bytes.extend_from_slice(buffer.filled());
+        Poll::Ready(Ok(buffer.filled().len()))
     }
 }
 

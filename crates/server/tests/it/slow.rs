@@ -3,6 +3,9 @@
 use courant_client::{Client as Binary, Options};
 use courant_e2e::broker::{Broker, until};
 use courant_e2e::client::{Client, field};
+use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
+use courant_e2e::server::Launch;
+use courant_wire::mqtt::{PacketKind, Version};
 use courant_wire::text::Login;
 use serde_json::json;
 
@@ -85,4 +88,38 @@ fn a_consumer_that_does_not_read_is_seen_and_loses_nothing() {
     }
     until("it keeps up again", || broker.json("ls sessions --slow --json").is_empty());
     assert!(client.refused("LIST queues slow:yes").unwrap().sentence.contains("slow:"));
+}
+
+#[test]
+fn the_keep_alive_of_an_mqtt_client_applies_while_it_does_not_read() {
+    let broker = Broker::launched(Launch::mqtt);
+    let address = broker.server().mqtt_address().unwrap();
+    let hello = Hello { id: "watcher", is_clean: true, will: None, expiry_s: 0 };
+    let (mut watcher, _) = Mqtt::open(address, Version::V5, &hello).unwrap();
+    watcher.subscribe("wills", 0).unwrap();
+    // Both have a keep-alive of one second and a will, and neither reads.
+    let [mut silent, mut pinging] = ["silent", "pinging"].map(|id| {
+        let mut client = Mqtt::raw(address, Version::V5).unwrap();
+        let (head, will) = ([5, 0b110, 0, 1, 0], [&[0][..], &text("wills"), &text(id)].concat());
+        client.send(&packet(0x10, &[&text("MQTT"), &head, &text(id), &will])).unwrap();
+        client.expect(PacketKind::ConnAck).unwrap();
+        client.subscribe("t", 0).unwrap();
+        client
+    });
+    let (ping, body) = ([0xc0, 0], "x".repeat(1 << 20));
+    until("both have fallen behind", || {
+        silent.send(&ping).unwrap();
+        pinging.send(&ping).unwrap();
+        watcher.publish_acked(("t", &body), false, &[]).unwrap();
+        counter(&broker, "live_dropped_slow") >= 4
+    });
+    let sessions = || broker.done("ls sessions");
+    until("the silent client is disconnected", || {
+        pinging.send(&ping).unwrap();
+        !sessions().contains("silent")
+    });
+    assert_eq!(watcher.message().unwrap().payload, "silent");
+    assert!(sessions().contains("pinging"));
+    // The write timeout would also have ended it, but much later.
+    assert!(!broker.server().stderr().contains("read nothing"));
 }

@@ -29,6 +29,31 @@ impl Outbox {
         }
     }
 
+    /// Drops the outlet of a session that has ended, as soon as its last bytes are written.
+    ///
+    /// Publishers cache their subscribers, so an outbox can outlive its session for any length of
+    /// time. Without this call, it would keep the client's socket open for as long.
+    pub fn release(self: &Arc<Self>) {
+        let mut pipe = lock(&self.pipe);
+        self.drain(&mut pipe);
+        pipe.is_ending = true;
+        if pipe.is_gone || !pipe.has_writer {
+            self.lose(&mut pipe);
+        }
+    }
+
+    /// Passes frames straight to the outlet if nothing is ahead of them. Returns false, having done
+    /// nothing, otherwise. The caller must flush afterward, for those who found the pipe locked.
+    pub(super) fn send_borrowed(&self, frames: &[u8]) -> bool {
+        let Ok(mut pipe) = self.pipe.try_lock() else { return false };
+        let is_idle = !pipe.has_writer && !pipe.is_gone && lock(&self.inbox).queue.items.is_empty();
+        let is_sent = is_idle && pipe.outlet.send_borrowed(frames);
+        if is_sent {
+            self.hold(&pipe);
+        }
+        is_sent
+    }
+
     fn tell_waiters(&self) {
         if self.has_waiters.swap(false, Ordering::SeqCst) {
             self.news.notify_waiters();
@@ -78,6 +103,10 @@ impl Outbox {
         pipe.is_gone = true;
         pipe.waiting = Queue::default();
         pipe.waiting_bytes = 0;
+        if pipe.is_ending {
+            pipe.drop_outlet();
+            self.hold(pipe);
+        }
         self.is_gone.store(true, Ordering::Release);
         self.is_closed.store(true, Ordering::Release);
         self.news.notify_waiters();
@@ -125,6 +154,7 @@ impl Outbox {
                         continue;
                     }
                     Flush::Gone => self.lose(&mut pipe),
+                    Flush::Done if pipe.is_ending => self.lose(&mut pipe),
                     Flush::Done => {}
                 }
                 pipe.has_writer = false;

@@ -316,8 +316,13 @@ impl Outbox {
         self.mark();
     }
 
-    /// Adds live frames, unless the client is gone, or lags and nobody waits for it any more.
-    pub(crate) fn live(&self, frames: &[u8], wait: LiveWait<'_>) -> Result<(), Dropped> {
+    /// Adds live frames, unless the client is gone, or lags and publishers no longer wait for it.
+    /// With `is_urgent` they may be written at once. The caller must flush afterward.
+    pub(crate) fn live(
+        &self,
+        (frames, is_urgent): (&[u8], bool),
+        wait: LiveWait<'_>,
+    ) -> Result<(), Dropped> {
         if self.is_closed() {
             return Err(Dropped::Closed);
         }
@@ -325,7 +330,9 @@ impl Outbox {
         if self.is_lagging() && (!self.is_awaited(wait) || self.pressure() > LAGGING_BYTES_MAX) {
             return Err(self.why_dropped());
         }
-        self.notice(frames);
+        if !(is_urgent && self.send_borrowed(frames)) {
+            self.notice(frames);
+        }
         Ok(())
     }
 

@@ -103,6 +103,17 @@ impl Outlet for BinaryOutlet {
         self.sending.bytes(bytes);
     }
 
+    fn reserve(&mut self, bytes: usize) {
+        self.out();
+        self.sending.reserve(bytes);
+    }
+
+    fn send_borrowed(&mut self, bytes: &[u8]) -> bool {
+        self.out();
+        self.sending.send_borrowed(bytes);
+        true
+    }
+
     fn held_bytes(&self) -> usize {
         self.sending.held_bytes()
     }
