@@ -13,7 +13,7 @@ use crate::stats::Stats;
 use courant_engine::MessageId;
 use courant_engine::Refusal;
 use courant_engine::exchange::ALL_TOPICS;
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::sync::Arc;
 
 /// Frames of this length are written from the shared buffer instead of being copied to each outbox.
@@ -25,7 +25,7 @@ const FRAMING_BYTES: usize = 1024;
 
 thread_local! {
     /// The encoded frames of a run. It belongs to the thread, so that idle publishers hold none.
-    static FRAMES: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static FRAMES: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 impl Session {
@@ -61,16 +61,16 @@ impl Session {
         let mut start = 0;
         while let Some(first) = batch.get(start) {
             let Some(known) = self.known.get_mut(first.to.0 as usize) else { return };
-            let (length, live) = if known.needs_headers() {
+            let length = if known.needs_headers() {
                 let route = each.next().and_then(Result::ok);
                 let name = (known.text.exchange(), known.text.key());
                 let live = route.map(|route| self.shard.router.targets(&route, name));
                 known.live = live.unwrap_or_default();
-                (1, Arc::clone(&known.live))
+                1
             } else {
-                let run = batch[start..].iter().take_while(|message| message.to == first.to);
-                (run.count(), Arc::clone(&known.live))
+                batch[start..].iter().take_while(|message| message.to == first.to).count()
             };
+            let (live, text) = (&known.live, &known.text);
             let run = start..start + length;
             start += length;
             let outcomes = &mut buffers.outcomes[run.clone()];
@@ -90,7 +90,6 @@ impl Session {
                 }
                 continue;
             }
-            let text = known.text.clone();
             let key = text.key();
             let is_new = |outcome: &Result<Published, Refusal>| {
                 matches!(outcome, Ok(Published { is_duplicate: false, .. }))
@@ -106,7 +105,7 @@ impl Session {
             let mut frames = FRAMES.take();
             frames.reserve(first.payload.len() + FRAMING_BYTES);
             let run = (count, start == batch.len());
-            fan_out(&self.shard, &live, &messages, run, &mut frames, &mut self.touched);
+            fan_out(&self.shard, live, &messages, run, &mut frames, &mut self.touched);
             if frames.capacity() <= KEEP_BYTES {
                 frames.clear();
                 FRAMES.set(frames);

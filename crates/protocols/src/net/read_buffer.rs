@@ -14,7 +14,7 @@ use tokio::io::ReadBuf;
 
 /// The most bytes of one read into the scratch buffer.
 pub(crate) const READ_BYTES: usize = 128 * 1024;
-/// The longest carry that is copied to the scratch buffer, and the capacity that an empty one keeps.
+/// The longest carry that is copied to the scratch buffer, and the most that an empty one keeps.
 const SHORT_BYTES: usize = 16 * 1024;
 /// The capacity of a long carry, unless its command needs more.
 const LONG_BYTES: usize = 2 * READ_BYTES;
