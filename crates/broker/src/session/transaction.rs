@@ -4,6 +4,7 @@
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
+use crate::session::publish::DestinationId;
 use crate::session::publish::{Backpressure, Outgoing, PublishBuffers};
 use crate::shard::Shard;
 use crate::shard::state::State;
@@ -39,6 +40,17 @@ pub struct TransactionError {
 }
 
 impl Session {
+    /// Fails if a destination is an exchange that does not exist or is internal. This lets an
+    /// adapter report such a message before its transaction is committed.
+    pub fn check_exchange(&mut self, to: DestinationId) -> Result<(), Refusal> {
+        let Some(known) = self.known.get_mut(to.0 as usize) else { return Ok(()) };
+        known.refresh(&self.shard.lock().engine, self.id);
+        match known.route {
+            Err(refusal @ (Refusal::NoSuchExchange | Refusal::ExchangeInternal)) => Err(refusal),
+            _ => Ok(()),
+        }
+    }
+
     /// Publishes messages and settles open deliveries together: all of it is on disk when this
     /// returns, or nothing of it was done, whatever happens meanwhile. For a consumer that
     /// publishes what it made of a message: neither is there without the other. What became of

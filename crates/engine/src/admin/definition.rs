@@ -40,6 +40,12 @@ impl Engine {
     ) -> Result<Record<'static>, Refusal> {
         let who = self.session(session)?;
         who.allow_all(Operation::Configure)?;
+        // That permission does not include the internal queues.
+        let mut settings = QueuePolicies::default();
+        for (setting, value) in &rule.settings {
+            _ = setting.set(&mut settings, value.clone());
+        }
+        who.allow_dead_letters(&settings)?;
         let is_other =
             |it: &&Arc<PolicyRule>| it.name != rule.name || it.is_operator != rule.is_operator;
         if self.durable.policies.of(who.namespace).filter(is_other).count() >= POLICIES_MAX {

@@ -68,11 +68,10 @@ impl Handler {
         }
         let user = self.user.clone();
         let Some(channel) = self.channel(frame.channel) else { return Ok(Step::Done(size)) };
-        let added =
-            check(&message, &content, &user).and_then(|()| match &mut channel.transaction {
-                Some(transaction) => transaction.add(frame.payload, header.payload, body),
-                None => channel.add(message, &content.basic, &mut batches.publishes),
-            });
+        let added = check(&message, &content, &user).and_then(|()| match channel.transaction {
+            Some(_) => channel.add_to_transaction(frame.payload, message),
+            None => channel.add(message, &content.basic, &mut batches.publishes),
+        });
         Ok(added.map_or_else(Step::from, |()| Step::Done(size)))
     }
 
@@ -233,8 +232,8 @@ impl Channel {
         let content = ContentHeader::read(header)?;
         let message = Incoming { start, publish, header, body };
         check(&message, &content, user)?;
-        if let Some(transaction) = &mut self.transaction {
-            return transaction.add(method, header, body).map(Ok);
+        if self.transaction.is_some() {
+            return self.add_to_transaction(method, message).map(Ok);
         }
         let mut batch = PublishBatch::default();
         self.add(message, &content.basic, &mut batch)?;

@@ -142,7 +142,7 @@ impl Channel {
     }
 
     /// The number of a destination: that of the last one if it is the same.
-    fn destination(&mut self, exchange: &str, key: &[u8]) -> DestinationId {
+    pub(super) fn destination(&mut self, exchange: &str, key: &[u8]) -> DestinationId {
         if let Some((last, last_key, id)) = &self.last_destination
             && **last == *exchange
             && **last_key == *key

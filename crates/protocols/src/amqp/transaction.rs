@@ -23,7 +23,7 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn add(&mut self, method: &[u8], header: &[u8], body: &[u8]) -> Result<(), Problem> {
+    fn add(&mut self, method: &[u8], header: &[u8], body: &[u8]) -> Result<(), Problem> {
         self.bytes += header.len() + body.len();
         if self.bytes > BYTES_MAX || self.messages.len() >= MESSAGES_MAX {
             let text = "the transaction is too large: commit more often";
@@ -35,6 +35,22 @@ impl Transaction {
 }
 
 impl Channel {
+    /// Keeps a message until the commit. `method` is the payload of its method frame.
+    pub(super) fn add_to_transaction(
+        &mut self,
+        method: &[u8],
+        message: Incoming<'_>,
+    ) -> Result<(), Problem> {
+        let to = self.destination(message.publish.exchange, message.publish.key);
+        if let Err(refusal) = self.session.check_exchange(to) {
+            return Err(self.session.rejection(to, refusal).into());
+        }
+        if self.session.forget_destinations() {
+            self.last_destination = None;
+        }
+        self.transaction.get_or_insert_default().add(method, message.header, message.body)
+    }
+
     /// Does what was collected, and waits until it is on disk.
     pub(super) async fn commit(&mut self) -> Result<(), Problem> {
         let Some(transaction) = self.transaction.take() else {

@@ -135,6 +135,9 @@ fn a_policy_does_not_reach_the_state_of_mqtt() {
     site.text("admin")
         .line("DECLARE policy:all pattern:.* max_length:1 overflow:drop-oldest")
         .unwrap();
+    let denied =
+        site.text("admin").line("DECLARE policy:p pattern:.* dead_letter:queue:$mqtt/wills");
+    assert!(denied.is_err(), "{denied:?}");
     drop(site.mqtt("admin", "device", 60));
     let stats = site.text("admin").line("STATS queue:$mqtt/state/device").unwrap();
     assert!(!format!("{stats:?}").contains("policy"), "{stats:?}");
