@@ -97,7 +97,7 @@ pub use session::claim::Claimed;
 pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};
 pub use session::subscribe::Subscribed;
 pub use session::subscriber::subscriber_queue;
-pub use session::transaction::TransactionError;
+pub use session::transaction::{Targets, TransactionError};
 pub use stats::histogram::Histogram;
 pub use stats::losses::Reporter;
 pub use stats::{Stats, StatsSnapshot};

@@ -13,7 +13,7 @@ use crate::session::publish::DestinationId;
 use courant_engine::Denial;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::exchange::generations::Slots;
-use courant_engine::{Engine, Properties, Publish, Refusal, Route, RouteBy, SessionId};
+use courant_engine::{Engine, Properties, Publish, QueueId, Refusal, Route, RouteBy, SessionId};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use std::hash::BuildHasher;
@@ -29,6 +29,8 @@ pub(crate) struct CachedRoute {
     more_keys: Box<[Box<[u8]>]>,
     /// A queue that its messages enter in addition.
     also_queue: Option<Box<str>>,
+    /// The queues that its messages enter, if they were chosen earlier.
+    pinned: Option<Arc<[QueueId]>>,
     /// What the route hangs on.
     pub(crate) slots: Slots,
     /// What stood there when it was found.
@@ -96,6 +98,7 @@ impl CachedRoute {
             text: RouteKey::new(exchange, key, publisher),
             more_keys: Box::default(),
             also_queue: None,
+            pinned: None,
             slots: Slots::default(),
             version: u64::MAX,
             route: Err(Refusal::NoSuchQueue),
@@ -150,7 +153,7 @@ impl CachedRoute {
         // The live subscribers depend on the slots, too.
         self.slots = slots;
         // The versions of further destinations are not tracked, so these are resolved each time.
-        if self.more_keys.is_empty() && self.also_queue.is_none() {
+        if self.more_keys.is_empty() && self.also_queue.is_none() && self.pinned.is_none() {
             self.version = engine.generations().at(slots);
         }
         self.live_version = u64::MAX;
@@ -166,6 +169,9 @@ impl CachedRoute {
         let more_keys: Vec<_> = self.more_keys.iter().map(|key| &**key).collect();
         let by = RouteBy { more_keys: &more_keys, properties, is_forwarded: false };
         let route = engine.resolve_by(session, self.publish(), by);
+        if let Some(queues) = &self.pinned {
+            return route.map(|route| engine.redirect(route, queues));
+        }
         let Some(queue) = &self.also_queue else { return route };
         match (route, engine.resolve(session, Publish::Queue(queue))) {
             (Ok(route), Ok(also)) => route.and(&also).ok_or(Refusal::TooManyTargets),
@@ -242,6 +248,14 @@ impl Destinations {
         let mut known =
             CachedRoute::new((Kind::Exchange, exchange.as_bytes(), key), &self.publisher);
         known.also_queue = Some(queue.into());
+        self.push(known)
+    }
+
+    /// Returns a new number for a destination whose messages enter exactly these queues.
+    pub(crate) fn pinned(&mut self, to: DestinationId, queues: Arc<[QueueId]>) -> DestinationId {
+        let Some(original) = self.all.get(to.0 as usize) else { return to };
+        let mut known = CachedRoute::new(original.named(), &self.publisher);
+        (known.more_keys, known.pinned) = (original.more_keys.clone(), Some(queues));
         self.push(known)
     }
 

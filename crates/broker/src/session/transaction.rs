@@ -9,6 +9,7 @@ use crate::session::publish::{Backpressure, Outgoing, PublishBuffers};
 use crate::shard::Shard;
 use crate::shard::state::State;
 use crate::stats::Stats;
+use courant_engine::Properties;
 use courant_engine::{
     Handle, Name, NamespaceId, NoRoom, Operation, QueueId, Record, Refusal, Selector, SessionId,
     Verdict,
@@ -39,16 +40,41 @@ pub struct TransactionError {
     pub refusal: Refusal,
 }
 
+/// The queues that [`Session::find_targets`] found for a message.
+#[derive(Debug, Clone)]
+pub struct Targets(std::sync::Arc<[QueueId]>);
+
+impl Targets {
+    /// Returns the number of bytes that this value holds.
+    pub fn bytes(&self) -> usize {
+        size_of_val(&*self.0)
+    }
+}
+
 impl Session {
-    /// Fails if a destination is an exchange that does not exist or is internal. This lets an
-    /// adapter report such a message before its transaction is committed.
-    pub fn check_exchange(&mut self, to: DestinationId) -> Result<(), Refusal> {
-        let Some(known) = self.known.get_mut(to.0 as usize) else { return Ok(()) };
-        known.refresh(&self.shard.lock().engine, self.id);
-        match known.route {
-            Err(refusal @ (Refusal::NoSuchExchange | Refusal::ExchangeInternal)) => Err(refusal),
-            _ => Ok(()),
-        }
+    /// Returns the queues that a message would enter now. An adapter can use this to route a message
+    /// when it is added to a transaction, instead of at the commit.
+    pub fn find_targets(
+        &self,
+        to: DestinationId,
+        properties: &Properties<'_>,
+    ) -> Result<Targets, Refusal> {
+        let known = self.known.get(to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
+        let engine = &self.shard.lock().engine;
+        let route = known.resolve(engine, self.id, Some(properties));
+        // A denial is reported when the message is published.
+        engine.last_denial(self.id).take();
+        route.map(|route| Targets(route.queues().collect()))
+    }
+
+    /// Returns a destination that is like `to`, but whose messages enter those of `targets` that still
+    /// exist. Permissions are checked again.
+    pub fn destination_with_targets(
+        &mut self,
+        to: DestinationId,
+        targets: &Targets,
+    ) -> DestinationId {
+        self.known.pinned(to, std::sync::Arc::clone(&targets.0))
     }
 
     /// Publishes messages and settles open deliveries together: all of it is on disk when this

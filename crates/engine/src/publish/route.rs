@@ -94,6 +94,15 @@ impl Engine {
         self.route(who.namespace, to, by)
     }
 
+    /// Makes a route lead to those of the given queues that still exist.
+    pub fn redirect(&self, mut route: Route, queues: &[QueueId]) -> Route {
+        let existing: Vec<_> = queues.iter().filter_map(|id| self.queues.get(*id)).collect();
+        route.set_queues(&existing.iter().map(|queue| queue.id).collect::<Vec<_>>());
+        route.is_limited = existing.iter().any(|queue| queue.is_limited);
+        route.counts_bodies = existing.iter().any(|queue| queue.policies.counts_bodies());
+        route
+    }
+
     /// Like [`Self::resolve_with`], without checking permissions.
     pub(crate) fn resolve_in(
         &self,

@@ -90,11 +90,11 @@ impl Dues {
 
 impl Queue {
     /// Returns true if an expired message stays until it is the next one, as in `RabbitMQ`. Only
-    /// counts and limits show this, because a queue with dead letters expires them on time.
+    /// counts and limits show this, because a queue that sets `dead_letter` expires them on time.
     pub(crate) fn expires_at_head(&self) -> bool {
         self.policies.follows_rabbitmq()
             && self.fair.is_none()
-            && self.policies.dead_letters() == DeadLetters::None
+            && !matches!(self.policies.dead_letters(), DeadLetters::To(_))
     }
 
     /// Removes the expired messages that have become the next ones.

@@ -83,7 +83,7 @@ impl Route {
         self.set_queues(&all);
     }
 
-    fn set_queues(&mut self, all: &[QueueId]) {
+    pub(crate) fn set_queues(&mut self, all: &[QueueId]) {
         let durable = all.iter().filter(|id| id.is_durable());
         self.durable = durable.flat_map(|id| id.0.to_le_bytes()).collect();
         self.transient = all.iter().copied().filter(|id| !id.is_durable()).collect();

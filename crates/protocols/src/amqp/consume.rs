@@ -66,7 +66,10 @@ impl Channel {
             .subscribe(&mut self.session, Arc::new(subscription), to, (options, priority))
             .await;
         let begun = match begun {
-            Ok(()) if is_exclusive => self.consumer.be_alone(&mut self.session, tag.as_bytes()),
+            // RabbitMQ ignores the flag on a quorum queue.
+            Ok(()) if is_exclusive && !is_quorum => {
+                self.consumer.be_alone(&mut self.session, tag.as_bytes())
+            }
             begun => begun,
         };
         if let Err(refusal) = begun {

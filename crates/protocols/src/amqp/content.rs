@@ -69,7 +69,7 @@ impl Handler {
         let user = self.user.clone();
         let Some(channel) = self.channel(frame.channel) else { return Ok(Step::Done(size)) };
         let added = check(&message, &content, &user).and_then(|()| match channel.transaction {
-            Some(_) => channel.add_to_transaction(frame.payload, message),
+            Some(_) => channel.add_to_transaction(frame.payload, message, &content.basic),
             None => channel.add(message, &content.basic, &mut batches.publishes),
         });
         Ok(added.map_or_else(Step::from, |()| Step::Done(size)))
@@ -233,7 +233,7 @@ impl Channel {
         let message = Incoming { start, publish, header, body };
         check(&message, &content, user)?;
         if self.transaction.is_some() {
-            return self.add_to_transaction(method, message).map(Ok);
+            return self.add_to_transaction(method, message, &content.basic).map(Ok);
         }
         let mut batch = PublishBatch::default();
         self.add(message, &content.basic, &mut batch)?;

@@ -11,7 +11,7 @@ use crate::net::connection::Batch;
 use crate::publish;
 use courant::{
     ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties, Published,
-    REPLY_ADDRESS_PREFIX, Refusal, Selector, Ticket, TransactionError, Verdict,
+    REPLY_ADDRESS_PREFIX, Refusal, Selector, Targets, Ticket, TransactionError, Verdict,
 };
 use courant_wire::amqp::method::{self, Publish, id};
 use courant_wire::amqp::{Basic, FrameKind, frame};
@@ -48,6 +48,10 @@ impl PublishBatch<'_> {
 
     pub(super) fn is_full(&self) -> bool {
         self.messages.len() >= BATCH_MAX
+    }
+
+    pub(super) fn destination_mut(&mut self, at: usize) -> Option<&mut DestinationId> {
+        self.messages.get_mut(at).map(|(_, outgoing)| &mut outgoing.to)
     }
 
     fn remove(&mut self, at: usize) {
@@ -117,7 +121,10 @@ impl Channel {
         let level = if wants_disk { ConfirmLevel::Committed } else { ConfirmLevel::Memory };
         let delivery_mode = basic.delivery_mode.filter(|_| is_durable);
         if *basic != (Basic { delivery_mode, ..Basic::default() }) {
-            let address = self.reply_address(basic)?;
+            // A missing exchange is reported first.
+            let address = self
+                .reply_address(basic)
+                .or_else(|problem| self.targets_of(to, &Properties::NONE).and(Err(problem)))?;
             let said =
                 PublishProperties::read((*basic, message.header), address, self.session.now_ms())?;
             batch.said.push((batch.messages.len(), said));
@@ -126,6 +133,37 @@ impl Channel {
         let outgoing = Outgoing { to, properties, payload, level, is_durable };
         batch.messages.push((message, outgoing));
         Ok(())
+    }
+
+    /// Returns the queues that the exchange of a message chooses now, without publishing it.
+    pub(super) fn find_targets<'a>(
+        &mut self,
+        message: Incoming<'a>,
+        basic: &Basic<'a>,
+    ) -> Result<Option<Targets>, Problem> {
+        let (mut batch, mut headers) = (PublishBatch::default(), Vec::new());
+        self.add(message, basic, &mut batch)?;
+        let Some(&mut to) = batch.destination_mut(0) else { return Ok(None) };
+        let described = batch.said.first().map(|(_, it)| it);
+        let targets = self.targets_of(to, &publish::properties_in(described, &mut headers));
+        if self.session.forget_destinations() {
+            self.last_destination = None;
+        }
+        targets
+    }
+
+    /// Fails for a missing or internal exchange. Other errors are left to the publish itself.
+    fn targets_of(
+        &self,
+        to: DestinationId,
+        properties: &Properties<'_>,
+    ) -> Result<Option<Targets>, Problem> {
+        match self.session.find_targets(to, properties) {
+            Err(refusal @ (Refusal::NoSuchExchange | Refusal::ExchangeInternal)) => {
+                Err(self.session.rejection(to, refusal).into())
+            }
+            found => Ok(found.ok()),
+        }
     }
 
     /// Returns the address that replaces `reply_to` in a request for a direct reply.
@@ -142,7 +180,7 @@ impl Channel {
     }
 
     /// The number of a destination: that of the last one if it is the same.
-    pub(super) fn destination(&mut self, exchange: &str, key: &[u8]) -> DestinationId {
+    fn destination(&mut self, exchange: &str, key: &[u8]) -> DestinationId {
         if let Some((last, last_key, id)) = &self.last_destination
             && **last == *exchange
             && **last_key == *key

@@ -5,50 +5,52 @@
 use super::channel::Channel;
 use super::problem::{Problem, code};
 use super::publish::{Incoming, PublishBatch};
-use courant::{Handle, Selector, Verdict};
-use courant_wire::amqp::{ContentHeader, Method};
+use courant::{Handle, Selector, Targets, Verdict};
+use courant_wire::amqp::{Basic, ContentHeader, Method};
 
 /// The most messages of one transaction.
 const MESSAGES_MAX: usize = 10_000;
 /// Bytes of its messages.
 const BYTES_MAX: usize = 64 << 20;
-/// What waits for its commit.
+
+/// The operations that wait for a commit.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    /// Method, header and body of each message.
-    messages: Vec<(Vec<u8>, Vec<u8>, Vec<u8>)>,
+    messages: Vec<Pending>,
     bytes: usize,
     /// The deliveries to acknowledge, each with its tag.
     pub(super) verdicts: Vec<(u64, Handle, Verdict)>,
 }
 
-impl Transaction {
-    fn add(&mut self, method: &[u8], header: &[u8], body: &[u8]) -> Result<(), Problem> {
-        self.bytes += header.len() + body.len();
-        if self.bytes > BYTES_MAX || self.messages.len() >= MESSAGES_MAX {
-            let text = "the transaction is too large: commit more often";
-            return Err(Problem::channel(code::PRECONDITION_FAILED, text));
-        }
-        self.messages.push((method.to_vec(), header.to_vec(), body.to_vec()));
-        Ok(())
-    }
+/// A message in a transaction.
+#[derive(Debug)]
+struct Pending {
+    /// The payloads of its method frame and header frame, and its body.
+    parts: [Vec<u8>; 3],
+    /// The queues that its exchange chose when it was published.
+    targets: Option<Targets>,
 }
 
 impl Channel {
-    /// Keeps a message until the commit. `method` is the payload of its method frame.
-    pub(super) fn add_to_transaction(
+    /// Routes a message and keeps it until the commit. `method` is the payload of its method frame.
+    pub(super) fn add_to_transaction<'a>(
         &mut self,
         method: &[u8],
-        message: Incoming<'_>,
+        message: Incoming<'a>,
+        basic: &Basic<'a>,
     ) -> Result<(), Problem> {
-        let to = self.destination(message.publish.exchange, message.publish.key);
-        if let Err(refusal) = self.session.check_exchange(to) {
-            return Err(self.session.rejection(to, refusal).into());
+        let Incoming { header, body, .. } = message;
+        let targets = self.find_targets(message, basic)?;
+        let transaction = self.transaction.get_or_insert_default();
+        transaction.bytes += header.len() + body.len() + targets.as_ref().map_or(0, Targets::bytes);
+        if transaction.bytes > BYTES_MAX || transaction.messages.len() >= MESSAGES_MAX {
+            let text = "the transaction is too large: commit more often";
+            return Err(Problem::channel(code::PRECONDITION_FAILED, text));
         }
-        if self.session.forget_destinations() {
-            self.last_destination = None;
-        }
-        self.transaction.get_or_insert_default().add(method, message.header, message.body)
+        transaction
+            .messages
+            .push(Pending { parts: [method, header, body].map(Vec::from), targets });
+        Ok(())
     }
 
     /// Does what was collected, and waits until it is on disk.
@@ -75,11 +77,15 @@ impl Channel {
 
     async fn commit_all(&mut self, transaction: &Transaction) -> Result<(), Problem> {
         let mut batch = PublishBatch::default();
-        for (place, (method, header, body)) in transaction.messages.iter().enumerate() {
+        for (place, Pending { parts, targets }) in transaction.messages.iter().enumerate() {
+            let [method, header, body] = parts;
             let Method::Publish(publish) = Method::read(method)? else { continue };
             let content = ContentHeader::read(header)?;
             let message = Incoming { start: place, publish, header, body };
             self.add(message, &content.basic, &mut batch)?;
+            if let (Some(targets), Some(to)) = (targets, batch.destination_mut(place)) {
+                *to = self.session.destination_with_targets(*to, targets);
+            }
         }
         // A delivery from a queue that has been deleted needs no acknowledgment.
         let is_moot = |tag, handle| {

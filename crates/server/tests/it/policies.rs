@@ -1,7 +1,7 @@
 //! Policies by name pattern, through the CLI, topology files and AMQP.
 
 use courant_e2e::broker::Broker;
-use courant_e2e::broker::site::{Site, all_on, user};
+use courant_e2e::broker::site::Site;
 use courant_wire::amqp::Basic;
 use serde_json::{Value, json};
 
@@ -131,7 +131,7 @@ fn invalid_policies_are_rejected_with_the_cause() {
 
 #[test]
 fn a_policy_does_not_reach_the_state_of_mqtt() {
-    let site = Site::start(&user("admin", &all_on("'#'")));
+    let site = Site::start("");
     site.text("admin")
         .line("DECLARE policy:all pattern:.* max_length:1 overflow:drop-oldest")
         .unwrap();

@@ -126,7 +126,7 @@ fn binding() -> Vec<Case> {
         sequence(
             "weights out of range",
             "DECLARE exchange:x.hash kind:hash\nBIND exchange:x.hash queue:good weight:0\n\
-             BIND exchange:x.hash queue:good weight:1001\n\
+             BIND exchange:x.hash queue:good weight:1000001\n\
              BIND exchange:x.hash queue:good weight:-1\n\
              BIND exchange:x.hash queue:good weight:heavy\n",
             &["OK", "ERR 1|ERR 212 ", "ERR 1|ERR 212 ", BAD_OPTION, BAD_OPTION],

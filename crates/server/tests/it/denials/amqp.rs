@@ -21,7 +21,8 @@ const ROWS: &[(Rule, &str)] = &[
     (Needs("consume"), "Get secret"),
     (Needs("consume"), "Consume secret"),
     (Needs("consume"), "QueuePurge secret"),
-    (Needs("inspect"), "QueueDeclare secret passive"),
+    // Any permission is enough for a passive declaration.
+    (Reaches(""), "QueueDeclare secret passive"),
     (Needs("configure"), "QueueDeclare secret-new"),
     (Needs("configure"), "ExchangeDeclare secret-new"),
     (Needs("configure"), "QueueBind secret own-x"),
@@ -36,7 +37,7 @@ const ROWS: &[(Rule, &str)] = &[
         Reaches("publish"),
         "QueueDeclare own-b x-dead-letter-exchange - x-dead-letter-routing-key secret",
     ),
-    (Reaches("configure"), "ExchangeDeclare own-y alternate-exchange secret-x"),
+    (Reaches("publish"), "ExchangeDeclare own-y alternate-exchange secret-x"),
     (Needs("configure"), "ExchangeDelete secret-x"),
     (Needs("configure"), "QueueDelete secret"),
 ];

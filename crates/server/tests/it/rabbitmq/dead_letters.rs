@@ -94,3 +94,18 @@ fn closing_the_channel_counts_toward_the_delivery_limit() {
     }
     assert_eq!(headers(&it.get("dead"))["x-first-death-reason"], "delivery_limit");
 }
+
+#[test]
+fn a_full_target_passes_a_dead_letter_on_to_its_own_exchange() {
+    let (_broker, mut it) = start();
+    let to = |queue| json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue});
+    let mut full = to("last");
+    (full["x-max-length"], full["x-overflow"]) = (0.into(), "reject-publish-dlx".into());
+    it.queue("first", &to("full"));
+    it.queue("full", &full);
+    it.queues(&["last"]);
+    it.send("first", "m");
+    it.kill("first");
+    assert_eq!(it.get("last").body(), "m");
+    assert!(it.drain("full").is_empty());
+}

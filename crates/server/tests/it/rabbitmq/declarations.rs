@@ -41,7 +41,9 @@ fn direct_reply_to_is_a_pseudo_queue() {
     for _ in 0..2 {
         client.consume(REPLY_TO, true).unwrap();
         client.publish(("", "rpc"), request, "ping").unwrap();
-        let address = server.get("rpc").basic().reply_to.unwrap().to_owned();
+        let received = server.get("rpc");
+        server.ack(&received);
+        let address = received.basic().reply_to.unwrap().to_owned();
         assert!(address.starts_with("amq.rabbitmq.reply-to."), "{address}");
         for bits in [0, PASSIVE] {
             assert_eq!(server.declare(&address, bits, &json!({})), Ok((0, 1)));
@@ -142,4 +144,11 @@ fn every_exchange_sees_all_routing_keys() {
     it.bind("amq.fanout", "rest", "", &json!({}));
     it.send_with(("x1", "b"), &json!({"CC": ["a.b"]}), "m");
     assert_eq!((it.ready("q"), it.ready("rest")), (1, 0));
+}
+
+#[test]
+fn a_missing_exchange_is_reported_before_a_missing_reply_consumer() {
+    let (_broker, mut it) = start();
+    let request = Basic { reply_to: Some(REPLY_TO), ..Basic::default() };
+    assert_eq!(it.publish(("missing", ""), request, "m"), Err(404));
 }

@@ -125,3 +125,32 @@ fn a_transaction_may_ack_a_message_of_a_deleted_queue() {
     assert_eq!(it.call(TX_COMMIT, |it| it).map(drop), Ok(()));
     assert_eq!(it.declare("result", PASSIVE, &json!({})), Ok((1, 0)));
 }
+
+#[test]
+fn a_message_in_a_transaction_is_routed_when_it_is_published() {
+    let (broker, mut it) = start();
+    it.queues(&["before", "deleted", "after"]);
+    it.exchange("x", "fanout", 0, &json!({})).unwrap();
+    it.bind("x", "before", "", &json!({}));
+    it.bind("x", "deleted", "", &json!({}));
+    begin_transactions(&mut it);
+    it.amqp.publish(("x", ""), Basic::default(), b"m").unwrap();
+    it.bind("x", "after", "", &json!({}));
+    broker.done(&["unbind", "exchange:x", "queue:before"]);
+    broker.done(&["delete", "queue:deleted"]);
+    assert_eq!(it.call(TX_COMMIT, |it| it).map(drop), Ok(()));
+    let ready = ["before", "after"].map(|queue| it.declare(queue, PASSIVE, &json!({})));
+    assert_eq!(ready, [Ok((1, 0)), Ok((0, 0))]);
+}
+
+#[test]
+fn a_transaction_counts_only_bodies_toward_a_limit() {
+    let (_broker, mut it) = start();
+    it.queue("q", &json!({"x-max-length-bytes": 4, "x-overflow": "reject-publish"}));
+    begin_transactions(&mut it);
+    for body in [b"m1", b"m2"] {
+        it.amqp.publish(("", "q"), Basic::default(), body).unwrap();
+    }
+    assert_eq!(it.call(TX_COMMIT, |it| it).map(drop), Ok(()));
+    assert_eq!(it.declare("q", PASSIVE, &json!({})), Ok((2, 0)));
+}
