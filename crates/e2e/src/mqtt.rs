@@ -160,6 +160,28 @@ impl Mqtt {
         said.body.last().copied().context("a reason")
     }
 
+    /// Unsubscribes, and waits for the UNSUBACK.
+    pub fn unsubscribe(&mut self, filter: &str) -> Result<()> {
+        let properties = if self.version == Version::V5 { &[0][..] } else { &[] };
+        self.send(&packet(0xa2, &[&[0, 9], properties, &text(filter)]))?;
+        self.expect(PacketKind::UnsubAck).map(drop)
+    }
+
+    /// Sends DISCONNECT, and waits until the broker has closed the connection.
+    pub fn disconnect(mut self) -> Result<()> {
+        self.send(&[0xe0, 0])?;
+        while self.hear().is_ok() {}
+        Ok(())
+    }
+
+    /// Returns true if the broker closes the connection without sending another packet.
+    pub fn is_closed(&mut self) -> bool {
+        self.hear().is_err_and(|error| {
+            let kind = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
+            kind.is_none_or(|kind| kind == std::io::ErrorKind::ConnectionReset)
+        })
+    }
+
     /// Publishes with that quality and number; the answers are the caller's.
     pub fn publish(&mut self, (topic, payload): (&str, &str), qos: u8, id: u16) -> Result<()> {
         let number = id.to_be_bytes();
@@ -224,11 +246,16 @@ impl Mqtt {
         }
     }
 
-    /// Returns true if nothing comes for a moment.
-    pub fn is_quiet(&mut self) -> Result<bool> {
-        self.stream.set_read_timeout(Some(Duration::from_millis(300)))?;
+    /// Returns the next packet if it arrives in time.
+    pub fn hear_within(&mut self, time: Duration) -> Result<Option<Said>> {
+        self.stream.set_read_timeout(Some(time))?;
         let heard = self.hear();
         self.stream.set_read_timeout(Some(WITHIN))?;
-        Ok(heard.is_err())
+        Ok(heard.ok())
+    }
+
+    /// Returns true if nothing arrives for a moment.
+    pub fn is_quiet(&mut self) -> Result<bool> {
+        Ok(self.hear_within(Duration::from_millis(300))?.is_none())
     }
 }

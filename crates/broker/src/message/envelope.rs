@@ -10,6 +10,9 @@
 //! A property is a tag (u8), a length (u32) and that many bytes; an unknown tag is kept and
 //! skipped. A header's bytes are: length of its name (u16), name, type (u8), value. Who published
 //! the message comes first: length of the user's name (u8), that name, and the client's id.
+//!
+//! A key of more than 255 bytes is cut at a character boundary, and the next property has all of
+//! it.
 
 use courant_engine::{Header, Properties, Value};
 
@@ -39,6 +42,7 @@ mod tag {
     pub(super) const TRACE: u8 = 14;
     pub(super) const EXTENSION: u8 = 15;
     pub(super) const PUBLISHER: u8 = 16;
+    pub(super) const LONG_KEY: u8 = 17;
 }
 
 /// An envelope, borrowed from a body.
@@ -79,16 +83,17 @@ pub(crate) fn names_of(publisher: &[u8]) -> (&str, &str) {
     (text(user), text(client_id))
 }
 
-/// Writes what stands before the payload. Names and keys have at most 255 bytes.
+/// Writes everything that precedes the payload.
 pub(crate) fn encode(
     out: &mut Vec<u8>,
     (exchange, key): (&[u8], &[u8]),
     publisher: &[u8],
     properties: &Properties<'_>,
 ) {
-    let plain = properties.is_empty() && publisher.is_empty();
+    let is_long = key.len() > usize::from(u8::MAX);
+    let plain = properties.is_empty() && publisher.is_empty() && !is_long;
     out.push(if plain { 0 } else { HAS_PROPERTIES });
-    for name in [exchange, key] {
+    for name in [exchange, if is_long { short_key(key) } else { key }] {
         let length = u8::try_from(name.len()).unwrap_or(u8::MAX);
         out.push(length);
         out.extend_from_slice(&name[..usize::from(length)]);
@@ -101,9 +106,21 @@ pub(crate) fn encode(
     if !publisher.is_empty() {
         put(out, tag::PUBLISHER, &[publisher]);
     }
+    if is_long {
+        put(out, tag::LONG_KEY, &[key]);
+    }
     encode_properties(out, properties);
     let length = u32::try_from(out.len() - at - 4).unwrap_or(u32::MAX);
     out[at..at + 4].copy_from_slice(&length.to_le_bytes());
+}
+
+/// Cuts a routing key to 255 bytes, without splitting a UTF-8 character.
+pub fn short_key(key: &[u8]) -> &[u8] {
+    let max = usize::from(u8::MAX);
+    if key.len() <= max {
+        return key;
+    }
+    &key[..std::str::from_utf8(key).map_or(max, |text| text.floor_char_boundary(max))]
 }
 
 fn put(out: &mut Vec<u8>, tag: u8, parts: &[&[u8]]) {
@@ -216,6 +233,10 @@ pub(crate) fn decode(body: &[u8]) -> Option<Envelope<'_>> {
         Some((tag::PUBLISHER, publisher, rest)) => (publisher, rest),
         _ => (&[][..], all),
     };
+    let (key, properties) = match property(properties) {
+        Some((tag::LONG_KEY, whole, rest)) => (whole, rest),
+        _ => (key, properties),
+    };
     Some(Envelope { exchange, key, publisher, properties, payload, is_transient })
 }
 
@@ -327,6 +348,18 @@ mod tests {
         assert_eq!(envelope.payload, b"payload");
         let mut room = Vec::new();
         assert_eq!(decode_properties(envelope.properties, &mut room), properties);
+    }
+
+    #[test]
+    fn a_long_key_comes_back_whole() {
+        let key = "é".repeat(200);
+        assert_eq!(short_key(key.as_bytes()).len(), 254);
+        for client_id in ["", "w"] {
+            let mut body = Vec::new();
+            encode(&mut body, (b"x", key.as_bytes()), &publisher("", client_id), &Properties::NONE);
+            let envelope = decode(&body).expect("an envelope");
+            assert_eq!((envelope.key, envelope.properties), (key.as_bytes(), &[][..]));
+        }
     }
 
     #[test]

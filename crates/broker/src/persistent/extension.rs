@@ -1,7 +1,8 @@
 //! MQTT-only message metadata, as it is stored in [`Properties::extension`].
 //!
 //! The layout is one byte of flags, the publisher's packet ID in two big-endian bytes, and then the
-//! topic. Only retained messages and their copies have a topic here.
+//! topic. Only retained messages and their copies have a topic here. With the flag
+//! `FOR_SUBSCRIPTION`, a subscription identifier in four big-endian bytes precedes the topic.
 
 use courant_engine::Properties;
 
@@ -12,6 +13,8 @@ pub struct MqttExtension<'a> {
     pub flags: u8,
     /// The packet ID that the publisher used.
     pub packet_id: u16,
+    /// The subscription identifier of a copy with [`Self::FOR_SUBSCRIPTION`], or 0.
+    pub subscription_id: u32,
     /// The topic of a retained message. It is empty for other messages.
     pub topic: &'a str,
 }
@@ -29,6 +32,8 @@ impl<'a> MqttExtension<'a> {
     pub const TEXT: u8 = 8;
     /// The message was published at `QoS` 0, although it is stored.
     pub const QOS_0: u8 = 16;
+    /// This copy of a retained message already has the `QoS` and identifier of its subscription.
+    pub const FOR_SUBSCRIPTION: u8 = 32;
 
     /// Reads the extension. A message from another protocol has the default.
     pub fn read(properties: &Properties<'a>) -> Self {
@@ -36,7 +41,14 @@ impl<'a> MqttExtension<'a> {
             return Self::default();
         };
         let packet_id = u16::from_be_bytes([*high, *low]);
-        Self { flags: *flags, packet_id, topic: std::str::from_utf8(topic).unwrap_or_default() }
+        let (subscription_id, topic) = match topic.split_first_chunk() {
+            Some((id, rest)) if flags & Self::FOR_SUBSCRIPTION != 0 => {
+                (u32::from_be_bytes(*id), rest)
+            }
+            _ => (0, topic),
+        };
+        let topic = std::str::from_utf8(topic).unwrap_or_default();
+        Self { flags: *flags, packet_id, subscription_id, topic }
     }
 
     /// Returns the stored form, which is empty if no flag is set.
@@ -44,7 +56,9 @@ impl<'a> MqttExtension<'a> {
         if self.flags == 0 {
             return Vec::new();
         }
-        [&[self.flags][..], &self.packet_id.to_be_bytes(), self.topic.as_bytes()].concat()
+        let id = self.subscription_id.to_be_bytes();
+        let id = if self.has(Self::FOR_SUBSCRIPTION) { &id[..] } else { &[] };
+        [&[self.flags][..], &self.packet_id.to_be_bytes(), id, self.topic.as_bytes()].concat()
     }
 
     /// Returns true if the flag is set.

@@ -7,7 +7,10 @@
 //! drain the broker.
 
 mod client_ids;
+mod deliveries;
 mod extension;
+mod groups;
+mod offline;
 mod records;
 mod retained;
 mod session;
@@ -15,19 +18,22 @@ mod wills;
 
 use crate::delivery::client_info::Client;
 use client_ids::report_foreign_id;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
-use courant_engine::{Refusal, internal};
+use courant_engine::{Operation, Refusal, Topology, internal};
 use tokio::sync::OnceCell;
 
 use crate::embedded::EmbeddedSession;
 use crate::shard::Shard;
 
+pub use crate::message::envelope::short_key;
 pub use client_ids::{ClientIdGuard, ClientIds, Reconnect};
 pub use courant_engine::internal::is_internal;
+pub use deliveries::{DeliveryLog, MessageCopy, Progress, SentDelivery, StoredDelivery};
 pub use extension::MqttExtension;
+pub use groups::{Groups, group_queue, group_settings};
 pub use retained::{Retain, Retained, RetainedMessage};
-pub use session::{ClientState, FOREVER, FilterOptions, session_settings};
+pub use session::{ClientState, FOREVER, FilterOptions, SessionLimits};
 pub use wills::{StoredWill, WillId, Wills};
 
 /// The user name of the sessions that write retained messages and wills.
@@ -43,11 +49,24 @@ pub struct Persistent {
     client_ids: Arc<ClientIds>,
     retained: OnceCell<Arc<Retained>>,
     wills: OnceCell<Wills>,
+    groups: OnceCell<Arc<Groups>>,
+    limits: OnceLock<SessionLimits>,
 }
 
 impl std::fmt::Debug for Persistent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Persistent").finish_non_exhaustive()
+    }
+}
+
+/// The clock to which the deadlines of messages refer. It can differ from the wall clock.
+#[derive(Debug, Clone)]
+pub struct DeadlineClock(Weak<Shard>);
+
+impl DeadlineClock {
+    /// Returns the time in milliseconds since 1970.
+    pub fn now_ms(&self) -> u64 {
+        self.0.upgrade().map_or(0, |shard| shard.clock.now_ms())
     }
 }
 
@@ -66,7 +85,20 @@ pub struct SessionTotals {
 impl Persistent {
     pub(crate) fn new(shard: &Arc<Shard>, open_session: Box<OpenSession>) -> Self {
         let (shard, client_ids) = (Arc::clone(shard), Arc::default());
-        Self { shard, open_session, client_ids, retained: OnceCell::new(), wills: OnceCell::new() }
+        Self {
+            shard,
+            open_session,
+            client_ids,
+            retained: OnceCell::new(),
+            wills: OnceCell::new(),
+            groups: OnceCell::new(),
+            limits: OnceLock::new(),
+        }
+    }
+
+    /// Returns the clock for the remaining expiry of a message.
+    pub fn clock(&self) -> DeadlineClock {
+        DeadlineClock(Arc::downgrade(&self.shard))
     }
 
     /// Returns the client IDs that are in use.
@@ -97,6 +129,57 @@ impl Persistent {
     /// Returns the stored wills.
     pub async fn wills(&self) -> Result<&Wills, Refusal> {
         self.wills.get_or_try_init(async || self.writer(internal::WILLS).map(Wills::new)).await
+    }
+
+    /// Returns the persistent members of shared subscriptions. `queue_of` returns the queue of a
+    /// filter's group, or `None` if the filter is not shared.
+    pub async fn groups(
+        &self,
+        queue_of: fn(&str) -> Option<String>,
+    ) -> Result<&Arc<Groups>, Refusal> {
+        let load = async || Groups::load((self.open_session)(WRITER)?, queue_of).await;
+        self.groups.get_or_try_init(load).await
+    }
+
+    /// Sets the limits of sessions. Call it before the MQTT listener starts, and only once.
+    pub fn set_session_limits(&self, limits: SessionLimits) {
+        let _ = self.limits.set(limits);
+    }
+
+    /// Returns the limits of sessions.
+    pub fn session_limits(&self) -> SessionLimits {
+        self.limits.get().copied().unwrap_or_default()
+    }
+
+    /// Applies the limit on the session expiry to the stored sessions, whose clients may never
+    /// connect again.
+    pub async fn limit_session_expiry(&self) -> Result<(), Refusal> {
+        let Some(max_ms) = session::expires_ms(self.session_limits().expiry_max_s) else {
+            return Ok(());
+        };
+        let mut writer = (self.open_session)(WRITER)?;
+        let (writer, queues) = (writer.session(), self.shard.lock().engine.queues());
+        for name in queues.iter().map(|(name, ..)| name.as_str()) {
+            if !name.starts_with(internal::SESSION) && !name.starts_with(internal::STATE) {
+                continue;
+            }
+            writer.grant_queues(&[name]);
+            if let Ok(mut settings) = writer.queue_policies(name, Operation::Inspect)
+                && settings.durable
+                && settings.expires_ms.is_none_or(|ms| ms > max_ms)
+            {
+                settings.options.expires_ms = Some(max_ms);
+                writer.change(Topology::ChangeQueue(name, &settings)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a session that can change a client's state after its connection has ended.
+    pub fn writer_for(&self, state: &ClientState) -> Result<EmbeddedSession, Refusal> {
+        let mut writer = (self.open_session)(WRITER)?;
+        writer.session().grant_queues(&[state.queue(), state.state_queue()]);
+        Ok(writer)
     }
 
     /// Adds up the sessions. This looks at every queue.

@@ -2,14 +2,22 @@
 //!
 //! A record is a message, but it bypasses the alarms and is not counted as published or purged.
 
-use courant_engine::{Cause, Engine, Leaving, MessageId, Properties, Publish, Refusal};
-use courant_storage::{OpenBatch, Purpose, Urgency};
+use std::sync::Arc;
+use std::time::Duration;
+
+use courant_engine::{
+    Cause, Engine, Handle, Leaving, MessageId, Properties, Publish, Refusal, Selector, SessionId,
+    Verdict,
+};
+use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};
 
 use crate::admin::browse::BrowsedMessage;
+use crate::delivery::outbox::Outbox;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
-use crate::shard::Shard;
+use crate::session::transaction::With;
+use crate::shard::{Shard, Touched, flush};
 
 /// The number of records that are read at a time.
 const PAGE: usize = 1000;
@@ -17,6 +25,92 @@ const PAGE: usize = 1000;
 const RESERVE_RECORD_BYTES_MAX: usize = 8 << 10;
 /// Records leave this much of the reserve to acks and snapshots.
 const RESERVE_LEFT_BYTES_MIN: u64 = 256 << 10;
+
+/// The longest wait for capacity in the write-ahead log before an append is tried again.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+/// A record that is about to be appended.
+#[derive(Clone, Copy)]
+pub(super) struct NewRecord<'a> {
+    pub(super) queue: &'a str,
+    pub(super) body: &'a [u8],
+    pub(super) deadline_ms: Option<u64>,
+    /// A delivery that is acked atomically with the record.
+    pub(super) ack: Option<Handle>,
+}
+
+/// Appends records for a session, without borrowing it.
+pub(super) struct Appender {
+    pub(super) shard: Arc<Shard>,
+    pub(super) session: SessionId,
+    pub(super) outbox: Arc<Outbox>,
+}
+
+impl Appender {
+    /// Appends a record, and waits for capacity in the write-ahead log if necessary.
+    pub(super) async fn store(
+        &self,
+        record: NewRecord<'_>,
+    ) -> Result<(MessageId, Ticket), Refusal> {
+        let mut purpose = Purpose::Messages { bytes: record.body.len() };
+        loop {
+            match self.append(record, purpose) {
+                Err(Refusal::TooManyInFlight) => {
+                    let _ = tokio::time::timeout(RETRY_AFTER, self.shard.room.notified()).await;
+                }
+                Err(Refusal::DiskFull)
+                    if purpose != Purpose::Upkeep && self.fits_reserve(record.body) =>
+                {
+                    purpose = Purpose::Upkeep;
+                }
+                stored => return stored,
+            }
+        }
+    }
+
+    fn fits_reserve(&self, body: &[u8]) -> bool {
+        let left_bytes = self.shard.store.usage().left_bytes;
+        body.len() <= RESERVE_RECORD_BYTES_MAX
+            && left_bytes.is_none_or(|bytes| bytes >= RESERVE_LEFT_BYTES_MIN)
+    }
+
+    fn append(
+        &self,
+        NewRecord { queue, body, deadline_ms, ack }: NewRecord<'_>,
+        purpose: Purpose,
+    ) -> Result<(MessageId, Ticket), Refusal> {
+        let (shard, now_ms) = (&*self.shard, self.shard.clock.now_ms());
+        let size = size_of_message(0, body.len())?;
+        let conditions = conditions_of(now_ms, &Properties { deadline_ms, ..Properties::NONE })?;
+        let mut guard = shard.lock_for_publish()?;
+        let state = &mut *guard;
+        let route = state.engine.resolve(self.session, Publish::Queue(queue))?;
+        if let Some(handle) = ack {
+            state.engine.may_settle(self.session, Selector::One(handle))?;
+        }
+        let mut admitted = Err(Refusal::Closing);
+        let ticket = shard.append(Urgency::Now, purpose, &mut |open| {
+            admitted = state.engine.admit(size);
+            let Ok(seq) = admitted else { return };
+            shard.put_message(open, seq, (&route, &conditions, None), |out| {
+                out.extend_from_slice(body);
+            });
+            state.engine.note_in_flight(size, &route.durable);
+            if let Some(handle) = ack {
+                let ack = With::Settles(vec![(Selector::One(handle), Verdict::Ack)]);
+                shard.put_with(state, (self.session, now_ms), ack, open);
+            }
+        })?;
+        state.wait(ticket, &self.outbox);
+        if ack.is_some() {
+            let mut touched = Touched::new();
+            shard.dispatch(state, &mut touched);
+            drop(guard);
+            flush(&touched);
+        }
+        admitted.map(|seq| (MessageId { shard: shard.number, seq }, ticket))
+    }
+}
 
 impl Session {
     /// Returns the stored form of a record.
@@ -34,6 +128,12 @@ impl Session {
         body
     }
 
+    /// Returns an object that appends records on behalf of this session.
+    pub(super) fn appender(&self) -> Appender {
+        let (shard, outbox) = (Arc::clone(&self.shard), Arc::clone(&self.outbox));
+        Appender { shard, session: self.id, outbox }
+    }
+
     /// Appends a record. It is on disk once [`Session::published`] returns. This fails with
     /// [`Refusal::DiskFull`] only if the disk's reserve is nearly used up.
     pub(super) async fn store_record(
@@ -42,50 +142,10 @@ impl Session {
         body: &[u8],
         deadline_ms: Option<u64>,
     ) -> Result<MessageId, Refusal> {
-        let mut purpose = Purpose::Messages { bytes: body.len() };
-        loop {
-            match self.append_record(queue, body, deadline_ms, purpose) {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                Err(Refusal::DiskFull) if purpose != Purpose::Upkeep && self.fits_reserve(body) => {
-                    purpose = Purpose::Upkeep;
-                }
-                stored => return stored,
-            }
-        }
-    }
-
-    fn fits_reserve(&self, body: &[u8]) -> bool {
-        let left_bytes = self.shard.store.usage().left_bytes;
-        body.len() <= RESERVE_RECORD_BYTES_MAX
-            && left_bytes.is_none_or(|bytes| bytes >= RESERVE_LEFT_BYTES_MIN)
-    }
-
-    fn append_record(
-        &mut self,
-        queue: &str,
-        body: &[u8],
-        deadline_ms: Option<u64>,
-        purpose: Purpose,
-    ) -> Result<MessageId, Refusal> {
-        let shard = &*self.shard;
-        let size = size_of_message(0, body.len())?;
-        let conditions =
-            conditions_of(shard.clock.now_ms(), &Properties { deadline_ms, ..Properties::NONE })?;
-        let state = &mut *shard.lock_for_publish()?;
-        let route = state.engine.resolve(self.id, Publish::Queue(queue))?;
-        let mut admitted = Err(Refusal::Closing);
-        let ticket = shard.append(Urgency::Now, purpose, &mut |open| {
-            admitted = state.engine.admit(size);
-            if let Ok(seq) = admitted {
-                shard.put_message(open, seq, (&route, &conditions, None), |out| {
-                    out.extend_from_slice(body);
-                });
-                state.engine.note_in_flight(size, &route.durable);
-            }
-        })?;
-        state.wait(ticket, &self.outbox);
+        let (id, ticket) =
+            self.appender().store(NewRecord { queue, body, deadline_ms, ack: None }).await?;
         self.last_ticket = ticket;
-        admitted.map(|seq| MessageId { shard: shard.number, seq })
+        Ok(id)
     }
 
     /// Removes a record. Returns false if the queue does not have it, or does not have it yet. The

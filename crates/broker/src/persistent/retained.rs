@@ -48,6 +48,7 @@ struct Topics {
     all: BTreeMap<Arc<str>, Arc<RetainedMessage>>,
     deadlines: BTreeSet<(u64, Arc<str>)>,
     bytes: usize,
+    version: u64,
 }
 
 /// The retained message of a topic.
@@ -72,6 +73,11 @@ impl RetainedMessage {
     /// Returns the MQTT topic.
     pub fn topic(&self) -> &str {
         &self.topic
+    }
+
+    /// Returns a number that is higher for every message that is retained later.
+    pub fn version(&self) -> u64 {
+        self.id.seq
     }
 
     /// Returns the payload.
@@ -99,6 +105,7 @@ impl Topics {
     fn insert(&mut self, message: RetainedMessage) -> Option<Arc<RetainedMessage>> {
         let replaced = self.remove(&message.topic);
         self.bytes += message.size();
+        self.version = self.version.max(message.version());
         self.deadlines.extend(message.deadline_ms.map(|ms| (ms, Arc::clone(&message.topic))));
         self.all.insert(Arc::clone(&message.topic), Arc::new(message));
         replaced
@@ -152,9 +159,9 @@ impl Retained {
         Ok(retained)
     }
 
-    /// Publishes one message as [`Session::publish`] does, and retains it if it is accepted. An
-    /// empty payload deletes the topic's retained message. The change is on disk after the caller's
-    /// next [`Session::sync_settles`].
+    /// Publishes one message as [`Session::publish_mqtt`] does, and retains it if it is accepted.
+    /// An empty payload deletes the topic's retained message. The change is on disk after the
+    /// caller's next [`Session::sync_settles`].
     ///
     /// Nothing is published if the result is [`Refusal::DiskFull`], or [`Refusal::QueueFull`] for
     /// the limit on retained messages.
@@ -171,7 +178,7 @@ impl Retained {
             self.check_capacity(writer, retain.topic, &body)?;
             writer.have_internal_queue(RETAINED).await?;
         }
-        if let Err(backpressure) = session.publish(&[message], true) {
+        if let Err(backpressure) = session.publish_mqtt(message) {
             return Ok(Err(backpressure));
         }
         let is_accepted = match session.outcomes().first() {
@@ -233,10 +240,16 @@ impl Retained {
         self.read().all.len()
     }
 
-    /// Waits until every message that has been published so far is also retained. A new subscriber
-    /// calls this before it searches, so that it cannot miss both forms of a message.
-    pub async fn catch_up(&self) {
-        drop(self.writer.lock().await);
+    /// Waits until every message that has been published so far is also retained, and prevents
+    /// changes until the result is dropped. A value that is sent meanwhile cannot follow a newer
+    /// one.
+    pub async fn freeze(&self) -> impl Send + '_ {
+        self.writer.lock().await
+    }
+
+    /// Returns the highest [`RetainedMessage::version`] so far.
+    pub fn version(&self) -> u64 {
+        self.read().version
     }
 
     /// Returns the retained message of a topic.

@@ -1,11 +1,15 @@
 //! The session of an MQTT client.
 //!
 //! A persistent session has two queues. One holds the client's messages. The other holds one record
-//! for the owner, one for each subscription, one for each `QoS` 2 delivery that the client has
-//! received, and a copy of each `QoS` 2 message that the client has sent and not yet released. A
-//! change writes only its own record, and a later record replaces an earlier one.
+//! for the owner, one for each subscription, those of unfinished deliveries (see `deliveries.rs`),
+//! and a copy of each `QoS` 2 message that the client has sent and not yet released. A change
+//! writes only its own record, and a later record replaces an earlier one.
 
+use crate::admin::browse::BrowsedMessage;
 use crate::persistent::client_ids::report_foreign_id;
+use crate::persistent::deliveries::{
+    DeliveryLog, MessageCopy, Progress, SentDelivery, StoredDelivery,
+};
 use std::collections::{BTreeMap, HashMap};
 
 use courant_engine::internal::{SESSION, STATE};
@@ -15,6 +19,7 @@ use courant_engine::{
     Verdict,
 };
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::persistent::extension::MqttExtension;
 use crate::session::Session;
@@ -23,7 +28,27 @@ use crate::session::Session;
 pub const FOREVER: u32 = u32::MAX;
 
 /// The most messages that wait for an offline client. Above this, the oldest are dropped.
-const LENGTH_MAX: u64 = 100_000;
+pub(super) const LENGTH_MAX: u64 = 100_000;
+/// The longest client ID that appears unchanged in the names of its queues.
+const PLAIN_ID_BYTES_MAX: usize = 234;
+/// The most records of a session. This leaves capacity for every packet ID in both directions.
+const RECORDS_MAX: u64 = 1_000_000;
+
+/// The limits of persistent sessions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SessionLimits {
+    /// The most seconds for which a session outlives its connection.
+    pub expiry_max_s: u32,
+    /// The `max_length` of a new session's queue.
+    pub max_length: u64,
+}
+
+impl Default for SessionLimits {
+    fn default() -> Self {
+        Self { expiry_max_s: FOREVER, max_length: LENGTH_MAX }
+    }
+}
 
 /// The options of a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +64,7 @@ pub struct FilterOptions {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Filter {
+pub(super) struct Filter {
     filter: String,
     #[serde(flatten)]
     options: FilterOptions,
@@ -47,7 +72,7 @@ struct Filter {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum SessionRecord {
+pub(super) enum SessionRecord {
     /// The owner, who is empty if the broker had no users. Only records from before format 7 list
     /// subscriptions here.
     Client {
@@ -60,6 +85,29 @@ enum SessionRecord {
         packet_id: u16,
         seq: u64,
     },
+    /// A started delivery. A newline and a copy of the message can follow the JSON text.
+    Sent(SentDelivery),
+    /// The `QoS` 1 deliveries that were unacked when this record was written.
+    Unacked(Vec<SentDelivery>),
+}
+
+/// Returns the topic filters in a record.
+pub(super) fn filters_in(record: &BrowsedMessage) -> Vec<String> {
+    if unreleased_id(record) > 0 {
+        return Vec::new();
+    }
+    match serde_json::from_slice(record.payload()) {
+        Ok(SessionRecord::Subscription(it)) => vec![it.filter],
+        Ok(SessionRecord::Client { subscriptions, .. }) => {
+            subscriptions.into_iter().map(|it| it.filter).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the packet ID if the record stands for a `QoS` 2 message from the client, or else 0.
+fn unreleased_id(record: &BrowsedMessage) -> u16 {
+    MqttExtension::read(&record.properties(&mut Vec::new())).packet_id
 }
 
 /// The stored state of one client. For a clean session, it stores nothing.
@@ -72,18 +120,41 @@ pub struct ClientState {
     owner: Option<(String, MessageId)>,
     /// A subscription from before format 7 has no record of its own until it has been rewritten.
     filters: BTreeMap<String, (FilterOptions, Option<MessageId>)>,
-    received: HashMap<u16, (u64, MessageId)>,
-    unreleased: HashMap<u16, MessageId>,
+    deliveries: HashMap<u16, StoredDelivery>,
+    /// The record of unacked `QoS` 1 deliveries, and its contents.
+    unacked: Option<(MessageId, Vec<SentDelivery>)>,
+    unreleased: Vec<(u16, MessageId)>,
+    /// The filters of the session that this one has replaced.
+    replaced_filters: Vec<String>,
+}
+
+/// Returns the part of a queue's name that identifies a client. A long ID is replaced by its
+/// beginning and a hash. The result is too long to equal any ID that is used as it is.
+fn name_of(client_id: &str) -> String {
+    if client_id.len() <= PLAIN_ID_BYTES_MAX {
+        return client_id.to_owned();
+    }
+    let start = &client_id[..client_id.floor_char_boundary(PLAIN_ID_BYTES_MAX - 28)];
+    format!("{start}~{:032x}", short_hash(client_id))
+}
+
+/// Returns the first 128 bits of a text's SHA-256 hash.
+pub(super) fn short_hash(text: &str) -> u128 {
+    Sha256::digest(text).iter().take(16).fold(0, |hash, byte| hash << 8 | u128::from(*byte))
+}
+
+/// Converts a session expiry to a queue setting. More than 100 years means never.
+pub(super) fn expires_ms(expiry_s: u32) -> Option<u64> {
+    Some(u64::from(expiry_s.max(1)) * 1000).filter(|ms| *ms <= TTL_MS_MAX)
 }
 
 /// Returns the settings of a queue that waits for a client with this session expiry.
-pub fn session_settings(expiry_s: u32) -> QueuePolicies {
-    let expires_ms = u64::from(expiry_s.max(1)) * 1000;
+pub(super) fn queue_settings(expiry_s: u32, max_length: u64) -> QueuePolicies {
     let options = QueueOptions {
         visibility_ms: VISIBILITY_MS_MAX,
-        max_length: Some(LENGTH_MAX),
+        max_length: Some(max_length),
         overflow: Overflow::DropOldest,
-        expires_ms: (expires_ms <= TTL_MS_MAX).then_some(expires_ms),
+        expires_ms: expires_ms(expiry_s),
         ..QueueOptions::default()
     };
     let mut settings = QueuePolicies::from(options);
@@ -98,11 +169,12 @@ impl ClientState {
         session: &mut Session,
         client_id: &str,
         is_clean: bool,
-        expiry_s: u32,
+        (expiry_s, max_length): (u32, u64),
     ) -> Result<Self, Refusal> {
+        let name = name_of(client_id);
         let new = || Self {
-            queue: format!("{SESSION}{client_id}"),
-            state_queue: format!("{STATE}{client_id}"),
+            queue: format!("{SESSION}{name}"),
+            state_queue: format!("{STATE}{name}"),
             ..Self::default()
         };
         let mut state = new();
@@ -119,14 +191,16 @@ impl ClientState {
         if exists == [true; 2] && !is_clean {
             (state.is_persistent, state.is_resumed) = (true, true);
             state.set_expiry(session, expiry_s).await?;
-            state.finish_received(session).await?;
+            state.check_deliveries(session).await?;
         } else {
             if exists.contains(&true) {
                 state.delete(session).await?;
             }
-            state = Self { is_persistent: expiry_s > 0, ..new() };
-            for queue in state.queues().into_iter().filter(|_| expiry_s > 0) {
-                session.declare_queue_with(queue, &session_settings(expiry_s)).await?;
+            let replaced_filters = state.filters.into_keys().collect();
+            state = Self { is_persistent: expiry_s > 0, replaced_filters, ..new() };
+            let queues = state.queues().into_iter().zip([max_length, RECORDS_MAX]);
+            for (queue, max_length) in queues.filter(|_| expiry_s > 0) {
+                session.declare_queue_with(queue, &queue_settings(expiry_s, max_length)).await?;
             }
         }
         match state.write_owner(session, user).await {
@@ -165,14 +239,27 @@ impl ClientState {
         self.filters.iter().map(|(filter, (options, _))| (&**filter, *options))
     }
 
-    /// Returns the packet ID and sequence number of each `QoS` 2 delivery that awaits its PUBCOMP.
-    pub fn received(&self) -> impl Iterator<Item = (u16, u64)> {
-        self.received.iter().map(|(packet_id, (seq, _))| (*packet_id, *seq))
+    /// Takes the deliveries that earlier connections have started, the oldest message first.
+    pub fn take_deliveries(&mut self) -> Vec<StoredDelivery> {
+        let mut all: Vec<_> = std::mem::take(&mut self.deliveries).into_values().collect();
+        all.sort_by_key(|it| it.sent.seq);
+        all
     }
 
-    /// Takes the `QoS` 2 messages that the client had not released when the session was loaded.
-    pub fn take_unreleased(&mut self) -> HashMap<u16, MessageId> {
+    /// Takes the records of the `QoS` 2 messages that the client had not released when the session
+    /// was loaded. A packet ID can have two records.
+    pub fn take_unreleased(&mut self) -> Vec<(u16, MessageId)> {
         std::mem::take(&mut self.unreleased)
+    }
+
+    /// Takes the filters of the stored session that a clean start has deleted.
+    pub fn take_replaced_filters(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.replaced_filters)
+    }
+
+    /// Returns a writer for the records of deliveries.
+    pub fn delivery_log(&self, session: &Session) -> DeliveryLog {
+        DeliveryLog::new(session, &self.state_queue)
     }
 
     async fn load(&mut self, session: &mut Session) -> Result<(), Refusal> {
@@ -183,13 +270,13 @@ impl ClientState {
             .or_else(|it| if it == Refusal::DiskFull { Ok(()) } else { Err(it) })?;
         let mut replaced = Vec::new();
         for record in session.read_records(&self.state_queue).await? {
-            let (id, mut headers) = (record.id, Vec::new());
-            let packet_id = MqttExtension::read(&record.properties(&mut headers)).packet_id;
+            let (id, packet_id) = (record.id, unreleased_id(&record));
             if packet_id > 0 {
-                self.unreleased.insert(packet_id, id);
+                self.unreleased.push((packet_id, id));
                 continue;
             }
-            match serde_json::from_slice(record.payload()) {
+            let mut parts = record.payload().splitn(2, |byte| *byte == b'\n');
+            match serde_json::from_slice(parts.next().unwrap_or_default()) {
                 Ok(SessionRecord::Client { user, subscriptions }) => {
                     self.filters.retain(|_, (_, record)| record.is_some());
                     self.filters.extend(
@@ -205,7 +292,16 @@ impl ClientState {
                     );
                 }
                 Ok(SessionRecord::Received { packet_id, seq }) => {
-                    self.received.insert(packet_id, (seq, id));
+                    let sent = SentDelivery { packet_id, seq, qos: 2, ..SentDelivery::default() };
+                    replaced.extend(self.add_delivery(sent, id, Progress::Released));
+                }
+                Ok(SessionRecord::Sent(sent)) => {
+                    let copy = parts.next().map(|body| MessageCopy(body.to_vec()));
+                    let progress = copy.map_or(Progress::Queued, Progress::Copied);
+                    replaced.extend(self.add_delivery(sent, id, progress));
+                }
+                Ok(SessionRecord::Unacked(all)) => {
+                    replaced.extend(self.unacked.replace((id, all)).map(|(older, _)| older));
                 }
                 Err(error) => {
                     let queue = &self.state_queue;
@@ -219,14 +315,61 @@ impl ClientState {
         Ok(())
     }
 
-    /// Acks the messages that the client has received, so that they are not sent again.
-    async fn finish_received(&self, session: &mut Session) -> Result<(), Refusal> {
-        let ids =
-            self.received.values().map(|(seq, record)| (MessageId { seq: *seq, ..*record }, None));
-        let ids: Vec<_> = ids.collect();
-        if !ids.is_empty() {
-            session.settle_in(&self.queue, &ids, Verdict::Ack).await?;
-            session.sync_settles().await?;
+    /// Adds a loaded delivery, and returns the record that it replaces.
+    fn add_delivery(
+        &mut self,
+        sent: SentDelivery,
+        record: MessageId,
+        progress: Progress,
+    ) -> Option<MessageId> {
+        let packet_id = sent.packet_id;
+        let delivery = StoredDelivery { sent, record: Some(record), progress };
+        self.deliveries.insert(packet_id, delivery)?.record
+    }
+
+    /// Determines the next step of each loaded delivery. If its message is gone or has expired, a
+    /// `QoS` 2 delivery continues with PUBREL, which frees the packet ID in the client.
+    async fn check_deliveries(&mut self, session: &mut Session) -> Result<(), Refusal> {
+        let mut all = std::mem::take(&mut self.deliveries);
+        for sent in self.unacked.iter().flat_map(|(_, all)| all).cloned() {
+            let (record, progress) = (None, Progress::Queued);
+            all.entry(sent.packet_id).or_insert(StoredDelivery { sent, record, progress });
+        }
+        let now_ms = session.now_ms();
+        for (packet_id, mut delivery) in all {
+            let StoredDelivery { sent, record, progress } = &delivery;
+            let has_message = match progress {
+                Progress::Queued if !sent.shared.is_empty() => true,
+                Progress::Queued => {
+                    let next = session.see(&self.queue, (sent.seq.saturating_sub(1), 1), false);
+                    let next = next.await?.messages;
+                    next.iter().any(|it| it.seq == sent.seq && it.conditions.deadline_ms > now_ms)
+                }
+                Progress::Copied(copy) => {
+                    let deadline_ms = copy.properties(&mut Vec::new()).deadline_ms;
+                    let has_expired = deadline_ms.is_some_and(|ms| ms <= now_ms);
+                    if has_expired && sent.qos < 2 {
+                        session.reporter().dropped("expired", &sent.shared, 1);
+                    }
+                    !has_expired
+                }
+                Progress::Released => {
+                    // Before format 7, the message stayed in its queue until PUBCOMP.
+                    if let Some(record) = record.filter(|_| sent.seq > 0) {
+                        let message = [(MessageId { seq: sent.seq, ..record }, None)];
+                        session.settle_in(&self.queue, &message, Verdict::Ack).await?;
+                    }
+                    false
+                }
+            };
+            if !has_message && sent.qos < 2 {
+                self.remove_delivery(session, *record).await?;
+                continue;
+            }
+            if !has_message {
+                delivery.progress = Progress::Released;
+            }
+            self.deliveries.insert(packet_id, delivery);
         }
         Ok(())
     }
@@ -301,50 +444,88 @@ impl ClientState {
         self.remove(session, removed.and_then(|(_, id)| id)).await
     }
 
-    /// Stores that the client has received a `QoS` 2 message, and waits until that is on disk. If
-    /// the disk's reserve is used up, the delivery continues without the record.
-    pub async fn note_received(
+    /// Stores the unacked `QoS` 1 deliveries, unless they are unchanged. If the disk's reserve is
+    /// used up, they are redelivered without this record.
+    pub async fn save_unacked(
         &mut self,
         session: &mut Session,
-        packet_id: u16,
-        seq: u64,
+        all: Vec<SentDelivery>,
     ) -> Result<(), Refusal> {
-        if !self.received.contains_key(&packet_id) {
-            match self.write(session, &SessionRecord::Received { packet_id, seq }).await {
-                Err(Refusal::DiskFull) => return Ok(()),
-                written => self.received.insert(packet_id, (seq, written?)),
-            };
-            session.published().await?;
+        if !self.differs_from_unacked(&all) {
+            return Ok(());
         }
-        Ok(())
+        let mut saved = None;
+        if !all.is_empty() {
+            match self.write(session, &SessionRecord::Unacked(all.clone())).await {
+                Err(Refusal::DiskFull) => return Ok(()),
+                written => saved = Some((written?, all)),
+            }
+        }
+        let older = std::mem::replace(&mut self.unacked, saved);
+        self.remove(session, older.map(|(id, _)| id)).await
     }
 
-    /// Removes the record of a `QoS` 2 delivery whose message has been acked.
-    pub async fn note_completed(
-        &mut self,
+    /// Returns true if [`Self::save_unacked`] would have to write these deliveries.
+    pub fn differs_from_unacked(&self, all: &[SentDelivery]) -> bool {
+        self.is_persistent && self.unacked.as_ref().map_or(&[][..], |(_, saved)| saved) != all
+    }
+
+    /// Replaces the record that holds the copy of a message, after the client has received it. The
+    /// change is on disk after the next [`Session::sync_settles`].
+    pub async fn note_received(
+        &self,
         session: &mut Session,
         packet_id: u16,
-    ) -> Result<(), Refusal> {
-        let Some((_, record)) = self.received.remove(&packet_id) else { return Ok(()) };
-        // The ack has to reach the disk before the removal of the record does.
-        session.sync_settles().await?;
-        self.remove(session, Some(record)).await
+    ) -> Result<MessageId, Refusal> {
+        self.write(session, &SessionRecord::Received { packet_id, seq: 0 }).await
     }
 
-    /// Removes the copy of a `QoS` 2 message that the client has released, and waits until that is
-    /// on disk.
+    /// Removes the record of a finished delivery. If a crash undoes this, the client gets a
+    /// harmless duplicate of PUBREL or of a `QoS` 1 message.
+    pub async fn remove_delivery(
+        &self,
+        session: &mut Session,
+        record: Option<MessageId>,
+    ) -> Result<(), Refusal> {
+        match record {
+            Some(id) if !session.remove_record(&self.state_queue, id).await? => {
+                self.remove(session, record).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Stores the packet ID of a `QoS` 2 message from the client in a record that does not expire.
+    /// The copy of a message with an expiry cannot serve that purpose on its own.
+    pub async fn note_unreleased(
+        &self,
+        session: &mut Session,
+        packet_id: u16,
+    ) -> Result<MessageId, Refusal> {
+        let own = MqttExtension { flags: MqttExtension::QOS_2, packet_id, ..Default::default() };
+        let own = own.encode();
+        let extension = Some((MqttExtension::PROTOCOL, &own[..]));
+        let properties = Properties { extension, ..Properties::NONE };
+        let body = session.record_body(&self.state_queue, &properties, b"");
+        session.store_record(&self.state_queue, &body, None).await
+    }
+
+    /// Removes the records of a `QoS` 2 message that the client has released, and waits until that
+    /// is on disk.
     pub async fn note_released(
         &self,
         session: &mut Session,
-        copy: MessageId,
+        records: &[MessageId],
     ) -> Result<(), Refusal> {
-        self.remove(session, Some(copy)).await?;
+        for record in records {
+            self.remove(session, Some(*record)).await?;
+        }
         session.sync_settles().await
     }
 
     /// Changes how long the session outlives its connection. Other queue settings stay as they are.
     pub async fn set_expiry(&self, session: &mut Session, expiry_s: u32) -> Result<(), Refusal> {
-        let expires_ms = session_settings(expiry_s).expires_ms;
+        let expires_ms = expires_ms(expiry_s);
         for queue in self.queues() {
             let mut settings = session.queue_policies(queue, Operation::Inspect)?;
             if settings.expires_ms != expires_ms {

@@ -122,7 +122,17 @@ impl Session {
         name: &str,
         policies: &QueuePolicies,
     ) -> Result<String, Refusal> {
-        let queue = subscriber_queue(pattern, name);
+        self.join_group_queue(pattern, subscriber_queue(pattern, name), policies).await
+    }
+
+    /// Like [`Self::join_group`], with the name of the group's queue. It restores the queue's
+    /// binding if that is missing.
+    pub async fn join_group_queue(
+        &mut self,
+        pattern: &str,
+        queue: String,
+        policies: &QueuePolicies,
+    ) -> Result<String, Refusal> {
         if courant_engine::internal::is_internal(&queue) {
             return Err(Refusal::ReservedName);
         }
@@ -130,7 +140,11 @@ impl Session {
         let is_there = shard.lock().engine.is_group(self.id, &queue, pattern);
         // Before its queue is bound, nobody can tell it from another of that name.
         let _alone = if is_there { None } else { Some(shard.joining.lock().await) };
-        shard.lock().engine.join_group(self.id, &queue, pattern);
+        {
+            let engine = &mut shard.lock().engine;
+            engine.join_group(self.id, &queue, pattern);
+            engine.join_unbound_group(self.id, &queue, pattern);
+        }
         if self.inspect(&queue) == Err(Refusal::NoSuchQueue) {
             self.declare_queue_with(&queue, policies).await?;
         }
@@ -139,8 +153,8 @@ impl Session {
         Ok(queue)
     }
 
-    /// Returns true if an exchange exists and its messages with that binding key may be consumed.
-    fn allow_hearing(&self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
+    /// Checks that an exchange exists, and that the session may consume from it with this key.
+    pub fn allow_hearing(&self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
         self.shard.lock().engine.source_of(self.id, exchange, key).map(|_| ())
     }
 }

@@ -12,9 +12,10 @@ use crate::engine::Engine;
 
 use crate::exchange::Target;
 use crate::id::{SessionId, SubscriptionId};
-use crate::limits::STEP_MESSAGES_MAX;
+use crate::limits::{STEP_MESSAGES_MAX, VISIBILITY_MS_MAX};
 use crate::name::Name;
 use crate::name::{ExchangeId, QueueId};
+use crate::queue::{Overflow, QueuePolicies};
 use std::sync::Arc;
 
 impl Engine {
@@ -101,6 +102,28 @@ impl Engine {
         name.is_none_or(|name| who.allow_hearing(name.as_str(), key).is_ok())
     }
 
+    /// Like [`Self::join_group`], for the queue of a group that has lost its binding. The grant
+    /// applies only while the session may consume the topics that `key` matches.
+    pub fn join_unbound_group(&mut self, id: SessionId, queue: &str, key: &str) {
+        let Some(who) = self.volatile.sessions.get(id.0) else { return };
+        let Some(found) = self.find_queue(who.namespace, queue) else { return };
+        let both = [&self.durable.bindings, &self.volatile.bindings];
+        let is_bound = both.iter().any(|all| all.leading_to(Target::Queue(found)).next().is_some());
+        if !is_bound
+            && self.queue_policies(found).is_some_and(is_durable_group)
+            && let Some(who) = self.volatile.sessions.get_mut(id.0)
+        {
+            who.groups.push((queue.into(), key.into()));
+        }
+    }
+
+    /// Returns true if a queue has the settings of a durable MQTT shared subscription.
+    pub fn is_durable_group(&self, queue: QueueId) -> bool {
+        let is_internal = |(_, name): (&Name, &Name)| crate::internal::is_internal(name.as_str());
+        self.queue_policies(queue).is_some_and(is_durable_group)
+            && !self.queue_name(queue).is_some_and(is_internal)
+    }
+
     /// Ends a subscription that is not allowed. Says how many of `max` messages are left.
     fn revoke(
         &mut self,
@@ -150,4 +173,11 @@ impl Engine {
         }
         left
     }
+}
+
+fn is_durable_group(policies: &QueuePolicies) -> bool {
+    policies.durable
+        && policies.visibility_ms == VISIBILITY_MS_MAX
+        && policies.max_priority == 0
+        && policies.overflow == Overflow::DropOldest
 }

@@ -1,72 +1,119 @@
-//! What is on its way to a client: which filters it came for, its numbers, and what was answered.
-//! Shared by the connection's reader and its outlet.
+//! The unfinished deliveries of one connection, shared by its handler, outlet and recorder.
 //!
-//! A message has the same number each time it is sent, also after a crash of the broker: the client
-//! knows by it what it has already. So the number follows from the message's id, and another one is
-//! taken only while that one is on its way.
+//! A packet ID stays reserved until the client has finished its delivery, also across connections.
+//! The first choice follows from the message's sequence number, so that a `QoS` 1 message gets the
+//! same ID after a crash without a disk write. If that ID is reserved, a counter finds a free one.
 
-use super::topic::{Filters, Wanted};
-use courant::{Handle, Lease, Selector, Tag, Verdict};
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use courant::persistent::{MessageCopy, Progress, SentDelivery, StoredDelivery};
+use courant::{Handle, Lease, MessageId, Reporter, Selector, Tag, Verdict};
 use tokio::sync::Notify;
+
+use super::filters::{Filters, Options};
+use super::topic::Wanted;
 
 /// The subscription to the client's own queue.
 pub(super) const OWN: Tag = 0;
+/// Stands for a shared subscription that is not active.
+const NO_TAG: Tag = Tag::MAX;
+/// Returns a message to its queue without counting a failed attempt.
+pub(super) const GIVE_BACK: Verdict = Verdict::Snooze(0);
 
-/// Packets are numbered from 1 to this.
-const NUMBERS: u64 = 65_535;
-/// Between the first numbers of two openings of the broker: the golden section of all, by which any
-/// few openings lie far apart.
+/// The number of packet IDs, which begin at 1.
+const PACKET_IDS: u16 = u16::MAX;
+/// The distance between the first packet IDs of two runs of the broker: the golden section.
 const APART: u64 = 40_503;
 
-/// A message that the client has not answered to the end.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Open {
-    /// `None`: the client has it, and its queue does not any more.
-    handle: Option<Handle>,
-    seq: u64,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    filters: Filters,
-    /// Those of shared subscriptions.
-    shared: HashMap<Tag, Wanted>,
-    open: HashMap<u16, Open>,
-    /// What needs no answer, or no more.
-    done: Vec<(Selector, Verdict)>,
-    has_ended: bool,
-}
-
-/// The number of a message before any is taken: a client may hold on to numbers from before a crash
-/// of the broker for thousands of messages, so those of the next opening are far from them.
-fn first_number(seq: u64) -> u16 {
-    let (opening, nth) = (seq >> 32, seq & u64::from(u32::MAX));
-    let packet_id = (opening % NUMBERS * APART + nth) % NUMBERS;
-    u16::try_from(packet_id).unwrap_or(0)
-}
-
-/// What becomes of a message that is to be written.
+/// What a delivery waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sent {
-    /// It is sent with this number.
-    As(u16),
-    /// It is on its way already.
-    Already,
+pub(super) enum Stage {
+    /// An earlier connection started it, and this one has not resent it yet.
+    Dormant,
+    /// PUBACK or PUBREC.
+    Sent,
+    /// PUBCOMP.
+    Released,
 }
 
-/// What is on its way to a client.
+/// A delivery that the client has not finished.
+#[derive(Debug, Clone)]
+pub(super) struct Open {
+    pub(super) tag: Tag,
+    pub(super) seq: u64,
+    pub(super) stage: Stage,
+    /// The options with which it is resent.
+    pub(super) options: Options,
+    /// `None` if no queue holds the message for this connection.
+    pub(super) handle: Option<Handle>,
+    pub(super) record: Option<MessageId>,
+}
+
+/// A `QoS` 2 delivery that is held back until its record is on disk.
+#[derive(Debug)]
+pub(super) struct Unrecorded {
+    pub(super) sent: SentDelivery,
+    /// The message, if it has to move from a shared queue into the session.
+    pub(super) moved: Option<(Handle, MessageCopy)>,
+}
+
+/// The state behind the lock of [`Deliveries`].
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about a connection")]
+pub(super) struct State {
+    pub(super) filters: Filters,
+    /// The filter and options of each shared subscription.
+    pub(super) shared: HashMap<Tag, (Box<str>, Wanted)>,
+    open: HashMap<u16, Open>,
+    /// The packet IDs that are not the first choice for their message.
+    displaced: HashMap<(Tag, u64), u16>,
+    last_id: u16,
+    /// The most deliveries that the client accepts at a time.
+    window: u32,
+    /// The deliveries that count toward the window, and those of them that no queue counts.
+    in_flight: u32,
+    unleased: u32,
+    prefetch: Option<u32>,
+    /// Messages that wait for a permission, by sequence number.
+    pub(super) withheld: HashMap<u64, Handle>,
+    /// Stored copies that have to be resent, in order.
+    pub(super) copies: VecDeque<(u16, MessageCopy)>,
+    /// The same, with their filters, for shared subscriptions that are suspended.
+    pub(super) withheld_copies: Vec<(Box<str>, u16, MessageCopy)>,
+    pub(super) unrecorded: Vec<Unrecorded>,
+    /// The number of held deliveries that may be sent by now.
+    pub(super) recorded: u64,
+    done: Vec<(Selector, Verdict)>,
+    /// A subscription that the broker has canceled.
+    pub(super) cancelled: Option<(Tag, courant::Cause)>,
+    /// The first bytes for the client, once it has been accepted.
+    pub(super) connack: Option<Vec<u8>>,
+    pub(super) is_persistent: bool,
+    pub(super) has_suspended: bool,
+    pub(super) is_retry_due: bool,
+    /// The connection has ended, so no delivery may start.
+    pub(super) is_closed: bool,
+}
+
+/// The unfinished deliveries of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Deliveries {
     state: Mutex<State>,
-    /// Rings when the reader has something to settle.
+    /// Wakes the handler.
     pub(super) bell: Arc<Notify>,
-    pub(super) reporter: std::sync::OnceLock<courant::Reporter>,
+    /// Wakes the recorder.
+    pub(super) to_record: Notify,
+    pub(super) reporter: std::sync::OnceLock<Reporter>,
 }
 
 impl Deliveries {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    pub(super) fn new(window: u32) -> Self {
+        Self { state: Mutex::new(State { window, ..State::default() }), ..Self::default() }
+    }
+
+    /// Locks the state. Do not call the session while it is locked, because that may flush.
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -77,111 +124,175 @@ impl Deliveries {
         }
     }
 
-    pub(super) fn want(&self, filter: &str, wanted: Wanted) {
-        self.lock().filters.insert(filter, wanted);
-    }
-
-    pub(super) fn want_no_more(&self, filter: &str) {
-        self.lock().filters.remove(filter);
-    }
-
-    /// Notes what was said of a shared subscription; `None` if it ends.
-    pub(super) fn share(&self, tag: Tag, wanted: Option<Wanted>) {
-        let shared = &mut self.lock().shared;
-        match wanted {
-            Some(wanted) => shared.insert(tag, wanted),
-            None => shared.remove(&tag),
-        };
-    }
-
-    /// Joins what the filters say that a message came for. `None` if none wants it any more, or
-    /// only such as want none of the client's own. The numbers of the subscriptions are appended.
-    pub(super) fn wanted(
-        &self,
-        (tag, topic): (Tag, &str),
-        is_own: bool,
-        ids: &mut Vec<u32>,
-    ) -> Option<Wanted> {
-        let state = self.lock();
-        let shared = state.shared.get(&tag);
-        let filters = state.filters.of(topic).filter(|_| tag == OWN);
-        let all = shared.into_iter().chain(filters).filter(|it| !(is_own && it.no_local));
-        all.copied().reduce(|joined, next| {
-            ids.extend([joined.id, next.id]);
-            Wanted {
-                qos: joined.qos.max(next.qos),
-                as_published: joined.as_published || next.as_published,
-                id: 0,
-                ..joined
-            }
-        })
-    }
-
-    /// Gives a message that needs an answer its number.
-    pub(super) fn send(&self, handle: Handle) -> Sent {
-        let open = &mut self.lock().open;
-        let first = first_number(handle.seq);
-        let mut packet_id = first + 1;
-        while let Some(there) = open.get_mut(&packet_id) {
-            if there.seq == handle.seq {
-                there.handle = Some(handle);
-                return Sent::Already;
-            }
-            packet_id = packet_id.checked_add(1).unwrap_or(1);
-            if packet_id == first + 1 {
-                return Sent::Already;
-            }
-        }
-        let (seq, handle) = (handle.seq, Some(handle));
-        open.insert(packet_id, Open { handle, seq });
-        Sent::As(packet_id)
-    }
-
-    /// Notes a message that the client said to have before the connection was lost.
-    pub(super) fn resume(&self, packet_id: u16, seq: u64) {
-        self.lock().open.insert(packet_id, Open { handle: None, seq });
-    }
-
-    /// The seq of a message that is on its way with that number.
-    pub(super) fn seq_of(&self, packet_id: u16) -> Option<u64> {
-        self.lock().open.get(&packet_id).map(|open| open.seq)
-    }
-
-    /// A message was answered to the end.
-    pub(super) fn finish(&self, packet_id: u16, verdict: Verdict) {
-        let mut state = self.lock();
-        if let Some(Open { handle: Some(handle), .. }) = state.open.remove(&packet_id) {
-            state.done.push((Selector::One(handle), verdict));
-        }
-    }
-
-    /// A message needs no answer.
-    pub(super) fn done(&self, handle: Handle, verdict: Verdict) {
-        if handle.lease != Lease::NONE {
-            self.lock().done.push((Selector::One(handle), verdict));
-        }
-    }
-
-    /// A queue that the client gets messages from is gone.
-    pub(super) fn end(&self) {
-        self.lock().has_ended = true;
-    }
-
-    pub(super) fn has_ended(&self) -> bool {
-        self.lock().has_ended
-    }
-
-    /// Rings if there is something to settle.
+    /// Wakes the handler and the recorder if they have work.
     pub(super) fn ring(&self) {
         let state = self.lock();
-        if !state.done.is_empty() || state.has_ended {
+        if !state.done.is_empty() || state.cancelled.is_some() || state.is_prefetch_low() {
             self.bell.notify_one();
+        }
+        if !state.unrecorded.is_empty() {
+            self.to_record.notify_one();
+        }
+    }
+}
+
+/// Returns the first choice for a message's packet ID. Earlier releases used the same one.
+fn preferred_id(seq: u64) -> u16 {
+    let (run, nth, all) = (seq >> 32, seq & u64::from(u32::MAX), u64::from(PACKET_IDS));
+    u16::try_from((run % all * APART + nth) % all + 1).unwrap_or(1)
+}
+
+impl Open {
+    /// Returns what the delivery adds to `State::in_flight` and `State::unleased`.
+    fn weight(&self) -> (u32, u32) {
+        let is_in_flight = self.stage != Stage::Dormant;
+        (is_in_flight.into(), (is_in_flight && self.handle.is_none()).into())
+    }
+}
+
+impl State {
+    pub(super) fn get(&self, packet_id: u16) -> Option<&Open> {
+        self.open.get(&packet_id)
+    }
+
+    /// Returns the packet ID under which a message has been sent.
+    pub(super) fn find(&self, tag: Tag, seq: u64) -> Option<u16> {
+        let packet_id = preferred_id(seq);
+        if self.get(packet_id).is_some_and(|open| (open.tag, open.seq) == (tag, seq)) {
+            return Some(packet_id);
+        }
+        self.displaced.get(&(tag, seq)).copied()
+    }
+
+    /// Returns a packet ID for a new delivery, or `None` if all are reserved.
+    pub(super) fn free_id(&mut self, seq: u64) -> Option<u16> {
+        if self.open.len() >= PACKET_IDS.into() {
+            return None;
+        }
+        let mut packet_id = preferred_id(seq);
+        while self.open.contains_key(&packet_id) {
+            self.last_id = self.last_id % PACKET_IDS + 1;
+            packet_id = self.last_id;
+        }
+        Some(packet_id)
+    }
+
+    pub(super) fn insert(&mut self, packet_id: u16, open: Open) {
+        let (in_flight, unleased) = open.weight();
+        self.in_flight += in_flight;
+        self.unleased += unleased;
+        if packet_id != preferred_id(open.seq) {
+            self.displaced.insert((open.tag, open.seq), packet_id);
+        }
+        self.open.insert(packet_id, open);
+    }
+
+    pub(super) fn remove(&mut self, packet_id: u16) -> Option<Open> {
+        let open = self.open.remove(&packet_id)?;
+        let (in_flight, unleased) = open.weight();
+        self.in_flight -= in_flight;
+        self.unleased -= unleased;
+        if packet_id != preferred_id(open.seq) {
+            self.displaced.remove(&(open.tag, open.seq));
+        }
+        Some(open)
+    }
+
+    pub(super) fn update(&mut self, packet_id: u16, change: impl FnOnce(&mut Open)) {
+        if let Some(mut open) = self.remove(packet_id) {
+            change(&mut open);
+            self.insert(packet_id, open);
         }
     }
 
-    /// Takes what is to be settled.
-    pub(super) fn take_done(&self) -> Vec<(Selector, Verdict)> {
-        std::mem::take(&mut self.lock().done)
+    /// Reserves the packet ID of a delivery that an earlier connection has started.
+    pub(super) fn restore(&mut self, stored: StoredDelivery, is_suspended: bool) {
+        let StoredDelivery { sent, record, progress } = stored;
+        let SentDelivery { packet_id, seq, qos, retain, ids, shared } = sent;
+        let found = self.shared.iter().find(|(_, (filter, _))| **filter == *shared);
+        let tag = if shared.is_empty() { OWN } else { found.map_or(NO_TAG, |(tag, _)| *tag) };
+        let (tag, stage) = match progress {
+            Progress::Queued => (tag, Stage::Dormant),
+            Progress::Released => (tag, Stage::Released),
+            Progress::Copied(copy) => {
+                if is_suspended {
+                    self.withheld_copies.push((shared.into(), packet_id, copy));
+                } else {
+                    self.copies.push_back((packet_id, copy));
+                }
+                (NO_TAG, Stage::Dormant)
+            }
+        };
+        let options = Options { qos, is_retained: retain, ids: ids.into() };
+        self.insert(packet_id, Open { tag, seq, stage, options, handle: None, record });
+    }
+
+    /// Returns the stored form of a delivery.
+    pub(super) fn describe(&self, packet_id: u16, open: &Open) -> SentDelivery {
+        let Options { qos, is_retained, ids } = &open.options;
+        let shared = self.shared.get(&open.tag).map(|(filter, _)| filter.to_string());
+        let (seq, ids, shared) = (open.seq, ids.to_vec(), shared.unwrap_or_default());
+        SentDelivery { packet_id, seq, qos: *qos, retain: *is_retained, ids, shared }
+    }
+
+    /// Returns the deliveries that `select` accepts, the oldest message first.
+    pub(super) fn list(&self, select: impl Fn(&Open) -> bool) -> Vec<(u16, Open)> {
+        let all = self.open.iter().filter(|(_, open)| select(open));
+        let mut all: Vec<_> = all.map(|(packet_id, open)| (*packet_id, open.clone())).collect();
+        all.sort_unstable_by_key(|(packet_id, open)| (open.seq, *packet_id));
+        all
+    }
+
+    /// Returns the unacked `QoS` 1 deliveries that have no record of their own.
+    pub(super) fn unacked(&self) -> Vec<SentDelivery> {
+        // Another member may have received a shared message that has not come back by now.
+        let all = self.list(|open| {
+            let is_ours = open.handle.is_some() && self.shared.contains_key(&open.tag);
+            open.options.qos == 1 && open.record.is_none() && (open.tag == OWN || is_ours)
+        });
+        all.iter().map(|(packet_id, open)| self.describe(*packet_id, open)).collect()
+    }
+
+    /// Takes the next stored copy if the client can accept it.
+    pub(super) fn next_copy(&mut self) -> Option<(u16, MessageCopy)> {
+        if self.in_flight < self.window { self.copies.pop_front() } else { None }
+    }
+
+    /// Schedules an ack or another verdict, which the handler passes to the broker.
+    pub(super) fn settle(&mut self, handle: Option<Handle>, verdict: Verdict) {
+        if let Some(handle) = handle.filter(|handle| handle.lease != Lease::NONE) {
+            self.done.push((Selector::One(handle), verdict));
+        }
+    }
+
+    pub(super) fn take_done(&mut self) -> Vec<(Selector, Verdict)> {
+        std::mem::take(&mut self.done)
+    }
+
+    /// Returns the withheld messages to the queue, which delivers them again.
+    pub(super) fn release_withheld(&mut self) {
+        for handle in std::mem::take(&mut self.withheld).into_values() {
+            self.settle(Some(handle), GIVE_BACK);
+        }
+    }
+
+    /// Returns the prefetch that keeps the client within its Receive Maximum.
+    fn wanted_prefetch(&self) -> u32 {
+        if !self.copies.is_empty() {
+            return 0;
+        }
+        let withheld = u32::try_from(self.withheld.len()).unwrap_or(u32::MAX);
+        self.window.saturating_sub(self.unleased).saturating_add(withheld)
+    }
+
+    fn is_prefetch_low(&self) -> bool {
+        self.prefetch.is_some_and(|prefetch| prefetch < self.wanted_prefetch())
+    }
+
+    /// Returns the session's new prefetch if it has changed. Apply it before any ack.
+    pub(super) fn take_prefetch(&mut self) -> Option<u32> {
+        let wanted = self.wanted_prefetch();
+        (self.prefetch.replace(wanted) != Some(wanted)).then_some(wanted)
     }
 }
 
@@ -189,36 +300,28 @@ impl Deliveries {
 mod tests {
     use super::*;
 
-    fn handle(seq: u64) -> Handle {
-        Handle { seq, lease: Lease(seq + 1) }
+    fn start(state: &mut State, tag: Tag, seq: u64) -> Option<u16> {
+        let packet_id = state.free_id(seq)?;
+        let (stage, options) = (Stage::Sent, Options::default());
+        state.insert(packet_id, Open { tag, seq, stage, options, handle: None, record: None });
+        Some(packet_id)
     }
 
     #[test]
-    fn a_message_keeps_its_number() {
-        let deliveries = Deliveries::default();
-        assert_eq!(deliveries.send(handle(7)), Sent::As(8));
-        assert_eq!(deliveries.send(handle(7)), Sent::Already);
-        assert_eq!(deliveries.send(handle(7 + 65_535)), Sent::As(9), "8 is on its way");
-        deliveries.finish(8, Verdict::Ack);
-        assert_eq!(deliveries.take_done(), [(Selector::One(handle(7)), Verdict::Ack)]);
-        assert_eq!(deliveries.send(handle(7)), Sent::As(8));
-        assert_eq!(deliveries.send(handle(65_534)), Sent::As(65_535));
+    fn a_reserved_packet_id_is_not_reused() {
+        let mut state = State::default();
+        let all = [(OWN, 7), (OWN, 7 + 65_535), (1, 7)];
+        let ids = all.map(|(tag, seq)| start(&mut state, tag, seq));
+        assert_eq!(ids, [8, 1, 2].map(Some));
+        assert_eq!(all.map(|(tag, seq)| state.find(tag, seq)), ids);
+        state.remove(8);
+        assert_eq!((state.find(OWN, 7), state.find(1, 7)), (None, Some(2)));
     }
 
     #[test]
-    fn openings_do_not_share_numbers_soon() {
-        let firsts: Vec<_> = (1..8).map(|opening| first_number(opening << 32)).collect();
-        for (at, one) in firsts.iter().enumerate() {
-            assert!(firsts[..at].iter().all(|other| one.abs_diff(*other) > 5000), "{firsts:?}");
-        }
-    }
-
-    #[test]
-    fn the_number_of_what_a_client_has_is_taken() {
-        let deliveries = Deliveries::default();
-        deliveries.resume(8, 7);
-        assert_eq!(deliveries.send(handle(7 + 65_535)), Sent::As(9));
-        deliveries.finish(8, Verdict::Ack);
-        assert!(deliveries.take_done().is_empty(), "its queue does not have it");
+    fn every_packet_id_can_be_used() {
+        let mut state = State::default();
+        assert!((0..65_535).all(|nth| start(&mut state, OWN, nth * 5).is_some()));
+        assert_eq!(start(&mut state, OWN, 1), None);
     }
 }

@@ -7,6 +7,7 @@ use super::problem::Problem;
 use super::publish::{NoRoomAt, PublishBatch};
 use super::subscribe::Way;
 use super::sys;
+use super::topic::Wanted;
 use super::will::Will;
 use crate::net::connection::{Next, Protocol, Stop};
 use crate::net::door::Door;
@@ -14,11 +15,12 @@ use crate::net::keepalive::Ahead;
 use crate::net::log::End;
 use courant::limits::MESSAGE_BYTES_MAX;
 use courant::persistent::{ClientIdGuard, ClientState};
-use courant::{DestinationId, MessageId, Outbox, Principal, Refusal, Session, Tag, Verdict};
+use courant::{DestinationId, MessageId, Outbox, Principal, Refusal, Session, Tag};
 use courant_wire::mqtt::packet::{self, Packet, Read};
 use courant_wire::mqtt::{
     Answer, Disconnect, PacketKind, Publish, Subscribe, Unsubscribe, WireError, reason, reply,
 };
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,13 +50,14 @@ pub(super) struct Handler {
     pub(super) error: Option<String>,
     /// Whether the client's own queue exists and is subscribed to.
     pub(super) has_queue: bool,
-
-    pub(super) subscriptions: BTreeMap<Box<str>, Way>,
+    /// Whether the connection has ended without a DISCONNECT or an error.
+    pub(super) is_lost: bool,
+    pub(super) subscriptions: BTreeMap<Box<str>, (Way, Wanted)>,
 
     /// Held by who listens to `$SYS`.
     pub(super) sys: Option<Arc<sys::Listener>>,
-    /// Messages of quality 2 that the client has not released, and their copies in the state.
-    pub(super) sent: HashMap<u16, Option<MessageId>>,
+    /// The `QoS` 2 messages that the client has sent and not released, with their records.
+    pub(super) unreleased: HashMap<u16, SmallVec<[MessageId; 1]>>,
 
     /// Topics by the numbers that the client gave them.
     pub(super) aliases: Vec<Option<Arc<str>>>,
@@ -65,7 +68,7 @@ pub(super) struct Handler {
 }
 
 /// What came of a packet.
-enum Step {
+pub(super) enum Step {
     Done,
     /// It may have to wait.
     Wait,
@@ -82,7 +85,7 @@ impl Protocol for Handler {
         let mut batch = PublishBatch::default();
         let mut at = 0;
         let stop = loop {
-            let packet = match packet::read(&input[at..], PACKET_BYTES_MAX) {
+            let packet = match self.read(&input[at..]) {
                 Read::Incomplete(wanted) => break Ok(Stop::Incomplete(wanted)),
                 Read::Refused(error) => break Err(error.into()),
                 Read::Packet(packet) => packet,
@@ -106,7 +109,7 @@ impl Protocol for Handler {
     }
 
     async fn run(&mut self, command: &[u8]) -> Next {
-        let Read::Packet(packet) = packet::read(command, PACKET_BYTES_MAX) else {
+        let Read::Packet(packet) = self.read(command) else {
             return Next::Close(End::Disconnected);
         };
         // A connection that says nothing does not keep the memory for it.
@@ -116,13 +119,13 @@ impl Protocol for Handler {
 
     fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize {
         let (mut at, mut first) = (0, 0);
-        while let Read::Packet(packet) =
-            packet::read(carry.get(at..).unwrap_or_default(), PACKET_BYTES_MAX)
-        {
+        while let Read::Packet(packet) = self.read(carry.get(at..).unwrap_or_default()) {
             let (kind, size) = (packet.kind, packet.size);
             let answer = Answer::read(packet.body, self.agreed.version);
             match (kind, answer) {
-                (PacketKind::PubAck, Ok(answer)) => self.acked(answer),
+                (PacketKind::PubAck, Ok(answer))
+                    if self.is_quick(kind, answer.id) && self.acknowledge(kind, answer).is_ok() => {
+                }
                 (PacketKind::PingReq, _) => self.pong(),
                 (PacketKind::Publish, _) => {
                     at += size;
@@ -139,11 +142,11 @@ impl Protocol for Handler {
 
     fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
         match packet::read(input, PACKET_BYTES_MAX) {
-            Read::Packet(packet) if packet.kind == PacketKind::PingReq => {
+            Read::Packet(Packet { kind: PacketKind::PingReq, body: [], size, .. }) => {
                 let mut pong = Vec::new();
                 reply::pong(&mut pong);
                 outbox.notice(&pong);
-                Ahead::Ping(packet.size)
+                Ahead::Ping(size)
             }
             Read::Incomplete(wanted) if wanted <= 2 => Ahead::Incomplete,
             _ => Ahead::Other,
@@ -177,21 +180,17 @@ impl Protocol for Handler {
 
     fn answer_bell(&mut self) -> Option<End> {
         self.settle();
-        self.deliveries.has_ended().then(|| self.tell(Refusal::NoSuchSubscription.into()))
+        let cancelled = self.deliveries.lock().cancelled;
+        if let Some((tag, cause)) = cancelled {
+            return Some(self.tell(self.explain_cancellation(tag, cause)));
+        }
+        self.retry_suspended();
+        None
     }
 
+    /// [`Handler::close`] follows, and does the work.
     fn end(&mut self, is_lost: bool) {
-        let refusal = self.session.outbox().refusal();
-        if is_lost {
-            self.session.close_lost();
-        } else {
-            self.session.close();
-        }
-        if let Some(will) = self.will.take()
-            && refusal != Some(Refusal::Closing)
-        {
-            self.leave_will(will);
-        }
+        self.is_lost = is_lost;
     }
 }
 
@@ -203,13 +202,8 @@ impl Handler {
         (at, stop)
     }
 
-    pub(super) fn settle(&mut self) {
-        let done = self.deliveries.take_done();
-        if !done.is_empty() {
-            // What was given back meanwhile comes again.
-            let mut results = Vec::with_capacity(done.len());
-            self.session.settle(&done, &mut results);
-        }
+    fn read<'a>(&self, input: &'a [u8]) -> Read<'a> {
+        packet::read_as(input, PACKET_BYTES_MAX, self.agreed.version)
     }
 
     /// Does a packet that need not wait.
@@ -221,61 +215,33 @@ impl Handler {
         let version = self.agreed.version;
         match packet.kind {
             PacketKind::Publish => {
-                let publish = Publish::read(&packet, version)?;
-                if publish.is_retained {
+                return self.take_publish((at, Publish::read(&packet, version)?), batch);
+            }
+            kind @ (PacketKind::PubAck | PacketKind::PubRec | PacketKind::PubComp) => {
+                let answer = Answer::read(packet.body, version)?;
+                if !self.is_quick(kind, answer.id) {
                     return Ok(Ok(Step::Wait));
                 }
-                let alias = self.topic_of(&publish)?;
-                let topic = alias.as_deref().unwrap_or(publish.topic);
-                self.check_topic(topic)?;
-                let is_known = publish.qos == 2 && self.sent.contains_key(&publish.id);
-                if (is_known || !batch.takes(publish.qos))
-                    && let Err(start) = self.publish(batch)?
-                {
-                    return Ok(Err(start));
-                }
-                if is_known {
-                    // It is here already.
-                    self.answer_with(PacketKind::PubRec, publish.id);
-                } else {
-                    self.add((at, publish), topic, batch);
-                }
-            }
-            PacketKind::PubAck => self.acked(Answer::read(packet.body, version)?),
-            PacketKind::PubRec | PacketKind::PubRel | PacketKind::PubComp
-                if self.state.is_persistent() =>
-            {
-                return Ok(Ok(Step::Wait));
-            }
-            PacketKind::PubRec => {
-                let answer = Answer::read(packet.body, version)?;
-                if answer.reason >= reason::UNSPECIFIED {
-                    self.deliveries.finish(answer.id, Verdict::Reject);
-                } else {
+                if self.acknowledge(kind, answer)?.release {
                     self.answer_with(PacketKind::PubRel, answer.id);
                 }
             }
-            PacketKind::PubRel => {
+            PacketKind::PubRel if !self.state.is_persistent() => {
                 if let Err(start) = self.publish(batch)? {
                     return Ok(Err(start));
                 }
                 let Answer { id, .. } = Answer::read(packet.body, version)?;
-                self.sent.remove(&id);
+                self.unreleased.remove(&id);
                 self.answer_with(PacketKind::PubComp, id);
             }
-            PacketKind::PubComp => {
-                let Answer { id, .. } = Answer::read(packet.body, version)?;
-                self.deliveries.finish(id, Verdict::Ack);
+            PacketKind::PingReq if packet.body.is_empty() => self.pong(),
+            PacketKind::PingReq => {
+                let text = "PINGREQ must not have a body";
+                return Err(WireError { reason: reason::MALFORMED, text }.into());
             }
-            PacketKind::PingReq => self.pong(),
             _ => return Ok(Ok(Step::Wait)),
         }
         Ok(Ok(Step::Done))
-    }
-
-    fn acked(&self, Answer { id, reason }: Answer) {
-        let is_refused = reason >= reason::UNSPECIFIED;
-        self.deliveries.finish(id, if is_refused { Verdict::Reject } else { Verdict::Ack });
     }
 
     fn pong(&mut self) {
@@ -286,7 +252,7 @@ impl Handler {
 
     /// Answers with success, also where a number is not known: after a reconnect the client cannot
     /// know what was done, and some take the other answer for an error.
-    fn answer_with(&mut self, kind: PacketKind, id: u16) {
+    pub(super) fn answer_with(&mut self, kind: PacketKind, id: u16) {
         reply::answer(&mut self.replies, self.agreed.version, (kind, id), reason::SUCCESS);
         self.session.outbox().reply(&self.replies, None);
         self.replies.clear();
@@ -307,30 +273,16 @@ impl Handler {
             PacketKind::Unsubscribe => {
                 self.unsubscribe(&Unsubscribe::read(body, version)?).await?;
             }
-            PacketKind::Publish => {
-                let publish = Publish::read(packet, version)?;
-                let alias = self.topic_of(&publish)?;
-                let topic = alias.as_deref().unwrap_or(publish.topic);
-                self.check_topic(topic)?;
-                if publish.qos == 2 && self.sent.contains_key(&publish.id) {
-                    self.answer_with(PacketKind::PubRec, publish.id);
-                } else {
-                    self.retain(publish, topic).await?;
-                }
+            PacketKind::Publish => self.run_publish(Publish::read(packet, version)?).await?,
+            kind @ (PacketKind::PubAck | PacketKind::PubRec | PacketKind::PubComp) => {
+                self.acknowledge_stored(kind, Answer::read(body, version)?).await?;
             }
-            PacketKind::PubRec => self.note_received(Answer::read(body, version)?).await?,
             PacketKind::PubRel => {
                 let Answer { id, .. } = Answer::read(body, version)?;
-                if let Some(copy) = self.sent.remove(&id).flatten() {
-                    self.state.note_released(&mut self.session, copy).await?;
+                if let Some(records) = self.unreleased.remove(&id) {
+                    self.state.note_released(&mut self.session, &records).await?;
                 }
                 self.answer_with(PacketKind::PubComp, id);
-            }
-            PacketKind::PubComp => {
-                let Answer { id, .. } = Answer::read(body, version)?;
-                self.deliveries.finish(id, Verdict::Ack);
-                self.settle();
-                self.state.note_completed(&mut self.session, id).await?;
             }
             PacketKind::Disconnect => {
                 self.disconnect(Disconnect::read(body, version)?).await?;
@@ -341,22 +293,9 @@ impl Handler {
                 return Err(WireError { reason: reason::PROTOCOL, text }.into());
             }
         }
+        self.settle();
         self.session.outbox().flush_news();
         Ok(Next::Go)
-    }
-
-    /// The client has a message: once that is on disk it is told that it will not come again.
-    async fn note_received(&mut self, answer: Answer) -> Result<(), Refusal> {
-        let Answer { id, reason } = answer;
-        if reason >= reason::UNSPECIFIED {
-            self.deliveries.finish(id, Verdict::Reject);
-            return Ok(());
-        }
-        if let Some(seq) = self.deliveries.seq_of(id) {
-            self.state.note_received(&mut self.session, id, seq).await?;
-        }
-        self.answer_with(PacketKind::PubRel, id);
-        Ok(())
     }
 
     async fn disconnect(&mut self, said: Disconnect) -> Result<(), Problem> {
@@ -373,9 +312,8 @@ impl Handler {
                 return Err(WireError { reason: reason::PROTOCOL, text }.into());
             }
             self.expiry_s = expiry_s;
-            if expiry_s == 0 {
-                self.state.delete(&mut self.session).await?;
-            } else {
+            if expiry_s > 0 {
+                let expiry_s = expiry_s.min(self.door.state().session_limits().expiry_max_s);
                 self.state.set_expiry(&mut self.session, expiry_s).await?;
             }
         }
@@ -384,12 +322,10 @@ impl Handler {
 
     /// Tells the client what is wrong. Returns why the connection ends.
     fn tell(&mut self, problem: Problem) -> End {
-        if self.agreed.version == courant_wire::mqtt::Version::V5 {
-            let mut out = Vec::new();
-            reply::disconnect(&mut out, problem.reason, &problem.text);
-            self.session.outbox().notice(&out);
-            self.session.outbox().flush();
-        }
+        let mut out = Vec::new();
+        self.agreed.disconnect(&mut out, problem.reason, &problem.text);
+        self.session.outbox().notice(&out);
+        self.session.outbox().flush();
         self.error = Some(problem.text);
         End::Refused(problem.refusal)
     }

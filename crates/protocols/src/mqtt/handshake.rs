@@ -29,8 +29,8 @@ use std::time::Duration;
 const CONNECT_BYTES_MAX: usize = 256 << 10;
 /// The namespace of clients.
 pub(super) const NAMESPACE: &str = "/";
-/// The longest client ID, in bytes. It has to fit into the name of a queue.
-const CLIENT_ID_BYTES_MAX: usize = 234;
+/// The longest client ID, in bytes. It is stored with every message that the client publishes.
+const CLIENT_ID_BYTES_MAX: usize = 4096;
 /// Messages that may be on their way to a client that does not say how many: small devices have
 /// little memory.
 const IN_FLIGHT: u32 = 20;
@@ -64,11 +64,12 @@ pub(super) async fn accept(
     let writer = Arc::new(writer);
     let connected = within(deadline, &door.door, async {
         let Some(size) = listen(&mut reader, carry).await? else { return Ok(None) };
-        let Read::Packet(packet) = packet::read(carry, CONNECT_BYTES_MAX) else {
+        let Read::Packet(packet) = read_first(carry) else {
             return Ok(None);
         };
         let connect = Connect::read(packet.body)?;
-        let handler = open(door, &connect, (source, &writer)).await?;
+        let agreed = agree(door, &connect, Connect::is_bridge(packet.body));
+        let handler = open(door, (&connect, agreed), (source, &writer)).await?;
         Ok(Some((handler, size)))
     });
     let problem = match connected.await {
@@ -87,10 +88,23 @@ pub(super) async fn accept(
     None
 }
 
+/// Finds the first packet. Only MQTT 3.1 may set flags in the first byte of CONNECT.
+fn read_first(input: &[u8]) -> Read<'_> {
+    match packet::read_as(input, CONNECT_BYTES_MAX, Version::V31) {
+        Read::Packet(packet) if Version::of(packet.body) != Some(Version::V31) => {
+            packet::read(input, CONNECT_BYTES_MAX)
+        }
+        Read::Incomplete(_) if input.first().is_some_and(|first| first >> 4 != 1) => {
+            packet::read(input, CONNECT_BYTES_MAX)
+        }
+        read => read,
+    }
+}
+
 /// Reads until CONNECT is there, and says how long it is. `None` if the client went away.
 async fn listen(reader: &mut Reader, carry: &mut Vec<u8>) -> Result<Option<usize>, Problem> {
     loop {
-        match packet::read(carry, CONNECT_BYTES_MAX) {
+        match read_first(carry) {
             Read::Packet(packet) if packet.kind == PacketKind::Connect => {
                 return Ok(Some(packet.size));
             }
@@ -113,7 +127,7 @@ async fn part(
     (source, writer): (IpAddr, &Writer),
     (carry, problem): (&[u8], Problem),
 ) {
-    let connect = match packet::read(carry, CONNECT_BYTES_MAX) {
+    let connect = match read_first(carry) {
         Read::Packet(packet) if packet.kind == PacketKind::Connect => Some(packet.body),
         _ => None,
     };
@@ -124,59 +138,113 @@ async fn part(
         problem.refusal,
         Some(&problem.text),
     );
-    if connect.is_some() {
-        let version = connect.and_then(Version::of).unwrap_or(Version::V311);
-        let (mut out, mut properties) = (Vec::new(), Vec::new());
-        property::put(&mut properties, id::REASON, Value::Text(&problem.text));
-        let code = connect_code(version, problem.reason);
-        reply::connack(&mut out, version, (false, code), &properties);
+    let version = connect.and_then(Version::of).unwrap_or(Version::V311);
+    let Some(code) = connect.and_then(|_| connect_code(version, problem.reason)) else { return };
+    let bytes_max = about.map_or(usize::MAX, |it| agree(door, &it, false).packet_bytes_max);
+    let mut text = Vec::new();
+    property::put(&mut text, id::REASON, Value::Text(Problem::excerpt(&problem.text)));
+    if let Some(out) = connack((version, bytes_max), (false, code), [&text, &[]]) {
         let _ = tokio::time::timeout(REASON_WITHIN, writer.send(&out)).await;
     }
 }
 
-/// Lets a client in.
+/// Returns a CONNACK with the first set of properties that fits the client's Maximum Packet Size.
+fn connack(
+    (version, bytes_max): (Version, usize),
+    result: (bool, u8),
+    choices: [&[u8]; 2],
+) -> Option<Vec<u8>> {
+    let mut packets = choices.into_iter().map(|properties| {
+        let mut out = Vec::new();
+        reply::connack(&mut out, version, result, properties);
+        out
+    });
+    packets.find(|out| out.len() <= bytes_max)
+}
+
+fn agree(door: &MqttDoor, connect: &Connect<'_>, is_bridge: bool) -> Agreed {
+    let number = |id| connect.properties.number(id);
+    let bytes_max = number(id::PACKET_BYTES_MAX).and_then(|bytes| usize::try_from(bytes).ok());
+    let aliases_max = number(id::TOPIC_ALIAS_MAX).and_then(|max| u16::try_from(max).ok());
+    Agreed {
+        version: connect.version,
+        packet_bytes_max: bytes_max.unwrap_or(usize::MAX),
+        aliases_max: aliases_max.unwrap_or(0).min(ALIAS_MAX),
+        wants_reasons: connect.version == Version::V5 && number(id::PROBLEM_INFORMATION) != Some(0),
+        is_bridge,
+        clock: door.state().clock(),
+    }
+}
+
+/// Returns the session expiry that a client requests, in seconds.
+fn requested_expiry(connect: &Connect<'_>) -> u32 {
+    match connect.version {
+        Version::V5 => connect.properties.number(id::SESSION_EXPIRY).unwrap_or(0),
+        Version::V31 | Version::V311 if connect.is_clean => 0,
+        Version::V31 | Version::V311 => FOREVER,
+    }
+}
+
+/// Returns the CONNACK that accepts a client, or an error if the client cannot receive it.
+fn acceptance(
+    (connect, agreed): (&Connect<'_>, &Agreed),
+    (client_id, expiry_s): (&str, u32),
+    has_session: bool,
+) -> Result<Vec<u8>, Problem> {
+    let mut required = Vec::new();
+    if connect.client_id.is_empty() {
+        property::put(&mut required, id::ASSIGNED_CLIENT_ID, Value::Text(client_id));
+    }
+    if expiry_s != requested_expiry(connect) {
+        property::put(&mut required, id::SESSION_EXPIRY, Value::Number(expiry_s));
+    }
+    let (mut all, bytes_max) = (Vec::new(), u32::try_from(PACKET_BYTES_MAX).unwrap_or(u32::MAX));
+    property::put(&mut all, id::TOPIC_ALIAS_MAX, Value::Number(ALIAS_MAX.into()));
+    property::put(&mut all, id::PACKET_BYTES_MAX, Value::Number(bytes_max));
+    all.extend_from_slice(&required);
+    let limits = (agreed.version, agreed.packet_bytes_max);
+    let text = "CONNACK exceeds the client's Maximum Packet Size; raise that limit";
+    connack(limits, (has_session, reason::SUCCESS), [&all, &required])
+        .ok_or_else(|| WireError { reason: reason::TOO_LARGE, text }.into())
+}
+
+/// Accepts a client and opens its session.
 async fn open(
     door: &Arc<MqttDoor>,
-    connect: &Connect<'_>,
+    (connect, agreed): (&Connect<'_>, Agreed),
     (source, writer): (IpAddr, &Arc<Writer>),
 ) -> Result<Handler, Problem> {
     let principal = log_in(door, connect, (source, writer)).await?;
     let client_id = client_id(door, connect)?;
-    let version = connect.version;
-    let max = connect.properties.number(id::PACKET_BYTES_MAX);
-    let packet_bytes_max =
-        max.map_or(usize::MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-    let aliases_max = connect.properties.number(id::TOPIC_ALIAS_MAX).unwrap_or(0);
-    let aliases_max = u16::try_from(aliases_max).unwrap_or(u16::MAX).min(ALIAS_MAX);
-    let agreed = Agreed { version, packet_bytes_max, aliases_max };
-
-    let deliveries = Arc::new(Deliveries::default());
+    let limits = door.state().session_limits();
+    let expiry_s = requested_expiry(connect).min(limits.expiry_max_s);
     let client = Client {
         id: client_id.as_str().into(),
         door: "mqtt",
         source: Some(source),
         ..Client::default()
     };
+    // A CONNECT that fails must not disturb the client's session or its other connection.
+    acceptance((connect, &agreed), (&client_id, expiry_s), false)?;
+    if let Some(will) = &connect.will {
+        Will::check(door, (&principal, &client), will.message.topic)?;
+    }
+    let default = if agreed.version == Version::V5 { CREDIT_MAX } else { IN_FLIGHT };
+    let window = connect.properties.number(id::RECEIVE_MAX).unwrap_or(default);
+    let deliveries = Arc::new(Deliveries::new(window));
     let id_guard =
         door.state().take_client_id(&client, &principal.name).await.map_err(foreign_id)?;
-    let outlet = MqttOutlet::new(Arc::clone(writer), Arc::clone(&deliveries), client, agreed);
+    let outlet =
+        MqttOutlet::new(Arc::clone(writer), Arc::clone(&deliveries), client, agreed.clone());
     let mut session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet))?;
     session.block_when_full();
+    session.accept_partial_delivery();
     let _ = deliveries.reporter.set(session.reporter().clone());
-    let in_flight = match connect.properties.number(id::RECEIVE_MAX) {
-        Some(max) => max,
-        None if version == Version::V5 => 65_535,
-        None => IN_FLIGHT,
-    };
-    session.set_credit(Some(in_flight.min(CREDIT_MAX)), None);
-    let expiry_s = match version {
-        Version::V5 => connect.properties.number(id::SESSION_EXPIRY).unwrap_or(0),
-        Version::V31 | Version::V311 if connect.is_clean => 0,
-        Version::V31 | Version::V311 => FOREVER,
-    };
-    let state = ClientState::open(&mut session, &client_id, connect.is_clean, expiry_s)
+    let lifetime = (expiry_s, limits.max_length);
+    let state = ClientState::open(&mut session, &client_id, connect.is_clean, lifetime)
         .await
         .map_err(foreign_id)?;
+    let out = acceptance((connect, &agreed), (&client_id, expiry_s), state.is_resumed())?;
     id_guard.hold(session.outbox(), &principal.name, expiry_s > 0);
     id_guard.tell_will(if state.is_resumed() { Reconnect::Resumed } else { Reconnect::Clean });
     let mut handler = Handler {
@@ -193,15 +261,16 @@ async fn open(
         state,
         error: None,
         has_queue: false,
+        is_lost: false,
         subscriptions: BTreeMap::new(),
         sys: None,
-        sent: HashMap::new(),
+        unreleased: HashMap::new(),
         aliases: Vec::new(),
         last_topic: None,
         next_tag: 0,
         replies: Vec::new(),
     };
-    welcome(&mut handler, connect).await?;
+    welcome(&mut handler, connect, out).await?;
     Ok(handler)
 }
 
@@ -244,7 +313,7 @@ fn client_id(door: &MqttDoor, connect: &Connect<'_>) -> Result<String, Problem> 
         return Err(wrong("a client id has no control characters"));
     }
     if client_id.len() > CLIENT_ID_BYTES_MAX {
-        return Err(wrong("a client id has at most 234 bytes"));
+        return Err(wrong("a client ID must not be longer than 4,096 bytes"));
     }
     Ok(client_id.to_owned())
 }
@@ -259,9 +328,18 @@ fn foreign_id(refusal: Refusal) -> Problem {
     }
 }
 
-/// Tells the client that it is let in, and goes on where it was.
-async fn welcome(handler: &mut Handler, connect: &Connect<'_>) -> Result<(), Problem> {
-    let version = handler.agreed.version;
+/// Resumes the session and stores the will. Then it sends `out`, which has the CONNACK.
+async fn welcome(
+    handler: &mut Handler,
+    connect: &Connect<'_>,
+    mut out: Vec<u8>,
+) -> Result<(), Problem> {
+    for filter in handler.state.take_replaced_filters() {
+        handler.leave_group(&filter).await?;
+    }
+    if handler.state.is_persistent() {
+        handler.resume(&mut out).await?;
+    }
     if let Some(will) = &connect.will {
         handler.will = Some(
             Will::store(&handler.door, (&handler.client_id, &handler.principal.name), will).await?,
@@ -271,31 +349,10 @@ async fn welcome(handler: &mut Handler, connect: &Connect<'_>) -> Result<(), Pro
             Err(refusal) => return Err(refusal.into()),
         }
     }
-    let (mut properties, mut out) = (Vec::new(), Vec::new());
-    let number = |number: usize| Value::Number(u32::try_from(number).unwrap_or(u32::MAX));
-    property::put(&mut properties, id::TOPIC_ALIAS_MAX, number(ALIAS_MAX.into()));
-    property::put(&mut properties, id::PACKET_BYTES_MAX, number(PACKET_BYTES_MAX));
-    if connect.client_id.is_empty() {
-        property::put(&mut properties, id::ASSIGNED_CLIENT_ID, Value::Text(&handler.client_id));
-    }
-    let has_session = handler.state.is_resumed();
-    reply::connack(&mut out, version, (has_session, reason::SUCCESS), &properties);
-    if handler.state.is_persistent() {
-        handler.sent = handler
-            .state
-            .take_unreleased()
-            .into_iter()
-            .map(|(packet_id, copy)| (packet_id, Some(copy)))
-            .collect();
-        for (packet_id, seq) in handler.state.received() {
-            handler.deliveries.resume(packet_id, seq);
-            reply::answer(&mut out, version, (PacketKind::PubRel, packet_id), reason::SUCCESS);
-        }
-        handler.resume().await?;
-        handler.have_queue().await?;
-    }
-    handler.session.outbox().reply(&out, None);
+    handler.deliveries.lock().connack = Some(out);
+    handler.session.outbox().notice(&[]);
     handler.session.outbox().flush();
+    handler.settle();
     handler.session.begin_deliveries();
     Ok(())
 }

@@ -5,6 +5,7 @@ use crate::publish::Describe;
 use courant::persistent::MqttExtension;
 use courant::{Header, Properties, Value};
 use courant_wire::mqtt::property::{self, id};
+use courant_wire::mqtt::request::is_topic;
 use courant_wire::mqtt::{self, Publish};
 use std::borrow::Cow;
 
@@ -58,7 +59,8 @@ impl<'a> PublishProperties<'a> {
             mqtt::Value::Text(topic) if it == id::RESPONSE_TOPIC => Some(place_of(topic)),
             _ => None,
         });
-        let own = MqttExtension { flags, packet_id: publish.id, topic }.encode();
+        let own =
+            MqttExtension { flags, packet_id: publish.id, subscription_id: 0, topic }.encode();
         let deadline_ms = expiry_ms.map(|ms| now_ms.saturating_add(ms));
         let delay_ms = user_property(properties, user::DELAY).and_then(|ms| ms.parse().ok());
         let deliver_at_ms = delay_ms.map(|ms: u64| now_ms.saturating_add(ms));
@@ -138,17 +140,17 @@ pub(super) fn write_properties(out: &mut Vec<u8>, said: &Properties<'_>, now_ms:
         let left_s = u32::try_from(left_s).unwrap_or(u32::MAX);
         property::put(out, id::MESSAGE_EXPIRY, mqtt::Value::Number(left_s));
     }
-    if let Some(text) = said.content_type {
+    if let Some(text) = said.content_type.filter(|text| is_string(text)) {
         property::put(out, id::CONTENT_TYPE, mqtt::Value::Text(text));
     }
-    if let Some(place) = said.reply_to {
-        property::put(out, id::RESPONSE_TOPIC, mqtt::Value::Text(&response_topic(place)));
+    if let Some(topic) = said.reply_to.map(response_topic).filter(|topic| is_topic(topic)) {
+        property::put(out, id::RESPONSE_TOPIC, mqtt::Value::Text(&topic));
     }
     if let Some(bytes) = said.correlation_id {
         property::put(out, id::CORRELATION_DATA, mqtt::Value::Bytes(bytes));
     }
     for Header { name, value } in said.headers {
-        property::put(out, id::USER, mqtt::Value::Pair(name, &text_of(value)));
+        put_user(out, name, &text_of(value));
     }
     let priority = said.priority.map(|priority| priority.to_string());
     let timestamp = said.timestamp_ms.map(|ms| ms.to_string());
@@ -166,8 +168,20 @@ pub(super) fn write_properties(out: &mut Vec<u8>, said: &Properties<'_>, now_ms:
     ] {
         let has = |name| said.headers.iter().any(|header| header.name == name);
         if let Some(text) = text.filter(|_| !has(name)) {
-            property::put(out, id::USER, mqtt::Value::Pair(name, text));
+            put_user(out, name, text);
         }
+    }
+}
+
+/// Returns true if MQTT allows this string. Other protocols also allow U+0000 and longer texts.
+fn is_string(text: &str) -> bool {
+    u16::try_from(text.len()).is_ok() && !text.contains('\0')
+}
+
+/// Writes a user property, unless MQTT cannot represent it.
+fn put_user(out: &mut Vec<u8>, name: &str, text: &str) {
+    if is_string(name) && is_string(text) {
+        property::put(out, id::USER, mqtt::Value::Pair(name, text));
     }
 }
 

@@ -1,20 +1,27 @@
 //! MQTT 3.1, 3.1.1 and 5, as described in `docs/reference/protocols/mqtt.md`.
 //!
-//! `handshake.rs` turns CONNECT into a session, and `handler.rs` dispatches the later packets.
-//! `publish.rs` handles incoming messages, and `subscribe.rs` and `retained.rs` subscriptions.
-//! `deliveries.rs` and `outlet.rs` send messages. `message.rs` and `topic.rs` translate properties
-//! and names. Sessions, retained messages, wills and client IDs are stored by
-//! [`courant::persistent`].
+//! `handshake.rs` turns CONNECT into a session, `handler.rs` dispatches the later packets, and
+//! `close.rs` ends the connection. `publish.rs` handles incoming messages. `subscribe.rs`,
+//! `share.rs`, `resume.rs` and `retained.rs` handle subscriptions. `outlet.rs` and `live.rs` send
+//! messages, `deliveries.rs` tracks them, `recorder.rs` stores that, and `acks.rs` handles the
+//! replies. `message.rs` and `topic.rs` translate properties and names. Sessions, retained
+//! messages, wills and client IDs are stored by [`courant::persistent`].
 
+mod acks;
+mod close;
 mod deliveries;
+mod filters;
 mod handler;
 pub(crate) mod handshake;
+mod live;
 mod message;
 mod outlet;
 mod problem;
 mod publish;
+mod recorder;
+mod resume;
 mod retained;
-
+mod share;
 mod subscribe;
 mod sys;
 mod topic;
@@ -93,7 +100,13 @@ impl Serve for MqttDoor {
             let Some(connected) = connected else { return };
             let handshake::Connected { mut handler, mut reader, writer } = connected;
             let user = handler.principal.name.clone();
-            let end = converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)).await;
+            let recorder = handler.recorder();
+            let end = tokio::select! {
+                biased;
+                never = recorder => match never {},
+                end = converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)) => end,
+            };
+            Box::pin(handler.close()).await;
             drop(handler);
             crate::net::linger::close(&mut reader, &writer, end).await;
         })
@@ -120,5 +133,15 @@ pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listenin
     if let Err(refusal) = will::recover(&door).await {
         tracing::warn!(%refusal, "wills are not published before the next start");
     }
+    let background = Arc::clone(&door);
+    tokio::spawn(async move {
+        let state = background.state();
+        let groups = state.groups(share::queue_of).await.map(drop);
+        if let Err(refusal) = groups.and(state.limit_session_expiry().await)
+            && refusal != courant::Refusal::Closing
+        {
+            tracing::warn!(%refusal, "cannot update the lifetimes of MQTT sessions and groups");
+        }
+    });
     Listening::begin(door, address).await
 }

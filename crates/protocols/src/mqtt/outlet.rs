@@ -1,37 +1,104 @@
-//! Bytes out: what queues deliver, and what live subscriptions hear.
+//! Encodes the messages that queues deliver.
 
-use super::deliveries::OWN;
-use super::deliveries::{Deliveries, Sent};
+use super::deliveries::{Deliveries, GIVE_BACK, OWN, Open, Stage, State, Unrecorded};
+use super::filters::{Options, Path};
 use super::message::write_properties;
-use super::problem::reason_of;
-use super::sys;
-use super::topic::{QUEUE, Wanted, swap};
-use crate::clock;
+use super::problem::{Problem, reason_of};
+use super::share;
+use super::topic::topic_of;
 use crate::net::socket::Writer;
 use crate::net::write_buffer::Sending;
-use courant::Reporter;
-use courant::persistent::MqttExtension;
+use courant::persistent::{DeadlineClock, MessageCopy, MqttExtension};
 use courant::{
-    Alarm, Cause, Client, Flush, Handle, LiveFormat, LiveMessage, Message, Outlet, Refusal, Tag,
-    Verdict,
+    Alarm, Cause, Client, Flush, Handle, Message, Outlet, Properties, Refusal, Tag, Ticket, Verdict,
 };
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::reply::{self, Publication};
-use courant_wire::mqtt::{Value, Version};
-use std::collections::HashMap;
+use courant_wire::mqtt::{PacketKind, Value, Version};
+use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// What was agreed with the client.
-#[derive(Debug, Clone, Copy)]
+/// The limits and options that the client has set in CONNECT, with which its packets are encoded.
+#[derive(Debug, Clone)]
 pub(super) struct Agreed {
     pub(super) version: Version,
-    /// Bytes of the largest packet that it takes.
+    /// The size of the largest packet that it accepts.
     pub(super) packet_bytes_max: usize,
-    /// Topics that may have numbers on their way to it.
+    /// The number of topic aliases that it accepts.
     pub(super) aliases_max: u16,
+    /// Whether acks may have a Reason String.
+    pub(super) wants_reasons: bool,
+    /// Whether it is a Mosquitto bridge.
+    pub(super) is_bridge: bool,
+    pub(super) clock: DeadlineClock,
 }
+
+impl Agreed {
+    /// Returns the packet for a message, without a packet ID. `buffer` receives its properties.
+    pub(super) fn publication<'a>(
+        &self,
+        (topic, properties, payload): (&'a str, &Properties<'_>, &'a [u8]),
+        options: &Options,
+        buffer: &'a mut Vec<u8>,
+    ) -> Publication<'a> {
+        buffer.clear();
+        let is_v5 = self.version == Version::V5;
+        if is_v5 {
+            for number in &options.ids {
+                property::put(buffer, id::SUBSCRIPTION_ID, Value::Number(*number));
+            }
+            if !properties.is_empty() {
+                let now_ms = properties.deadline_ms.map_or(0, |_| self.clock.now_ms());
+                write_properties(buffer, properties, now_ms);
+            }
+        }
+        Publication {
+            is_again: false,
+            qos: options.qos,
+            is_retained: options.is_retained,
+            topic: topic.as_bytes(),
+            id: 0,
+            properties: is_v5.then_some(buffer),
+            payload,
+        }
+    }
+
+    /// Writes an ack with a Reason String. Returns false, and writes nothing, if the client does
+    /// not accept that.
+    pub(super) fn explain(
+        &self,
+        out: &mut Vec<u8>,
+        what: (PacketKind, u16),
+        reasons: &[u8],
+        text: &str,
+    ) -> bool {
+        let start = out.len();
+        if self.wants_reasons {
+            reply::explained(out, what, reasons, Problem::excerpt(text));
+        }
+        if out.len() - start > self.packet_bytes_max {
+            out.truncate(start);
+        }
+        out.len() > start
+    }
+
+    /// Writes DISCONNECT for an MQTT 5 client. The text is left out if it is too long.
+    pub(super) fn disconnect(&self, out: &mut Vec<u8>, reason: u8, text: &str) {
+        if self.version == Version::V5 {
+            let start = out.len();
+            reply::disconnect(out, reason, Problem::excerpt(text));
+            if out.len() - start > self.packet_bytes_max {
+                out.truncate(start);
+                reply::disconnect(out, reason, "");
+            }
+        }
+    }
+}
+
+/// The most that a topic alias adds to a packet, with the lengths that it can extend.
+const ALIAS_BYTES: usize = 5;
 
 /// The sending side of one connection.
 #[derive(Debug)]
@@ -40,34 +107,32 @@ pub(super) struct MqttOutlet {
     deliveries: Arc<Deliveries>,
     client: Client,
     agreed: Agreed,
-    room: Room,
-}
-
-/// What a topic's number takes beside it.
-const ALIAS_BYTES: usize = 3;
-
-/// Buffers that are used again.
-#[derive(Debug, Default)]
-struct Room {
     topic: Vec<u8>,
     properties: Vec<u8>,
-    ids: Vec<u32>,
-    /// Topics that the client knows by numbers.
     aliases: HashMap<Box<[u8]>, u16>,
+    held: Held,
+    /// Nothing is sent before CONNACK, although resumed live subscriptions already receive
+    /// messages.
+    is_accepted: bool,
 }
 
-impl Room {
-    /// Gives the topic a number if there is one left. Says whether the client knows it.
-    fn alias(&mut self, aliases_max: u16) -> bool {
-        let known = self.aliases.get(&self.topic[..]).copied();
-        let next = u16::try_from(self.aliases.len() + 1).unwrap_or(u16::MAX);
-        let Some(packet_id) = known.or((next <= aliases_max).then_some(next)) else { return false };
-        property::put(&mut self.properties, id::TOPIC_ALIAS, Value::Number(packet_id.into()));
-        if known.is_none() {
-            self.aliases.insert(self.topic.as_slice().into(), packet_id);
-        }
-        known.is_some()
-    }
+/// Packets that wait for the record of a `QoS` 2 delivery. Later deliveries wait behind them.
+#[derive(Debug, Default)]
+struct Held {
+    bytes: Vec<u8>,
+    /// For each missing record, the number of bytes that wait for it.
+    lengths: VecDeque<usize>,
+    released: u64,
+}
+
+/// How a message is sent.
+#[derive(Default)]
+struct Plan {
+    options: Options,
+    /// The options for resending it. Subscriptions at `QoS` 0 have no part in that.
+    again: Options,
+    /// The packet ID from an earlier connection.
+    resumed: Option<u16>,
 }
 
 impl MqttOutlet {
@@ -77,9 +142,151 @@ impl MqttOutlet {
         client: Client,
         agreed: Agreed,
     ) -> Self {
-        let (sending, room) = (Sending::new(socket), Room::default());
-        Self { sending, deliveries, client, agreed, room }
+        let (sending, topic, properties) = (Sending::new(socket), Vec::new(), Vec::new());
+        let (aliases, held) = (HashMap::new(), Held::default());
+        Self {
+            sending,
+            deliveries,
+            client,
+            agreed,
+            topic,
+            properties,
+            aliases,
+            held,
+            is_accepted: false,
+        }
     }
+
+    /// Decides how a message is sent. Returns `None` if it is not, and then also settles it.
+    fn plan(
+        &self,
+        state: &mut State,
+        (tag, message): (Tag, &Message<'_>),
+        (topic, own): (&str, &MqttExtension<'_>),
+    ) -> Option<Plan> {
+        let handle = Handle { seq: message.id.seq, lease: message.lease };
+        let qos = if message.is_transient { 0 } else { own.qos() };
+        let published = (qos, own.has(MqttExtension::RETAIN));
+        let (mut plan, mut is_wanted) = (Plan::default(), false);
+        let (mut is_withheld, mut is_matched) = (false, tag != OWN);
+        let mut add = |wanted: super::topic::Wanted| {
+            is_wanted = true;
+            plan.options.add(wanted, published);
+            if wanted.qos > 0 {
+                plan.again.add(wanted, published);
+            }
+        };
+        // A message that was sent to the queue itself is for whoever consumes it.
+        let is_direct = message.exchange.is_empty();
+        if tag == OWN {
+            for (wanted, path) in state.filters.matching(topic) {
+                is_matched = true;
+                if path == Path::Withheld {
+                    is_withheld = true;
+                } else if !wanted.no_local || message.publisher().1 != &*self.client.id {
+                    add(wanted);
+                }
+            }
+        } else if let Some((filter, wanted)) = state.shared.get(&tag) {
+            if is_direct || !share::excludes(filter, topic) {
+                add(*wanted);
+            }
+        } else {
+            // The client has left the group, and another member can have the message.
+            state.settle(Some(handle), GIVE_BACK);
+            return None;
+        }
+        if is_withheld && !is_wanted {
+            state.withheld.insert(handle.seq, handle);
+            return None;
+        }
+        if let Some(packet_id) = state.find(tag, handle.seq) {
+            return resume(state, packet_id, handle);
+        }
+        if tag == OWN && is_direct && (!is_wanted || own.has(MqttExtension::FOR_SUBSCRIPTION)) {
+            plan.options = Options::retained(qos, own.subscription_id);
+            plan.options.is_retained = false;
+            plan.again = plan.options.clone();
+        } else if !is_wanted {
+            // The client's own messages are filtered out, which is not a drop.
+            if !is_matched {
+                self.deliveries.report("unsubscribed", topic);
+            }
+            state.settle(Some(handle), Verdict::Ack);
+            return None;
+        }
+        plan.options.is_retained |= own.has(MqttExtension::STORED);
+        plan.again.is_retained |= own.has(MqttExtension::STORED);
+        Some(plan)
+    }
+
+    /// Drops a message that this client cannot receive.
+    fn discard(&self, state: &mut State, (tag, handle): (Tag, Handle), reason: &'static str) {
+        if tag == OWN {
+            self.deliveries.report(reason, &String::from_utf8_lossy(&self.topic));
+        }
+        // A shared queue reports the rejection itself, and may dead-letter the message.
+        state.settle(Some(handle), if tag == OWN { Verdict::Ack } else { Verdict::Reject });
+    }
+
+    /// Writes a packet, with a topic alias if one is available. Its topic and properties are in the
+    /// buffers.
+    fn write(&mut self, packet: Publication<'_>, size: usize) {
+        let mut topic = &self.topic[..];
+        if self.agreed.aliases_max > 0 && size + ALIAS_BYTES <= self.agreed.packet_bytes_max {
+            let known = self.aliases.get(topic).copied();
+            let next = u16::try_from(self.aliases.len() + 1).ok();
+            if let Some(alias) = known.or(next.filter(|next| *next <= self.agreed.aliases_max)) {
+                property::put(&mut self.properties, id::TOPIC_ALIAS, Value::Number(alias.into()));
+                if known.is_some() {
+                    topic = &[];
+                } else {
+                    self.aliases.insert(topic.into(), alias);
+                }
+            }
+        }
+        let properties = (self.agreed.version == Version::V5).then_some(&self.properties[..]);
+        let packet = Publication { topic, properties, ..packet };
+        if let Some(length) = self.held.lengths.back_mut() {
+            *length += packet.size();
+            packet.write(&mut self.held.bytes);
+        } else {
+            packet.write(&mut self.sending.out);
+        }
+    }
+}
+
+/// Continues a delivery that has been started before. Returns `None` if nothing has to be sent.
+fn resume(state: &mut State, packet_id: u16, handle: Handle) -> Option<Plan> {
+    let Open { stage, options, .. } = state.get(packet_id)?.clone();
+    match stage {
+        Stage::Dormant => {
+            return Some(Plan { again: options.clone(), options, resumed: Some(packet_id) });
+        }
+        // The lease has expired, and the client still has the packet.
+        Stage::Sent => state.update(packet_id, |open| open.handle = Some(handle)),
+        Stage::Released => state.settle(Some(handle), Verdict::Ack),
+    }
+    None
+}
+
+/// Registers a delivery and returns its packet ID, or `None` if it has to wait for one.
+fn start(state: &mut State, (tag, handle): (Tag, Handle), plan: Plan) -> Option<u16> {
+    if plan.options.qos == 0 {
+        state.settle(Some(handle), Verdict::Ack);
+        return Some(0);
+    }
+    if let Some(packet_id) = plan.resumed {
+        state.update(packet_id, |open| (open.stage, open.handle) = (Stage::Sent, Some(handle)));
+        return Some(packet_id);
+    }
+    let Some(packet_id) = state.free_id(handle.seq) else {
+        state.settle(Some(handle), Verdict::Snooze(1000));
+        return None;
+    };
+    let (seq, stage, handle) = (handle.seq, Stage::Sent, Some(handle));
+    state.insert(packet_id, Open { tag, seq, stage, options: plan.again, handle, record: None });
+    Some(packet_id)
 }
 
 impl Outlet for MqttOutlet {
@@ -88,97 +295,86 @@ impl Outlet for MqttOutlet {
     }
 
     fn deliver(&mut self, tag: Tag, message: &Message<'_>) {
-        let Self { deliveries, room, agreed, .. } = self;
         let handle = Handle { seq: message.id.seq, lease: message.lease };
         let mut headers = Vec::new();
-        let said = message.has_properties().then(|| message.properties(&mut headers));
-        let own = said.as_ref().map(MqttExtension::read).unwrap_or_default();
-        topic_of(message, &own, &mut room.topic);
-        let topic = std::str::from_utf8(&room.topic).unwrap_or_default();
-        room.ids.clear();
-        let is_own = !self.client.id.is_empty() && message.publisher().1 == &*self.client.id;
-        let wanted = deliveries.wanted((tag, topic), is_own, &mut room.ids);
-        // What was sent to the queue itself is for whoever has it.
-        let is_direct = message.exchange.is_empty();
-        let all = Wanted { qos: 2, no_local: false, as_published: false, id: 0 };
-        let Some(wanted) = wanted.or(is_direct.then_some(all)) else {
-            // The client's own messages and `$` topics are filtered out, which is not a drop.
-            if deliveries.wanted((tag, topic), false, &mut room.ids).is_none()
-                && !topic.starts_with('$')
-            {
-                deliveries.report("unsubscribed", topic);
-            }
-            return deliveries.done(handle, Verdict::Ack);
-        };
-        room.ids.push(wanted.id);
-        let qos = if message.is_transient { 0 } else { wanted.qos.min(own.qos()) };
-        room.properties.clear();
-        let is_v5 = agreed.version == Version::V5;
-        if is_v5 {
-            put_subscription_ids(&mut room.properties, &room.ids);
-            if let Some(said) = &said {
-                write_properties(&mut room.properties, said, clock::wall_ms());
-            }
+        let described = message.has_properties().then(|| message.properties(&mut headers));
+        let described = described.as_ref().unwrap_or(&Properties::NONE);
+        let own = MqttExtension::read(described);
+        let is_valid = topic_of((message.exchange, message.key), &own, &mut self.topic).is_some();
+        let mut state = self.deliveries.lock();
+        if state.is_closed {
+            return;
         }
-        let is_kept = wanted.as_published && own.has(MqttExtension::RETAIN);
-        let bare = Publication {
-            is_again: qos > 0 && (message.attempt > 1 || message.is_suspect),
-            qos,
-            is_retained: own.has(MqttExtension::STORED) || is_kept,
-            topic: &[],
-            id: 0,
-            properties: None,
-            payload: message.payload,
+        let Some(topic) = std::str::from_utf8(&self.topic).ok().filter(|_| is_valid) else {
+            return self.discard(&mut state, (tag, handle), "invalid-topic");
         };
-        let properties = is_v5.then_some(&room.properties[..]);
-        let size = Publication { topic: &room.topic, properties, ..bare }.size();
-        if size > agreed.packet_bytes_max || room.topic.is_empty() {
-            // A shared queue reports the rejection itself, and may dead-letter the message.
-            if tag != OWN {
-                return deliveries.done(handle, Verdict::Reject);
-            }
-            let reason = if topic.is_empty() { "invalid-topic" } else { "packet-too-large" };
-            deliveries.report(reason, topic);
-            return deliveries.done(handle, Verdict::Ack);
+        let Some(plan) = self.plan(&mut state, (tag, message), (topic, &own)) else { return };
+        let content = (topic, described, message.payload);
+        let packet = self.agreed.publication(content, &plan.options, &mut self.properties);
+        let (size, Publication { qos, is_retained, .. }) = (packet.size(), packet);
+        if size > self.agreed.packet_bytes_max {
+            return self.discard(&mut state, (tag, handle), "packet-too-large");
         }
-        let id = match qos {
-            0 => 0,
-            _ => match deliveries.send(handle) {
-                Sent::As(packet_id) => packet_id,
-                Sent::Already => return,
-            },
-        };
-        let has_room = size + ALIAS_BYTES <= agreed.packet_bytes_max;
-        let is_known = has_room && room.alias(agreed.aliases_max);
-        let topic = if is_known { &[][..] } else { &room.topic };
-        let properties = is_v5.then_some(&room.properties[..]);
-        Publication { topic, id, properties, ..bare }.write(&mut self.sending.out);
-        if qos == 0 {
-            deliveries.done(handle, Verdict::Ack);
+        let is_resumed = plan.resumed.is_some();
+        let Some(id) = start(&mut state, (tag, handle), plan) else { return };
+        if qos == 2
+            && !is_resumed
+            && state.is_persistent
+            && let Some(open) = state.get(id)
+        {
+            let sent = state.describe(id, open);
+            let moved = (tag != OWN).then(|| (handle, MessageCopy::of(message)));
+            state.unrecorded.push(Unrecorded { sent, moved });
+            self.held.lengths.push_back(0);
+        }
+        drop(state);
+        let is_again = qos > 0 && (is_resumed || message.attempt > 1 || message.is_suspect);
+        let (topic, payload) = (&[][..], message.payload);
+        self.write(
+            Publication { is_again, qos, is_retained, topic, id, properties: None, payload },
+            size,
+        );
+    }
+
+    /// Sends the held packets whose records are on disk.
+    fn committed(&mut self, _: Ticket) {
+        let Held { bytes, lengths, released } = &mut self.held;
+        if lengths.is_empty() {
+            return;
+        }
+        let recorded = self.deliveries.lock().recorded;
+        let count = usize::try_from(recorded - std::mem::replace(released, recorded)).unwrap_or(0);
+        let length = lengths.drain(..count.min(lengths.len())).sum();
+        self.sending.out.extend_from_slice(&bytes[..length]);
+        bytes.drain(..length);
+        if lengths.is_empty() {
+            *bytes = Vec::new();
         }
     }
 
-    fn cancelled(&mut self, _: Tag, _: Cause) {
-        self.deliveries.end();
+    fn cancelled(&mut self, tag: Tag, cause: Cause) {
+        self.deliveries.lock().cancelled.get_or_insert((tag, cause));
     }
 
-    /// A publisher waits, and need not know why.
+    /// MQTT has no packet that tells a publisher why it waits.
     fn blocked(&mut self, _: Alarm) {}
 
     fn unblocked(&mut self) {}
 
     fn refused(&mut self, refusal: Refusal) {
-        if self.agreed.version == Version::V5 {
-            reply::disconnect(
-                &mut self.sending.out,
-                reason_of(refusal),
-                &refusal.sentence().replace("{}", "this client"),
-            );
-        }
+        self.deliveries.lock().is_closed = true;
+        self.held = Held::default();
+        let text = refusal.sentence().replace("{}", "this client");
+        self.agreed.disconnect(&mut self.sending.out, reason_of(refusal), &text);
     }
 
     fn bytes(&mut self, bytes: &mut Vec<u8>) {
-        self.sending.bytes(bytes);
+        if self.is_accepted {
+            self.sending.bytes(bytes);
+        } else {
+            // CONNACK is inserted at the start of this buffer, so there must be no other.
+            self.sending.out.extend_from_slice(bytes);
+        }
     }
 
     fn reserve(&mut self, bytes: usize) {
@@ -186,120 +382,27 @@ impl Outlet for MqttOutlet {
     }
 
     fn send_borrowed(&mut self, bytes: &[u8]) -> bool {
-        self.sending.send_borrowed(bytes);
-        true
+        if self.is_accepted {
+            self.sending.send_borrowed(bytes);
+        }
+        self.is_accepted
     }
 
     fn held_bytes(&self) -> usize {
-        self.sending.held_bytes()
+        self.sending.held_bytes() + self.held.bytes.len()
     }
 
     fn flush(&mut self) -> Flush {
+        if !self.is_accepted {
+            let Some(connack) = self.deliveries.lock().connack.take() else { return Flush::Done };
+            self.sending.out.splice(..0, connack);
+            self.is_accepted = true;
+        }
         self.deliveries.ring();
         self.sending.flush()
     }
 
     fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         self.sending.writable()
-    }
-}
-
-/// Writes a Subscription Identifier property for each subscription that has one.
-fn put_subscription_ids(properties: &mut Vec<u8>, ids: &[u32]) {
-    for number in ids.iter().filter(|number| **number > 0) {
-        property::put(properties, id::SUBSCRIPTION_ID, Value::Number(*number));
-    }
-}
-
-/// The topic that a client sees.
-fn topic_of(message: &Message<'_>, own: &MqttExtension<'_>, out: &mut Vec<u8>) {
-    match (message.exchange, message.key) {
-        _ if !own.topic.is_empty() => {
-            out.clear();
-            out.extend_from_slice(own.topic.as_bytes());
-        }
-        (b"", queue) => {
-            out.clear();
-            out.extend_from_slice(QUEUE.as_bytes());
-            out.extend_from_slice(queue);
-        }
-        (topic, b"") => swap(topic, out),
-        (_, key) => swap(key, out),
-    }
-}
-
-/// The number of this door among live formats.
-const DOOR: u8 = 4;
-
-/// A live subscription's packets: of quality 0.
-#[derive(Debug)]
-pub(super) struct LivePublishes {
-    agreed: Agreed,
-    wanted: Wanted,
-    /// Whether the filter begins with a wildcard, which does not find topics with `$`.
-    is_open: bool,
-    /// All that makes a difference.
-    prefix: Vec<u8>,
-    reporter: Reporter,
-}
-
-impl LivePublishes {
-    pub(super) fn new(
-        agreed: Agreed,
-        (filter, wanted): (&str, Wanted),
-        reporter: Reporter,
-    ) -> Self {
-        let (is_v5, is_open) = (agreed.version == Version::V5, filter.starts_with(['+', '#']));
-        let mut prefix = vec![is_v5.into(), wanted.as_published.into(), is_open.into()];
-        prefix.extend_from_slice(&agreed.packet_bytes_max.to_be_bytes());
-        prefix.extend_from_slice(&wanted.id.to_be_bytes());
-        Self { agreed, wanted, is_open, prefix, reporter }
-    }
-}
-
-impl LiveFormat for LivePublishes {
-    fn door(&self) -> u8 {
-        DOOR
-    }
-
-    fn prefix(&self) -> &[u8] {
-        &self.prefix
-    }
-
-    fn encode(&self, out: &mut Vec<u8>, message: &LiveMessage<'_>) {
-        let (mut topic, mut properties) = (Vec::new(), Vec::new());
-        swap(if message.key.is_empty() { message.exchange } else { message.key }, &mut topic);
-        if message.exchange == sys::EXCHANGE.as_bytes() {
-            topic.splice(..0, sys::PREFIX.bytes());
-        }
-        if self.is_open && topic.starts_with(b"$") {
-            return;
-        }
-        let is_v5 = self.agreed.version == Version::V5;
-        if is_v5 && self.wanted.id > 0 {
-            property::put(&mut properties, id::SUBSCRIPTION_ID, Value::Number(self.wanted.id));
-        }
-        let mut is_retained = false;
-        if !message.properties.is_empty() {
-            let own = MqttExtension::read(message.properties);
-            is_retained = self.wanted.as_published && own.has(MqttExtension::RETAIN);
-            if is_v5 {
-                write_properties(&mut properties, message.properties, clock::wall_ms());
-            }
-        }
-        let publication = Publication {
-            is_again: false,
-            qos: 0,
-            is_retained,
-            topic: &topic,
-            id: 0,
-            properties: is_v5.then_some(&properties),
-            payload: message.payload,
-        };
-        if publication.size() <= self.agreed.packet_bytes_max {
-            publication.write(out);
-        } else {
-            self.reporter.dropped("packet-too-large", &String::from_utf8_lossy(&topic), 1);
-        }
     }
 }

@@ -1,6 +1,6 @@
 //! What is wrong, in MQTT's numbers.
 
-use courant::Refusal;
+use courant::{Refusal, Reporter};
 use courant_wire::mqtt::{Version, WireError, reason};
 
 /// A problem that ends the connection.
@@ -30,6 +30,17 @@ impl From<Refusal> for Problem {
 }
 
 impl Problem {
+    /// Counts the permission check that has just failed, and names the user and the permission.
+    pub(super) fn denied(reporter: &Reporter) -> Self {
+        let problem = Self::from(Refusal::NotAllowed);
+        Self { text: reporter.denial().unwrap_or(problem.text), ..problem }
+    }
+
+    /// Shortens a text for a Reason String.
+    pub(super) fn excerpt(text: &str) -> &str {
+        &text[..text.floor_char_boundary(1000)]
+    }
+
     /// Returns a problem whose text names a topic or another object.
     pub(super) fn about(refusal: Refusal, subject: &str) -> Self {
         // The text has to fit into a packet of a client with a small maximum size.
@@ -80,15 +91,16 @@ pub(super) fn reason_of(refusal: Refusal) -> u8 {
     }
 }
 
-/// What a CONNACK says before version 5.
-pub(super) fn connect_code(version: Version, reason: u8) -> u8 {
-    match reason {
+/// Returns the code of a CONNACK. MQTT 3 has none for an invalid packet, and just closes.
+pub(super) fn connect_code(version: Version, reason: u8) -> Option<u8> {
+    Some(match reason {
         _ if version == Version::V5 => reason,
+        reason::MALFORMED | reason::PROTOCOL | reason::TOPIC => return None,
         reason::SUCCESS => 0,
         reason::VERSION => 1,
         reason::CLIENT_ID => 2,
         reason::CREDENTIALS => 4,
         reason::NOT_AUTHORIZED | reason::BANNED => 5,
         _ => 3,
-    }
+    })
 }

@@ -1,6 +1,6 @@
 //! Messages that clients publish: those that follow each other in a read go to the broker together.
 
-use super::handler::Handler;
+use super::handler::{Handler, Step};
 use super::message::PublishProperties;
 use super::problem::{Problem, reason_of};
 use super::retained;
@@ -14,6 +14,7 @@ use courant::{
 };
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::{PacketKind, Publish, Version, WireError, reason, reply};
+use smallvec::SmallVec;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,8 +24,8 @@ const BATCH_MAX: usize = 1024;
 pub(super) const ALIAS_MAX: u16 = 64;
 /// When it is tried again to retain what was refused for now.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Topics that only the broker publishes to.
-const OF_BROKER: &str = "$SYS";
+/// The size of the largest payload.
+const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 
 /// A message as it came.
 #[derive(Debug, Clone, Copy)]
@@ -63,15 +64,15 @@ pub(super) type NoRoomAt = usize;
 
 impl Handler {
     /// The topic of a message, which may be known by a number.
-    pub(super) fn topic_of(&mut self, publish: &Publish<'_>) -> Result<Option<Arc<str>>, Problem> {
+    fn topic_of(&mut self, publish: &Publish<'_>) -> Result<Option<Arc<str>>, Problem> {
         if publish.properties.bytes().is_empty() {
             return Ok(None);
         }
         let Some(alias) = publish.properties.number(id::TOPIC_ALIAS) else { return Ok(None) };
         let place = usize::try_from(alias).unwrap_or(usize::MAX).wrapping_sub(1);
-        let wrong = |text| Problem::from(WireError { reason: reason::ALIAS, text });
         if place >= ALIAS_MAX.into() {
-            return Err(wrong("a topic alias is not from 1 to 64"));
+            let text = "a topic alias must be from 1 to 64";
+            return Err(WireError { reason: reason::ALIAS, text }.into());
         }
         if self.aliases.len() <= place {
             self.aliases.resize(place + 1, None);
@@ -80,11 +81,12 @@ impl Handler {
             self.aliases[place] = Some(publish.topic.into());
         }
         let known = self.aliases[place].clone();
-        known.map(Some).ok_or_else(|| wrong("a topic alias stands for nothing"))
+        let text = "the topic alias has not been set on this connection; send its topic first";
+        known.map(Some).ok_or_else(|| WireError { reason: reason::PROTOCOL, text }.into())
     }
 
     /// Adds a message to a batch.
-    pub(super) fn add<'a>(
+    fn add<'a>(
         &mut self,
         (start, publish): (usize, Publish<'a>),
         topic: &str,
@@ -93,7 +95,7 @@ impl Handler {
         let Publish { qos, id, payload, .. } = publish;
         let to = self.destination(topic, qos);
         if qos == 2 {
-            self.sent.insert(id, None);
+            self.unreleased.insert(id, SmallVec::new());
         }
         if let Some(said) = PublishProperties::read(&publish, (0, ""), self.session.now_ms()) {
             batch.said.push((batch.messages.len(), said));
@@ -136,7 +138,15 @@ impl Handler {
         }
         let batch = std::mem::take(batch);
         let messages = batch.messages.iter().map(|(_, outgoing)| *outgoing);
-        publish::publish(&mut self.session, messages, &batch.said, self.state.is_persistent());
+        let wants_ids = self.state.is_persistent();
+        let publish = |it: &mut Session| publish::publish(it, messages, &batch.said, wants_ids);
+        // A batch has either only `QoS` 0 messages or none.
+        if batch.messages.first().is_some_and(|(first, _)| first.qos == 0) {
+            let destinations = batch.messages.iter().map(|(_, outgoing)| outgoing.to);
+            self.session.without_offline_sessions(&destinations, publish);
+        } else {
+            publish(&mut self.session);
+        }
         self.finish(&batch)
     }
 
@@ -152,7 +162,7 @@ impl Handler {
 
     /// Adds what became of the messages.
     fn answer(&mut self, batch: &PublishBatch<'_>) -> Result<Result<(), NoRoomAt>, Problem> {
-        let Self { session, sent, replies, agreed, .. } = self;
+        let Self { session, unreleased: sent, replies, agreed, .. } = self;
         let (version, outcomes, outbox) = (agreed.version, session.outcomes(), session.outbox());
         let mut last = None;
         for (index, (message, outgoing)) in batch.messages.iter().enumerate() {
@@ -186,7 +196,10 @@ impl Handler {
                 0 => continue,
                 1 => PacketKind::PubAck,
                 _ if reason < reason::UNSPECIFIED => {
-                    sent.insert(message.id, outcome.ok().and_then(|published| published.id));
+                    sent.insert(
+                        message.id,
+                        outcome.ok().and_then(|it| it.id).into_iter().collect(),
+                    );
                     PacketKind::PubRec
                 }
                 _ => {
@@ -201,35 +214,94 @@ impl Handler {
                 replies.clear();
                 last = after;
             }
-            reply::answer(replies, version, (kind, message.id), reason);
+            let error = outcome.err().filter(|_| reason >= reason::UNSPECIFIED);
+            let text = error.map(|refusal| session.rejection(outgoing.to, refusal).sentence);
+            if !text.is_some_and(|it| agreed.explain(replies, (kind, message.id), &[reason], &it)) {
+                reply::answer(replies, version, (kind, message.id), reason);
+            }
         }
         outbox.reply(replies, last);
         replies.clear();
         Ok(Ok(()))
     }
 
-    /// Sees that a client may publish to a topic.
-    pub(super) fn check_topic(&self, topic: &str) -> Result<(), Problem> {
-        let is_reserved = topic == OF_BROKER || topic.starts_with("$SYS/");
-        if is_reserved {
-            self.session.reporter().denied(courant::Operation::Publish, topic);
-            return Err(Problem::about(Refusal::ReservedName, topic));
+    /// Adds a PUBLISH to a batch, unless it needs [`Self::run_publish`].
+    pub(super) fn take_publish<'a>(
+        &mut self,
+        (at, publish): (usize, Publish<'a>),
+        batch: &mut PublishBatch<'a>,
+    ) -> Result<Result<Step, NoRoomAt>, Problem> {
+        if publish.payload.len() > PAYLOAD_BYTES_MAX {
+            return Err(Refusal::MessageTooLarge.into());
+        }
+        if publish.is_retained
+            || publish.qos == 2
+                && (self.unreleased.contains_key(&publish.id) || self.expires(&publish))
+        {
+            return Ok(Ok(Step::Wait));
+        }
+        let alias = self.topic_of(&publish)?;
+        let topic = alias.as_deref().unwrap_or(publish.topic);
+        if topic::is_reserved(topic) {
+            return Ok(Ok(Step::Wait));
+        }
+        if !batch.takes(publish.qos)
+            && let Err(start) = self.publish(batch)?
+        {
+            return Ok(Err(start));
+        }
+        self.add((at, publish), topic, batch);
+        Ok(Ok(Step::Done))
+    }
+
+    /// Returns true if the stored copy of a `QoS` 2 message could expire before its PUBREL.
+    fn expires(&self, publish: &Publish<'_>) -> bool {
+        self.state.is_persistent() && publish.properties.has(id::MESSAGE_EXPIRY)
+    }
+
+    /// Handles a PUBLISH that cannot be part of a batch.
+    pub(super) async fn run_publish(&mut self, publish: Publish<'_>) -> Result<(), Problem> {
+        let alias = self.topic_of(&publish)?;
+        let topic = alias.as_deref().unwrap_or(publish.topic);
+        if publish.qos == 2 && self.unreleased.contains_key(&publish.id) {
+            self.answer_with(PacketKind::PubRec, publish.id);
+            return Ok(());
+        }
+        if topic::is_reserved(topic) {
+            self.deny(&publish, topic);
+            return Ok(());
+        }
+        self.publish_one(publish, topic).await?;
+        if publish.qos == 2 && self.expires(&publish) && self.unreleased.contains_key(&publish.id) {
+            match self.state.note_unreleased(&mut self.session, publish.id).await {
+                Err(Refusal::DiskFull) => {}
+                record => self.unreleased.entry(publish.id).or_default().push(record?),
+            }
         }
         Ok(())
     }
 
-    /// Publishes a message that has the retain flag, and waits for capacity.
-    pub(super) async fn retain(
-        &mut self,
-        publish: Publish<'_>,
-        topic: &str,
-    ) -> Result<(), Problem> {
+    /// Denies a message for a reserved topic. MQTT 3 acks it, as it does for any other denial.
+    fn deny(&mut self, publish: &Publish<'_>, topic: &str) {
+        self.session.reporter().denied(courant::Operation::Publish, topic);
+        if publish.qos > 0 {
+            let kind = if publish.qos == 1 { PacketKind::PubAck } else { PacketKind::PubRec };
+            let Problem { reason, text, .. } = Problem::about(Refusal::ReservedName, topic);
+            if !self.agreed.explain(&mut self.replies, (kind, publish.id), &[reason], &text) {
+                reply::answer(&mut self.replies, self.agreed.version, (kind, publish.id), reason);
+            }
+            self.reply();
+        }
+    }
+
+    /// Publishes one message, retains it if it has that flag, and waits for capacity.
+    async fn publish_one(&mut self, publish: Publish<'_>, topic: &str) -> Result<(), Problem> {
         loop {
             let mut batch = PublishBatch::default();
             self.add((0, publish), topic, &mut batch);
             let done = match batch.messages.first() {
                 // Queues have no retained message.
-                Some((_, outgoing)) if !topic.starts_with(QUEUE) => {
+                Some((_, outgoing)) if publish.is_retained && !topic.starts_with(QUEUE) => {
                     match retained::publish(
                         &self.door,
                         &mut self.session,

@@ -2,21 +2,30 @@
 //! subscribers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use courant::persistent::{MqttExtension, Retain, RetainedMessage};
-use courant::{ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Refusal, Session};
-use courant_wire::mqtt::property::{self, id};
-use courant_wire::mqtt::reply::Publication;
-use courant_wire::mqtt::{Publish, Value, Version};
+use courant::persistent::{MqttExtension, Retain, Retained, RetainedMessage};
+use courant::{
+    Backpressure, ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Refusal, Session,
+};
+use courant_wire::mqtt::Publish;
+use courant_wire::mqtt::request::is_topic;
 
 use super::MqttDoor;
+use super::filters::Options;
 use super::handler::Handler;
-use super::message::{PublishProperties, write_properties};
+use super::message::PublishProperties;
 use super::topic::{Wanted, matches};
 use crate::publish::properties_in;
 
-/// The number of retained messages that are written to the outbox at a time.
-const AT_ONCE: usize = 100;
+/// The bytes of retained messages that are written to the outbox at a time.
+const STEP_BYTES: usize = 32 << 10;
+/// What a message counts in addition to its topic and payload.
+const PACKET_BYTES: usize = 200;
+/// The longest wait for an empty outbox before the next step.
+const EMPTY_WITHIN: Duration = Duration::from_millis(500);
+/// The most times that a slow subscriber is sent the values that have changed meanwhile.
+const PASSES_MAX: u32 = 8;
 
 /// Publishes a message and retains it if it is accepted. The result of the publish is in the
 /// session's outcomes, which are empty if the broker applies backpressure.
@@ -50,76 +59,129 @@ impl Handler {
         wanted: Wanted,
     ) -> Result<(), Refusal> {
         let retained = Arc::clone(self.door.state().retained().await?);
-        retained.catch_up().await;
-        let mut topics = vec![Arc::from(filter)];
+        let mut newer_than = 0;
+        for _ in 0..PASSES_MAX {
+            let (frozen, dropped) = (retained.freeze().await, self.session.live_dropped());
+            let version = retained.version();
+            drop(frozen);
+            self.send_pass(&retained, (filter, wanted), newer_than).await?;
+            // A client that was slow has missed changes of the topics that it already had.
+            if self.session.live_dropped() == dropped {
+                break;
+            }
+            newer_than = version;
+        }
+        Ok(())
+    }
+
+    /// Sends the matching messages that are newer than a version.
+    async fn send_pass(
+        &mut self,
+        retained: &Retained,
+        (filter, wanted): (&str, Wanted),
+        newer_than: u64,
+    ) -> Result<(), Refusal> {
         // `a/#` also matches `a`.
         let prefix =
             filter.split_once(['+', '#']).map(|(it, _)| it.strip_suffix('/').unwrap_or(it));
-        if let Some(prefix) = prefix {
-            topics = retained.topics(prefix, None);
-        }
+        let mut topics = prefix.map_or_else(|| vec![filter.into()], |it| retained.topics(it, None));
         while !topics.is_empty() {
-            for some in topics.chunks(AT_ONCE) {
-                let now_ms = self.session.now_ms();
-                for topic in some.iter().filter(|topic| matches(filter, topic)) {
-                    if let Some(message) = retained.get(topic, now_ms) {
-                        self.send_one(&message, wanted).await?;
+            let last = topics.last().cloned();
+            topics.retain(|topic| matches(filter, topic) && is_topic(topic));
+            let mut left = topics.iter().peekable();
+            while left.peek().is_some() {
+                let frozen = retained.freeze().await;
+                let (now_ms, mut bytes, mut is_blocked) = (self.session.now_ms(), 0, false);
+                while let Some(topic) = left.peek().filter(|_| bytes < STEP_BYTES) {
+                    let message = retained.get(topic, now_ms);
+                    if let Some(message) = message.filter(|it| it.version() > newer_than) {
+                        is_blocked = self.send_one(&message, wanted)?.is_err();
+                        bytes += message.payload().len() + topic.len() + PACKET_BYTES;
                     }
+                    if is_blocked {
+                        break;
+                    }
+                    left.next();
                 }
-                self.reply();
-                let outbox = Arc::clone(self.session.outbox());
-                if outbox.is_congested() {
-                    outbox.drained().await;
+                self.session.outbox().notice(&self.replies);
+                self.replies.clear();
+                drop(frozen);
+                self.session.outbox().flush();
+                if is_blocked {
+                    self.session.room().await;
                 }
+                self.await_reader().await?;
             }
             let Some(prefix) = prefix else { break };
-            topics = retained.topics(prefix, topics.last().map(|last| &**last));
+            topics = retained.topics(prefix, last.as_deref());
             // There may be very many, and other clients need the thread too.
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
+    /// Waits until the outbox has capacity for both retained and new messages.
+    async fn await_reader(&mut self) -> Result<(), Refusal> {
+        let outbox = Arc::clone(self.session.outbox());
+        if outbox.pressure() > STEP_BYTES {
+            // Under constant traffic, the outbox may never be empty.
+            let _ = tokio::time::timeout(EMPTY_WITHIN, outbox.emptied()).await;
+            outbox.drained().await;
+        }
+        if outbox.is_closed() { Err(outbox.refusal().unwrap_or(Refusal::Closing)) } else { Ok(()) }
+    }
+
     /// Sends a retained message through the client's queue, or directly at `QoS` 0. It also goes
     /// directly during an alarm, because a consumer must be able to subscribe then.
-    async fn send_one(&mut self, message: &RetainedMessage, wanted: Wanted) -> Result<(), Refusal> {
+    fn send_one(
+        &mut self,
+        message: &RetainedMessage,
+        wanted: Wanted,
+    ) -> Result<Result<(), Backpressure>, Refusal> {
         let mut headers = Vec::new();
         let stored = message.properties(&mut headers);
-        if wanted.qos.min(MqttExtension::read(&stored).qos()) > 0 {
+        let mut own = MqttExtension::read(&stored);
+        let payload = message.payload();
+        if wanted.qos.min(own.qos()) > 0 {
+            own.flags |= MqttExtension::FOR_SUBSCRIPTION;
+            own.subscription_id = wanted.id;
+            if wanted.qos < 2 {
+                own.flags &= !MqttExtension::QOS_2;
+            }
+            let own = own.encode();
+            let extension = Some((MqttExtension::PROTOCOL, &own[..]));
+            let properties =
+                &Properties { dedup_key: None, deliver_at_ms: None, extension, ..stored };
             let to = self.session.destination(Destination::Queue(self.state.queue()));
-            let properties = &Properties { dedup_key: None, deliver_at_ms: None, ..stored };
-            let copy = Outgoing {
-                to,
-                properties,
-                payload: message.payload(),
-                level: ConfirmLevel::Memory,
-                is_durable: true,
-            };
-            match self.session.send(copy).await {
-                Ok(_) => return Ok(()),
-                Err(refusal @ (Refusal::Closing | Refusal::LogPoisoned)) => return Err(refusal),
-                Err(_) => {}
+            let copy =
+                Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable: true };
+            if let Err(backpressure) = self.session.publish(&[copy], true) {
+                return Ok(Err(backpressure));
+            }
+            match self.session.outcomes().first() {
+                Some(Ok(_)) => return Ok(Ok(())),
+                Some(Err(refusal @ (Refusal::Closing | Refusal::LogPoisoned))) => {
+                    return Err(*refusal);
+                }
+                _ => {}
             }
         }
-        let mut properties = Vec::new();
-        if wanted.id > 0 {
-            property::put(&mut properties, id::SUBSCRIPTION_ID, Value::Number(wanted.id));
-        }
-        write_properties(&mut properties, &stored, self.session.now_ms());
-        let publication = Publication {
-            is_again: false,
-            qos: 0,
-            is_retained: true,
-            topic: message.topic().as_bytes(),
-            id: 0,
-            properties: (self.agreed.version == Version::V5).then_some(&properties),
-            payload: message.payload(),
-        };
-        if publication.size() <= self.agreed.packet_bytes_max {
-            publication.write(&mut self.replies);
+        self.write_direct((message.topic(), &stored, payload), &Options::retained(0, wanted.id));
+        Ok(Ok(()))
+    }
+
+    /// Adds a `QoS` 0 message to the replies, unless it is too large for the client.
+    pub(super) fn write_direct(
+        &mut self,
+        content: (&str, &Properties<'_>, &[u8]),
+        options: &Options,
+    ) {
+        let mut buffer = Vec::new();
+        let packet = self.agreed.publication(content, options, &mut buffer);
+        if packet.size() <= self.agreed.packet_bytes_max {
+            packet.write(&mut self.replies);
         } else {
-            self.session.reporter().dropped("packet-too-large", message.topic(), 1);
+            self.session.reporter().dropped("packet-too-large", content.0, 1);
         }
-        Ok(())
     }
 }

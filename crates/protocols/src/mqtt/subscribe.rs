@@ -1,234 +1,295 @@
-//! Subscriptions: live ones for quality 0, all others by the client's own queue, and shared ones by
-//! the queue of their group.
+//! SUBSCRIBE and UNSUBSCRIBE. Most `QoS` 0 subscriptions are live, and the others use the client's
+//! own queue or a shared one.
 
 use super::deliveries::OWN;
+use super::filters::{Options, Path};
 use super::handler::Handler;
-use super::outlet::LivePublishes;
-use super::problem::reason_of;
+use super::live::LivePublishes;
+use super::problem::Problem;
 use super::sys;
-use super::topic::{QUEUE, Wanted, matches, pattern};
+use super::topic::{BRIDGE_STATE, QUEUE, Wanted, matches, overlap, pattern};
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
-use courant::persistent::{is_internal, session_settings};
 use courant::{
-    ALL_TOPICS, BindTo, QueueOptions, QueuePolicies, Refusal, SubscribeOptions, Subscribed, Tag,
-    Topology,
+    ALL_TOPICS, BindTo, Properties, QueueOptions, QueuePolicies, Refusal, SubscribeOptions,
+    Subscribed, Tag, Topology,
 };
 use courant_wire::mqtt::property::id;
-use courant_wire::mqtt::reply::{self, Publication};
+use courant_wire::mqtt::reply;
 use courant_wire::mqtt::request::SHARE;
-use courant_wire::mqtt::{Filter, PacketKind, Subscribe, Unsubscribe, Version, reason};
+use courant_wire::mqtt::{Filter, PacketKind, Subscribe, Unsubscribe, Version, WireError, reason};
 use std::sync::Arc;
 
-/// The subscription to the queue of what is remembered, which gets nothing.
-const STATE: Tag = Tag::MAX;
+/// The subscription to the queue of records. It receives nothing, but keeps the queue from
+/// expiring.
+const STATE: Tag = Tag::MAX - 1;
 
-/// How the messages of a subscription come.
+/// How the messages of a subscription arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
-    /// By the client's own queue.
+    /// Through the client's own queue.
     Queue,
-    /// Straight from the publisher.
+    /// Directly from the publisher.
     Live(Tag),
-    /// By the queue of a group, or any other.
+    /// The same, for a filter that overlaps another one.
+    Merged(Tag),
+    /// The broker's values, and the states of bridges if the filter and the permissions cover them.
+    Sys(Tag, Option<Tag>),
+    /// Through the queue of a group, or an ordinary queue.
     Shared(Tag),
+    /// They do not arrive for now.
+    Suspended,
+}
+
+impl Way {
+    pub(super) fn has_tag(self, wanted: Tag) -> bool {
+        matches!(
+            self,
+            Self::Live(tag) | Self::Merged(tag) | Self::Sys(tag, _) | Self::Shared(tag)
+                if tag == wanted
+        )
+    }
+}
+
+/// Returns true if a subscription needs the client's own queue.
+pub(super) fn uses_queue(text: &str, wanted: Wanted) -> bool {
+    ![SHARE, QUEUE, sys::PREFIX].iter().any(|prefix| text.starts_with(prefix))
+        && (wanted.qos > 0 || wanted.no_local || pattern(text).1)
 }
 
 impl Handler {
-    pub(super) async fn subscribe(&mut self, subscribe: &Subscribe<'_>) -> Result<(), Refusal> {
-        let number = subscribe.properties.number(id::SUBSCRIPTION_ID).unwrap_or(0);
-        let (mut reasons, mut early) = (Vec::new(), Vec::new());
-        for filter in subscribe.filters() {
-            let Filter { text, qos, no_local, as_published, retain_handling } = filter;
-            let wanted = Wanted { qos, no_local, as_published, id: number };
+    pub(super) async fn subscribe(&mut self, subscribe: &Subscribe<'_>) -> Result<(), Problem> {
+        let id = subscribe.properties.number(id::SUBSCRIPTION_ID).unwrap_or(0);
+        let (mut reasons, mut early, mut error) = (Vec::new(), Vec::new(), None);
+        for Filter { text, qos, no_local, as_published, retain_handling } in subscribe.filters() {
+            let qos = if text.starts_with(sys::PREFIX) { 0 } else { qos };
+            let is_bridge = self.agreed.is_bridge;
+            let (no_local, as_published) = (no_local || is_bridge, as_published || is_bridge);
+            let wanted = Wanted { qos, no_local, as_published, id };
             let is_new = !self.subscriptions.contains_key(text);
             reasons.push(match self.add_subscription(text, wanted).await {
                 Ok(()) => {
                     if retain_handling == 0 || retain_handling == 1 && is_new {
                         early.push((text, wanted));
                     }
-                    if text.starts_with(sys::PREFIX) { 0 } else { qos }
+                    granted(text, wanted).qos
                 }
-                Err(Refusal::Closing) => return Err(Refusal::Closing),
-                Err(_) if self.agreed.version < Version::V5 => reason::UNSPECIFIED,
-                Err(refusal) => match reason_of(refusal) {
-                    reason @ (reason::NOT_AUTHORIZED | reason::QUOTA) => reason,
-                    reason::TOPIC => reason::FILTER,
-                    _ => reason::UNSPECIFIED,
-                },
+                Err(Refusal::Closing) => return Err(Refusal::Closing.into()),
+                Err(refusal) => {
+                    let Problem { reason, text, .. } = self.explain(text, refusal);
+                    error.get_or_insert(text);
+                    match reason {
+                        _ if self.agreed.version < Version::V5 => reason::UNSPECIFIED,
+                        reason::NOT_AUTHORIZED | reason::QUOTA => reason,
+                        reason::TOPIC => reason::FILTER,
+                        _ => reason::UNSPECIFIED,
+                    }
+                }
             });
         }
-        if self.state.is_persistent() {
-            self.session.published().await?;
-        }
-        let what = (PacketKind::SubAck, subscribe.id);
-        reply::answers(&mut self.replies, self.agreed.version, what, &reasons);
-        self.reply();
+        self.session.published().await?;
+        self.answer_filters((PacketKind::SubAck, subscribe.id), &reasons, error.as_deref())?;
         self.session.begin_deliveries();
         for (filter, wanted) in early {
             if filter.starts_with(sys::PREFIX) {
-                self.send_sys(filter).await?;
-            } else if !filter.starts_with(SHARE) {
+                self.send_sys(filter, wanted).await?;
+            }
+            let way = self.subscriptions.get(filter).map(|(way, _)| *way);
+            if !matches!(way, Some(Way::Shared(_) | Way::Sys(_, None))) {
                 self.send_retained(filter, wanted).await?;
             }
         }
         Ok(())
     }
 
-    pub(super) async fn unsubscribe(&mut self, wanted: &Unsubscribe<'_>) -> Result<(), Refusal> {
+    pub(super) async fn unsubscribe(&mut self, wanted: &Unsubscribe<'_>) -> Result<(), Problem> {
         let mut reasons = Vec::new();
         for filter in wanted.filters() {
-            reasons.push(match self.subscriptions.remove(filter) {
-                Some(way) => {
-                    self.want_no_more(filter, way).await?;
-                    self.state.unsubscribe(&mut self.session, filter).await?;
-                    reason::SUCCESS
-                }
-                None => reason::NO_SUBSCRIPTION,
-            });
+            let is_known = self.subscriptions.contains_key(filter);
+            if is_known {
+                self.remove_subscription(filter).await?;
+                self.save_unacked().await?;
+                self.state.unsubscribe(&mut self.session, filter).await?;
+            }
+            reasons.push(if is_known { reason::SUCCESS } else { reason::NO_SUBSCRIPTION });
         }
         if self.state.is_persistent() {
             self.session.sync_settles().await?;
         }
-        let what = (PacketKind::UnsubAck, wanted.id);
-        reply::answers(&mut self.replies, self.agreed.version, what, &reasons);
+        self.answer_filters((PacketKind::UnsubAck, wanted.id), &reasons, None)
+    }
+
+    /// Sends SUBACK or UNSUBACK.
+    fn answer_filters(
+        &mut self,
+        what: (PacketKind, u16),
+        reasons: &[u8],
+        error: Option<&str>,
+    ) -> Result<(), Problem> {
+        if !error.is_some_and(|text| self.agreed.explain(&mut self.replies, what, reasons, text)) {
+            reply::answers(&mut self.replies, self.agreed.version, what, reasons);
+        }
+        if self.replies.len() > self.agreed.packet_bytes_max {
+            self.replies.clear();
+            let text = "the reply exceeds the client's Maximum Packet Size; send fewer filters";
+            return Err(WireError { reason: reason::TOO_LARGE, text }.into());
+        }
         self.reply();
         Ok(())
     }
 
+    /// Stores how the unacked messages were sent, because the filters will no longer tell.
+    async fn save_unacked(&mut self) -> Result<(), Refusal> {
+        if !self.state.is_persistent() {
+            return Ok(());
+        }
+        let unacked = self.deliveries.lock().unacked();
+        self.state.save_unacked(&mut self.session, unacked).await
+    }
+
     /// Starts or changes a subscription and stores it. A new one that cannot be stored is undone.
     async fn add_subscription(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
-        let is_new = !self.subscriptions.contains_key(text);
-        self.want(text, wanted).await.inspect_err(|refusal| self.report_denial(*refusal))?;
+        let before = self.subscriptions.get(text).map(|(_, wanted)| *wanted);
+        self.want(text, wanted).await?;
+        if before.is_some_and(|before| before != wanted) {
+            self.save_unacked().await?;
+        }
         let stored = self.state.subscribe(&mut self.session, text, wanted).await;
-        if stored.is_err()
-            && is_new
-            && let Some(way) = self.subscriptions.remove(text)
-        {
-            self.want_no_more(text, way).await?;
+        if stored.is_err() && before.is_none() {
+            self.remove_subscription(text).await?;
         }
         stored
     }
 
-    fn report_denial(&self, refusal: Refusal) {
-        if refusal == Refusal::NotAllowed {
-            self.session.reporter().denial();
+    async fn remove_subscription(&mut self, text: &str) -> Result<(), Refusal> {
+        let Some((way, _)) = self.subscriptions.remove(text) else { return Ok(()) };
+        self.deliveries.lock().filters.remove(text);
+        self.stop_way(text, way).await?;
+        if self.state.is_persistent() {
+            self.leave_group(text).await?;
         }
-    }
-
-    /// Begins a subscription, or changes what it says.
-    async fn want(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
-        let shared = text.strip_prefix(SHARE).and_then(|shared| shared.split_once('/'));
-        let (group, filter) = match shared {
-            Some((group, filter)) => (Some(group), filter),
-            None => (None, text),
-        };
-        let (key, finds_more) = pattern(filter);
-        let before = self.subscriptions.get(text).copied();
-        let way = match (before, group) {
-            (Some(Way::Shared(tag)), _) => Way::Shared(tag),
-            (_, Some(group)) => Way::Shared(self.share((group, &key)).await?),
-            (_, None) if filter.starts_with(QUEUE) => {
-                let (queue, tag) = (filter.strip_prefix(QUEUE).unwrap_or_default(), self.new_tag());
-                if is_internal(queue) {
-                    self.session.reporter().denied(courant::Operation::Consume, queue);
-                    return Err(Refusal::ReservedName);
-                }
-                let to = Subscribed::Queue(queue);
-                self.session.prepare_subscription(to, tag, listening()).await?;
-                Way::Shared(tag)
-            }
-            (_, None) if filter.starts_with(sys::PREFIX) => {
-                self.sys = Some(sys::listen(&self.door).await?);
-                let key = key.get(sys::PREFIX.len()..).unwrap_or_default();
-                Way::Live(self.listen((sys::EXCHANGE, key), (filter, wanted)).await?)
-            }
-            (_, None) if wanted.qos == 0 && !wanted.no_local && !finds_more => {
-                Way::Live(self.listen((ALL_TOPICS, &key), (filter, wanted)).await?)
-            }
-            (_, None) => {
-                self.have_queue().await?;
-                self.deliveries.want(text, wanted);
-                if before != Some(Way::Queue) {
-                    let (exchange, to) = (ALL_TOPICS, BindTo::Queue(self.state.queue()));
-                    let bound = self.session.change(Topology::Bind { exchange, to, key: &key });
-                    if let Err(refusal) = bound.await {
-                        self.deliveries.want_no_more(text);
-                        return Err(refusal);
-                    }
-                }
-                Way::Queue
-            }
-        };
-        if let Way::Shared(tag) = way {
-            self.deliveries.share(tag, Some(wanted));
-        }
-        if let Some(before) = before.filter(|before| *before != way) {
-            self.want_no_more(text, before).await?;
-        }
-        self.subscriptions.insert(text.into(), way);
         Ok(())
     }
 
-    /// Begins a live subscription.
+    /// Starts a subscription, or changes its options.
+    pub(super) async fn want(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
+        let before = self.subscriptions.get(text).map(|(way, _)| *way);
+        let way = match before {
+            Some(Way::Shared(tag)) => Way::Shared(tag),
+            _ if text.starts_with(SHARE) => Way::Shared(self.join_group(text).await?),
+            _ if text.starts_with(QUEUE) => Way::Shared(self.consume_queue(text).await?),
+            _ if text.starts_with(sys::PREFIX) => self.listen_to_sys(text, wanted).await?,
+            _ if uses_queue(text, wanted) => {
+                self.have_queue().await?;
+                if before != Some(Way::Queue) {
+                    let (to, key) = (BindTo::Queue(self.state.queue()), &pattern(text).0);
+                    self.session.change(Topology::Bind { exchange: ALL_TOPICS, to, key }).await?;
+                }
+                self.deliveries.lock().filters.insert(text, wanted, Path::Queue);
+                Way::Queue
+            }
+            _ => self.listen_live(text, wanted).await?,
+        };
+        self.subscriptions.insert(text.into(), (way, wanted));
+        if let Way::Shared(tag) = way {
+            self.deliveries.lock().shared.insert(tag, (text.into(), granted(text, wanted)));
+        }
+        if let Some(before) = before.filter(|before| *before != way) {
+            self.stop_way(text, before).await?;
+        }
+        if matches!(way, Way::Queue | Way::Merged(_)) {
+            self.merge_overlapping(text).await;
+        }
+        Ok(())
+    }
+
+    /// Replaces the live subscriptions that overlap a filter with ones that avoid duplicates.
+    pub(super) async fn merge_overlapping(&mut self, text: &str) {
+        let others = self.deliveries.lock().filters.overlapping(text);
+        for other in others {
+            // If this fails, the old subscription continues, and the client can get two copies.
+            if let Some((Way::Live(tag), wanted)) = self.subscriptions.get(&other).copied()
+                && let Ok(way) = self.listen_live(&other, wanted).await
+            {
+                let _ = self.session.unsubscribe(tag);
+                self.subscriptions.insert(other, (way, wanted));
+            }
+        }
+    }
+
+    async fn listen_live(&mut self, text: &str, wanted: Wanted) -> Result<Way, Refusal> {
+        let is_merged = !self.deliveries.lock().filters.overlapping(text).is_empty();
+        let tag = self.listen((ALL_TOPICS, &pattern(text).0), (text, wanted), is_merged).await?;
+        self.deliveries.lock().filters.insert(text, wanted, Path::Live(tag));
+        Ok(if is_merged { Way::Merged(tag) } else { Way::Live(tag) })
+    }
+
+    async fn listen_to_sys(&mut self, text: &str, wanted: Wanted) -> Result<Way, Refusal> {
+        self.sys = Some(sys::listen(&self.door).await?);
+        let (key, _) = pattern(text);
+        let below = key.get(sys::PREFIX.len()..).unwrap_or_default();
+        let values = self.listen((sys::EXCHANGE, below), (text, wanted), false).await?;
+        let mut bridges = None;
+        if overlap(text, BRIDGE_STATE) {
+            bridges = self.listen((ALL_TOPICS, &key), (text, wanted), false).await.ok();
+        }
+        Ok(Way::Sys(values, bridges))
+    }
+
+    /// Starts a live subscription.
     async fn listen(
         &mut self,
         (exchange, key): (&str, &[u8]),
-        (filter, wanted): (&str, Wanted),
+        filter: (&str, Wanted),
+        is_merged: bool,
     ) -> Result<Tag, Refusal> {
-        let tag = self.new_tag();
-        let format = Arc::new(LivePublishes::new(
-            self.agreed,
-            (filter, wanted),
-            self.session.reporter().clone(),
-        ));
+        let (tag, reporter) = (self.new_tag(), self.session.reporter().clone());
+        let others = is_merged.then(|| (tag, Arc::clone(&self.deliveries)));
+        let format = Arc::new(LivePublishes::new(self.agreed.clone(), filter, others, reporter));
         let to = Subscribed::Live(exchange, key, format);
         self.session.prepare_subscription(to, tag, SubscribeOptions::default()).await?;
         Ok(tag)
     }
 
-    async fn want_no_more(&mut self, text: &str, way: Way) -> Result<(), Refusal> {
+    /// Stops the messages of a subscription that has been removed or replaced.
+    async fn stop_way(&mut self, text: &str, way: Way) -> Result<(), Refusal> {
         match way {
-            Way::Live(tag) => self.session.unsubscribe(tag)?,
-            Way::Shared(tag) => {
-                self.deliveries.share(tag, None);
-                self.session.unsubscribe(tag)?;
+            Way::Live(tag) | Way::Merged(tag) => self.session.unsubscribe(tag),
+            Way::Sys(tag, other) => {
+                other.into_iter().chain([tag]).try_for_each(|tag| self.session.unsubscribe(tag))
             }
-            Way::Queue => {
-                self.deliveries.want_no_more(text);
-                let (key, _) = pattern(text);
-                let (exchange, to) = (ALL_TOPICS, BindTo::Queue(self.state.queue()));
-                let change = Topology::Unbind { exchange, to, key: &key };
-                match self.session.change(change).await {
-                    Ok(()) | Err(Refusal::NoSuchBinding) => {}
-                    Err(refusal) => return Err(refusal),
-                }
+            Way::Shared(tag) => self.stop_sharing(text, tag).await,
+            Way::Queue => self.unbind(text).await,
+            Way::Suspended => {
+                self.end_suspension(text);
+                self.unbind(text).await
             }
         }
-        Ok(())
     }
 
-    fn new_tag(&mut self) -> Tag {
+    /// Removes a filter's binding, unless a subscription still needs it. `a/+` and `a/*` share one.
+    async fn unbind(&mut self, text: &str) -> Result<(), Refusal> {
+        let (key, _) = pattern(text);
+        let others = self.deliveries.lock().filters.overlapping(text);
+        let needs_it = |other: &str| {
+            self.subscriptions.get(other).is_some_and(|(_, wanted)| uses_queue(other, *wanted))
+                && pattern(other).0 == key
+        };
+        if needs_it(text) || others.iter().any(|other| needs_it(other)) {
+            return Ok(());
+        }
+        let (exchange, to) = (ALL_TOPICS, BindTo::Queue(self.state.queue()));
+        match self.session.change(Topology::Unbind { exchange, to, key: &key }).await {
+            Err(Refusal::NoSuchBinding | Refusal::NoSuchExchange | Refusal::BadBinding) => Ok(()),
+            done => done,
+        }
+    }
+
+    pub(super) fn new_tag(&mut self) -> Tag {
         self.next_tag += 1;
         self.next_tag
     }
 
-    /// Joins a group: a durable subscriber of that name, as other protocols have it. It goes with
-    /// its last member, or stays as long as the session of the first.
-    async fn share(&mut self, (group, key): (&str, &[u8])) -> Result<Tag, Refusal> {
-        let topic = std::str::from_utf8(key).unwrap_or_default();
-        let passing = QueueOptions { durable: false, auto_delete: true, ..QueueOptions::default() };
-        let policies = if self.state.is_persistent() {
-            session_settings(self.expiry_s)
-        } else {
-            QueuePolicies::from(passing)
-        };
-        let queue = self.session.join_group(topic, group, &policies).await?;
-        let tag = self.new_tag();
-        self.session.prepare_subscription(Subscribed::Queue(&queue), tag, listening()).await?;
-        Ok(tag)
-    }
-
-    /// Sees that the client has a queue, and gets its messages.
+    /// Creates the client's queue if necessary, and starts consuming it.
     pub(super) async fn have_queue(&mut self) -> Result<(), Refusal> {
         if self.has_queue {
             return Ok(());
@@ -243,7 +304,6 @@ impl Handler {
         let to = Subscribed::Queue(self.state.queue());
         self.session.prepare_subscription(to, OWN, listening()).await?;
         if self.state.is_persistent() {
-            // It goes when nobody listens to it.
             let (state, options) = (self.state.state_queue(), SubscribeOptions::default());
             let options = SubscribeOptions { credit: 0, ..options };
             self.session.prepare_subscription(Subscribed::Queue(state), STATE, options).await?;
@@ -252,41 +312,13 @@ impl Handler {
         Ok(())
     }
 
-    /// Restarts the stored subscriptions. Those that are no longer permitted are removed.
-    pub(super) async fn resume(&mut self) -> Result<(), Refusal> {
-        let stored: Vec<_> =
-            self.state.subscriptions().map(|(it, wanted)| (it.to_owned(), wanted)).collect();
-        for (filter, wanted) in stored {
-            if let Err(refusal) = self.want(&filter, wanted).await {
-                self.report_denial(refusal);
-                let (client_id, reason) = (&*self.client_id, refusal.explain(&filter));
-                tracing::warn!(client_id, filter, reason, "cannot resume a subscription");
-                if refusal.retry() != courant::Retry::Later {
-                    // Its binding would still fill the client's queue. If this fails too, the
-                    // filters of the other subscriptions still decide what the client receives.
-                    let _ = self.want_no_more(&filter, Way::Queue).await;
-                    self.state.unsubscribe(&mut self.session, &filter).await?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Sends how the broker is doing.
-    async fn send_sys(&mut self, filter: &str) -> Result<(), Refusal> {
+    /// Sends the current `$SYS` values.
+    async fn send_sys(&mut self, filter: &str, wanted: Wanted) -> Result<(), Refusal> {
+        let options = Options::retained(0, wanted.id);
         for (topic, value) in sys::values(&self.door).await? {
             let topic = format!("{}{topic}", sys::PREFIX);
             if matches(filter, &topic) {
-                let publication = Publication {
-                    is_again: false,
-                    qos: 0,
-                    is_retained: true,
-                    topic: topic.as_bytes(),
-                    id: 0,
-                    properties: (self.agreed.version == Version::V5).then_some(&[]),
-                    payload: value.as_bytes(),
-                };
-                publication.write(&mut self.replies);
+                self.write_direct((&topic, &Properties::NONE, value.as_bytes()), &options);
             }
         }
         self.reply();
@@ -294,8 +326,14 @@ impl Handler {
     }
 }
 
-/// The client says itself how many messages may be on their way: that counts for all its queues.
-fn listening() -> SubscribeOptions {
+/// Returns the options that a subscription gets. An ordinary queue redelivers a message whose
+/// consumer is lost, so it cannot offer `QoS` 2.
+fn granted(text: &str, wanted: Wanted) -> Wanted {
+    if text.starts_with(QUEUE) { Wanted { qos: wanted.qos.min(1), ..wanted } } else { wanted }
+}
+
+/// Returns the options for consuming a queue. The session's prefetch limits all queues together.
+pub(super) fn listening() -> SubscribeOptions {
     SubscribeOptions {
         credit: CREDIT_MAX,
         visibility_ms: Some(VISIBILITY_MS_MAX),

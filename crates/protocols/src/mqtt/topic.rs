@@ -1,12 +1,15 @@
 //! Topics and filters. MQTT separates levels by `/`, the broker by `.`: the two are swapped, so
 //! that every name comes back as it went in.
 
-use courant::persistent::is_internal;
+use courant::persistent::{MqttExtension, is_internal};
 use courant::{ALL_TOPICS, Destination};
-use std::collections::{BTreeMap, HashMap};
+use courant_wire::mqtt::request::is_topic;
 
 /// Topics that are queues: `$queue/NAME`.
 pub(super) const QUEUE: &str = "$queue/";
+
+/// The topics on which Mosquitto bridges report their state.
+pub(super) const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
 
 pub(super) use courant::persistent::FilterOptions as Wanted;
 
@@ -72,32 +75,68 @@ pub(super) fn matches(filter: &str, topic: &str) -> bool {
     }
 }
 
-/// The filters of a client's own queue. Who subscribes to thousands of topics names them.
-#[derive(Debug, Default)]
-pub(super) struct Filters {
-    names: HashMap<Box<str>, Wanted>,
-    patterns: BTreeMap<Box<str>, Wanted>,
+/// Returns true if a level of a filter is a wildcard in the filter's binding.
+fn is_bound_as_wildcard(level: &str, is_last: bool) -> bool {
+    level == "+" || level == "*" || level == ">" && is_last
 }
 
-impl Filters {
-    pub(super) fn insert(&mut self, filter: &str, wanted: Wanted) {
-        if filter.contains(['+', '#']) {
-            self.patterns.insert(filter.into(), wanted);
-        } else {
-            self.names.insert(filter.into(), wanted);
+/// Returns true if the binding of a filter matches a topic, which the filter itself may not.
+pub(super) fn binds(filter: &str, topic: &str) -> bool {
+    if topic.starts_with('$') && !filter.starts_with('$') {
+        return false;
+    }
+    let (mut wanted, mut given) = (filter.split('/').peekable(), topic.split('/'));
+    loop {
+        match (wanted.next(), given.next()) {
+            (Some("#"), _) | (None, None) => return true,
+            (Some(level), Some(there))
+                if level == there || is_bound_as_wildcard(level, wanted.peek().is_none()) => {}
+            _ => return false,
         }
     }
+}
 
-    pub(super) fn remove(&mut self, filter: &str) {
-        self.names.remove(filter);
-        self.patterns.remove(filter);
+/// Returns true if the bindings of two filters may match the same topic.
+pub(super) fn overlap(one: &str, other: &str) -> bool {
+    let is_wildcard = |level| is_bound_as_wildcard(level, true);
+    let (mut one, mut other) = (one.split('/'), other.split('/'));
+    loop {
+        match (one.next(), other.next()) {
+            (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
+            (Some(a), Some(b)) if a == b || is_wildcard(a) || is_wildcard(b) => {}
+            _ => return false,
+        }
     }
+}
 
-    /// Those that want a topic.
-    pub(super) fn of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Wanted> {
-        let patterns = self.patterns.iter().filter(move |(filter, _)| matches(filter, topic));
-        self.names.get(topic).into_iter().chain(patterns.map(|(_, wanted)| wanted))
+/// Writes the topic of a message from its exchange and routing key. Returns `None` if MQTT forbids
+/// that topic, which another protocol may allow.
+pub(super) fn topic_of<'a>(
+    (exchange, key): (&[u8], &[u8]),
+    own: &MqttExtension<'_>,
+    out: &'a mut Vec<u8>,
+) -> Option<&'a str> {
+    out.clear();
+    match (exchange, key) {
+        _ if !own.topic.is_empty() => out.extend_from_slice(own.topic.as_bytes()),
+        (b"", queue) => {
+            out.extend_from_slice(QUEUE.as_bytes());
+            out.extend_from_slice(queue);
+        }
+        (topic, b"") => swap(topic, out),
+        (_, key) => swap(key, out),
     }
+    std::str::from_utf8(out).ok().filter(|topic| is_topic(topic))
+}
+
+/// Returns true for a `$SYS` topic to which clients cannot publish.
+pub(super) fn is_reserved(topic: &str) -> bool {
+    (topic == "$SYS" || topic.starts_with("$SYS/")) && !is_bridge_state(topic)
+}
+
+/// Returns true for a topic on which a Mosquitto bridge reports whether it is connected.
+pub(super) fn is_bridge_state(topic: &str) -> bool {
+    matches(BRIDGE_STATE, topic)
 }
 
 #[cfg(test)]

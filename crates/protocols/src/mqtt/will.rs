@@ -13,6 +13,7 @@ use courant_wire::mqtt::{self, Publish, Version};
 use super::handler::{Handler, PACKET_BYTES_MAX};
 use super::handshake::NAMESPACE;
 use super::message::PublishProperties;
+use super::problem::Problem;
 use super::{MqttDoor, retained, topic};
 use crate::publish::properties_in;
 
@@ -29,6 +30,27 @@ pub(super) struct Will {
 }
 
 impl Will {
+    /// Checks that a client may publish its will, before its CONNECT has any effect. A bridge's
+    /// state is exempt, because a bridge must be able to connect without that permission.
+    pub(super) fn check(
+        door: &MqttDoor,
+        (principal, client): (&Arc<Principal>, &Client),
+        name: &str,
+    ) -> Result<(), Problem> {
+        if topic::is_bridge_state(name) {
+            return Ok(());
+        }
+        let mut session =
+            door.door.gate.broker.internal_session(NAMESPACE, principal, client.clone())?;
+        let session = session.session();
+        if topic::is_reserved(name) {
+            session.reporter().denied(courant::Operation::Publish, name);
+            return Err(Problem::about(Refusal::ReservedName, name));
+        }
+        let allowed = session.may_publish(topic::destination(name, &mut Vec::new()));
+        allowed.map_err(|_| Problem::denied(session.reporter()))
+    }
+
     /// Stores the will of a CONNECT packet.
     pub(super) async fn store(
         door: &MqttDoor,
@@ -90,6 +112,7 @@ impl Will {
                 }
             };
         let session = session.session();
+        session.accept_partial_delivery();
         let to = session.destination(topic::destination(publish.topic, &mut Vec::new()));
         let outcome = if publish.is_retained && !publish.topic.starts_with(topic::QUEUE) {
             let published = retained::publish(door, session, to, &publish).await;
@@ -101,9 +124,12 @@ impl Will {
                 (PublishProperties::read(&publish, (0, ""), session.now_ms()), Vec::new());
             let properties = &properties_in(described.as_ref(), &mut headers);
             let (payload, is_durable) = (publish.payload, publish.qos > 0);
-            session
-                .send(Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable })
-                .await
+            let message =
+                Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable };
+            while session.publish_mqtt(message).is_err() {
+                session.room().await;
+            }
+            session.outcomes().first().copied().unwrap_or(Err(Refusal::Closing))
         };
         match outcome {
             Ok(_) | Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic) => Ok(()),

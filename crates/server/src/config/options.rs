@@ -160,6 +160,26 @@ pub(crate) const OPTIONS: &[Row] = &[
                 If the default port is taken, the broker starts without it",
     },
     Row {
+        key: "mqtt.session_expiry_max",
+        alias: None,
+        field: Field::Time(
+            |settings| &mut settings.mqtt_session_expiry_max,
+            Duration::ZERO,
+            HOUR.saturating_mul(87_600),
+        ),
+        change: Change::Restart,
+        about: "Maximum time for which a session outlives its connection, also in MQTT 3; 0 means \
+                no limit",
+    },
+    Row {
+        key: "mqtt.session_max_length",
+        alias: None,
+        field: Field::Count(|settings| &mut settings.mqtt_session_max_length, 1, 1_000_000_000),
+        change: Change::Restart,
+        about: "Maximum number of queued messages of a new persistent session; above it, the \
+                oldest are dropped",
+    },
+    Row {
         key: "http.address",
         alias: Some("http"),
         field: Field::MaybeAddress(|settings| &mut settings.http_address),

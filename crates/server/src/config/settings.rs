@@ -7,6 +7,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use courant::persistent::SessionLimits;
 use courant::{AccessOptions, Limits, Options, memory};
 use courant_protocols::otlp::OtlpOptions;
 use courant_protocols::{
@@ -116,6 +117,9 @@ pub(crate) struct Settings {
     /// Whether the broker calls itself by its own name there.
     pub(crate) amqp_says_courant: bool,
     pub(crate) mqtt_address: Option<Address>,
+    /// The limit on the session expiry, or zero for none.
+    pub(crate) mqtt_session_expiry_max: Duration,
+    pub(crate) mqtt_session_max_length: u64,
     /// Where the HTTP door listens, if it does.
     pub(crate) http_address: Option<Address>,
     /// Names by which the broker may be called there.
@@ -198,6 +202,8 @@ impl Default for Settings {
             amqp_address: Some(AmqpOptions::default().address.into()),
             amqp_says_courant: false,
             mqtt_address: Some(MqttOptions::default().address.into()),
+            mqtt_session_expiry_max: Duration::ZERO,
+            mqtt_session_max_length: SessionLimits::default().max_length,
             http_address: Some(HttpOptions::default().address.into()),
             http_hosts: Vec::new(),
             http_origins: Vec::new(),
@@ -308,6 +314,17 @@ impl Settings {
         certificate: Option<Certificate>,
     ) -> MqttOptions {
         MqttOptions { address, common: self.native(certificate) }
+    }
+
+    /// Returns the limits of MQTT sessions.
+    pub(crate) fn mqtt_session_limits(&self) -> SessionLimits {
+        let mut limits = SessionLimits::default();
+        limits.max_length = self.mqtt_session_max_length;
+        if !self.mqtt_session_expiry_max.is_zero() {
+            let seconds = self.mqtt_session_expiry_max.as_secs().max(1);
+            limits.expiry_max_s = u32::try_from(seconds).unwrap_or(u32::MAX);
+        }
+        limits
     }
 
     /// What the HTTP door is told: what holds for connections to the native one holds there too.

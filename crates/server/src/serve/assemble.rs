@@ -71,6 +71,7 @@ impl Assembly {
         let broker =
             opened.with_context(|| format!("cannot open the data folder {}", data.display()))?;
         broker.set_live_wait(settings.limits_live_wait);
+        broker.persistent().set_session_limits(settings.mqtt_session_limits());
         if !settings.access.users.is_empty() {
             broker.set_access(access);
         }

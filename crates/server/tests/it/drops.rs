@@ -103,9 +103,9 @@ fn a_message_that_exceeds_a_subscribers_packet_size_is_reported() {
 fn mqtt_errors_name_their_cause() {
     let site = Site::start("");
     let mut client = site.mqtt(ADMIN, "a", 0);
-    client.publish(("$SYS/x", ""), 0, 0).unwrap();
+    client.publish(("$SYS/x", ""), 1, 1).unwrap();
     let reply =
-        String::from_utf8_lossy(&client.expect(PacketKind::Disconnect).unwrap().body).into_owned();
+        String::from_utf8_lossy(&client.expect(PacketKind::PubAck).unwrap().body).into_owned();
     assert!(reply.contains("the name $SYS/x is reserved"), "{reply}");
     let mut client = site.mqtt(ADMIN, "b", 0);
     client.publish(("a/+", ""), 0, 0).unwrap();

@@ -16,6 +16,11 @@ fn connect(flags: u8, properties: &[u8], behind: &[u8]) -> Vec<u8> {
     packet(0x10, &[&text("MQTT"), &head, properties, &text("wrong"), behind])
 }
 
+/// Returns a CONNECT of MQTT 3.1.1.
+fn connect_v4(flags: u8, payload: &[u8]) -> Vec<u8> {
+    packet(0x10, &[&text("MQTT"), &[4, flags, 0, 30], payload])
+}
+
 /// PUBLISH of version 5 to the topic `t`, of quality 1.
 fn publish(properties: &[u8]) -> Vec<u8> {
     let length = u8::try_from(properties.len()).unwrap();
@@ -43,6 +48,15 @@ const GREETINGS: &[Case] = &[
     ("2.1.3-1", "CONNECT with flags in its first byte", || vec![0x11, 0], NOTHING),
     ("1.5.5", "a length of five bytes", || vec![0x10, 0xff, 0xff, 0xff, 0xff, 1], NOTHING),
     ("2.1.2", "a packet of type 0", || vec![0, 0], NOTHING),
+    ("3.1.2-24", "no room for CONNACK", || connect(2, &[39, 0, 0, 0, 2], &[]), NOTHING),
+    ("3.1.4-1", "3.1.1 with the reserved flag", || connect_v4(3, &text("wrong")), NOTHING),
+    ("3.1.4-1", "3.1.1 with an ID that is not UTF-8", || connect_v4(2, &[0, 1, 0xff]), NOTHING),
+    (
+        "3.1.4-1",
+        "3.1.1 with a wildcard in the will",
+        || connect_v4(6, &[text("wrong"), text("#"), text("x")].concat()),
+        NOTHING,
+    ),
     ("3.1.2-3", "the reserved flag", || connect(3, &[], &[]), MALFORMED),
     ("3.1.2-11", "a will's quality without a will", || connect(0b1010, &[], &[]), MALFORMED),
     ("3.1.2-13", "a retained will without one", || connect(0b10_0010, &[], &[]), MALFORMED),
@@ -89,7 +103,7 @@ const GREETINGS: &[Case] = &[
         PROTOCOL,
     ),
     ("3.1.2.11.6", "neither yes nor no", || connect(2, &[25, 2], &[]), PROTOCOL),
-    ("3.1.2.11", "a property of another packet", || connect(2, &[35, 0, 1], &[]), PROTOCOL),
+    ("3.1.2.11", "a property of another packet", || connect(2, &[35, 0, 1], &[]), MALFORMED),
     ("2.2.2.2", "no such property", || connect(2, &[99, 0], &[]), MALFORMED),
     ("2.2.2.1", "properties that are cut off", || connect(2, &[17, 0, 0], &[]), MALFORMED),
     (
@@ -107,7 +121,7 @@ const GREETINGS: &[Case] = &[
     (
         "3.1.3-8",
         "a client id that is too long",
-        || packet(0x10, &[&text("MQTT"), &[5, 2, 0, 30, 0], &text(&"i".repeat(235))]),
+        || packet(0x10, &[&text("MQTT"), &[5, 2, 0, 30, 0], &text(&"i".repeat(4097))]),
         reason::CLIENT_ID,
     ),
 ];
@@ -122,6 +136,7 @@ const PACKETS: &[Case] = &[
     ("3.13", "PINGRESP from a client", || vec![0xd0, 0], PROTOCOL),
     ("4.12.0-6", "AUTH without a way to log in", || vec![0xf0, 0], PROTOCOL),
     ("2.1.3-1", "PINGREQ with flags", || vec![0xc1, 0], MALFORMED),
+    ("3.12", "PINGREQ with a body", || vec![0xc0, 1, 0], MALFORMED),
     ("3.6.1-1", "PUBREL without its flag", || vec![0x60, 2, 0, 1], MALFORMED),
     (
         "3.8.1-1",
@@ -159,16 +174,24 @@ const MESSAGES: &[Case] = &[
         MALFORMED,
     ),
     ("1.5.4-2", "U+0000 in a topic", || packet(0x30, &[&text("a\0b"), &[0]]), MALFORMED),
+    ("1.5.4", "a line break in a topic", || packet(0x30, &[&text("a\r\n"), &[0]]), MALFORMED),
+    ("1.5.4", "a noncharacter in a topic", || packet(0x30, &[&text("\u{ffff}"), &[0]]), MALFORMED),
+    (
+        "3.3",
+        "a payload of 16 MiB and one byte",
+        || packet(0x30, &[&text("t"), &[0], &vec![0; (16 << 20) + 1]]),
+        reason::TOO_LARGE,
+    ),
     ("3.3.2-2", "a topic with #", || packet(0x30, &[&text("a/#"), &[0]]), reason::TOPIC),
     ("3.3.2-2", "a topic with +", || packet(0x30, &[&text("a/+"), &[0]]), reason::TOPIC),
-    ("4.7.3-1", "no topic", || packet(0x30, &[&text(""), &[0]]), reason::TOPIC),
+    ("4.7.3-1", "no topic", || packet(0x30, &[&text(""), &[0]]), PROTOCOL),
     ("3.3.2-8", "the topic alias 0", || publish(&[35, 0, 0]), reason::ALIAS),
     ("3.3.2-9", "a higher topic alias than agreed", || publish(&[35, 1, 0]), reason::ALIAS),
     (
         "3.3.2.3.4",
         "a topic alias that stands for nothing",
         || packet(0x30, &[&text(""), &[3, 35, 0, 7]]),
-        reason::ALIAS,
+        PROTOCOL,
     ),
     ("3.3.4-6", "a subscription identifier", || publish(&[11, 1]), PROTOCOL),
     (
@@ -216,6 +239,7 @@ const FILTERS: &[Case] = &[
     ("4.7.1-1", "# before the end", || subscribe("a/#/b", 0), MALFORMED),
     ("4.7.1-1", "# beside others", || subscribe("a/b#", 0), MALFORMED),
     ("4.7.1-2", "+ beside others", || subscribe("a/b+", 0), MALFORMED),
+    ("1.5.4", "a control character in a filter", || subscribe("a\u{85}", 0), MALFORMED),
     ("4.8.2-1", "a group without a name", || subscribe("$share//a", 0), MALFORMED),
     ("4.8.2-2", "a group with a wildcard", || subscribe("$share/g+/a", 0), MALFORMED),
     ("4.8.2-2", "a group without a filter", || subscribe("$share/g", 0), MALFORMED),

@@ -135,20 +135,35 @@ fn a_consumer_connects_and_subscribes_during_an_alarm() {
 fn an_undelayed_will_is_retained_before_the_next_connection_can_publish() {
     let broker = Broker::launched(Launch::mqtt);
     let address = broker.server().mqtt_address().unwrap();
-    for round in 0..30 {
-        let topic = format!("status/{round}");
+    let send_connect = |device: usize| {
         let head = [&text("MQTT")[..], &[4, 0b10_1110, 0, 30]].concat();
-        let connect = packet(0x10, &[&head, &text("pump"), &text(&topic), &text("offline")]);
-        let [_first, mut second] = [(); 2].map(|()| {
-            let mut client = Mqtt::raw(address, Version::V311).unwrap();
-            client.send(&connect).unwrap();
+        let will = [text(&format!("status/{device}")), text("offline")].concat();
+        let mut client = Mqtt::raw(address, Version::V311).unwrap();
+        client.send(&packet(0x10, &[&head, &text(&format!("d{device}")), &will])).unwrap();
+        client
+    };
+    // Many wills at once have to wait for each other, which gives a new connection time to pass.
+    let mut connected = Vec::new();
+    for round in 0..4 {
+        let mut devices: Vec<_> = (0..150).map(send_connect).collect();
+        for (device, client) in devices.iter_mut().enumerate() {
+            let topic = text(&format!("status/{device}"));
+            client.send(&packet(0x33, &[&topic, &[0, 1], b"online"])).unwrap();
+        }
+        for client in &mut devices {
             client.expect(PacketKind::ConnAck).unwrap();
-            client
-        });
-        second.publish_acked((&topic, "online"), true, &[]).unwrap();
-        second.subscribe(&topic, 0).unwrap();
-        assert_eq!(second.message().unwrap().payload, "online");
+            client.expect(PacketKind::PubAck).unwrap();
+        }
+        connected = devices;
+        let hello = Hello { id: "", is_clean: true, will: None, expiry_s: 0 };
+        let mut watcher = Mqtt::open(address, Version::V311, &hello).unwrap().0;
+        watcher.subscribe("status/+", 0).unwrap();
+        for _ in 0..150 {
+            assert_eq!(watcher.message().unwrap().payload, "online", "round {round}");
+        }
+        assert!(watcher.is_quiet().unwrap(), "a will was late in round {round}");
     }
+    drop(connected);
 }
 
 /// Each fixture is a backup that was taken while the client `lost` was connected with a will. The

@@ -1,7 +1,7 @@
 //! Packets: a byte with kind and flags, the length of what follows, and that.
 
 use super::fields::Fields;
-use super::{WireError, reason};
+use super::{Version, WireError, reason};
 
 /// What a packet is. The numbers are MQTT's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,15 +99,22 @@ pub enum Read<'a> {
     Refused(WireError),
 }
 
-/// Finds the first packet, which may have so many bytes.
+/// Finds the first packet, which may have up to `bytes_max` bytes.
 #[inline]
 pub fn read(input: &[u8], bytes_max: usize) -> Read<'_> {
+    read_as(input, bytes_max, Version::V5)
+}
+
+/// Like [`read`], with the rules of a protocol version. MQTT 3.1 does not reserve any flags, and
+/// its clients set DUP on every packet that they resend.
+#[inline]
+pub fn read_as(input: &[u8], bytes_max: usize, version: Version) -> Read<'_> {
     let Some((first, after)) = input.split_first() else { return Read::Incomplete(2) };
     let Some(kind) = PacketKind::of(*first) else {
         return Read::Refused(WireError::malformed("there is no packet of type 0"));
     };
     let flags = first & 0xf;
-    if kind.flags().is_some_and(|wanted| flags != wanted) {
+    if kind.flags().is_some_and(|wanted| flags != wanted) && version != Version::V31 {
         return Read::Refused(WireError::malformed("the flags of a packet are wrong"));
     }
     let mut fields = Fields::new(after);

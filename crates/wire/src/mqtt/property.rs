@@ -156,7 +156,12 @@ impl<'a> Properties<'a> {
             let value = Value::read(id, &mut left)?;
             let bit = 1 << id;
             if allowed & bit == 0 {
-                return Err(WireError::protocol("a packet has a property that it may not have"));
+                // Section 2.2.2.2 has the general rule, and MQTT-3.3.4-6 the exception.
+                let error = match id {
+                    id::SUBSCRIPTION_ID => WireError::protocol,
+                    _ => WireError::malformed,
+                };
+                return Err(error("a property is not valid for this packet type"));
             }
             if seen & bit != 0 && id != id::USER {
                 return Err(WireError::protocol("a property comes twice"));

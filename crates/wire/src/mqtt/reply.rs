@@ -29,7 +29,7 @@ pub fn connack(
         Version::V31 | Version::V311 => 0,
     };
     packet(out, PacketKind::ConnAck, 0, 2 + more);
-    out.extend_from_slice(&[has_session.into(), reason]);
+    out.extend_from_slice(&[u8::from(has_session && version != Version::V31), reason]);
     if version == Version::V5 {
         put_properties(out, properties);
     }
@@ -59,6 +59,19 @@ pub fn answers(out: &mut Vec<u8>, version: Version, (kind, id): (PacketKind, u16
         out.push(0);
     }
     out.extend_from_slice(reasons);
+}
+
+/// Writes an MQTT 5 PUBACK, PUBREC or SUBACK with a Reason String. Only SUBACK has several reasons.
+pub fn explained(out: &mut Vec<u8>, (kind, id): (PacketKind, u16), reasons: &[u8], text: &str) {
+    let mut properties = Vec::new();
+    property::put(&mut properties, id::REASON, Value::Text(text));
+    packet(out, kind, 0, 2 + reasons.len() + number_bytes(properties.len()) + properties.len());
+    out.extend_from_slice(&id.to_be_bytes());
+    let (before, after) =
+        reasons.split_at(if kind == PacketKind::SubAck { 0 } else { reasons.len() });
+    out.extend_from_slice(before);
+    put_properties(out, &properties);
+    out.extend_from_slice(after);
 }
 
 /// The broker is there.

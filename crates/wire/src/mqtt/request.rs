@@ -47,8 +47,8 @@ impl Version {
     fn read(fields: &mut Fields<'_>) -> Result<Self, WireError> {
         let (name, number) = (fields.bytes()?, fields.u8()?);
         match (name, number) {
-            (b"MQIsdp", 3) => Ok(Self::V31),
-            (b"MQTT", 4) => Ok(Self::V311),
+            (b"MQIsdp", 3 | 0x83) => Ok(Self::V31),
+            (b"MQTT", 4 | 0x84) => Ok(Self::V311),
             (b"MQTT", 5) => Ok(Self::V5),
             _ => {
                 let text = "MQTT is spoken here in the versions 3.1, 3.1.1 and 5";
@@ -94,6 +94,13 @@ pub struct Will<'a> {
 }
 
 impl<'a> Connect<'a> {
+    /// Returns true if the body of a CONNECT comes from a Mosquitto bridge, which sets the highest
+    /// bit of the protocol level.
+    pub fn is_bridge(body: &[u8]) -> bool {
+        let mut fields = Fields::new(body);
+        fields.bytes().and_then(|_| fields.u8()).is_ok_and(|level| level & 0x80 != 0)
+    }
+
     /// Reads the body of a CONNECT.
     pub fn read(body: &'a [u8]) -> Result<Self, WireError> {
         let mut fields = Fields::new(body);
@@ -102,10 +109,11 @@ impl<'a> Connect<'a> {
         let has = |bit: u8| flags & 1 << bit != 0;
         let (has_user, has_password, has_will) = (has(7), has(6), has(2));
         let qos = flags >> 3 & 3;
-        if has(0) || qos > 2 || !has_will && flags & 0b0011_1000 != 0 {
+        let is_strict = version != Version::V31;
+        if has_will && qos > 2 || is_strict && (has(0) || !has_will && flags & 0b0011_1000 != 0) {
             return Err(WireError::malformed("the flags of CONNECT are wrong"));
         }
-        if has_password && !has_user && version < Version::V5 {
+        if has_password && !has_user && version == Version::V311 {
             return Err(WireError::malformed("CONNECT has a password and no user"));
         }
         let keep_alive = fields.u16()?;
@@ -115,7 +123,10 @@ impl<'a> Connect<'a> {
         }
         let client_id = fields.text()?;
         let will = has_will.then(|| Will::read(&mut fields, version, (qos, has(5)))).transpose()?;
+        // In MQTT 3.1, the length of the packet overrides these two flags.
+        let has_user = has_user && (is_strict || !fields.left.is_empty());
         let user = has_user.then(|| fields.text()).transpose()?;
+        let has_password = has_password && (is_strict || !fields.left.is_empty());
         let password = has_password.then(|| fields.bytes()).transpose()?;
         end(fields)?;
         let is_clean = has(1);
@@ -169,7 +180,11 @@ impl<'a> Publish<'a> {
         let id = if qos > 0 { packet_id(&mut fields)? } else { 0 };
         let properties = version.properties(&mut fields, OF_PUBLISH)?;
         let has_alias = properties.has(id::TOPIC_ALIAS);
-        let topic = if named.is_empty() && has_alias { named } else { topic(named)? };
+        let topic = match named {
+            "" if has_alias => named,
+            "" => return Err(WireError::protocol("PUBLISH has neither a topic nor a topic alias")),
+            _ => topic(named)?,
+        };
         let is_retained = packet.flags & 1 != 0;
         Ok(Self { is_again, qos, is_retained, topic, id, properties, payload: fields.left })
     }
@@ -337,13 +352,31 @@ fn packet_id(fields: &mut Fields<'_>) -> Result<u16, WireError> {
     }
 }
 
-/// Sees that a text is the name of a topic.
+/// Checks a topic name.
 fn topic(text: &str) -> Result<&str, WireError> {
-    if text.is_empty() || text.contains(['+', '#']) {
-        let text = "a topic to publish to has a name, without wildcards";
-        return Err(WireError { reason: reason::TOPIC, text });
+    if is_topic(text) {
+        Ok(text)
+    } else if has_forbidden(text) {
+        Err(WireError::malformed("a topic name has a control character or noncharacter"))
+    } else {
+        let text = "a topic name must not be empty or contain the wildcards + and #";
+        Err(WireError { reason: reason::TOPIC, text })
     }
-    Ok(text)
+}
+
+/// Returns true if MQTT allows this topic name in a PUBLISH packet.
+pub fn is_topic(text: &str) -> bool {
+    let is_plain = |byte: u8| matches!(byte, b' '..=b'~') && byte != b'+' && byte != b'#';
+    (1..=usize::from(u16::MAX)).contains(&text.len())
+        && (text.bytes().all(is_plain) || !text.contains(['+', '#']) && !has_forbidden(text))
+}
+
+/// Returns true if a text has a control character or a Unicode noncharacter. Many clients close
+/// the connection when they receive one.
+fn has_forbidden(text: &str) -> bool {
+    text.chars().any(|it| {
+        it.is_control() || matches!(it, '\u{fdd0}'..='\u{fdef}') || u32::from(it) & 0xfffe == 0xfffe
+    })
 }
 
 /// What shared subscriptions begin with: `$share/GROUP/FILTER`.
@@ -351,6 +384,9 @@ pub const SHARE: &str = "$share/";
 
 /// Sees that a text is a topic filter, which may be shared.
 fn check_filter(text: &str) -> Result<(), WireError> {
+    if has_forbidden(text) {
+        return Err(WireError::malformed("a topic filter has a control character or noncharacter"));
+    }
     let filter = match text.strip_prefix(SHARE) {
         Some(shared) => match shared.split_once('/') {
             Some((group, filter)) if !group.is_empty() && !group.contains(['+', '#']) => filter,

@@ -1,7 +1,8 @@
 //! Messages of live subscriptions.
 
-use crate::native::binary::message::write_properties;
+use crate::native::binary::message::{write_long_key, write_properties};
 use crate::subscriptions::Subscription;
+use courant::persistent::short_key;
 use courant::{LiveFormat, LiveMessage};
 use courant_wire::binary::reply;
 use std::sync::Arc;
@@ -37,8 +38,11 @@ impl LiveFormat for LiveFrames {
         if properties.is_empty() && key.is_empty() {
             reply::live(out, self.sub, payload);
         } else {
-            let said = |out: &mut Vec<u8>| write_properties(out, properties);
-            reply::live_more(out, self.sub, key, said, payload);
+            let said = |out: &mut Vec<u8>| {
+                write_properties(out, properties);
+                write_long_key(out, key);
+            };
+            reply::live_more(out, self.sub, short_key(key), said, payload);
         }
     }
 }

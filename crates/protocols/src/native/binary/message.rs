@@ -1,6 +1,8 @@
 //! A message as this door writes it, and what is said of one, both ways.
 
 use crate::publish::trace_header;
+use courant::limits::NAME_BYTES_MAX;
+use courant::persistent::short_key;
 use courant::{Header, Lease, Message, Properties, Value};
 use courant_wire::binary::{self, DeliveryHead, Property, reply};
 use courant_wire::{Handle, MessageId};
@@ -17,8 +19,20 @@ pub(super) fn write_delivery(out: &mut Vec<u8>, message: &Message<'_>, is_plain:
     }
     let mut room = Vec::new();
     let properties = message.properties(&mut room);
-    let place = (message.exchange, message.key);
-    reply::delivery_more(out, &head, place, |out| write_properties(out, &properties), payload);
+    let place = (message.exchange, short_key(message.key));
+    let write = |out: &mut Vec<u8>| {
+        write_properties(out, &properties);
+        write_long_key(out, message.key);
+    };
+    reply::delivery_more(out, &head, place, write, payload);
+}
+
+/// Writes a header with the whole routing key if the key's own field cannot hold it.
+pub(super) fn write_long_key(out: &mut Vec<u8>, key: &[u8]) {
+    if key.len() > NAME_BYTES_MAX {
+        let value = value_out(std::str::from_utf8(key).map_or(Value::Bytes(key), Value::Text));
+        Property::Header(binary::Header { name: "x-routing-key", value }).write(out);
+    }
 }
 
 /// Writes what a publisher said beside the payload.

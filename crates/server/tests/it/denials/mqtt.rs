@@ -1,8 +1,7 @@
-//! MQTT 5, whose replies have a reason code but no text.
+//! MQTT 5. `mqtt::rules` checks the texts of these denials.
 
-use courant_e2e::broker::site::ADMIN;
-use courant_e2e::broker::until;
-use courant_e2e::mqtt::Hello;
+use courant_e2e::broker::site::{ADMIN, PASSWORD};
+use courant_e2e::mqtt::{Hello, Mqtt};
 use courant_wire::mqtt::{Version, reason};
 
 use super::{Needs, Reaches, Rule, assert_complete, check, site, variants};
@@ -35,19 +34,14 @@ fn packets() {
     );
     let site = site();
     check(&site, ROWS, |user, &(packet, topic, flag)| {
-        let denials = site.count("courant_denials_total");
         let will = (packet == "Connect").then_some((topic, "x"));
         let hello = Hello { id: "", is_clean: true, will, expiry_s: 0 };
-        let mut client = site.addresses().mqtt(user, Version::V5, &hello).unwrap();
+        let mut client = Mqtt::raw(site.addresses().mqtt, Version::V5).unwrap();
+        let (connected, _) = client.log_in(&hello, user, PASSWORD).unwrap();
         let reason = match packet {
             "Publish" => client.publish_acked((topic, "x"), flag == 1, &[]).unwrap(),
             "Subscribe" => client.subscribe(topic, flag).unwrap(),
-            _ if user == ADMIN => 0,
-            _ => {
-                drop(client);
-                until("the will is denied", || site.count("courant_denials_total") > denials);
-                reason::NOT_AUTHORIZED
-            }
+            _ => connected,
         };
         if user != ADMIN {
             let mut reader = site.mqtt(ADMIN, "", 0);

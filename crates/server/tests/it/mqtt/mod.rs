@@ -1,6 +1,8 @@
 //! The MQTT door through the real binary: what is promised over `kill -9`, and one message on every
 //! door.
 
+mod rules;
+
 use courant_e2e::broker::{Broker, until};
 use courant_e2e::mqtt::{Heard, Hello, Mqtt, packet, text};
 use courant_e2e::random::soak_seed;

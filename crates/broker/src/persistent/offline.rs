@@ -1,0 +1,93 @@
+//! Keeps `QoS` 0 messages out of the queues of offline sessions, where they would displace `QoS` 1
+//! and 2 messages.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use courant_engine::internal::SESSION;
+use courant_engine::{Engine, QueueId};
+
+use crate::session::Session;
+use crate::session::publish::{Backpressure, DestinationId, Outgoing};
+
+/// The part of a cached route that is replaced for one batch.
+struct Replaced {
+    version: u64,
+    durable: Arc<[u8]>,
+    offline: u64,
+}
+
+impl Session {
+    /// Publishes one message as [`Self::publish`] does. At `QoS` 0, offline sessions do not get it.
+    pub fn publish_mqtt(&mut self, message: Outgoing<'_>) -> Result<(), Backpressure> {
+        if message.is_durable {
+            return self.publish(&[message], true);
+        }
+        self.without_offline_sessions(&std::iter::once(message.to), |it| {
+            it.publish(&[message], true)
+        })
+    }
+
+    /// Calls `publish` with routes that leave out offline sessions, and reports the messages that
+    /// these miss. `batch` has the destination of each message that `publish` publishes.
+    pub fn without_offline_sessions<T>(
+        &mut self,
+        batch: &(impl Iterator<Item = DestinationId> + Clone),
+        publish: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let (mut replaced, mut last) = (BTreeMap::new(), None);
+        for to in batch.clone() {
+            if last.replace(to) != Some(to)
+                && !replaced.contains_key(&to.0)
+                && let Some(route) = self.leave_out_offline(to)
+            {
+                replaced.insert(to.0, route);
+            }
+        }
+        let result = publish(self);
+        if replaced.is_empty() {
+            return result;
+        }
+        for (to, _) in batch.clone().zip(self.outcomes()).filter(|(_, outcome)| outcome.is_ok()) {
+            if let Some((route, known)) = replaced.get(&to.0).zip(self.known.get(to.0 as usize)) {
+                self.reporter.dropped("subscriber-closed", known.object(), route.offline);
+            }
+        }
+        for (to, Replaced { version, durable, .. }) in replaced {
+            if let Some(known) = self.known.get_mut(to as usize)
+                && known.version == version
+                && let Ok(route) = &mut known.route
+            {
+                route.durable = durable;
+            }
+        }
+        result
+    }
+
+    /// Removes the offline sessions from a cached route, if it has any.
+    fn leave_out_offline(&mut self, to: DestinationId) -> Option<Replaced> {
+        let known = self.known.get_mut(to.0 as usize)?;
+        if known.version == self.shard.routes.at(known.slots)
+            && !known.route.as_ref().is_ok_and(|route| !route.durable.is_empty())
+        {
+            return None;
+        }
+        let engine = &self.shard.lock().engine;
+        known.refresh(engine, self.id);
+        let route = known.route.as_mut().ok()?;
+        let offline = route.queues().filter(|id| is_offline(engine, *id)).count() as u64;
+        if offline == 0 {
+            return None;
+        }
+        let others = route.queues().filter(|id| id.is_durable() && !is_offline(engine, *id));
+        let others = others.flat_map(|id| id.0.to_le_bytes()).collect();
+        let durable = std::mem::replace(&mut route.durable, others);
+        Some(Replaced { version: known.version, durable, offline })
+    }
+}
+
+fn is_offline(engine: &Engine, queue: QueueId) -> bool {
+    queue.is_durable()
+        && engine.queue_name(queue).is_some_and(|(_, name)| name.as_str().starts_with(SESSION))
+        && engine.counts(queue).is_some_and(|counts| counts.subscriptions == 0)
+}

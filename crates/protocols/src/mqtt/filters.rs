@@ -1,0 +1,100 @@
+//! The filters of one client, without its shared subscriptions.
+//!
+//! A message reaches a client once, however many filters match it. If the binding of any filter
+//! puts it into the client's queue, the queue delivers it for all filters. Otherwise, the first
+//! matching live subscription does.
+
+use std::collections::{BTreeMap, HashMap};
+
+use courant::Tag;
+use smallvec::SmallVec;
+
+use super::topic::{Wanted, binds, matches, overlap};
+
+/// How the messages of a filter reach the client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Path {
+    /// Directly from the publisher.
+    Live(Tag),
+    /// Through the client's queue.
+    Queue,
+    /// They stay in the client's queue, because the user lacks the permission.
+    Withheld,
+}
+
+/// The parts of a PUBLISH packet that depend on the subscriptions.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Options {
+    pub(super) qos: u8,
+    pub(super) is_retained: bool,
+    pub(super) ids: SmallVec<[u32; 4]>,
+}
+
+impl Options {
+    /// Returns the options of a retained message for a new subscription.
+    pub(super) fn retained(qos: u8, id: u32) -> Self {
+        Self { qos, is_retained: true, ids: (id > 0).then_some(id).into_iter().collect() }
+    }
+
+    /// Adds a matching subscription, for a message with this `QoS` and retain flag.
+    pub(super) fn add(&mut self, wanted: Wanted, (qos, is_retained): (u8, bool)) {
+        self.qos = self.qos.max(wanted.qos.min(qos));
+        self.is_retained |= wanted.as_published && is_retained;
+        if wanted.id > 0 {
+            self.ids.push(wanted.id);
+        }
+    }
+}
+
+/// Filters without wildcards are found by name, because a client may have thousands of them.
+#[derive(Debug, Default)]
+pub(super) struct Filters {
+    names: HashMap<Box<str>, (Wanted, Path)>,
+    patterns: BTreeMap<Box<str>, (Wanted, Path)>,
+}
+
+fn is_pattern(filter: &str) -> bool {
+    filter.contains(['+', '#', '*', '>'])
+}
+
+impl Filters {
+    pub(super) fn insert(&mut self, filter: &str, wanted: Wanted, path: Path) {
+        if is_pattern(filter) {
+            self.patterns.insert(filter.into(), (wanted, path));
+        } else {
+            self.names.insert(filter.into(), (wanted, path));
+        }
+    }
+
+    pub(super) fn remove(&mut self, filter: &str) {
+        self.names.remove(filter);
+        self.patterns.remove(filter);
+    }
+
+    /// Returns the filters that match a topic.
+    pub(super) fn matching<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (Wanted, Path)> {
+        let patterns = self.patterns.iter().filter(move |(filter, _)| matches(filter, topic));
+        self.names.get(topic).into_iter().chain(patterns.map(|(_, it)| it)).copied()
+    }
+
+    /// Returns the options with which the live subscription `tag` sends a message, or `None` if
+    /// another subscription sends it.
+    pub(super) fn live(&self, tag: Tag, topic: &str, is_retained: bool) -> Option<Options> {
+        let is_bound = |(_, path): &(Wanted, Path)| !matches!(path, Path::Live(_));
+        let is_queued = self.names.get(topic).is_some_and(is_bound)
+            || self.patterns.iter().any(|(filter, it)| is_bound(it) && binds(filter, topic));
+        if is_queued || self.matching(topic).next()?.1 != Path::Live(tag) {
+            return None;
+        }
+        let mut options = Options::default();
+        self.matching(topic).for_each(|(wanted, _)| options.add(wanted, (0, is_retained)));
+        Some(options)
+    }
+
+    /// Returns the other filters that may match a topic of this one.
+    pub(super) fn overlapping(&self, filter: &str) -> Vec<Box<str>> {
+        let names = is_pattern(filter).then(|| self.names.keys()).into_iter().flatten();
+        let others = self.patterns.keys().chain(names).filter(|other| ***other != *filter);
+        others.filter(|other| overlap(filter, other)).cloned().collect()
+    }
+}

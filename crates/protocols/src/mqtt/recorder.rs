@@ -1,0 +1,92 @@
+//! Stores the packet IDs of a persistent session's `QoS` 2 deliveries before they are sent.
+//!
+//! It runs concurrently with the handler, which may be waiting for something else. All deliveries
+//! that are ready at the same time share one disk sync.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use courant::Refusal;
+use courant::persistent::DeliveryLog;
+
+use super::deliveries::{Deliveries, Unrecorded};
+use super::handler::Handler;
+
+/// The interval at which suspended subscriptions are tried again.
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+
+impl Handler {
+    /// Returns the work that has to run for as long as the connection does.
+    pub(super) fn recorder(&self) -> impl Future<Output = Infallible> + use<> {
+        let work = self.state.is_persistent().then(|| {
+            Box::pin(run(self.state.delivery_log(&self.session), Arc::clone(&self.deliveries)))
+        });
+        async move {
+            if let Some(work) = work {
+                let refusal = work.await;
+                tracing::debug!(%refusal, "cannot store a QoS 2 delivery");
+            }
+            std::future::pending().await
+        }
+    }
+}
+
+/// Runs until a record cannot be written, which also ends the connection.
+async fn run(mut log: DeliveryLog, deliveries: Arc<Deliveries>) -> Refusal {
+    let mut retry = tokio::time::interval(RETRY_EVERY);
+    retry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        let has_suspended = deliveries.lock().has_suspended;
+        tokio::select! {
+            () = deliveries.to_record.notified() => {}
+            _ = retry.tick(), if has_suspended => {
+                deliveries.lock().is_retry_due = true;
+                deliveries.bell.notify_one();
+            }
+        }
+        if let Err(refusal) = record(&mut log, &deliveries).await {
+            // A canceled subscription ends the connection too, with a better explanation.
+            if deliveries.lock().cancelled.is_none() {
+                log.outbox().close(refusal);
+                log.outbox().flush();
+            }
+            return refusal;
+        }
+    }
+}
+
+async fn record(log: &mut DeliveryLog, deliveries: &Deliveries) -> Result<(), Refusal> {
+    let all = std::mem::take(&mut deliveries.lock().unrecorded);
+    let count = all.len() as u64;
+    if count == 0 {
+        return Ok(());
+    }
+    for Unrecorded { sent, moved } in all {
+        let packet_id = sent.packet_id;
+        if moved.is_some() {
+            // The ack in the shared queue must not make room for another delivery.
+            deliveries.lock().update(packet_id, |open| open.handle = None);
+            let prefetch = deliveries.lock().take_prefetch();
+            if let Some(messages) = prefetch {
+                log.set_prefetch(messages);
+            }
+        }
+        let moved = moved.as_ref().map(|(handle, copy)| (*handle, copy));
+        let (record, handle) = match log.append(sent, moved).await {
+            Ok(record) => (Some(record), None),
+            // A consumer has to be able to drain a full disk, so the delivery continues.
+            Err(Refusal::DiskFull | Refusal::MessageTooLarge) => (None, moved.map(|it| it.0)),
+            Err(refusal) => return Err(refusal),
+        };
+        deliveries.lock().update(packet_id, |open| {
+            (open.record, open.handle) = (record, open.handle.or(handle));
+        });
+    }
+    log.sync().await?;
+    deliveries.lock().recorded += count;
+    // An empty notice makes the flush visit the outlet.
+    log.outbox().notice(&[]);
+    log.outbox().flush();
+    Ok(())
+}
