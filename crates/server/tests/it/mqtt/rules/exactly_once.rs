@@ -157,7 +157,7 @@ fn qos_2_is_exactly_once() {
     }
     let mut clients = connect_all(&broker);
     publisher.run(&mut persistent(&broker, "p"), &mut random, (0, u64::MAX));
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + Duration::from_mins(1);
     loop {
         for (subscriber, client) in subscribers.iter_mut().zip(&mut clients) {
             subscriber.run(client, (u64::MAX, u64::MAX));
