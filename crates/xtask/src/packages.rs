@@ -14,6 +14,7 @@ const PACKAGES: &[Package] = &[
     ("curl", "curl", "calls the HTTP API"),
     ("git", "git", "lists the files of the tree"),
     ("ip", "iproute2", "sets up a network namespace"),
+    ("/usr/sbin/mosquitto", "mosquitto", "bridges to the broker"),
     ("mosquitto_sub", "mosquitto-clients", "is an MQTT client"),
     ("npm", "npm", "installs client libraries"),
     ("nc", "netcat-openbsd", "is a client of the text protocol"),

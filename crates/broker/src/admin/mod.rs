@@ -258,6 +258,9 @@ impl Session {
                 (AdminRequest::ChangeQueue(_, changes), Some(name)) => {
                     AdminRequest::ChangeQueue(name, changes)
                 }
+                (AdminRequest::List(wanted), Some(name)) => {
+                    AdminRequest::List(ListRequest { of: Some(Resource::Queue(name)), ..wanted })
+                }
                 (request, _) => request,
             })
             .await;
@@ -282,6 +285,7 @@ impl Session {
     fn internal_name(&self, request: &AdminRequest<'_>) -> Option<String> {
         let (AdminRequest::Show(Resource::Queue(name))
         | AdminRequest::Explain(name, _)
+        | AdminRequest::List(ListRequest { of: Some(Resource::Queue(name)), .. })
         | AdminRequest::ChangeQueue(name, _)) = *request
         else {
             return None;

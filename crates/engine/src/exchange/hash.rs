@@ -159,8 +159,8 @@ mod tests {
         for (key, expected) in [
             ("", Some(1)),
             ("1", Some(1)),
-            ("1000", Some(1000)),
-            ("1001", None),
+            ("1000000", Some(1_000_000)),
+            ("1000001", None),
             ("0", None),
             ("01", None),
             ("+1", None),

@@ -347,7 +347,7 @@ mod tests {
             (Value::Int(5), Value::Text("5"), false),
             (Value::Int(1), Value::Bool(true), false),
             (Value::Int(5), Value::Time(5), false),
-            (Value::Text("a"), Value::Bytes(b"a"), false),
+            (Value::Text("a"), Value::Bytes(b"a"), true),
             (Value::Null, Value::Text("whatever"), true),
             (Value::Text("a"), Value::Null, false),
             (Value::Float(9_223_372_036_854_775_808.0), Value::Int(i64::MAX), false),

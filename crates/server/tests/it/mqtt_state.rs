@@ -37,6 +37,8 @@ fn only_a_pattern_with_their_prefix_reaches_internal_queues() {
     }
     let mut keeper = site.text("keeper");
     keeper.line("DECLARE queue:mqtt/pump change:yes max_length:5").unwrap();
+    keeper.lines("LIST bindings queue:mqtt/pump\nLIST subscriptions queue:mqtt/pump").unwrap();
+    keeper.told();
     assert_eq!(keeper.refused("PUB queue:$mqtt/state/pump 1\nx").unwrap().number, 300);
     let mut own = site.mqtt("keeper", "own", 60);
     for queue in ["$mqtt/session/pump", "$mqtt/state/own", "$mqtt/retained"] {

@@ -176,7 +176,9 @@ impl<'a> RawProperties<'a> {
                 6 => fields.take(8)?,
                 _ => fields.short()?,
             };
-            raw.0[bit] = start.get(..start.len() - fields.left.len());
+            if let Some(slot) = raw.0.get_mut(bit) {
+                *slot = start.get(..start.len() - fields.left.len());
+            }
         }
         Ok(raw)
     }
@@ -188,8 +190,11 @@ impl<'a> RawProperties<'a> {
 
     /// Adds the properties of `other` that are missing here.
     #[must_use]
-    pub fn or(self, other: Self) -> Self {
-        Self(std::array::from_fn(|bit| self.0[bit].or(other.0[bit])))
+    pub fn or(mut self, other: Self) -> Self {
+        for (own, other) in self.0.iter_mut().zip(other.0) {
+            *own = own.or(other);
+        }
+        self
     }
 
     /// Appends the property flags and the properties.

@@ -17,7 +17,7 @@ const PATTERNS: [&str; 14] =
     ["", "a", "a.b", "*", "#", ">", "a.*", "a.#", "a.>", "*.b", "#.b", "$s.#", "*.b.#", "a.#.b"];
 const WEIGHTS: [&str; 4] = ["", "1", "2", "1000"];
 /// Bindings for none of the kinds, or for another.
-const STRANGE: [&str; 5] = ["0", "01", "1001", "x", "\u{9}"];
+const STRANGE: [&str; 5] = ["0", "01", "1000001", "x", "\u{9}"];
 
 /// A filter of a headers exchange, as people think of it.
 pub(crate) struct Filter {

@@ -71,7 +71,8 @@ impl Oracle {
 /// Returns true if a key says something as the key of a binding.
 pub(crate) fn is_binding(kind: ExchangeKind, key: &[u8]) -> bool {
     match kind {
-        ExchangeKind::Direct | ExchangeKind::Fanout | ExchangeKind::Topic => key.len() <= 255,
+        ExchangeKind::Direct | ExchangeKind::Fanout => key.len() <= 255,
+        ExchangeKind::Topic => key.len() <= 65_535,
         ExchangeKind::Hash => (1..=1000)
             .map(|weight: u32| weight.to_string().into_bytes())
             .chain([Vec::new()])
