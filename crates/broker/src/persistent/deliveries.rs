@@ -10,6 +10,7 @@ use courant_engine::{Handle, Header, MessageId, Properties, Refusal};
 use courant_storage::Ticket;
 use serde::{Deserialize, Serialize};
 
+use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Message;
 use crate::limits::SHARD;
 use crate::message::envelope;
@@ -151,7 +152,7 @@ impl DeliveryLog {
     }
 
     /// Returns the session's outbox.
-    pub fn outbox(&self) -> &Arc<crate::Outbox> {
+    pub fn outbox(&self) -> &Arc<Outbox> {
         &self.appender.outbox
     }
 }

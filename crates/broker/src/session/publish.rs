@@ -451,11 +451,10 @@ impl Session {
         let envelope = envelope_of(known, message, is_plain, &mut buffers.envelope);
         let size =
             size_of_message(envelope.len(), message.payload.len()).map_err(NoRoom::Refused)?;
-        let mut conditions = if is_plain {
-            Conditions { admitted_ms: stamp, ..Conditions::default() }
-        } else {
-            conditions_of(stamp, message.properties).map_err(NoRoom::Refused)?
-        };
+        let mut conditions = Conditions { admitted_ms: stamp, ..Conditions::default() };
+        if !is_plain {
+            conditions = conditions_of(stamp, message.properties).map_err(NoRoom::Refused)?;
+        }
         let (is_logged, is_placed) = (!route.durable.is_empty(), !route.transient.is_empty());
         let sent = (!is_plain)
             .then(|| dedup::look_up(&state.engine, &known.text, route, message.properties, stamp));
@@ -475,12 +474,8 @@ impl Session {
         let mut partial = None;
         if route.is_limited {
             let sizes = (size, u32::try_from(message.payload.len()).unwrap_or(size));
-            partial = Self::find_capacity(
-                state,
-                (known, route),
-                sizes,
-                (buffers.may_hold, buffers.accepts_partial),
-            )?;
+            let modes = (buffers.may_hold, buffers.accepts_partial);
+            partial = Self::find_capacity(state, (known, route), sizes, modes)?;
             buffers.partial.extend(partial.as_ref().map(|_| buffers.outcomes.len()));
             conditions.head_bytes = if route.counts_bodies { size - sizes.1 } else { 0 };
             // The publisher may send it again for the queues that missed it.
@@ -502,19 +497,14 @@ impl Session {
             state.engine.note_in_flight(size - conditions.head_bytes, &route.durable);
         }
         if !route.transient.is_empty() {
-            // Room for all at once: where a batch grows by itself it may take twice what it holds.
-            let room = std::mem::take(&mut buffers.kept_bytes_max);
-            let open = transient.get_or_insert_with(OpenBatch::new);
-            let meta = shard.meta(Form::PLAIN, seq);
-            open.push_with(meta, |out| out.reserve_exact(room), write_body);
+            push_transient(shard, (transient, &mut buffers.kept_bytes_max), seq, write_body);
             // Nothing is handed over before the batch is kept.
             let within_share = is_scarce.then(|| state.skip_full_clients(shard, route));
             let targets = within_share.as_deref().unwrap_or(&route.transient);
             buffers.copies += u64::from(state.engine.place(seq, size, conditions, targets));
         }
         if let Some(key) = key {
-            let key = (UsedKey { seq, ..key }, stamp);
-            dedup::note(shard, state, key, log.filter(|_| is_logged));
+            dedup::note(shard, state, (UsedKey { seq, ..key }, stamp), log.filter(|_| is_logged));
         }
         Ok(published(shard, route, seq, level))
     }
@@ -549,6 +539,19 @@ fn envelope_of<'a>(
     buffer.clear();
     envelope::encode(buffer, (text.exchange(), text.key()), text.publisher(), message.properties);
     buffer
+}
+
+/// Appends a message to the batch of transient messages. The first one reserves `capacity` for all
+/// of them, because a batch that grows by itself can take twice the memory.
+#[inline]
+fn push_transient(
+    shard: &Shard,
+    (batch, capacity): (&mut Option<OpenBatch>, &mut usize),
+    seq: u64,
+    write_body: impl FnOnce(&mut Vec<u8>),
+) {
+    let (open, capacity) = (batch.get_or_insert_with(OpenBatch::new), std::mem::take(capacity));
+    open.push_with(shard.meta(Form::PLAIN, seq), |out| out.reserve_exact(capacity), write_body);
 }
 
 /// Fails if a message exceeds its namespace's memory, or needs the log while the disk is full.

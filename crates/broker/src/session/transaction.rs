@@ -52,8 +52,8 @@ impl Targets {
 }
 
 impl Session {
-    /// Returns the queues that a message would enter now. An adapter can use this to route a message
-    /// when it is added to a transaction, instead of at the commit.
+    /// Returns the queues that a message would enter now. An adapter can use this to route a
+    /// message when it is added to a transaction, instead of at the commit.
     pub fn find_targets(
         &self,
         to: DestinationId,
@@ -67,8 +67,8 @@ impl Session {
         route.map(|route| Targets(route.queues().collect()))
     }
 
-    /// Returns a destination that is like `to`, but whose messages enter those of `targets` that still
-    /// exist. Permissions are checked again.
+    /// Returns a destination that is like `to`, but whose messages enter those of `targets` that
+    /// still exist. Permissions are checked again.
     pub fn destination_with_targets(
         &mut self,
         to: DestinationId,

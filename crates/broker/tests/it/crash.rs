@@ -14,8 +14,8 @@ fn what_was_promised_is_kept_through_every_crash() {
     }
     println!("{total:?}");
     if std::env::var_os("COURANT_SEED").is_none() {
-        // A clean close needs a run without an injected fault, which depends on thread timing and is
-        // rare in a short campaign. `upkeep::a_restart_gives_the_same_ledger` always covers it.
+        // A clean close needs a run without an injected fault, which depends on thread timing and
+        // is rare in a short campaign. `upkeep::a_restart_gives_the_same_ledger` always covers it.
         let every_kind =
             [total.crashes, total.poisoned, total.lost, total.synced_acks, total.came_again];
         assert!(every_kind.iter().all(|count| *count > min), "{total:?}");

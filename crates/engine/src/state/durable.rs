@@ -134,15 +134,10 @@ impl DurableState {
                 true
             }
             Record::ExchangeDeclared { id, namespace, name, spec } => {
-                if !is_new(id.0, &mut self.next_exchange) {
-                    return false;
-                }
-                let Ok(name) = Name::new(name.as_bytes()) else { return false };
-                let Some(space) = self.namespaces.get_mut(&namespace) else { return false };
-                space.exchanges.insert(name.clone(), id);
-                self.add_exchange(Exchange::new(id, namespace, name, spec));
-                self.name_alternate(id);
-                true
+                is_new(id.0, &mut self.next_exchange)
+                    && Name::new(name.as_bytes()).is_ok_and(|name| {
+                        self.declare_exchange(Exchange::new(id, namespace, name, spec))
+                    })
             }
             Record::ExchangeDeleted { id } => self.delete_exchange(id),
             Record::QueueDeclared { id, namespace, ref name, .. } => {
@@ -169,6 +164,15 @@ impl DurableState {
             Record::KeyUsed { key, time_ms } => self.used_keys.add(key, time_ms),
             _ => self.apply_schedule(record),
         }
+    }
+
+    fn declare_exchange(&mut self, exchange: Exchange) -> bool {
+        let id = exchange.id;
+        let Some(space) = self.namespaces.get_mut(&exchange.namespace) else { return false };
+        space.exchanges.insert(exchange.name.clone(), id);
+        self.add_exchange(exchange);
+        self.name_alternate(id);
+        true
     }
 
     fn apply_schedule(&mut self, record: &Record<'_>) -> bool {

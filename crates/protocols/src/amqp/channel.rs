@@ -120,7 +120,8 @@ impl Channel {
         }
     }
 
-    /// Frees the part of the channel's prefetch limit that acknowledged `basic.get` deliveries took.
+    /// Frees the part of the channel's prefetch limit that acknowledged `basic.get` deliveries
+    /// took.
     #[inline]
     pub(super) fn release_gets(&mut self) {
         if let Some((_, gets)) = self.shared_prefetch.as_mut().filter(|(_, gets)| !gets.is_empty())

@@ -178,30 +178,19 @@ async fn do_all(
         if outbox.is_closed() {
             return closed_by(&outbox);
         }
-        match stop {
-            Stop::Close(end) => return end,
-            Stop::Command(bytes) => {
-                if let Next::Close(end) = run_first(protocol, (reader, carry), bytes).await {
-                    return end;
-                }
-                stop = take(protocol, carry, &mut room);
-                continue;
+        let Stop::Incomplete(wanted) = stop else {
+            if let Some(end) = resume(protocol, (reader, carry), stop, &outbox).await {
+                return end;
             }
-            Stop::Backpressure => {
-                if !backpressure::wait_for_room(protocol, reader, carry).await {
-                    return closed_by(&outbox);
-                }
-                stop = take(protocol, carry, &mut room);
-                continue;
-            }
-            Stop::Incomplete(wanted) if room.is_none() && wanted > READ_BYTES => {
-                room = tokio::select! {
-                    room = door.large.room_for(wanted) => room,
-                    () = closed.as_mut() => return closed_by(&outbox),
-                };
-                carry.reserve_exact(wanted.saturating_sub(carry.len()));
-            }
-            Stop::Incomplete(_) => {}
+            stop = take(protocol, carry, &mut room);
+            continue;
+        };
+        if room.is_none() && wanted > READ_BYTES {
+            room = tokio::select! {
+                room = door.large.room_for(wanted) => room,
+                () = closed.as_mut() => return closed_by(&outbox),
+            };
+            carry.reserve_exact(wanted.saturating_sub(carry.len()));
         }
         tokio::select! {
             biased;
@@ -226,6 +215,30 @@ async fn do_all(
             },
             () = closed.as_mut() => return closed_by(&outbox),
         }
+    }
+}
+
+/// Runs the command or awaits the capacity that reading stopped for. Returns the reason if the
+/// connection ends instead.
+async fn resume(
+    protocol: &mut impl Protocol,
+    (reader, carry): (&mut Reader, &mut Vec<u8>),
+    stop: Stop,
+    outbox: &Outbox,
+) -> Option<End> {
+    match stop {
+        Stop::Close(end) => Some(end),
+        Stop::Command(bytes) => {
+            let Next::Close(end) = run_first(protocol, (reader, carry), bytes).await else {
+                return None;
+            };
+            Some(end)
+        }
+        Stop::Backpressure => {
+            let has_room = backpressure::wait_for_room(protocol, reader, carry).await;
+            (!has_room).then(|| closed_by(outbox))
+        }
+        Stop::Incomplete(_) => None,
     }
 }
 

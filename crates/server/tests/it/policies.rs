@@ -50,7 +50,7 @@ fn the_highest_priority_and_the_lowest_limit_win_and_show_names_the_source() {
         text.lines().map(|it| it.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     for line in [
         "max_length 2 (from policy high, declared as 100)",
-        "max_bytes 1 KiB (from operator policy cap)",
+        "max_bytes 1.0 KiB (from operator policy cap)",
         "message_ttl 5s (declared)",
         "dead_letter exchange:own (declared)",
     ] {

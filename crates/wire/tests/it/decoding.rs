@@ -420,7 +420,7 @@ fn refused_topology_keeps_the_framing() {
             "UNBIND exchange:e queue:q weight:1 match:any\n",
             conflict(Verb::Unbind, Key::Weight, "match or headers"),
         ),
-        ("BIND exchange:e queue:q weight:1001\n", bad(Key::Weight, "1001")),
+        ("BIND exchange:e queue:q weight:1000001\n", bad(Key::Weight, "1000001")),
         ("BIND exchange:e queue:q match:some\n", bad(Key::Match, "some")),
         ("PURGE\n", nowhere(Verb::Purge)),
         ("PURGE queue:q if_empty:yes\n", unknown(Verb::Purge, "if_empty")),

@@ -86,7 +86,8 @@ struct Set {
     priority: i32,
 
     /// The objects that the policy applies to
-    #[arg(long, value_name = "OBJECTS", default_value = "all", value_parser = ApplyTo::ALL.map(ApplyTo::as_str))]
+    #[arg(long, value_name = "OBJECTS", default_value = "all")]
+    #[arg(value_parser = ApplyTo::ALL.map(ApplyTo::as_str))]
     apply_to: String,
 
     /// The alternate exchange for matching exchanges that have none

@@ -58,7 +58,11 @@ fn the_history_survives_many_queues_and_republishing() {
     let (_broker, mut it) = start();
     for level in 0..28 {
         let next = format!("wait{}", level + 1);
-        let arguments = json!({"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": next});
+        let arguments = json!({
+            "x-message-ttl": 0,
+            "x-dead-letter-exchange": "",
+            "x-dead-letter-routing-key": next,
+        });
         it.queue(&format!("wait{level}"), &arguments);
     }
     it.queues(&["wait28"]);

@@ -88,7 +88,12 @@ fn a_queue_with_only_unacked_messages_is_empty() {
 fn a_passive_declaration_renews_a_queue() {
     let (_broker, mut it) = start();
     it.queue("renewed", &json!({"x-expires": 2000}));
-    it.queue("clock", &json!({"x-message-ttl": 2500, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "renewed"}));
+    let clock = json!({
+        "x-message-ttl": 2500,
+        "x-dead-letter-exchange": "",
+        "x-dead-letter-routing-key": "renewed",
+    });
+    it.queue("clock", &clock);
     it.send("clock", "tick");
     until("the queue has outlived its first period", || it.ready("renewed") == 1);
     // It may be gone again before the reply is written.
