@@ -615,7 +615,8 @@ mod tests {
                        let reach = model.len().saturating_sub(model.len() / keep);
                        if reach == 0 { break }
                        let nth = pick as usize % reach;
-                       let (&victim, &(size, position, _)) = model.iter().nth(nth).expect("in range");
+                       let chosen = model.iter().nth(nth).expect("in range");
+                       let (&victim, &(size, position, _)) = chosen;
                        prop_assert_eq!(entry(chunks.at_or_after(victim)).position, position);
                        prop_assert_eq!(chunks.kill(position), Some(size));
                        prop_assert_eq!(chunks.kill(position), None);
