@@ -73,6 +73,7 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
     for (name, door, command) in all {
         place.run((name, door), command).with_context(|| format!("with {name}"))?;
     }
+    place.manage(script(python(), "manage_rabbitmqadmin.py")).context("with rabbitmqadmin")?;
     Ok(Outcome::Passed)
 }
 
@@ -126,25 +127,48 @@ impl Place {
 
     fn start(&self, (door, port): (&str, u16), data: &Path) -> Result<Broker> {
         let mut broker = Command::new(&self.binary);
-        broker.args(["serve", "--log", "error", "--native", "127.0.0.1:0", "--http", "off"]);
-        for other in ["--amqp", "--mqtt"].iter().filter(|other| **other != door) {
+        broker.args(["serve", "--log", "error", "--native", "127.0.0.1:0"]);
+        for other in ["--amqp", "--mqtt", "--http"].iter().filter(|other| **other != door) {
             broker.args([other, "off"]);
         }
         broker.arg(door).arg(format!("127.0.0.1:{port}")).arg("--data").arg(data);
         Ok(Broker(broker.stdout(Stdio::null()).spawn()?))
     }
 
-    /// Runs one program, and kills the broker under it whenever it has done half.
-    fn run(&self, (name, door): (&str, &str), mut program: Command) -> Result<()> {
-        let data = self.target.join("data");
-        let _ = std::fs::remove_dir_all(&data);
+    /// Starts a broker with an empty data directory, and waits until it listens on the returned
+    /// port.
+    fn start_new(&self, door: &str, data: &Path) -> Result<(Broker, u16)> {
+        let _ = std::fs::remove_dir_all(data);
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-        let mut broker = self.start((door, port), &data)?;
+        let broker = self.start((door, port), data)?;
         let started = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             ensure!(started.elapsed() < START_WITHIN, "the broker does not listen");
             std::thread::sleep(Duration::from_millis(20));
         }
+        Ok((broker, port))
+    }
+
+    /// Runs the program that tests the management API. It uses `rabbitmqadmin` from Debian's
+    /// package, which is unpacked but not installed.
+    fn manage(&self, mut program: Command) -> Result<()> {
+        let directory = self.target.join("rabbitmq-server");
+        std::fs::create_dir_all(&directory)?;
+        once(&directory, &["rabbitmq-server"], || {
+            let unpack =
+                "rm -f ./*.deb && apt-get download -q rabbitmq-server && dpkg -x ./*.deb .";
+            let run =
+                || process::run(Command::new("sh").args(["-c", unpack]).current_dir(&directory));
+            run().or_else(|_| packages::update().and_then(|()| run()))
+        })?;
+        let (_broker, port) = self.start_new("--http", &self.target.join("data"))?;
+        process::run(program.arg(port.to_string()).arg(directory.join("usr/bin/rabbitmqadmin")))
+    }
+
+    /// Runs one program, and kills the broker under it whenever it has done half.
+    fn run(&self, (name, door): (&str, &str), mut program: Command) -> Result<()> {
+        let data = self.target.join("data");
+        let (mut broker, port) = self.start_new(door, &data)?;
         program.arg(port.to_string()).current_dir(self.target.join("work"));
         let mut running = program.stdout(Stdio::piped()).spawn()?;
         let said = BufReader::new(running.stdout.take().context("a pipe")?).lines();

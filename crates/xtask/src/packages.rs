@@ -43,10 +43,15 @@ pub(crate) fn install_these(packages: &[Package]) -> Result<()> {
     if !process::is_installed("apt-get") {
         bail!("this machine has no apt-get; {by_hand}");
     }
-    process::run(&mut apt_get(&["update", "-q"])).with_context(|| by_hand.clone())?;
+    update().with_context(|| by_hand.clone())?;
     let mut install = apt_get(&["install", "-q", "-y", "--no-install-recommends"]);
     process::run(install.args(&names)).context(by_hand)?;
     Ok(())
+}
+
+/// Updates the package lists.
+pub(crate) fn update() -> Result<()> {
+    process::run(&mut apt_get(&["update", "-q"]))
 }
 
 fn apt_get(arguments: &[&str]) -> Command {

@@ -247,6 +247,15 @@ impl View {
         row.map(FoundQueue::from)
     }
 
+    /// Returns the numbers of messages that a queue has received, delivered and had acknowledged
+    /// since the broker started, and its current rates. Returns `None` for a queue that is newer
+    /// than the sample.
+    pub fn activity(&self, name: &str) -> Option<([u64; 3], Rates)> {
+        let row = self.sample.find(self.namespace, name).filter(|_| self.sees(name))?;
+        let totals = row.queue.totals;
+        Some(([totals.published, totals.delivered, totals.acked], row.rates))
+    }
+
     /// Queues that fit, and how many do in all.
     pub fn find(&self, find: &Find<'_>) -> (Vec<FoundQueue>, usize) {
         let search = find.search.to_lowercase();

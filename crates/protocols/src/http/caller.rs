@@ -120,6 +120,23 @@ impl Caller {
         session.inspect(denial::watch).map_err(|refusal| self.not_admitted(refusal, namespace))
     }
 
+    /// Starts a session in any namespace that the user may enter, if one exists.
+    pub(crate) fn any_session(&self) -> Result<Option<Session>, Problem> {
+        for grant in self.principal.grants.iter() {
+            let namespace = grant.namespace.as_ref().map_or(NAMESPACE_DEFAULT, |it| it.as_str());
+            match self.session_in(namespace) {
+                Err(problem) if problem.number == Refusal::NoSuchNamespace.number() => {}
+                session => return session.map(Some),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the user and their permissions.
+    pub(crate) fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
     fn not_admitted(&self, refusal: Refusal, namespace: &str) -> Problem {
         let problem = Problem::about(refusal, namespace);
         if refusal != Refusal::NotAllowed {
@@ -217,16 +234,16 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
             _ => common.access_token.as_deref().map_or(Credentials::None, Credentials::Token),
         };
         let is_open = !connection.gate.broker.has_credentials();
-        let credentials =
-            if is_open && is_management_api(&parts.uri) { Credentials::None } else { credentials };
+        // RabbitMQ's tools always send credentials, even if the broker has no users.
+        let is_ignored = is_open && is_management_api(&parts.uri);
+        let credentials = if is_ignored { Credentials::None } else { credentials };
         let principal = connection.login(&credentials).await?;
         let namespace = common.namespace.unwrap_or_else(|| NAMESPACE_DEFAULT.to_owned());
         Ok(Self { connection, principal, namespace })
     }
 }
 
-/// Returns true for a path of `RabbitMQ`'s management API. Its tools always send credentials, even
-/// if the broker has no users.
-fn is_management_api(uri: &axum::http::Uri) -> bool {
+/// Returns true for a path of `RabbitMQ`'s management API.
+pub(crate) fn is_management_api(uri: &axum::http::Uri) -> bool {
     uri.path().starts_with("/api/")
 }

@@ -55,7 +55,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for GoJson<T> {
     }
 }
 
-async fn json_body(request: Request) -> Result<Bytes, Problem> {
+/// Reads and decompresses a body that is expected to be JSON.
+pub(crate) async fn json_body(request: Request) -> Result<Bytes, Problem> {
     let (parts, body) = request.into_parts();
     let body = read(&parts.headers, body, JSON_BYTES_MAX).await?;
     unpack(&parts.headers, body)

@@ -4,8 +4,8 @@ use super::problem::Problem;
 use super::schema;
 use crate::http::problem::Refusals;
 use crate::http::v1::{
-    browse, claim, commit, dead_letters, overview, publish, resources, rewind, schedules, search,
-    sse, websocket,
+    browse, claim, commit, dead_letters, overview, policies, publish, resources, rewind, schedules,
+    search, sse, websocket,
 };
 use axum::Router;
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue};
@@ -171,6 +171,8 @@ pub(crate) fn routes() -> Router {
         .routes(routes!(resources::list_workers))
         .routes(routes!(resources::list_namespaces))
         .routes(routes!(resources::make_namespace))
+        .routes(routes!(policies::list_policies))
+        .routes(routes!(policies::policy, policies::set_policy, policies::delete_policy))
         .routes(routes!(sse::of_topic))
         .merge(
             OpenApiRouter::new().routes(routes!(sse::of_subscriber)).layer(axum::Extension(

@@ -1,12 +1,12 @@
 //! Connections: HTTP/1 and HTTP/2, in the clear and behind TLS, until the door stops.
 
-use super::caller::Connection;
+use super::caller::{Connection, is_management_api};
 use super::guard::{self, Allowed};
 use super::problem::Problem;
 use super::rate::Rate;
 use super::{ProxyOptions, denial, forwarded};
 use super::{dashboard, health, metrics, openapi, problem};
-use crate::http::compat::{blockqueue, pubsub};
+use crate::http::compat::{blockqueue, pubsub, rabbitmq};
 use crate::net::acceptor::{Gate, Serve, Work};
 use crate::net::handshake::TLS_FIRST_BYTE;
 use crate::net::large::LargeCommands;
@@ -201,6 +201,7 @@ async fn respond(
     // A script has its own form for logging in; browsers open theirs if they see the ways.
     let is_script = request.headers().get("x-requested-with").is_some();
     let is_health = health::PATHS.contains(&request.uri().path());
+    let management_method = is_management_api(request.uri()).then(|| request.method().clone());
     let mut response = if let Some(response) = guard::preflight(&request) {
         response
     } else if !is_health && !door.rate.allows(connection.source) {
@@ -211,6 +212,9 @@ async fn respond(
         let answered = door.router.clone().call(request.map(Body::new)).await;
         answered.unwrap_or_else(|never| match never {})
     };
+    if let Some(method) = management_method {
+        response = rabbitmq::translate_error(&method, response);
+    }
     if is_script {
         response.headers_mut().remove(WWW_AUTHENTICATE);
     }

@@ -5,6 +5,7 @@ pub(crate) mod claim;
 pub(crate) mod commit;
 pub(crate) mod dead_letters;
 pub(crate) mod overview;
+pub(crate) mod policies;
 pub(crate) mod publish;
 pub(crate) mod resources;
 pub(crate) mod rewind;

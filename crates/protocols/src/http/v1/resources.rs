@@ -216,7 +216,10 @@ pub(crate) async fn list_exchanges(
     caller: Caller,
     Query(place): Query<Place>,
 ) -> Result<Answer<Page<Exchange>>, Problem> {
-    list(&caller, Collection::Exchanges, &place).await
+    let Answer(mut page) = list::<Exchange>(&caller, Collection::Exchanges, &place).await?;
+    let session = caller.session()?;
+    page.items.iter_mut().for_each(|exchange| exchange.add_policy(&session));
+    Ok(Answer(page))
 }
 
 /// List bindings
@@ -359,7 +362,8 @@ pub(crate) async fn queue(
     Path(queue): Path<String>,
 ) -> Result<Answer<Queue>, Problem> {
     let Answer(shown) = show::<Queue>(&caller, Resource::Queue(&queue)).await?;
-    Ok(Answer(shown.seen_in(&caller.session()?.view()?)))
+    let session = caller.session()?;
+    Ok(Answer(shown.seen_in(&session, &session.view()?)))
 }
 
 /// Delete a queue and what is in it
@@ -424,7 +428,9 @@ pub(crate) async fn exchange(
     caller: Caller,
     Path(exchange): Path<String>,
 ) -> Result<Answer<Exchange>, Problem> {
-    show(&caller, Resource::Exchange(&exchange)).await
+    let Answer(mut shown) = show::<Exchange>(&caller, Resource::Exchange(&exchange)).await?;
+    shown.add_policy(&caller.session()?);
+    Ok(Answer(shown))
 }
 
 /// Delete an exchange and its bindings

@@ -89,8 +89,9 @@ pub(crate) async fn list_queues(
     let place =
         Place { after: search.after, count: search.count, of: None, internal: search.internal };
     let Answer(mut page) = list::<Queue>(&caller, Collection::Queues, &place).await?;
-    let view = caller.session()?.view()?;
-    page.items = page.items.into_iter().map(|queue| queue.seen_in(&view)).collect();
+    let session = caller.session()?;
+    let view = session.view()?;
+    page.items = page.items.into_iter().map(|queue| queue.seen_in(&session, &view)).collect();
     Ok(Answer(page))
 }
 
@@ -112,7 +113,7 @@ fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Answer<Page<Queue>>,
         // One that is gone meanwhile is left out. The counts are those that it is sorted by.
         let mut queue = session.queue(found.name.as_str()).ok()?;
         queue.counts = found.counts;
-        Some(Queue::new(found.name.to_string(), &queue).seen_in(&view))
+        Some(Queue::new(found.name.to_string(), &queue).seen_in(&session, &view))
     });
     let next = (after < total).then(|| after.to_string());
     Ok(Answer(Page { items: items.collect(), next, total: Some(total) }))

@@ -61,19 +61,23 @@ impl PartialSchema for Policies {
 impl ToSchema for Policies {}
 
 impl Policies {
-    /// All policies of a queue.
+    /// Returns all settings of a queue.
     fn of(policies: &QueuePolicies) -> Self {
-        let policy = |policy: &Policy| {
-            let value = policy.get(policies)?;
+        Self::with(POLICIES.iter().filter_map(|policy| Some((policy, policy.get(policies)?))))
+    }
+
+    /// Returns the given settings.
+    pub(crate) fn with(values: impl Iterator<Item = (&'static Policy, PolicyValue)>) -> Self {
+        let entry = |(policy, value): (&Policy, PolicyValue)| {
             let value = match (policy.form, &value) {
                 (PolicyForm::YesNo, value) => Json::Bool(*value == PolicyValue::Number(1)),
                 (PolicyForm::Word(_), value) => Json::String(policy.text(value)),
                 (_, PolicyValue::Number(number)) => json!(number),
                 (_, PolicyValue::Text(text)) => json!(**text),
             };
-            Some((policy.name.to_owned(), value))
+            (policy.name.to_owned(), value)
         };
-        Self(POLICIES.iter().filter_map(policy).collect())
+        Self(values.map(entry).collect())
     }
 
     /// What they stand for.
@@ -169,9 +173,12 @@ pub(crate) struct Queue {
     pub(crate) retained_bytes: u64,
     /// Consumers.
     pub(crate) subscriptions: u32,
-    /// Its policies, as they are made; also whether it is `exclusive` to a connection.
+    /// Its own settings, as they were declared or changed.
     #[schema(value_type = BTreeMap<String, Json>)]
     pub(crate) policies: Policies,
+    /// The policies that match it. It is absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) applied: Option<Applied>,
     /// What left it otherwise than by being handled, by cause.
     pub(crate) left: BTreeMap<String, u64>,
     /// Since when a message waits for a consumer, in milliseconds since 1970.
@@ -180,6 +187,37 @@ pub(crate) struct Queue {
     pub(crate) rates: Rates,
     /// What the user may do with it: `publish`, `consume`, `configure`, `inspect`.
     pub(crate) may: Vec<&'static str>,
+}
+
+/// The effect of policies on a queue.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Applied {
+    /// The name of the matching policy.
+    policy: Option<String>,
+    /// The name of the matching operator policy.
+    operator_policy: Option<String>,
+    /// All settings that are in effect.
+    #[schema(value_type = BTreeMap<String, Json>)]
+    settings: Policies,
+    /// The source of each setting that is not the queue's own: `policy` or `operator_policy`.
+    #[schema(value_type = BTreeMap<String, String>)]
+    sources: BTreeMap<&'static str, &'static str>,
+}
+
+impl Applied {
+    fn new(applied: courant::AppliedPolicies) -> Option<Self> {
+        let [policy, operator_policy] =
+            [applied.policy, applied.operator_policy].map(|rule| Some(rule?.name.clone()));
+        let sources = applied.sources.into_iter().map(|(setting, rule)| {
+            (setting, if rule.is_operator { "operator_policy" } else { "policy" })
+        });
+        (policy.is_some() || operator_policy.is_some()).then(|| Self {
+            policy,
+            operator_policy,
+            settings: Policies::of(&applied.settings),
+            sources: sources.collect(),
+        })
+    }
 }
 
 impl Queue {
@@ -196,6 +234,7 @@ impl Queue {
             retained_bytes: counts.retained_bytes,
             subscriptions: counts.subscriptions,
             policies: Policies::of(&queue.policies),
+            applied: None,
             left: left.collect(),
             oldest: None,
             rates: Rates::default(),
@@ -203,8 +242,9 @@ impl Queue {
         }
     }
 
-    /// Adds what the broker looks at from time to time, and what somebody may do.
-    pub(crate) fn seen_in(mut self, view: &View) -> Self {
+    /// Adds the policies, the sampled figures and the user's permissions.
+    pub(crate) fn seen_in(mut self, session: &courant::Session, view: &View) -> Self {
+        self.applied = session.applied_policies(&self.name).ok().and_then(Applied::new);
         if let Some(found) = view.queue(&self.name) {
             (self.oldest, self.rates) = (found.oldest_ms, found.rates.into());
         }
@@ -258,6 +298,12 @@ pub(crate) struct Exchange {
     pub(crate) alternate: Option<String>,
     /// How many bindings lead from it.
     pub(crate) bindings: u64,
+    /// The name of the policy that matches it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) policy: Option<String>,
+    /// The alternate exchange of that policy. It applies if `alternate` is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) policy_alternate: Option<String>,
 }
 
 impl Exchange {
@@ -269,6 +315,16 @@ impl Exchange {
             auto_delete: exchange.spec.auto_delete,
             alternate: exchange.alternate.as_ref().map(ToString::to_string),
             bindings: exchange.bindings,
+            policy: None,
+            policy_alternate: None,
+        }
+    }
+
+    /// Adds the policy that matches the exchange.
+    pub(crate) fn add_policy(&mut self, session: &courant::Session) {
+        if let Ok((_, Some(rule))) = session.probe_exchange(&self.name) {
+            (self.policy, self.policy_alternate) =
+                (Some(rule.name.clone()), rule.alternate.clone());
         }
     }
 }
@@ -370,7 +426,7 @@ impl Binding {
     }
 }
 
-fn header_value(value: &Value<'_>) -> Json {
+pub(crate) fn header_value(value: &Value<'_>) -> Json {
     match value {
         Value::Null => Json::Null,
         Value::Bool(is_so) => json!(is_so),

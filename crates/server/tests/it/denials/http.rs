@@ -59,7 +59,6 @@ const ROWS: &[(Rule, &str)] = &[
     (Needs("inspect"), "GET /v1/users"),
     (Needs("inspect"), "GET /metrics"),
     (Needs("inspect"), "GET /topics/{topic}/subscribers"),
-    (Needs("inspect"), "GET /api/queues/{vhost}/{name}"),
     (Reaches("inspect"), r#"POST /v1/route {"to":"exchange:secret-x"}"#),
     (Reaches("consume"), r#"POST /v1/bind {"from":"exchange:secret-x","to":"queue:own"}"#),
     (Reaches("publish"), r#"PUT /v1/queues/own-a {"dead_letter":"queue:secret"}"#),
@@ -79,12 +78,6 @@ const ROWS: &[(Rule, &str)] = &[
     (Filtered, "GET /v1/overview"),
     (Filtered, "GET /v1/me"),
     (Filtered, "GET /topics"),
-    (Filtered, "GET /api/overview"),
-    (Filtered, "GET /api/vhosts"),
-    (Filtered, "GET /api/queues"),
-    (Filtered, "GET /api/queues/{vhost}"),
-    (Filtered, "GET /api/exchanges"),
-    (Filtered, "GET /api/exchanges/{vhost}"),
     (Needs("configure"), "PUT /v1/namespaces/{namespace}"),
     (Needs("configure"), "PUT /v1/queues/{queue} {}"),
     (Needs("configure"), r#"PATCH /v1/queues/{queue} {"max_length":9}"#),
@@ -99,6 +92,10 @@ const ROWS: &[(Rule, &str)] = &[
     (Needs("configure"), r#"POST /exchanges {"name":"secret-y","type":"direct"}"#),
     (Needs("configure"), r#"POST /queues {"name":"secret-z"}"#),
     (Needs("configure"), r#"POST /bindings {"exchange_name":"own-x","queue_name":"secret"}"#),
+    (Needs("configure"), r#"PUT /v1/policies/{policy} {"pattern":"^own"}"#),
+    (Needs("inspect"), "GET /v1/policies"),
+    (Needs("inspect"), "GET /v1/policies/{policy}"),
+    (Needs("configure"), "DELETE /v1/policies/{policy}"),
     (Needs("configure"), "DELETE /v1/schedules/{schedule}"),
     (Needs("configure"), "DELETE /v1/topics/{topic}/subscribers/{subscriber}"),
     (Needs("configure"), "DELETE /topics/{topic}/subscribers/{subscriber}"),
@@ -108,10 +105,110 @@ const ROWS: &[(Rule, &str)] = &[
     (Needs("configure"), "DELETE /v1/queues/{queue}"),
 ];
 
+/// The rows of the `RabbitMQ` management API.
+const MANAGEMENT_ROWS: &[(Rule, &str)] = &[
+    (Filtered, "GET /api/overview"),
+    (Filtered, "GET /api/nodes"),
+    (Filtered, "GET /api/nodes/{node}"),
+    (Filtered, "GET /api/vhosts"),
+    (Filtered, "GET /api/vhosts/{vhost}"),
+    (Filtered, "GET /api/queues"),
+    (Filtered, "GET /api/queues/{vhost}"),
+    (Filtered, "GET /api/exchanges"),
+    (Filtered, "GET /api/exchanges/{vhost}"),
+    (Filtered, "GET /api/bindings"),
+    (Filtered, "GET /api/bindings/{vhost}"),
+    (Filtered, "GET /api/exchanges/{vhost}/own-x/bindings/{end}"),
+    (Filtered, "GET /api/queues/{vhost}/own/bindings"),
+    (Filtered, "GET /api/connections"),
+    (Filtered, "GET /api/connections/{connection}"),
+    (Filtered, "GET /api/connections/{connection}/channels"),
+    (Filtered, "GET /api/vhosts/{vhost}/connections"),
+    (Filtered, "GET /api/channels"),
+    (Filtered, "GET /api/channels/{channel}"),
+    (Filtered, "GET /api/vhosts/{vhost}/channels"),
+    (Filtered, "GET /api/consumers"),
+    (Filtered, "GET /api/consumers/{vhost}"),
+    (Filtered, "GET /api/policies"),
+    (Filtered, "GET /api/operator-policies"),
+    (Filtered, "GET /api/definitions"),
+    (Filtered, "GET /api/definitions/{vhost}"),
+    (Needs("inspect"), "GET /api/queues/{vhost}/{queue}"),
+    (Needs("inspect"), "GET /api/queues/{vhost}/{queue}/bindings"),
+    (Needs("inspect"), "GET /api/exchanges/{vhost}/{exchange}"),
+    (Needs("inspect"), "GET /api/exchanges/{vhost}/{exchange}/bindings/{end}"),
+    (Needs("inspect"), "GET /api/bindings/{vhost}/e/{source}/{type}/{destination}"),
+    (Needs("inspect"), "GET /api/bindings/{vhost}/e/{source}/{type}/{destination}/{key}"),
+    (Needs("inspect"), "GET /api/policies/{vhost}"),
+    (Needs("inspect"), "GET /api/policies/{vhost}/{policy}"),
+    (Needs("inspect"), "GET /api/operator-policies/{vhost}"),
+    (Needs("inspect"), "GET /api/operator-policies/{vhost}/{policy}"),
+    (Needs("inspect"), "GET /api/users"),
+    (Needs("inspect"), "GET /api/users/{user}"),
+    (Needs("inspect"), "GET /api/users/{user}/permissions"),
+    (Needs("inspect"), "GET /api/permissions"),
+    (Needs("inspect"), "GET /api/permissions/{vhost}/{user}"),
+    (Needs("inspect"), "GET /api/vhosts/{vhost}/permissions"),
+    (
+        Needs("publish"),
+        r#"POST /api/exchanges/{vhost}/{exchange}/publish {"routing_key":"k","payload":""}"#,
+    ),
+    (
+        Needs("publish"),
+        r#"POST /api/exchanges/{vhost}/amq.default/publish {"routing_key":"secret","payload":""}"#,
+    ),
+    (Needs("consume"), r#"POST /api/queues/{vhost}/{queue}/get {"ackmode":"ack_requeue_false"}"#),
+    (Needs("consume"), "DELETE /api/queues/{vhost}/{queue}/contents"),
+    (Reaches("consume"), "POST /api/bindings/{vhost}/e/{source}/q/own"),
+    (
+        Reaches("publish"),
+        r#"PUT /api/queues/{vhost}/own-a {"arguments":{"x-dead-letter-exchange":"secret-x"}}"#,
+    ),
+    (
+        Reaches("publish"),
+        r#"PUT /api/exchanges/{vhost}/own-y {"arguments":{"alternate-exchange":"secret-x"}}"#,
+    ),
+    (Needs("configure"), "PUT /api/vhosts/other"),
+    (Needs("configure"), "PUT /api/queues/{vhost}/secret-new"),
+    (Needs("configure"), "PUT /api/exchanges/{vhost}/secret-new"),
+    (Needs("configure"), "POST /api/bindings/{vhost}/e/own-x/q/secret"),
+    (Needs("configure"), r#"POST /api/definitions {"vhosts":[{"name":"other"}]}"#),
+    (Needs("configure"), r#"POST /api/definitions/{vhost} {"queues":[{"name":"secret-q"}]}"#),
+    (
+        Needs("configure"),
+        r#"PUT /api/policies/{vhost}/p {"pattern":"^own","definition":{"max-length":1}}"#,
+    ),
+    (
+        Needs("configure"),
+        r#"PUT /api/operator-policies/{vhost}/p {"pattern":"^own","definition":{"max-length":1}}"#,
+    ),
+    (Needs("configure"), "DELETE /api/policies/{vhost}/{policy}"),
+    (Needs("configure"), "DELETE /api/operator-policies/{vhost}/{policy}"),
+    (Needs("configure"), "DELETE /api/bindings/{vhost}/e/{source}/{type}/{destination}/{key}"),
+    (Needs("configure"), "DELETE /api/exchanges/{vhost}/{exchange}"),
+    (Needs("configure"), "DELETE /api/queues/{vhost}/{queue}"),
+    (Needs("configure"), "DELETE /api/vhosts/{vhost}"),
+];
+
+/// The routes that reach no named object.
+const GENERAL: &str = "GET /v1/calendar, /openapi.json, /docs, /api/whoami, /api/cluster-name,
+    /api/version, /api/feature-flags, /api/deprecated-features, /api/deprecated-features/used,
+    /api/extensions, /api/parameters, /api/global-parameters, /api/vhost-limits, /api/user-limits,
+    /api/topic-permissions, /api/topic-permissions/{vhost}/{user}";
+
 fn fill(row: &str, own_id: &str) -> String {
     let names = [
         ("{queue}", "secret"),
-        ("{name}", "secret"),
+        ("{source}", "secret-x"),
+        ("{type}", "q"),
+        ("{destination}", "secret"),
+        ("{key}", "k"),
+        ("{end}", "source"),
+        ("{policy}", "p"),
+        ("{user}", ADMIN),
+        ("{node}", "courant@localhost"),
+        ("{connection}", "none"),
+        ("{channel}", "none"),
         ("{topic}", "secret-t"),
         ("{exchange}", "secret-x"),
         ("{subscriber}", "s"),
@@ -132,10 +229,11 @@ fn operations(site: &Site) -> BTreeSet<String> {
     for (path, item) in document["paths"].as_object().unwrap() {
         all.extend(item.as_object().unwrap().keys().map(|method| format!("{method} {path}")));
     }
-    for file in ["compat/blockqueue", "compat/pubsub", "compat/rabbitmq", "metrics", "openapi"] {
+    let others = ["compat/blockqueue", "compat/pubsub", "metrics", "openapi"];
+    for file in others.into_iter().chain(["compat/rabbitmq/mod", "compat/rabbitmq/policies"]) {
         let text = source(&format!("protocols/src/http/{file}.rs"));
         let paths = text.split(".route(\"").skip(1).filter_map(|rest| rest.split('"').next());
-        all.extend(paths.filter(|path| !path.contains("health")).map(str::to_owned));
+        all.extend(paths.map(str::to_owned));
     }
     all
 }
@@ -157,20 +255,27 @@ async fn over_socket(site: &Site, user: &str, path: &str, body: &str) -> String 
 
 #[test]
 fn routes() {
-    let (site, runtime) = (site(), tokio::runtime::Runtime::new().unwrap());
-    let named = ROWS.iter().flat_map(|(_, row)| {
+    let site = site();
+    let named = ROWS.iter().chain(MANAGEMENT_ROWS).flat_map(|(_, row)| {
         let words: Vec<_> = row.split(' ').collect();
         [format!("{} {}", words[0], words[1]), words[1].to_owned()]
     });
-    let general = "GET /v1/calendar, /openapi.json, /docs, /api/whoami, /api/nodes,
-                   /api/aliveness-test/{vhost}";
-    assert_complete(&operations(&site), named, general);
-    let own_id = own_message(&site);
-    check(&site, ROWS, |user, row| -> Outcome {
+    assert_complete(&operations(&site), named, GENERAL);
+    check_rows(&site, ROWS);
+}
+
+#[test]
+fn management_routes() {
+    check_rows(&site(), MANAGEMENT_ROWS);
+}
+
+fn check_rows(site: &Site, rows: &[(Rule, &str)]) {
+    let (own_id, runtime) = (own_message(site), tokio::runtime::Runtime::new().unwrap());
+    check(site, rows, |user, row| -> Outcome {
         let row = fill(row, &own_id);
         let words: Vec<_> = row.splitn(3, ' ').chain([""]).collect();
         let reply = if words[1].ends_with("/ws") {
-            runtime.block_on(over_socket(&site, user, words[1], words[2]))
+            runtime.block_on(over_socket(site, user, words[1], words[2]))
         } else {
             let reply =
                 site.http(user).call(&format!("{} {}", words[0], words[1]), words[2]).unwrap();

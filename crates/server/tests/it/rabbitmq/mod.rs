@@ -4,6 +4,7 @@ mod dead_letters;
 mod declarations;
 mod delivery;
 mod limits;
+mod management;
 mod plugins;
 pub mod program;
 mod properties;

@@ -1,0 +1,163 @@
+//! Exports and imports the topology as one document.
+//!
+//! Users and permissions belong to the configuration, so they are neither exported nor imported.
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
+use courant::{Operation, Session};
+use serde_json::{Value, json};
+
+use super::bindings::{self, Binding};
+use super::fields::Fields;
+use super::listing::Scope;
+use super::policies::{self, OPERATOR_POLICY};
+use super::{Answer, Reply, VERSION, exchanges, queues, translate, vhosts};
+use crate::http::caller::Caller;
+use crate::http::problem::Problem;
+
+/// The sections that are imported, in order. Policies come first so that they apply at once.
+const SECTIONS: [&str; 5] = ["parameters", "policies", "exchanges", "queues", "bindings"];
+const ACCESS_SECTIONS: [&str; 3] = ["users", "permissions", "topic_permissions"];
+
+/// Copies some fields of an object.
+fn pick(object: &Value, keys: &[&str]) -> Value {
+    keys.iter().map(|key| (*key, object[key].clone())).collect()
+}
+
+/// Returns the entries of each of the [`SECTIONS`] for one virtual host.
+async fn sections(caller: &Caller, vhost: &str) -> Result<[Vec<Value>; 5], Problem> {
+    let [parameters, policies] = policies::definitions(caller, vhost)?;
+    let session = &mut caller.session_in(vhost)?;
+    let keys = ["name", "vhost", "type", "durable", "auto_delete", "internal", "arguments"];
+    let mut exchanges = exchanges::of_vhost(session, vhost).await?;
+    exchanges.retain(|it| !it["name"].as_str().is_some_and(exchanges::is_built_in));
+    let exchanges = exchanges.iter().map(|exchange| pick(exchange, &keys)).collect();
+    let mut found = queues::of_vhost(session).await?;
+    // The broker chooses these names, so an import could not create them.
+    let is_generated = |name: &str| name.starts_with('$') || name.starts_with("amq.");
+    found.retain(|(name, queue)| !queue.policies.exclusive && !is_generated(name));
+    let queues = found.iter().map(|(name, queue)| {
+        let fields = translate::queue(&queue.policies);
+        let mut entry = pick(&fields, &["durable", "auto_delete", "arguments"]);
+        (entry["name"], entry["vhost"]) = (json!(name), json!(vhost));
+        entry
+    });
+    let queues = queues.collect();
+    let mut bindings = bindings::explicit(session, None).await?;
+    let is_exported = |name: &String| found.binary_search_by(|(it, _)| it.cmp(name)).is_ok();
+    bindings.retain(|binding| !binding.is_to_queue || is_exported(&binding.destination));
+    let bindings = bindings.iter().map(|binding| binding.definition(vhost)).collect();
+    Ok([parameters, policies, exchanges, queues, bindings])
+}
+
+pub(super) async fn export(caller: Caller, scope: Scope) -> Answer {
+    let vhosts = scope.vhosts(&caller).await?;
+    let mut entries = SECTIONS.map(|_| Vec::new());
+    for vhost in &vhosts {
+        let found = sections(&caller, vhost).await?;
+        entries.iter_mut().zip(found).for_each(|(all, more)| all.extend(more));
+    }
+    let mut document = json!({
+        "rabbit_version": VERSION,
+        "rabbitmq_version": VERSION,
+        "product_name": "Courant",
+        "product_version": env!("CARGO_PKG_VERSION"),
+    });
+    if scope.0.is_some() {
+        for entry in entries.iter_mut().flatten().filter_map(Value::as_object_mut) {
+            entry.remove("vhost");
+        }
+    } else {
+        document["vhosts"] = vhosts.iter().map(|name| json!({"name": name})).collect();
+        for section in ACCESS_SECTIONS.into_iter().chain(["global_parameters"]) {
+            document[section] = json!([]);
+        }
+    }
+    for (section, entries) in SECTIONS.into_iter().zip(entries) {
+        document[section] = entries.into();
+    }
+    Ok(Json(document))
+}
+
+pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fields) -> Reply {
+    let mut skipped = Vec::new();
+    for section in ACCESS_SECTIONS {
+        if !document.take_list(section)?.is_empty() {
+            skipped.push(section);
+        }
+    }
+    let mut sections = Vec::new();
+    for section in SECTIONS {
+        sections.push((section, document.take_list(section)?));
+    }
+    let mut current = None;
+    if let Some(vhost) = &only {
+        current = Some((vhost.as_str(), caller.session_in(vhost)?));
+    } else {
+        for vhost in document.take_list("vhosts")? {
+            vhosts::create(&caller, vhost.required("name")?).await?;
+        }
+    }
+    for (section, entries) in &sections {
+        for (index, entry) in entries.iter().enumerate() {
+            if *section == "parameters" && entry.text("component")? != Some(OPERATOR_POLICY) {
+                skipped.push(section);
+                continue;
+            }
+            let imported = async {
+                let vhost = only.as_deref().map_or_else(|| entry.required("vhost"), Ok)?;
+                let kept = current.take().filter(|(name, _)| *name == vhost).map(|(_, it)| it);
+                let session = kept.map_or_else(|| caller.session_in(vhost), Ok)?;
+                import_entry(&mut current.insert((vhost, session)).1, section, entry).await
+            };
+            imported.await.map_err(|problem| in_entry(problem, section, index))?;
+        }
+    }
+    skipped.dedup();
+    Ok(report(&caller, &skipped.join(", ")))
+}
+
+fn in_entry(problem: Problem, section: &str, index: usize) -> Problem {
+    let detail =
+        format!("the import stopped at entry {} of {section}: {}", index + 1, problem.detail);
+    let status = problem.status();
+    let status = if status == StatusCode::NOT_FOUND { StatusCode::BAD_REQUEST } else { status };
+    Problem { detail, ..problem }.with(status)
+}
+
+async fn import_entry(session: &mut Session, section: &str, entry: &Fields) -> Result<(), Problem> {
+    if section == "bindings" {
+        let (source, destination) = (entry.required("source")?, entry.required("destination")?);
+        let is_to_queue = entry.text("destination_type")? != Some("exchange");
+        if !source.is_empty() {
+            Binding::create(session, (source, destination, is_to_queue), entry).await?;
+        }
+        return Ok(());
+    }
+    let name = entry.required("name")?;
+    match section {
+        "parameters" => policies::set(session, name, true, &Fields(entry.object("value")?)).await,
+        "policies" => policies::set(session, name, false, entry).await,
+        "exchanges" if exchanges::is_built_in(name) => Ok(()),
+        "exchanges" => translate::declare_exchange(session, name, entry).await.map(drop),
+        _ => translate::declare_queue(session, name, entry).await.map(drop),
+    }
+}
+
+/// Returns the response to a successful import, and reports the sections that it skipped.
+fn report(caller: &Caller, skipped: &str) -> axum::response::Response {
+    if skipped.is_empty() {
+        return StatusCode::NO_CONTENT.into_response();
+    }
+    // Other users must not be able to fill the log.
+    if caller.principal().may_with_all(Operation::Configure, caller.namespace()) {
+        tracing::warn!(
+            user = caller.user(),
+            skipped,
+            "imported definitions without some sections; `courant import rabbitmq FILE --users \
+             users.toml` converts users and reports everything that is not supported"
+        );
+    }
+    (StatusCode::NO_CONTENT, [("courant-skipped", skipped)]).into_response()
+}

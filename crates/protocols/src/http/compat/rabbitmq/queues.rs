@@ -1,0 +1,228 @@
+//! Queues and their statistics.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::http::StatusCode;
+use courant::{
+    AdminRequest, Collection, Item, ListedQueue, PolicyRule, QueueCounts, Rates, Resource, Session,
+    View,
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::error::declared;
+use super::fields::Fields;
+use super::listing::{Listing, Scope, all, merge};
+use super::{Answer, NODE, Reply, Status, connections, translate};
+use crate::http::caller::Caller;
+use crate::http::input::{Path, Query};
+use crate::http::problem::Problem;
+
+/// The messages that queues hold.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    ready: u64,
+    unacked: u64,
+}
+
+impl Backlog {
+    fn add(&mut self, counts: &QueueCounts) {
+        self.ready += counts.ready + counts.delayed;
+        self.unacked += counts.leased;
+    }
+
+    pub(super) fn render(&self) -> Value {
+        json!({
+            "messages": self.ready + self.unacked,
+            "messages_ready": self.ready,
+            "messages_unacknowledged": self.unacked,
+        })
+    }
+}
+
+/// The messages that have passed through queues, as of the last sample.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    pub(super) published: u64,
+    delivered: u64,
+    acked: u64,
+    pub(super) rates: Rates,
+}
+
+impl Activity {
+    fn add(&mut self, view: &View, queue: &str) {
+        let Some(([published, delivered, acked], rates)) = view.activity(queue) else { return };
+        self.published += published;
+        self.delivered += delivered;
+        self.acked += acked;
+        self.rates.published += rates.published;
+        self.rates.delivered += rates.delivered;
+        self.rates.settled += rates.settled;
+    }
+
+    pub(super) fn render(&self) -> Value {
+        let mut stats = json!({});
+        for (name, count, rate) in [
+            ("publish", self.published, self.rates.published),
+            ("deliver", self.delivered, self.rates.delivered),
+            ("deliver_get", self.delivered, self.rates.delivered),
+            ("ack", self.acked, self.rates.settled),
+        ] {
+            stats[name] = count.into();
+            stats[format!("{name}_details")] = json!({"rate": (rate * 10.0).round() / 10.0});
+        }
+        stats
+    }
+}
+
+/// The sums of the queues that the caller may inspect.
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    pub(super) queues: u64,
+    pub(super) consumers: u64,
+    pub(super) backlog: Backlog,
+    pub(super) activity: Activity,
+}
+
+impl Totals {
+    pub(super) async fn add_vhost(&mut self, session: &mut Session) -> Result<(), Problem> {
+        let view = session.view()?;
+        for (name, queue) in of_vhost(session).await? {
+            self.queues += 1;
+            self.consumers += u64::from(queue.counts.subscriptions);
+            self.backlog.add(&queue.counts);
+            self.activity.add(&view, &name);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the queues of a namespace that the session may inspect.
+pub(super) async fn of_vhost(
+    session: &mut Session,
+) -> Result<Vec<(String, Box<ListedQueue>)>, Problem> {
+    let found = all(session, Collection::Queues, None).await?;
+    let queues = found.into_iter().filter_map(|item| match item {
+        Item::Queue(name, queue) => Some((name, queue)),
+        _ => None,
+    });
+    Ok(queues.collect())
+}
+
+/// The policy and the operator policy of a queue.
+pub(super) type Applied = [Option<Arc<PolicyRule>>; 2];
+
+fn applied(session: &Session, queue: &str) -> Applied {
+    session.applied_policies(queue).map(|it| [it.policy, it.operator_policy]).unwrap_or_default()
+}
+
+/// The state of a virtual host that its queues are rendered with.
+struct Context {
+    vhost: String,
+    view: View,
+    consumers: HashMap<String, Vec<Value>>,
+}
+
+impl Context {
+    async fn new(
+        session: &mut Session,
+        vhost: String,
+        queue: Option<&str>,
+    ) -> Result<Self, Problem> {
+        let mut consumers = HashMap::<_, Vec<_>>::new();
+        for (queue, consumer) in connections::consumers(session, &vhost, queue).await? {
+            consumers.entry(queue).or_default().push(consumer);
+        }
+        Ok(Self { vhost, view: session.view()?, consumers })
+    }
+
+    fn render(&self, name: &str, queue: &ListedQueue, policies: &Applied) -> Value {
+        let (mut backlog, mut activity) = (Backlog::default(), Activity::default());
+        backlog.add(&queue.counts);
+        activity.add(&self.view, name);
+        let mut object = json!({
+            "name": name,
+            "vhost": self.vhost,
+            "node": NODE,
+            "state": "running",
+            "exclusive": queue.policies.exclusive,
+            "consumers": queue.counts.subscriptions,
+            "consumer_details": self.consumers.get(name).map_or(&[][..], Vec::as_slice),
+            "message_bytes": queue.counts.bytes,
+            "message_stats": activity.render(),
+        });
+        merge(&mut object, backlog.render());
+        merge(&mut object, translate::queue(&queue.policies));
+        merge(&mut object, translate::applied_policies(policies));
+        if object["type"] == "quorum" {
+            merge(&mut object, json!({"leader": NODE, "members": [NODE], "online": [NODE]}));
+        }
+        object
+    }
+}
+
+pub(super) async fn list(caller: Caller, scope: Scope, listing: Listing) -> Reply {
+    let (mut contexts, mut found) = (Vec::new(), Vec::new());
+    for vhost in scope.vhosts(&caller).await? {
+        let mut session = caller.session_in(&vhost)?;
+        for (name, queue) in of_vhost(&mut session).await? {
+            let policies = applied(&session, &name);
+            found.push((name, contexts.len(), queue, policies));
+        }
+        contexts.push(Context::new(&mut session, vhost, None).await?);
+    }
+    listing.items(
+        found,
+        |(name, ..)| name,
+        |(name, context, queue, policies)| contexts[*context].render(name, queue, policies),
+    )
+}
+
+pub(super) async fn show(
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+    listing: Listing,
+) -> Answer {
+    let mut session = caller.session_in(&vhost)?;
+    let queue = session.queue(&name).map_err(|refusal| Problem::about(refusal, &name))?;
+    let context = Context::new(&mut session, vhost, Some(&name)).await?;
+    Ok(Json(listing.select(context.render(&name, &queue, &applied(&session, &name)))))
+}
+
+pub(super) async fn declare(
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+    fields: Fields,
+) -> Status {
+    translate::declare_queue(&mut caller.session_in(&vhost)?, &name, &fields).await.map(declared)
+}
+
+/// The conditions of a deletion.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(super) struct Conditions {
+    if_empty: bool,
+    if_unused: bool,
+}
+
+impl Conditions {
+    pub(super) fn delete<'a>(&self, what: Resource<'a>) -> AdminRequest<'a> {
+        AdminRequest::Delete { what, if_empty: self.if_empty, if_unused: self.if_unused }
+    }
+}
+
+pub(super) async fn delete(
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+    Query(conditions): Query<Conditions>,
+) -> Status {
+    caller.session_in(&vhost)?.admin(conditions.delete(Resource::Queue(&name))).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn purge(caller: Caller, Path((vhost, name)): Path<(String, String)>) -> Status {
+    caller.session_in(&vhost)?.admin(AdminRequest::Purge(&name)).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
