@@ -3,7 +3,8 @@
 use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::site::{ADMIN, Site};
 use courant_e2e::broker::{Broker, bodies};
-use courant_wire::amqp::{Basic, MethodId};
+use courant_e2e::http::Http;
+use courant_wire::amqp::{Basic, Field, MethodId};
 use serde_json::{Value, json};
 
 fn write(broker: &Broker, definitions: &Value) -> String {
@@ -14,7 +15,7 @@ fn write(broker: &Broker, definitions: &Value) -> String {
 
 #[test]
 fn an_empty_permission_grants_nothing_and_a_plain_password_works() {
-    let broker = Broker::start();
+    let broker = start();
     let file = write(
         &broker,
         &json!({
@@ -65,9 +66,24 @@ fn policy(pattern: &str, apply_to: &str, priority: u8, definition: &Value) -> Va
            "priority": priority, "definition": definition})
 }
 
-/// Returns a setting of a queue, which is null if it has its default.
+fn start() -> Broker {
+    Broker::launched(|launch| launch.http().amqp())
+}
+
+fn amqp(broker: &Broker) -> Amqp {
+    Amqp::open(broker.server().amqp_address().unwrap()).unwrap()
+}
+
+fn get(broker: &Broker, path: &str) -> Value {
+    let mut http = Http::connect(broker.server().http_address().unwrap()).unwrap();
+    http.call(&format!("GET {path}"), "").unwrap().json()
+}
+
+/// Returns a setting that is in effect for a queue, which is null if it is not set.
 fn setting(broker: &Broker, queue: &str, key: &str) -> Value {
-    find(&broker.json("ls queues --json"), "queue", queue).get(key).cloned().unwrap_or_default()
+    let shown = get(broker, &format!("/v1/queues/{queue}"));
+    assert_eq!(shown["name"], queue);
+    shown.get("applied").map_or(&shown["policies"], |it| &it["settings"])[key].clone()
 }
 
 #[test]
@@ -87,7 +103,7 @@ fn only_the_default_exchange_permits_publishing_to_queues() {
 
 #[test]
 fn a_user_of_the_default_exchange_publishes_to_a_queue_over_amqp() {
-    let broker = Broker::start();
+    let broker = start();
     let permission = json!({"user": "worker", "vhost": "/", "configure": "^$",
                             "write": r"^amq\.default$", "read": "^$"});
     let worker = json!({"name": "worker", "hashing_algorithm": "rabbit_password_hashing_sha256",
@@ -100,7 +116,8 @@ fn a_user_of_the_default_exchange_publishes_to_a_queue_over_amqp() {
     site.declare("DECLARE queue:jobs");
     let mut amqp = Amqp::raw(site.addresses().amqp).unwrap().open_as("worker", "pw").unwrap();
     amqp.call(1, MethodId(85, 10), |it| it.u8(0)).unwrap();
-    amqp.publish(("", "jobs"), Basic::default(), b"work").unwrap();
+    let persistent = Basic { delivery_mode: Some(2), ..Basic::default() };
+    amqp.publish(("", "jobs"), persistent, b"work").unwrap();
     amqp.expect(MethodId(60, 80)).unwrap();
     assert_eq!(bodies(&site.text(ADMIN).drain("jobs").unwrap()), ["work"]);
     amqp.publish(("amq.direct", "jobs"), Basic::default(), b"work").unwrap();
@@ -167,7 +184,7 @@ fn the_limits_of_virtual_hosts_are_imported() {
 
 #[test]
 fn a_policy_applies_only_to_its_queue_type() {
-    let broker = Broker::start();
+    let broker = start();
     let policies = [
         policy("^jobs", "quorum_queues", 0, &json!({"message-ttl": 1000})),
         policy("^audit", "streams", 0, &json!({"max-length-bytes": 1000})),
@@ -180,7 +197,7 @@ fn a_policy_applies_only_to_its_queue_type() {
 
 #[test]
 fn the_highest_policy_wins_whatever_its_regular_expression() {
-    let broker = Broker::start();
+    let broker = start();
     let policies = [
         policy("^shop.[a-z]+$", "queues", 1, &json!({"dead-letter-exchange": "failed"})),
         policy(".*", "queues", 0, &json!({"message-ttl": 5000})),
@@ -196,7 +213,7 @@ fn the_highest_policy_wins_whatever_its_regular_expression() {
 #[test]
 fn a_misspelled_target_does_not_let_a_lower_policy_apply() {
     for (apply_to, max_length) in [("Queues ", json!(7)), ("queus", Value::Null)] {
-        let broker = Broker::start();
+        let broker = start();
         let policies = [
             policy("^q", apply_to, 1, &json!({"max-length": 7})),
             policy(".*", "queues", 0, &json!({"message-ttl": 5000})),
@@ -209,7 +226,7 @@ fn a_misspelled_target_does_not_let_a_lower_policy_apply() {
 
 #[test]
 fn a_delivery_limit_policy_does_not_apply_to_a_classic_queue() {
-    let broker = Broker::start();
+    let broker = start();
     let policies = [policy(".*", "queues", 0, &json!({"delivery-limit": 3}))];
     let queues = [queue("classic", &json!({})), queue("q", &json!({"x-queue-type": "quorum"}))];
     import(&broker, &json!({"policies": policies, "queues": queues}));
@@ -220,7 +237,7 @@ fn a_delivery_limit_policy_does_not_apply_to_a_classic_queue() {
 #[test]
 fn a_quorum_queue_of_version_4_has_its_default_delivery_limit() {
     for key in ["rabbit_version", "rabbitmq_version"] {
-        let broker = Broker::start();
+        let broker = start();
         let queues = [queue("q", &json!({"x-queue-type": "quorum"}))];
         import(&broker, &json!({key: "4.1.0", "queues": queues}));
         assert_eq!(setting(&broker, "q", "max_attempts"), 21, "{key}");
@@ -229,18 +246,61 @@ fn a_quorum_queue_of_version_4_has_its_default_delivery_limit() {
 
 #[test]
 fn the_lower_of_an_argument_and_a_policy_wins() {
-    let broker = Broker::start();
+    let broker = start();
     let policies = [policy(".*", "all", 0, &json!({"max-length": 10, "message-ttl": 9000}))];
     let queues = [queue("q", &json!({"x-max-length": 50, "x-message-ttl": 5000}))];
-    let (report, _) = import(&broker, &json!({"policies": policies, "queues": queues}));
+    import(&broker, &json!({"policies": policies, "queues": queues}));
     assert_eq!(setting(&broker, "q", "max_length"), 10);
     assert_eq!(setting(&broker, "q", "message_ttl"), 5000);
-    assert!(report.contains("uses the lower max-length 10 of policy p0"), "{report}");
+    let declared =
+        amqp(&broker).declare("q", 2, |it| _ = it.add("x-max-length", Field::Int(b'I', 50)));
+    assert_eq!(declared.unwrap().id, MethodId(50, 11));
+}
+
+#[test]
+fn a_dead_letter_policy_applies_to_a_queue_that_is_declared_later() {
+    let broker = start();
+    let definition = json!({"dead-letter-exchange": "", "dead-letter-routing-key": "failed"});
+    let policies = [policy("^jobs", "queues", 0, &definition)];
+    let (report, _) =
+        import(&broker, &json!({"policies": policies, "queues": [queue("failed", &json!({}))]}));
+    assert!(report.contains(", 1 policy\n"), "{report}");
+    let mut amqp = amqp(&broker);
+    amqp.declare("jobs", 2, |_| {}).unwrap();
+    broker.done("pub queue:jobs work");
+    let tag = amqp.get("jobs").unwrap().unwrap().tag();
+    amqp.say(1, MethodId(60, 90), |it| it.u64(tag).u8(0)).unwrap();
+    assert_eq!(broker.done("sub queue:failed -n 1"), "work\n");
+}
+
+#[test]
+fn the_arguments_of_plugins_work_or_are_reported() {
+    let broker = start();
+    let arguments = json!({"hash-header": "customer", "x-cache-size": 5});
+    let binding = |queue| json!({"source": "hash", "destination": queue, "routing_key": "2000"});
+    let (report, _) = import(
+        &broker,
+        &json!({
+            "exchanges": [{"name": "hash", "type": "x-consistent-hash", "arguments": arguments},
+                          {"name": "later", "type": "x-delayed-message", "durable": false,
+                           "arguments": {"x-delayed-type": "direct"}}],
+            "queues": [queue("a", &json!({})), queue("b", &json!({}))],
+            "bindings": [binding("a"), binding("b")],
+        }),
+    );
+    assert!(report.contains("ignored unsupported argument x-cache-size"), "{report}");
+    let mut client = broker.client();
+    for customer in 0..40 {
+        client.publish(&format!("exchange:hash key:same h:customer={customer}"), b"").unwrap();
+    }
+    assert!(["a", "b"].iter().all(|queue| !client.drain(queue).unwrap().is_empty()));
+    let shown = get(&broker, "/api/exchanges/%2F/later?columns=type,durable");
+    assert_eq!(shown, json!({"type": "x-delayed-message", "durable": false}));
 }
 
 #[test]
 fn an_operator_policy_lowers_a_limit() {
-    let broker = Broker::start();
+    let broker = start();
     let cap = json!({"component": "operator_policy", "vhost": "/", "name": "cap",
                      "value": policy(".*", "queues", 0, &json!({"max-length": 7}))});
     import(&broker, &json!({"parameters": [cap], "queues": [queue("q", &json!({}))]}));
@@ -249,7 +309,7 @@ fn an_operator_policy_lowers_a_limit() {
 
 #[test]
 fn a_dry_run_lists_the_policy_of_every_queue() {
-    let broker = Broker::start();
+    let broker = start();
     let policies = [policy("^a", "all", 0, &json!({"max-length": 10}))];
     let queues = ["a", "b"].map(|it| queue(it, &json!({})));
     let file = write(&broker, &json!({"policies": policies, "queues": queues}));
@@ -259,7 +319,7 @@ fn a_dry_run_lists_the_policy_of_every_queue() {
 
 #[test]
 fn a_hand_written_file_keeps_its_queues_and_limits() {
-    let broker = Broker::start();
+    let broker = start();
     let definition = json!({"max-length": 10.0, "dead-letter-routing-key": "unused"});
     import(
         &broker,
@@ -275,7 +335,7 @@ fn a_hand_written_file_keeps_its_queues_and_limits() {
 
 #[test]
 fn built_in_alternates_and_delayed_headers_exchanges_keep_their_routes() {
-    let broker = Broker::start();
+    let broker = start();
     import(
         &broker,
         &json!({
@@ -294,7 +354,7 @@ fn built_in_alternates_and_delayed_headers_exchanges_keep_their_routes() {
 
 #[test]
 fn the_export_of_one_vhost_goes_to_the_namespace_with_its_policies() {
-    let broker = Broker::start();
+    let broker = start();
     let file = write(
         &broker,
         &json!({
@@ -318,7 +378,7 @@ fn the_export_of_one_vhost_goes_to_the_namespace_with_its_policies() {
 
 #[test]
 fn the_counts_and_the_exit_code_reflect_what_was_done() {
-    let broker = Broker::start();
+    let broker = start();
     let file = write(
         &broker,
         &json!({

@@ -21,8 +21,9 @@ use crate::visible::one_line;
 
 const HELP: &str = "\
 On RabbitMQ, 'rabbitmqctl export_definitions FILE' writes the file; its management page
-has it under \"Export definitions\". Virtual hosts become namespaces, policies become
-part of the queues that they match. What is there already and is the same stays.
+has it under \"Export definitions\". Virtual hosts become namespaces. Policies are
+imported as policies, so they also apply to existing queues and to those declared later.
+Identical objects that already exist are left unchanged.
 
 Users belong into the configuration of this broker: --users writes them there. Their
 passwords go on, but for those that are hashed with MD5 or SHA-512.
@@ -159,9 +160,14 @@ impl Rabbitmq {
         let bar = ProgressBar::new(plan.steps.len() as u64);
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
         let mut session: Option<(String, Session)> = None;
-        let mut refused = Vec::new();
+        let (mut refused, mut without_policies) = (Vec::new(), None);
         for step in std::mem::take(&mut plan.steps) {
             bar.inc(1);
+            // The policies come in order of priority. A lower one must not replace one that failed.
+            if step.is_policy() && without_policies.as_ref() == Some(&step.namespace) {
+                refused.push(format!("{}: skipped, because an earlier policy failed", step.what));
+                continue;
+            }
             let open = if let Some((_, open)) =
                 session.take_if(|(namespace, _)| *namespace == step.namespace)
             {
@@ -176,6 +182,9 @@ impl Rabbitmq {
                 // Without a connection nothing goes on.
                 let Some(refusal) = error.downcast_ref::<Refused>() else { return Err(error) };
                 refused.push(format!("{}: {refusal}", step.what));
+                if step.is_policy() {
+                    without_policies = Some(step.namespace);
+                }
             } else {
                 // The report counts only the steps that succeeded.
                 plan.steps.push(step);
@@ -188,11 +197,13 @@ impl Rabbitmq {
 
     fn report(&self, plan: &Plan) -> anyhow::Result<()> {
         let counts = plan.counts();
+        let policies = plan.steps.iter().filter(|step| step.is_policy()).count();
         if self.json {
             let mut object = serde_json::Map::new();
             for (what, count) in counts {
                 object.insert(what.to_owned(), count.into());
             }
+            object.insert("policy_count".to_owned(), policies.into());
             object.insert("policies".to_owned(), plan.policies.clone().into());
             object.insert("left_out".to_owned(), plan.left_out.clone().into());
             object.insert("refused".to_owned(), plan.refused.clone().into());
@@ -202,6 +213,7 @@ impl Rabbitmq {
         let counts: Vec<_> = counts
             .iter()
             .map(|(what, count)| plural(*count as u64, what.trim_end_matches('s'), what))
+            .chain((policies > 0).then(|| plural(policies as u64, "policy", "policies")))
             .collect();
         let mut text = format!("{verb} {}\n", counts.join(", "));
         let sections = [

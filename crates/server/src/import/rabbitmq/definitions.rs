@@ -48,6 +48,8 @@ impl Definitions {
     pub(crate) fn is_empty(&self) -> bool {
         self.users.is_empty()
             && self.vhosts.is_empty()
+            && self.policies.is_empty()
+            && self.parameters.is_empty()
             && self.queues.is_empty()
             && self.exchanges.is_empty()
             && self.bindings.is_empty()
@@ -154,6 +156,8 @@ pub(crate) struct Exchange {
     pub(crate) vhost: String,
     #[serde(rename = "type")]
     pub(crate) kind: String,
+    #[serde(default = "durable_by_default")]
+    pub(crate) durable: bool,
     #[serde(default)]
     pub(crate) auto_delete: bool,
     #[serde(default)]

@@ -1,20 +1,20 @@
-//! What has to be said to this broker, in which order, and what has no equal here.
+//! Turns a definitions file into the commands that import it, and lists what is not supported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use courant::{ExchangeKind, HeaderMode};
-use courant_protocols::amqp::{STAND_IN, queue_policies};
+use courant_protocols::amqp::queue_policies;
 use courant_wire::text::{DestinationKind, HeaderForm, Line, request};
 use serde_json::{Map, Value};
 
-use crate::import::rabbitmq::definitions::{
-    BUILT_IN_EXCHANGES, Binding, Definitions, Exchange, Queue,
-};
+use crate::import::rabbitmq::definitions::{Binding, Definitions, Exchange, Queue};
 use crate::import::rabbitmq::limits::VHOST_LIMITS;
-use crate::import::rabbitmq::policy::{ALTERNATE, OPERATOR_POLICY, Policies};
+use crate::import::rabbitmq::policy::{OPERATOR_POLICY, Policies};
 
-/// Kinds of what is made, in the order in which it is.
+/// The types of objects, in the order in which they are created.
 const KINDS: [&str; 4] = ["namespaces", "exchanges", "queues", "bindings"];
+/// Policies are created after the namespaces and before everything else.
+const POLICIES: &str = "policies";
 
 /// One command.
 #[derive(Debug)]
@@ -26,6 +26,12 @@ pub(crate) struct Step {
     kind: &'static str,
 }
 
+impl Step {
+    pub(crate) fn is_policy(&self) -> bool {
+        self.kind == POLICIES
+    }
+}
+
 /// All of it.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
@@ -34,7 +40,7 @@ pub(crate) struct Plan {
     pub(crate) left_out: Vec<String>,
     /// What the broker refused.
     pub(crate) refused: Vec<String>,
-    /// The policies that were applied to each queue.
+    /// The policies that apply to each queue.
     pub(crate) policies: Vec<String>,
     /// The queues to which no policy applies, in the same format.
     pub(crate) without_policy: Vec<String>,
@@ -45,17 +51,24 @@ pub(crate) struct Plan {
 impl Plan {
     pub(crate) fn new(definitions: &Definitions) -> Self {
         let mut plan = Self::default();
+        let policies = Policies::new(definitions, &mut plan.left_out);
         let named = definitions.vhosts.iter().map(|vhost| &vhost.name);
         let others = definitions.queues.iter().map(|queue| &queue.vhost);
         let others = others.chain(definitions.exchanges.iter().map(|exchange| &exchange.vhost));
+        let others = others.chain(policies.all.iter().map(|policy| &policy.vhost));
         for name in named.chain(others).filter(|name| *name != "/").collect::<BTreeSet<_>>() {
             let line = |out: &mut Vec<u8>| {
                 Line::new(out, b"DECLARE").text("namespace", name.as_bytes()).end();
             };
             plan.add("/", (KINDS[0], format!("virtual host {name}")), line);
         }
-        let policies = Policies::new(definitions, &mut plan.left_out);
-        plan.exchanges(definitions, &policies);
+        for policy in &policies.all {
+            let what = (POLICIES, format!("policy {}", policy.rule.name));
+            plan.add(&policy.vhost, what, |out| *out = policy.command());
+        }
+        for exchange in definitions.exchanges.iter().filter(|it| !it.name.starts_with("amq.")) {
+            plan.exchange(exchange);
+        }
         for queue in &definitions.queues {
             plan.queue(queue, &policies);
         }
@@ -81,7 +94,7 @@ impl Plan {
         // A session is kept as long as the namespace stays the same.
         plan.steps.sort_by_key(|step| {
             let kind = KINDS.iter().position(|kind| *kind == step.kind);
-            (kind > Some(0), step.namespace.clone(), kind)
+            (kind != Some(0), step.namespace.clone(), kind)
         });
         plan
     }
@@ -97,77 +110,62 @@ impl Plan {
         self.steps.push(Step { namespace: namespace.to_owned(), line, what, kind });
     }
 
-    /// How much there is of each kind.
+    /// Returns the number of objects of each type, except for policies.
     pub(crate) fn counts(&self) -> [(&'static str, usize); 4] {
-        KINDS.map(|kind| {
-            let of_kind = self.steps.iter().filter(|step| step.kind == kind);
-            (kind, of_kind.filter(|step| !step.what.is_empty()).count())
-        })
+        KINDS.map(|kind| (kind, self.steps.iter().filter(|step| step.kind == kind).count()))
     }
 
-    fn exchanges(&mut self, definitions: &Definitions, policies: &Policies) {
-        let own = |exchange: &&Exchange| !exchange.name.starts_with("amq.");
-        let all: Vec<_> = definitions.exchanges.iter().filter(own).collect();
-        let alternate = |exchange: &Exchange| policies.alternate(exchange).map(str::to_owned);
-        let alternates: BTreeSet<_> =
-            all.iter().filter_map(|it| Some((it.vhost.clone(), alternate(it)?))).collect();
-        for (vhost, name) in &alternates {
-            let name = format!("{STAND_IN}{name}");
-            self.add(vhost, (KINDS[1], String::new()), |out| {
-                let line = request::declare_line(out, DestinationKind::Exchange, name.as_bytes());
-                line.token("kind", b"fanout").end();
-            });
-        }
-        for exchange in &all {
-            let Exchange { name, vhost, kind, .. } = exchange;
-            let is_known = |key: &&String| [ALTERNATE, "x-delayed-type"].contains(&key.as_str());
-            for key in exchange.arguments.keys().filter(|key| !is_known(key)) {
-                self.left_out.push(format!("exchange {name}: ignored unsupported argument {key}"));
-            }
-            let word = match exchange.routing_kind() {
-                "x-consistent-hash" => "hash",
-                kind => kind,
-            };
-            let Some(kind) = ExchangeKind::from_word(word) else {
-                self.left_out.push(format!("exchange {name}: there is no type {kind}"));
-                self.skipped.insert(("exchange", vhost.clone(), name.clone()));
-                continue;
-            };
-            self.add(vhost, (KINDS[1], format!("exchange {name}")), |out| {
-                let line = request::declare_line(out, DestinationKind::Exchange, name.as_bytes());
-                let mut line = line.token("kind", kind.as_str().as_bytes());
-                for (key, is_set) in
-                    [("internal", exchange.internal), ("auto_delete", exchange.auto_delete)]
-                {
-                    if is_set {
-                        line = line.yes_no(key, true);
-                    }
+    fn exchange(&mut self, exchange: &Exchange) {
+        let Exchange { name, vhost, kind, .. } = exchange;
+        let is_delayed = kind == "x-delayed-message";
+        let word = match exchange.routing_kind() {
+            "x-consistent-hash" => "hash",
+            kind => kind,
+        };
+        let Some(kind) = ExchangeKind::from_word(word) else {
+            self.left_out.push(format!("exchange {name}: there is no type {kind}"));
+            self.skipped.insert(("exchange", vhost.clone(), name.clone()));
+            return;
+        };
+        let mut options = Vec::new();
+        for (key, value) in &exchange.arguments {
+            match (key.as_str(), value.as_str()) {
+                ("x-delayed-type", _) | ("alternate-exchange", Some("")) => {}
+                ("alternate-exchange", Some(text)) => options.push(("alternate_name", text)),
+                ("hash-header", Some(text)) if kind == ExchangeKind::Hash => {
+                    options.push(("hash_header", text));
                 }
-                if let Some(alternate) = alternate(exchange) {
-                    line = line.text("alternate", format!("{STAND_IN}{alternate}").as_bytes());
+                ("hash-property", Some(text)) if kind == ExchangeKind::Hash => {
+                    options.push(("hash_property", text));
                 }
-                line.end();
-            });
-        }
-        for (vhost, name) in &alternates {
-            if BUILT_IN_EXCHANGES.contains(&name.as_str())
-                || all.iter().any(|it| it.vhost == *vhost && it.name == *name)
-            {
-                let from = format!("{STAND_IN}{name}");
-                self.add(vhost, (KINDS[3], String::new()), |out| {
-                    Line::new(out, b"BIND")
-                        .destination(DestinationKind::Exchange, from.as_bytes())
-                        .destination(DestinationKind::Exchange, name.as_bytes())
-                        .end();
-                });
+                _ => self
+                    .left_out
+                    .push(format!("exchange {name}: ignored unsupported argument {key}")),
             }
         }
+        let flags = [
+            ("internal", exchange.internal),
+            ("auto_delete", exchange.auto_delete),
+            ("delayed", is_delayed),
+        ];
+        self.add(vhost, (KINDS[1], format!("exchange {name}")), |out| {
+            let mut line = request::declare_line(out, DestinationKind::Exchange, name.as_bytes())
+                .token("kind", kind.as_str().as_bytes())
+                .yes_no("amqp_durable", exchange.durable);
+            for (key, _) in flags.into_iter().filter(|(_, is_set)| *is_set) {
+                line = line.yes_no(key, true);
+            }
+            for (key, text) in options {
+                line = line.text(key, text.as_bytes());
+            }
+            line.end();
+        });
     }
 
     fn queue(&mut self, queue: &Queue, policies: &Policies) {
         let Queue { name, vhost, durable, auto_delete, .. } = queue;
-        let applied = policies.apply(queue, &mut self.left_out);
-        let read = match queue_policies((*durable, false, *auto_delete), &applied.arguments) {
+        let arguments = policies.arguments(queue, &mut self.left_out);
+        let read = match queue_policies((*durable, false, *auto_delete), &arguments) {
             Ok(read) => read,
             Err(why) => {
                 self.left_out.push(format!("queue {name}: {why}"));
@@ -175,10 +173,11 @@ impl Plan {
                 return;
             }
         };
-        if applied.policies.is_empty() {
+        let names: Vec<_> = policies.of(queue).iter().map(|it| it.rule.name.as_str()).collect();
+        if names.is_empty() {
             self.without_policy.push(format!("queue {name} in {vhost}: no policy"));
         } else {
-            self.policies.push(format!("queue {name} in {vhost}: {}", applied.policies.join(", ")));
+            self.policies.push(format!("queue {name} in {vhost}: {}", names.join(", ")));
         }
         self.add(vhost, (KINDS[2], format!("queue {name}")), |out| {
             let line = request::declare_line(out, DestinationKind::Queue, name.as_bytes());
@@ -240,7 +239,8 @@ fn filter(arguments: &Map<String, Value>) -> Option<Vec<(HeaderForm, &str, Strin
             }
             Value::Number(number) => (HeaderForm::Int, name.as_str(), number.as_i64()?.to_string()),
             Value::String(text) => (HeaderForm::Text, name.as_str(), text.clone()),
-            _ => return None,
+            // The broker compares lists and tables by their JSON.
+            nested => (HeaderForm::Text, name.as_str(), nested.to_string()),
         })
     });
     headers.collect()

@@ -1,179 +1,198 @@
-//! Applies the policies of a definitions file to its queues and exchanges, as `RabbitMQ` would.
+//! Converts the policies of a definitions file, and finds the ones that apply to each queue.
+//!
+//! A policy that cannot be converted becomes a placeholder without settings. Leaving it out would
+//! let a policy with a lower priority apply, which might drop messages that `RabbitMQ` keeps.
 
-use courant_protocols::amqp::is_argument;
+use std::cmp::Reverse;
+
+use courant::{ApplyTo, PolicyRule};
+use courant_protocols::amqp::{define_policy, is_argument};
+use courant_wire::Limits;
+use courant_wire::text::{DestinationKind, request};
 use fancy_regex::Regex;
 use serde_json::{Map, Value};
 
-use super::definitions::{Definitions, Exchange, Policy, Queue, integer};
+use super::definitions::{Definitions, Policy, Queue, integer};
 
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
-pub(super) const ALTERNATE: &str = "alternate-exchange";
-/// If several sources set one of these, `RabbitMQ` uses the lowest value.
-const LIMITS: [&str; 5] =
-    ["max-length", "max-length-bytes", "message-ttl", "expires", "delivery-limit"];
+const DELIVERY_LIMIT: &str = "delivery-limit";
+/// Templates may write the values of these keys and arguments as strings or floats.
+const NUMBERS: [&str; 7] = [
+    "max-length",
+    "max-length-bytes",
+    "message-ttl",
+    "expires",
+    DELIVERY_LIMIT,
+    "max-priority",
+    "consumer-timeout",
+];
 /// The delivery limit of a quorum queue that sets none, since `RabbitMQ` 4.0.
 const DELIVERY_LIMIT_DEFAULT: u64 = 20;
 
-/// A policy with its pattern. The pattern is `None` if it is not a valid regular expression.
-type Compiled = (Policy, Option<Regex>);
+/// A policy in a form that the broker accepts.
+pub(super) struct Converted {
+    pub(super) vhost: String,
+    pub(super) rule: PolicyRule,
+    definition: Map<String, Value>,
+    regex: Option<Regex>,
+}
+
+impl Converted {
+    /// Converts a policy, and adds what cannot be imported to `notes`.
+    fn new(policy: &Policy, is_operator: bool, notes: &mut Vec<String>) -> Self {
+        let Policy { name, pattern, vhost, .. } = policy;
+        let mut rule = PolicyRule::new(name, pattern);
+        let overflowed = if policy.priority < 0 { i32::MIN } else { i32::MAX };
+        rule.priority = i32::try_from(policy.priority).unwrap_or(overflowed);
+        rule.is_operator = is_operator;
+        let definition = supported(policy, notes);
+        let mut converted = Self { vhost: vhost.clone(), rule, definition, regex: None };
+        let mut faults = Vec::new();
+        match policy.apply_to.trim().to_lowercase().as_str() {
+            "" => {}
+            word => match ApplyTo::from_word(word) {
+                Some(apply_to) => converted.rule.apply_to = apply_to,
+                None => faults.push(format!("apply-to '{word}' is not valid")),
+            },
+        }
+        let is_too_long = converted.command().len() > Limits::DEFAULT.line_bytes_max;
+        if is_too_long || PolicyRule::new("p", pattern).check().is_err() {
+            faults.push(format!("'{pattern}' is not a supported regular expression"));
+            converted.rule.pattern = ".*".to_owned();
+        }
+        if !faults.is_empty() {
+            converted.definition.clear();
+            notes.push(format!(
+                "policy {name}: {}. It is imported without settings and with the pattern '{}', so \
+                 that policies with a lower priority do not apply in its place. Replace it with \
+                 `courant policy set`",
+                faults.join(", and "),
+                converted.rule.pattern
+            ));
+        }
+        converted.regex = Regex::new(&converted.rule.pattern).ok();
+        converted
+    }
+
+    /// Returns the command that creates the policy.
+    pub(super) fn command(&self) -> Vec<u8> {
+        let (rule, mut out) = (&self.rule, Vec::new());
+        request::declare_line(&mut out, DestinationKind::Policy, rule.name.as_bytes())
+            .text("pattern", rule.pattern.as_bytes())
+            .token("priority", rule.priority.to_string().as_bytes())
+            .token("apply_to", rule.apply_to.as_str().as_bytes())
+            .yes_no("operator", rule.is_operator)
+            .text("definition", Value::from(self.definition.clone()).to_string().as_bytes())
+            .end();
+        out
+    }
+
+    fn matches(&self, queue: &Queue) -> bool {
+        let is_for_type = match self.rule.apply_to {
+            ApplyTo::All | ApplyTo::Queues => true,
+            ApplyTo::ClassicQueues => queue.kind() == "classic",
+            ApplyTo::QuorumQueues => queue.kind() == "quorum",
+            _ => false,
+        };
+        is_for_type
+            && self.vhost == queue.vhost
+            && self.regex.as_ref().is_some_and(|it| it.is_match(&queue.name).unwrap_or(false))
+    }
+}
+
+/// Returns the keys of a policy's definition that have an effect, and reports the others.
+fn supported(policy: &Policy, notes: &mut Vec<String>) -> Map<String, Value> {
+    let mut definition = with_integers(&policy.definition);
+    let name = &policy.name;
+    definition.retain(|key, value| {
+        let single = Map::from_iter([(key.clone(), value.clone())]);
+        let note = match define_policy(&mut PolicyRule::default(), &single) {
+            Ok(ignored) if ignored.is_empty() => return true,
+            Ok(_) => format!("policy {name}: ignored unsupported key {key}"),
+            Err(why) => format!("policy {name}: ignored key {key}: {why}"),
+        };
+        notes.push(note);
+        false
+    });
+    definition
+}
+
+fn with_integers(object: &Map<String, Value>) -> Map<String, Value> {
+    let entries = object.iter().map(|(key, value)| {
+        let number = integer(value).filter(|_| NUMBERS.contains(&key.trim_start_matches("x-")));
+        (key.clone(), number.map_or_else(|| value.clone(), Value::from))
+    });
+    entries.collect()
+}
 
 /// All policies of a file.
 pub(super) struct Policies {
-    user: Vec<Compiled>,
-    operator: Vec<Compiled>,
+    /// In the order in which the broker prefers them.
+    pub(super) all: Vec<Converted>,
     major_version: Option<u32>,
 }
 
-/// The arguments of a queue after its policies have been applied.
-pub(super) struct Applied {
-    pub(super) arguments: Map<String, Value>,
-    /// The names of the policies that apply.
-    pub(super) policies: Vec<String>,
-}
-
 impl Policies {
-    /// Compiles the policies, and adds what cannot be imported to `notes`.
+    /// Converts the policies, and adds what cannot be imported to `notes`.
     pub(super) fn new(definitions: &Definitions, notes: &mut Vec<String>) -> Self {
-        let mut operator = Vec::new();
+        let mut policies: Vec<_> =
+            definitions.policies.iter().map(|policy| (policy.clone(), false)).collect();
         for parameter in definitions.parameters.iter().filter(|it| it.component == OPERATOR_POLICY)
         {
             let (name, vhost) = (parameter.name.clone(), parameter.vhost.clone());
             match serde_json::from_value(parameter.value.clone()) {
-                Ok(policy) => operator.push(compile(Policy { vhost, name, ..policy }, notes)),
+                Ok(policy) => policies.push((Policy { vhost, name, ..policy }, true)),
                 Err(error) => notes.push(format!("operator policy {name}: {error}")),
             }
         }
-        let user = definitions.policies.iter().map(|it| compile(it.clone(), notes)).collect();
-        Self { user, operator, major_version: definitions.major_version() }
+        let mut all = Vec::new();
+        for (index, (mut policy, is_operator)) in policies.into_iter().enumerate() {
+            if policy.name.is_empty() {
+                policy.name = format!("imported-{}", index + 1);
+            }
+            all.push(Converted::new(&policy, is_operator, notes));
+        }
+        all.sort_by_key(|it| (Reverse(it.rule.priority), it.rule.name.clone()));
+        Self { all, major_version: definitions.major_version() }
     }
 
-    /// Returns the name of an exchange's alternate exchange.
-    pub(super) fn alternate<'a>(&'a self, exchange: &'a Exchange) -> Option<&'a str> {
-        let from_policy = || {
-            let policy = winner(&self.user, &exchange.vhost, &exchange.name, "exchange")?;
-            policy.definition.get(ALTERNATE)
+    /// Returns the policy and the operator policy that apply to a queue.
+    pub(super) fn of(&self, queue: &Queue) -> Vec<&Converted> {
+        let first = |is_operator| {
+            self.all.iter().find(|it| it.rule.is_operator == is_operator && it.matches(queue))
         };
-        exchange.arguments.get(ALTERNATE).or_else(from_policy)?.as_str()
+        [false, true].into_iter().filter_map(first).collect()
     }
 
-    /// Applies the policies to a queue, and adds any difference from `RabbitMQ` to `notes`.
-    pub(super) fn apply(&self, queue: &Queue, notes: &mut Vec<String>) -> Applied {
-        let (mut arguments, mut policies) = (queue.arguments.clone(), Vec::new());
-        let name = &queue.name;
+    /// Returns the arguments to declare a queue with, and adds any difference from `RabbitMQ` to
+    /// `notes`.
+    pub(super) fn arguments(&self, queue: &Queue, notes: &mut Vec<String>) -> Map<String, Value> {
+        let (mut arguments, name) = (with_integers(&queue.arguments), &queue.name);
         for key in arguments.keys().filter(|key| !is_argument(key)) {
             notes.push(format!("queue {name}: ignored unsupported argument {key}"));
         }
-        let find = |among| winner(among, &queue.vhost, name, queue.kind());
-        for policy in [find(&self.user), find(&self.operator)].into_iter().flatten() {
-            policies.push(policy.name.clone());
-            for (key, value) in &policy.definition {
-                let argument = format!("x-{key}");
-                let is_lower = |current| LIMITS.contains(&&**key) && limit(value) < limit(current);
-                let applies = key != "delivery-limit" || queue.kind() == "quorum";
-                if !applies || !arguments.get(&argument).is_none_or(is_lower) {
-                    continue;
-                }
-                if let Some(declared) = queue.arguments.get(&argument) {
-                    notes.push(format!(
-                        "queue {name}: uses the lower {key} {value} of policy {}, as RabbitMQ \
-                         does. A client that declares the queue with {argument} {declared} gets \
-                         error 406 until you remove or lower that argument",
-                        policy.name
-                    ));
-                }
-                arguments.insert(argument, value.clone());
-            }
-        }
-        for key in LIMITS.into_iter().chain(["max-priority"]) {
-            if let Some(value) = arguments.get_mut(&format!("x-{key}"))
-                && let Some(number) = integer(value)
-            {
-                *value = number.into();
-            }
-        }
-        if !arguments.contains_key("x-dead-letter-exchange") {
-            // The key has no effect without an exchange, and would make the queue invalid.
-            arguments.remove("x-dead-letter-routing-key");
-        }
-        if arguments.get("x-overflow").is_some_and(|it| it == "reject-publish-dlx") {
+        if !arguments.contains_key("x-dead-letter-exchange")
+            && arguments.remove("x-dead-letter-routing-key").is_some()
+        {
             notes.push(format!(
-                "queue {name}: reject-publish-dlx rejects messages, but does not dead-letter them"
+                "queue {name}: ignored x-dead-letter-routing-key without x-dead-letter-exchange"
             ));
         }
-        let key = "x-delivery-limit";
-        let is_quorum = queue.kind() == "quorum";
+        let key = format!("x-{DELIVERY_LIMIT}");
+        let has_limit = arguments.contains_key(&key)
+            || self.of(queue).iter().any(|it| it.definition.contains_key(DELIVERY_LIMIT));
         match self.major_version {
-            _ if !is_quorum || arguments.contains_key(key) => {}
-            Some(4..) => _ = arguments.insert(key.to_owned(), DELIVERY_LIMIT_DEFAULT.into()),
+            _ if queue.kind() != "quorum" || has_limit => {}
+            Some(4..) => _ = arguments.insert(key, DELIVERY_LIMIT_DEFAULT.into()),
             Some(_) => {}
             None => notes.push(format!(
                 "queue {name}: has no delivery limit, because the file does not state its \
                  version. RabbitMQ 4 uses {DELIVERY_LIMIT_DEFAULT} by default"
             )),
         }
-        let is_unlimited = arguments.get(key).and_then(Value::as_i64).is_some_and(|it| it < 0);
-        if is_unlimited {
-            arguments.remove(key);
-        }
         arguments.insert("x-queue-type".to_owned(), queue.kind().into());
-        Applied { arguments, policies }
+        arguments
     }
-}
-
-/// A negative number means no limit.
-fn limit(value: &Value) -> u64 {
-    integer(value).and_then(|number| u64::try_from(number).ok()).unwrap_or(u64::MAX)
-}
-
-fn compile(mut policy: Policy, notes: &mut Vec<String>) -> Compiled {
-    policy.apply_to = policy.apply_to.trim().to_lowercase();
-    let Policy { name, pattern, definition, apply_to, .. } = &policy;
-    if applies(apply_to, "classic").is_none() {
-        notes.push(format!(
-            "policy {name}: apply-to '{apply_to}' is not valid, so neither this policy nor those \
-             with a lower priority are applied to matching names"
-        ));
-    }
-    let regex = Regex::new(pattern).ok();
-    if regex.is_none() {
-        notes.push(format!(
-            "policy {name}: '{pattern}' is not a supported regular expression, so neither this \
-             policy nor those with a lower priority are applied"
-        ));
-    }
-    let is_known = |key: &str| key == ALTERNATE || is_argument(&format!("x-{key}"));
-    for key in definition.keys().filter(|key| !is_known(key)) {
-        notes.push(format!("policy {name}: ignored unsupported key {key}"));
-    }
-    (policy, regex)
-}
-
-/// Returns whether a policy is for an exchange or a queue type, or `None` if `apply_to` is invalid.
-fn applies(apply_to: &str, kind: &str) -> Option<bool> {
-    Some(match apply_to {
-        "" | "all" => true,
-        "exchanges" => kind == "exchange",
-        "queues" => kind != "exchange",
-        "classic_queues" => kind == "classic",
-        "quorum_queues" => kind == "quorum",
-        "streams" => kind == "stream",
-        _ => return None,
-    })
-}
-
-/// Returns the matching policy with the highest priority. `kind` is `exchange` or a queue type.
-///
-/// If a policy cannot be evaluated, no lower policy is used in its place, because that one might
-/// drop messages that `RabbitMQ` keeps.
-fn winner<'a>(policies: &'a [Compiled], vhost: &str, name: &str, kind: &str) -> Option<&'a Policy> {
-    let candidates = policies.iter().filter(|(policy, _)| {
-        policy.vhost == vhost && applies(&policy.apply_to, kind) != Some(false)
-    });
-    let (policy, matches) = candidates
-        .map(|(policy, regex)| (policy, regex.as_ref().and_then(|it| it.is_match(name).ok())))
-        .filter(|(_, matches)| *matches != Some(false))
-        .max_by_key(|(policy, _)| policy.priority)?;
-    matches.and(applies(&policy.apply_to, kind)).map(|_| policy)
 }
 
 #[cfg(test)]
@@ -181,19 +200,18 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Returns the arguments of the queue `shop.orders`, and the notes.
-    fn applied(mut file: Value, arguments: &Value) -> (Value, String) {
+    /// Returns the definitions that apply to the queue `shop.orders`, its arguments, and the notes.
+    fn applied(mut file: Value, arguments: &Value) -> (Value, Value, String) {
         file["queues"] = json!([{"name": "shop.orders", "arguments": arguments}]);
         let definitions: Definitions = serde_json::from_value(file).unwrap();
-        let mut notes = Vec::new();
+        let (queue, mut notes) = (&definitions.queues[0], Vec::new());
         let policies = Policies::new(&definitions, &mut notes);
-        let mut arguments = policies.apply(&definitions.queues[0], &mut notes).arguments;
-        arguments.remove("x-queue-type");
-        (arguments.into(), notes.concat())
+        let applied = policies.of(queue).iter().map(|it| it.definition.clone()).collect();
+        (applied, policies.arguments(queue, &mut notes).into(), notes.concat())
     }
 
     fn policy(pattern: &str, apply_to: &str, priority: u8, definition: &Value) -> Value {
-        json!({"name": "p", "pattern": pattern, "apply-to": apply_to, "priority": priority,
+        json!({"pattern": pattern, "apply-to": apply_to, "priority": priority,
                "definition": definition})
     }
 
@@ -210,44 +228,27 @@ mod tests {
             (".*", "exchanges", false),
         ] {
             let file = json!({"policies": [policy(pattern, apply_to, 0, &ttl)]});
-            let expected = if applies { json!({"x-message-ttl": 5}) } else { json!({}) };
+            let expected = if applies { json!([ttl]) } else { json!([]) };
             assert_eq!(applied(file, &json!({})).0, expected, "{pattern} {apply_to}");
         }
     }
 
     #[test]
     fn a_lower_policy_does_not_replace_one_that_cannot_be_evaluated() {
-        let lower = policy(".*", "all", 0, &json!({"message-ttl": 5}));
-        let file = json!({"policies": [policy("(", "all", 1, &json!({})), lower]});
-        let (arguments, notes) = applied(file, &json!({}));
-        assert_eq!(arguments, json!({}));
+        let ttl = json!({"message-ttl": 5});
+        let file = json!({"policies": [policy("(", "all", 1, &ttl), policy(".*", "all", 0, &ttl)]});
+        let (definitions, _, notes) = applied(file, &json!({}));
+        assert_eq!(definitions, json!([{}]));
         assert!(notes.contains("lower priority"), "{notes}");
     }
 
     #[test]
-    fn the_lowest_limit_wins_and_a_replaced_argument_is_reported() {
-        let operator = policy(".*", "queues", 0, &json!({"max-length": 10, "message-ttl": 1}));
-        let file = json!({
-            "policies": [policy(".*", "queues", 0, &json!({"max-length": 50}))],
-            "parameters": [{"component": OPERATOR_POLICY, "name": "cap", "value": operator}],
-        });
-        let (arguments, notes) = applied(file, &json!({"x-message-ttl": 9}));
-        assert_eq!(arguments, json!({"x-max-length": 10, "x-message-ttl": 1}));
-        assert!(notes.contains("x-message-ttl 9") && notes.contains("policy cap"), "{notes}");
-    }
-
-    #[test]
-    fn only_quorum_queues_have_a_delivery_limit() {
-        let (classic, quorum) = (json!({}), json!({"x-queue-type": "quorum"}));
-        let with = |limit: i64| {
-            let policy = policy("", "all", 0, &json!({"delivery-limit": limit}));
-            json!({"policies": [policy]})
-        };
-        assert_eq!(applied(with(3), &classic).0, json!({}));
-        assert_eq!(applied(with(3), &quorum).0, json!({"x-delivery-limit": 3}));
-        assert_eq!(applied(with(-1), &quorum).0, json!({}));
-        let version = |number: &str| json!({"rabbit_version": number});
-        assert_eq!(applied(version("4.1.0"), &quorum).0, json!({"x-delivery-limit": 20}));
-        assert_eq!(applied(version("3.13.0"), &quorum).0, json!({}));
+    fn the_default_delivery_limit_does_not_override_a_policy() {
+        let limit =
+            |file| applied(file, &json!({"x-queue-type": "quorum"})).1["x-delivery-limit"].clone();
+        let policies = [policy("", "all", 0, &json!({"delivery-limit": -1}))];
+        assert_eq!(limit(json!({"rabbit_version": "4.1.0"})), 20);
+        assert_eq!(limit(json!({"rabbit_version": "3.13.0"})), Value::Null);
+        assert_eq!(limit(json!({"rabbit_version": "4.1.0", "policies": policies})), Value::Null);
     }
 }
