@@ -75,6 +75,9 @@ struct Hop {
     /// The routing keys of its `CC` header.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     cc: Vec<String>,
+    /// The exchange before the latest death, if it is not `exchange`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_exchange: Option<String>,
 }
 
 impl Hop {
@@ -130,17 +133,16 @@ impl<'a> Letter<'a> {
         let (exchange, key) = (words(self.envelope.exchange), words(self.envelope.key));
         let first = self.past().map(|(_, exchange, key)| (exchange.to_owned(), key.to_owned()));
         let origin = first.unwrap_or_else(|| (exchange.clone(), key.clone()));
-        let hop = match known {
-            Some(at) => {
-                let hop = hops.remove(at);
-                Hop { count: hop.count.saturating_add(1), ..hop }
-            }
-            None => {
-                let fields = AmqpExtension::of(&self.properties).fields();
-                let cc = fields.filter(|(tag, _)| *tag == AmqpExtension::COPY_KEY);
-                let cc = cc.map(|(_, key)| words(key)).collect();
-                Hop { queue, cause, count: 1, time: death.time_ms, exchange, key, cc }
-            }
+        let hop = if let Some(at) = known {
+            let hop = hops.remove(at);
+            let last_exchange = Some(exchange).filter(|it| *it != hop.exchange);
+            Hop { count: hop.count.saturating_add(1), last_exchange, ..hop }
+        } else {
+            let fields = AmqpExtension::of(&self.properties).fields();
+            let cc = fields.filter(|(tag, _)| *tag == AmqpExtension::COPY_KEY);
+            let cc = cc.map(|(_, key)| words(key)).collect();
+            let time = death.time_ms;
+            Hop { queue, cause, count: 1, time, exchange, key, cc, last_exchange: None }
         };
         hops.insert(0, hop);
         if hops.len() > HOPS_MAX {

@@ -50,7 +50,7 @@ impl Channel {
             Problem::connection(code::NOT_ALLOWED, text)
         })?;
         let priority = priority(consume.arguments)?;
-        let (timeout_ms, is_quorum) = self.rules_of(&queue);
+        let (timeout_ms, is_quorum, _) = self.rules_of(&queue);
         let credit = if no_ack || self.prefetch == 0 { CREDIT_MAX } else { self.prefetch.into() };
         let settling = if no_ack { Settling::Auto } else { Settling::Manual };
         let visibility_ms = Some(visibility(consume.arguments, timeout_ms));
@@ -118,12 +118,14 @@ impl Channel {
         declared.map_err(|refusal| Problem::about(refusal, REPLY_TO))
     }
 
-    /// Returns a queue's consumer timeout, and whether it is a quorum queue.
-    fn rules_of(&self, queue: &str) -> (u64, bool) {
+    /// Returns a queue's consumer timeout, whether it is a quorum queue, and whether it has a
+    /// single active consumer.
+    fn rules_of(&self, queue: &str) -> (u64, bool, bool) {
         let settings = self.session.probe_queue(queue).map(|(_, it)| it).unwrap_or_default();
         (
             settings.consumer_timeout_ms.unwrap_or(VISIBILITY_MS_MAX),
             settings.queue_type == QueueType::Quorum,
+            settings.single_active,
         )
     }
 
@@ -143,7 +145,14 @@ impl Channel {
     pub(super) async fn get(&mut self, queue: &str, no_ack: bool) -> Result<(), Problem> {
         let queue = self.queue_named(queue)?;
         let settling = if no_ack { Settling::Auto } else { Settling::Manual };
-        let (timeout_ms, is_quorum) = self.rules_of(&queue);
+        let (timeout_ms, is_quorum, is_single_active) = self.rules_of(&queue);
+        if is_quorum && is_single_active {
+            let text = format!(
+                "basic.get is not supported by quorum queue '{queue}', which has a single \
+                 active consumer. Use basic.consume"
+            );
+            return Err(Problem::channel(code::RESOURCE_LOCKED, text));
+        }
         let claimed = match self.session.claim(&queue, settling, Some(timeout_ms)).await {
             Ok(claimed) => claimed,
             Err(Refusal::NothingWaiting) => {

@@ -20,6 +20,7 @@ struct Hop {
     key: String,
     #[serde(default)]
     cc: Vec<String>,
+    last_exchange: Option<String>,
 }
 
 impl Hop {
@@ -90,7 +91,9 @@ impl<'a> DeathHistory<'a> {
         let last_names = ["x-last-death-exchange", "x-last-death-queue", "x-last-death-reason"];
         for (names, hop) in [(first_names, first), (last_names, self.hops.first())] {
             let Some(hop) = hop else { continue };
-            let values = [hop.exchange.as_bytes(), hop.queue.as_bytes(), hop.reason()];
+            let latest = hop.last_exchange.as_ref().filter(|_| names == last_names);
+            let values =
+                [latest.unwrap_or(&hop.exchange).as_bytes(), hop.queue.as_bytes(), hop.reason()];
             for (name, text) in names.into_iter().zip(values) {
                 if self.replaces(name.as_bytes()) || !has(name) {
                     table.add(name, Field::Text(text));

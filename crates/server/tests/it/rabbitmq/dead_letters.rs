@@ -113,3 +113,16 @@ fn a_full_target_passes_a_dead_letter_on_to_its_own_exchange() {
     assert_eq!(it.get("last").body(), "m");
     assert!(it.drain("full").is_empty());
 }
+
+#[test]
+fn the_last_death_names_the_latest_exchange() {
+    let (_broker, mut it) = start();
+    it.queue("q", &json!({"x-dead-letter-exchange": "amq.fanout"}));
+    it.bind("amq.fanout", "q", "", &json!({}));
+    it.send("q", "m");
+    it.kill("q");
+    it.kill("q");
+    let headers = headers(&it.get("q"));
+    assert_eq!(headers["x-first-death-exchange"], "");
+    assert_eq!(headers["x-last-death-exchange"], "amq.fanout");
+}

@@ -154,3 +154,14 @@ fn a_transaction_counts_only_bodies_toward_a_limit() {
     assert_eq!(it.call(TX_COMMIT, |it| it).map(drop), Ok(()));
     assert_eq!(it.declare("q", PASSIVE, &json!({})), Ok((2, 0)));
 }
+
+#[test]
+fn a_quorum_queue_ignores_exclusive_consumers_and_has_no_get_beside_a_single_active_one() {
+    let (_broker, mut it) = start();
+    it.queue("q", &json!({"x-queue-type": "quorum", "x-single-active-consumer": true}));
+    let get = it.call(MethodId(60, 70), |it| it.u16(0).short(b"q").u8(0));
+    assert_eq!(get.map(drop), Err(405));
+    it.call(MethodId(60, 20), |it| it.u16(0).short(b"q").short(b"alone").u8(4).table(|_| ()))
+        .unwrap();
+    assert_eq!(it.consume("q", false), Ok(()));
+}
