@@ -74,7 +74,29 @@ export interface History {
   bytes: Samples;
 }
 
-export type PolicyValue = string | number | boolean | null;
+export type SettingValue = string | number | boolean | null;
+
+export type Settings = Record<string, SettingValue>;
+
+export interface Policy {
+  name: string;
+  operator: boolean;
+  pattern: string;
+  apply_to: string;
+  priority: number;
+  settings: Settings;
+  alternate?: string;
+}
+
+/** The effect of policies on a queue. */
+export interface Applied {
+  policy: string | null;
+  operator_policy: string | null;
+  /** All settings that are in effect. */
+  settings: Settings;
+  /** The source of each setting that is not the queue's own. */
+  sources: Record<string, "policy" | "operator_policy">;
+}
 
 export interface Queue {
   name: string;
@@ -86,7 +108,10 @@ export interface Queue {
   retained: number;
   retained_bytes: number;
   subscriptions: number;
-  policies: Record<string, PolicyValue>;
+  /** The queue's own settings. `inEffect` returns those that apply. */
+  policies: Settings;
+  /** Absent if no policy matches the queue. */
+  applied?: Applied;
   left: Record<string, number>;
   oldest?: number | null;
   rates?: Rates;

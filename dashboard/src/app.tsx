@@ -14,6 +14,7 @@ import { Reader } from "./me.ts";
 import { ConnectionsPage } from "./pages/connections.tsx";
 import { DeadLettersPage } from "./pages/dead-letters.tsx";
 import { OverviewPage } from "./pages/overview.tsx";
+import { PoliciesPage } from "./pages/policies.tsx";
 import { QueuePage } from "./pages/queue.tsx";
 import { QueuesPage } from "./pages/queues.tsx";
 import { RoutingPage } from "./pages/routing.tsx";
@@ -31,6 +32,7 @@ const PAGES: { path: string; name: string; page: PageOf; one?: PageOf; needsAll?
   { path: "queues", name: "Queues", page: QueuesPage, one: QueuePage },
   { path: "dead-letters", name: "Dead letters", page: DeadLettersPage },
   { path: "routing", name: "Routing", page: RoutingPage },
+  { path: "policies", name: "Policies", page: PoliciesPage },
   { path: "schedules", name: "Schedules", page: SchedulesPage },
   { path: "connections", name: "Connections", page: ConnectionsPage },
   { path: "users", name: "Users", page: UsersPage, needsAll: true },

@@ -83,22 +83,22 @@ test("a queue is paused and goes on", async () => {
   await reader.leave();
 });
 
-test("policies are changed in place, and mistakes explained", async () => {
+test("settings are changed in place, and mistakes are explained", async () => {
   await fill("policies");
   const reader = await Reader.open(browser, `${broker.url}/#/queues/policies/policies`);
   const { page } = reader;
-  await page.getByLabel("Messages expire after").fill("soon");
+  await page.getByLabel("Message TTL").fill("soon");
   await reader.click(reader.button("Save the change"));
-  await reader.reads(/Messages expire after: “soon” is not understood/);
-  await page.getByLabel("Messages expire after").fill("90 min");
-  await page.getByLabel("Attempts", { exact: false }).first().fill("4");
-  await page.getByLabel("When it is full").selectOption("drop-oldest");
-  await page.getByLabel("Keep handled messages for").fill("2 d");
-  await page.getByLabel("Keep at most").fill("1.5 GiB");
-  await page.getByLabel("Ordering keys take turns").selectOption("yes");
-  await page.getByLabel("Messages in a turn").fill("gold=5,silver=2");
+  await reader.reads(/Message TTL: “soon” is not understood/);
+  await page.getByLabel("Message TTL").fill("90 min");
+  await page.getByLabel("Maximum attempts").first().fill("4");
+  await page.getByLabel("Overflow behavior").selectOption("drop-oldest");
+  await page.getByLabel("Retention time").fill("2 d");
+  await page.getByLabel("Retention size").fill("1.5 GiB");
+  await page.getByLabel("Share turns between keys").selectOption("yes");
+  await page.getByLabel("Key weights").fill("gold=5,silver=2");
   await reader.click(reader.button("Save 7 changes"));
-  await reader.reads("The policies are changed.");
+  await reader.reads("The settings were saved.");
   const answer = await fetch(`${broker.url}/v1/queues/policies`);
   const { policies } = (await answer.json()) as { policies: Record<string, unknown> };
   const expected = { message_ttl: 5_400_000, max_attempts: 4, overflow: "drop-oldest",
@@ -108,16 +108,16 @@ test("policies are changed in place, and mistakes explained", async () => {
   await reader.leave();
 });
 
-test("every policy of the broker is on the page", async () => {
+test("every queue setting of the broker is on the page", async () => {
   await fill("complete");
   const answer = await fetch(`${broker.url}/openapi.json`);
   const { components } = (await answer.json()) as {
     components: { schemas: { Policies: { properties: Record<string, unknown> } } };
   };
-  const reader = await Reader.open(browser, `${broker.url}/#/queues/complete/policies`);
+  const reader = await Reader.open(browser, `${broker.url}/#/queues/complete/settings`);
   await reader.reads("Limits");
-  const ids = await reader.page.locator("[id^=policy-]").evaluateAll((all) =>
-    all.map((one) => one.id.replace("policy-", "")));
+  const ids = await reader.page.locator("[id^=setting-]").evaluateAll((all) =>
+    all.map((one) => one.id.replace("setting-", "")));
   assert.deepEqual(ids.sort(), Object.keys(components.schemas.Policies.properties).sort());
   await reader.leave();
 });

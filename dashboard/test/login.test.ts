@@ -92,8 +92,12 @@ test("who may only look at some queues sees these, and no button", async () => {
     assert.equal(await reader.button(name).count(), 0, name);
   }
   assert.equal(await reader.link("Messages").count(), 0);
+  await reader.click(reader.link("Settings"));
+  assert(await reader.page.getByLabel("Maximum length").isDisabled());
   await reader.click(reader.link("Policies"));
-  assert(await reader.page.getByLabel("Most messages").isDisabled());
+  await reader.page.getByRole("alert").waitFor();
+  reader.forgive(/^403 .*policies/);
+  assert.equal(await reader.button("New policy").count(), 0);
   await reader.click(reader.link("Queues"));
   await reader.reads("1 queue");
   await reader.click(reader.link("Schedules"));

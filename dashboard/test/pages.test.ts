@@ -12,6 +12,15 @@ let browser: Browser;
 before(async () => {
   broker = await startBroker();
   demo = await play(broker.native);
+  const policies = {
+    expiry: { pattern: "^payments$", settings: { message_ttl: 86_400_000, expires: 604_800_000 } },
+    "cap?operator=true": { pattern: ".*", apply_to: "queues", settings: { max_length: 1_000_000 } },
+  };
+  for (const [path, policy] of Object.entries(policies)) {
+    const headers = { "Content-Type": "application/json" };
+    const body = JSON.stringify(policy);
+    await fetch(`${broker.url}/v1/policies/${path}`, { method: "PUT", headers, body });
+  }
   browser = await openBrowser();
   // Samples come every ten seconds: two make a rate.
   const reader = await Reader.open(browser, broker.url);
@@ -32,7 +41,8 @@ const PAGES: Record<string, { hash: string; reads: string | RegExp }> = {
   queues: { hash: "#/queues", reads: "thumbnails" },
   queue: { hash: "#/queues/reports", reads: "What it waits for" },
   messages: { hash: "#/queues/thumbnails/messages", reads: /products\/1\.jpg/ },
-  policies: { hash: "#/queues/payments/policies", reads: "When a message fails" },
+  settings: { hash: "#/queues/payments/settings", reads: "operator policy cap" },
+  policies: { hash: "#/policies", reads: "^payments$" },
   "dead-letters": { hash: "#/dead-letters", reads: "550 no such address" },
   "dead-letter": { hash: `#/dead-letters?${dead}`, reads: "Send all of these back" },
   routing: { hash: "#/routing?from=orders&key=eu.paid", reads: /It reaches 3 queues/ },

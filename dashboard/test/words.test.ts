@@ -8,7 +8,7 @@ import { visible } from "../src/controls.ts";
 import { draw, edges, reachable, WIDTH } from "../src/graph.ts";
 import { readHeaders, writeHeaders } from "../src/headers.ts";
 import { pretty } from "../src/message.ts";
-import { read, write } from "../src/policies.ts";
+import { read, write } from "../src/settings.ts";
 import { link, parse } from "../src/route.ts";
 import * as words from "../src/words.ts";
 
@@ -52,7 +52,7 @@ test("control characters are escaped, and other text is not", () => {
   assert.equal(visible(ordinary), ordinary);
 });
 
-test("policies are read as they are written", () => {
+test("settings are read as they are written", () => {
   for (const ms of [0, 1, 1000, 90_000, 300_000, 5_400_000, 172_800_000]) {
     assert.equal(read("time", write("time", ms)), ms);
   }

@@ -1,85 +1,127 @@
-/** The policies of a queue, changed in place. */
+/** The policies and operator policies of the namespace. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Queue } from "../answers.ts";
-import { at, change } from "../api.ts";
-import { attempt } from "../dialog.tsx";
+import type { Page as PageOf, Policy } from "../answers.ts";
+import { change } from "../api.ts";
+import { Dialog, tell } from "../dialog.tsx";
+import { useLive } from "../live.ts";
 import { useMay } from "../me.ts";
-import { Card } from "../parts.tsx";
-import { GROUPS, read, write, type Policy } from "../policies.ts";
+import { Card, Empty, Page, Pending, Table } from "../parts.tsx";
+import { display, SETTINGS } from "../settings.ts";
+import { nameOf, pathOf, PolicyDialog, TARGETS } from "./policy.tsx";
 
-export function Policies({ queue }: { queue: Queue }): JSX.Element {
-  const [typed, setTyped] = useState<Record<string, string>>({});
-  const isFixed = !useMay(queue)("configure");
-  const all = GROUPS.flatMap((group) => group.policies);
-  const now = (policy: Policy) => write(policy.form, queue.policies[policy.name]);
-  const changed = all.filter((one) => (typed[one.name] ?? now(one)) !== now(one));
-  const save = (event: Event) => {
-    event.preventDefault();
-    return attempt(async () => {
-      const values = changed.map((one) => [
-        one.name, read(one.form, typed[one.name] ?? "", one.label),
-      ]);
-      await change("PATCH", at`queues/${queue.name}`, Object.fromEntries(values));
-      setTyped({});
-      return "The policies are changed.";
-    });
-  };
+type Question = { about: "edit"; of: Policy | null } | { about: "delete"; of: Policy } | null;
+
+const SECTIONS = [
+  { isOperator: false, title: "Policies", about: "A policy applies settings to the queues and " +
+    "exchanges whose names match its pattern. If several match, the highest priority wins." },
+  { isOperator: true, title: "Operator policies", about: "An operator policy applies in " +
+    "addition to the ordinary policy and overrides it. For limits, the lowest value applies." },
+];
+
+export function PoliciesPage(): JSX.Element {
+  const { data, problem } = useLive<PageOf<Policy>>("policies");
+  const [question, setQuestion] = useState<Question>(null);
+  const mayChange = useMay()("configure");
+  const close = () => { setQuestion(null); };
   return (
-    <form class="policies" onSubmit={save}>
-      <div class="columns">
-        {GROUPS.map((group) => (
-          <Card key={group.title} title={group.title}>
-            {group.policies.map((policy) => (
-              <PolicyField
-                key={policy.name}
-                policy={policy}
-                value={typed[policy.name] ?? now(policy)}
-                isFixed={isFixed}
-                change={(text) => { setTyped((old) => ({ ...old, [policy.name]: text })); }}
-              />
-            ))}
-          </Card>
-        ))}
-      </div>
-      {changed.length > 0 && (
-        <div class="buttons save">
-          <button type="button" onClick={() => { setTyped({}); }}>Discard</button>
-          <button class="primary">
-            {changed.length === 1 ? "Save the change" : `Save ${changed.length} changes`}
+    <Page title="Policies">
+      {data && mayChange && (
+        <div class="tools">
+          <button class="primary" onClick={() => { setQuestion({ about: "edit", of: null }); }}>
+            New policy
           </button>
         </div>
       )}
-    </form>
+      {(problem ?? !data) && <Pending problem={problem} />}
+      {data && SECTIONS.map(({ isOperator, title, about }) => {
+        const policies = data.items.filter((one) => one.operator === isOperator)
+          .sort((a, b) => b.priority - a.priority);
+        return (
+          <Card key={title} title={title} class="stacked">
+            <p class="hint">{about}</p>
+            {policies.length === 0
+              ? <Empty>There are no {title.toLowerCase()}.</Empty>
+              : (
+                <Table label={title} head={<Head />}>
+                  {policies.map((one) => (
+                    <Row key={one.name} policy={one} open={mayChange ? setQuestion : null} />
+                  ))}
+                </Table>
+              )}
+          </Card>
+        );
+      })}
+      {question?.about === "edit" && <PolicyDialog policy={question.of} close={close} />}
+      {question?.about === "delete" && <Delete policy={question.of} close={close} />}
+    </Page>
   );
 }
 
-interface PolicyFieldProps {
-  policy: Policy;
-  value: string;
-  isFixed: boolean;
-  change: (text: string) => void;
+function Head(): JSX.Element {
+  return (
+    <>
+      <th>Name</th>
+      <th>Pattern</th>
+      <th>Settings</th>
+      <th><span class="unseen">Actions</span></th>
+    </>
+  );
 }
 
-function PolicyField({ policy, value, isFixed, change }: PolicyFieldProps): JSX.Element {
-  const { form, label, about } = policy;
-  const follow = (event: { currentTarget: { value: string } }) => {
-    change(event.currentTarget.value);
-  };
-  const id = `policy-${policy.name}`;
-  const control = form === "yes" || typeof form === "object"
-    ? (
-      <select id={id} value={value} disabled={isFixed} onChange={follow}>
-        {form === "yes"
-          ? [<option value="false">no</option>, <option value="true">yes</option>]
-          : form.map((word) => <option key={word}>{word}</option>)}
-      </select>
-    )
-    : <input id={id} value={value} disabled={isFixed} placeholder="not set" onInput={follow} />;
+interface RowProps {
+  policy: Policy;
+  /** Null if the user may not change policies. */
+  open: ((question: Question) => void) | null;
+}
+
+function Row({ policy, open }: RowProps): JSX.Element {
+  const { name, pattern, apply_to, priority, settings, alternate } = policy;
   return (
-    <div class="policy">
-      <label for={id}>{label}{about && <small>{about}</small>}</label>
-      {control}
-    </div>
+    <tr>
+      <th scope="row">{name}<span class="hint under">Priority {priority}</span></th>
+      <td class="breakable">
+        {pattern ? <code>{pattern}</code> : "All names"}
+        <span class="hint under">{TARGETS[apply_to] ?? apply_to}</span>
+      </td>
+      <td class="breakable">
+        <ul>
+          {SETTINGS.filter((one) => one.name in settings).map((one) => (
+            <li key={one.name}>{one.label}: {display(one, settings[one.name])}</li>
+          ))}
+          {alternate && <li>Alternate exchange: {alternate}</li>}
+        </ul>
+      </td>
+      <td class="number">
+        {open && (
+          <>
+            <button class="quiet small" aria-label={`Edit ${nameOf(policy)}`}
+              onClick={() => { open({ about: "edit", of: policy }); }}>
+              Edit
+            </button>
+            <button class="quiet small" aria-label={`Delete ${nameOf(policy)}`}
+              onClick={() => { open({ about: "delete", of: policy }); }}>
+              Delete
+            </button>
+          </>
+        )}
+      </td>
+    </tr>
+  );
+}
+
+function Delete({ policy, close }: { policy: Policy; close: () => void }): JSX.Element {
+  const act = async () => {
+    await change("DELETE", pathOf(policy));
+    tell(`Deleted ${nameOf(policy)}.`);
+  };
+  return (
+    <Dialog title={`Delete ${nameOf(policy)}?`} verb="Delete the policy" isDangerous act={act}
+      close={close}>
+      <p>
+        Its settings stop applying at once. If another policy matches the same queues or exchanges,
+        that policy applies instead, and its limits can remove messages.
+      </p>
+    </Dialog>
   );
 }

@@ -1,4 +1,4 @@
-/** One queue: why it does or does not move, its messages, and its policies. */
+/** One queue: why it does or does not move, its messages, and its settings. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import type { Consumer, Finding, History, Page as PageOf, Queue } from "../answers.ts";
@@ -9,25 +9,28 @@ import { useMay } from "../me.ts";
 import { Ago, Card, Count, Empty, Figure, Findings, Page, Pending, Speed, Tag } from "../parts.tsx";
 import { Plot } from "../plot.tsx";
 import { link, type Route } from "../route.ts";
+import { inEffect } from "../settings.ts";
 import { bytes, cause, count, exact, plural, rate, typed } from "../words.ts";
 import { Consumers } from "./consumers.tsx";
 import { Messages } from "./messages.tsx";
 import { BACKLOG, RATES } from "./overview.tsx";
-import { Policies } from "./policies.tsx";
 import { Publish } from "./publish.tsx";
 import { keeps, Rewind } from "./rewind.tsx";
+import { QueueSettings } from "./settings.tsx";
 
 export function QueuePage({ route }: { route: Route }): JSX.Element {
-  const [, name = "", tab = ""] = route.path;
+  const [, name = "", part = ""] = route.path;
+  // Links from earlier versions call the settings tab "policies".
+  const tab = part === "policies" ? "settings" : part;
   const { data: queue, problem } = useLive<Queue>(at`queues/${name}`);
   const may = useMay(queue);
   if (!queue) return <Page title={name}><Pending problem={problem} /></Page>;
   const tabs = [
     { path: "", name: "Now" },
     ...(may("consume") ? [{ path: "messages", name: "Messages" }] : []),
-    { path: "policies", name: "Policies" },
+    { path: "settings", name: "Settings" },
   ];
-  const isPaused = queue.policies.paused === true;
+  const isPaused = inEffect(queue).paused === true;
   return (
     <Page title={name} about={isPaused && <Tag isBad>paused</Tag>}>
       {problem && <Pending problem={problem} />}
@@ -45,7 +48,7 @@ export function QueuePage({ route }: { route: Route }): JSX.Element {
       </nav>
       {tab === "" && <Now queue={queue} />}
       {tab === "messages" && <Messages queue={name} />}
-      {tab === "policies" && <Policies queue={queue} />}
+      {tab === "settings" && <QueueSettings queue={queue} />}
     </Page>
   );
 }
@@ -56,9 +59,15 @@ function Actions({ queue }: { queue: Queue }): JSX.Element {
   const [question, setQuestion] = useState<Question>("");
   const may = useMay(queue);
   const { name } = queue;
-  const isPaused = queue.policies.paused === true;
+  const isPaused = inEffect(queue).paused === true;
   const close = () => { setQuestion(""); };
   const pause = () => attempt(async () => {
+    const source = queue.applied?.sources.paused;
+    if (source === "operator_policy" || (source && isPaused)) {
+      const policy = `${source.replace("_", " ")} "${queue.applied?.[source] ?? ""}"`;
+      throw new Error(`Cannot ${isPaused ? "resume" : "pause"} queue "${name}": ` +
+        `${policy} controls this setting. Change it on the Policies page.`);
+    }
     await change("PATCH", at`queues/${name}`, { paused: !isPaused });
     return isPaused ? "Messages are delivered again." : "Paused. Messages still come in.";
   });

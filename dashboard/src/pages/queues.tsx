@@ -6,6 +6,7 @@ import { withQuery } from "../api.ts";
 import { useLive } from "../live.ts";
 import { Ago, Count, Empty, Page, Pending, Speed, Table, Tag } from "../parts.tsx";
 import { link, setQuery, type Route } from "../route.ts";
+import { inEffect } from "../settings.ts";
 import { bytes, exact } from "../words.ts";
 
 const COUNT = 50;
@@ -104,7 +105,7 @@ function Row({ queue }: { queue: Queue }): JSX.Element {
     <tr>
       <th scope="row">
         <a href={link(["queues", queue.name])}>{queue.name}</a>
-        {queue.policies.paused === true && <Tag isBad>paused</Tag>}
+        {inEffect(queue).paused === true && <Tag isBad>paused</Tag>}
       </th>
       <td class="number"><Count of={queue.ready} /></td>
       <td class="number wide"><Count of={queue.open} /></td>

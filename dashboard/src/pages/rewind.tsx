@@ -5,13 +5,14 @@ import type { Queue } from "../answers.ts";
 import { at, change } from "../api.ts";
 import { Dialog, tell } from "../dialog.tsx";
 import { Field } from "../parts.tsx";
-import { read, write } from "../policies.ts";
+import { inEffect, read, write } from "../settings.ts";
 import { link } from "../route.ts";
 import { bytes, clock, day, plural } from "../words.ts";
 
 /** Whether a queue keeps what was handled. */
-export function keeps({ policies, retained }: Queue): boolean {
-  return policies.retain != null || policies.retain_bytes != null || retained > 0;
+export function keeps(queue: Queue): boolean {
+  const { retain, retain_bytes } = inEffect(queue);
+  return retain != null || retain_bytes != null || queue.retained > 0;
 }
 
 interface RewindProps {
@@ -91,16 +92,17 @@ function Again({ queue, since, close }: RewindProps): JSX.Element {
 }
 
 /** Describes the settings that can remove replayed messages. A fork inherits these settings. */
-function risks({ policies }: Queue, isFork: boolean): string[] {
+function risks(queue: Queue, isFork: boolean): string[] {
+  const settings = inEffect(queue);
   const subject = isFork ? "The new queue" : "This queue";
   const found = [];
-  if (policies.message_ttl != null) {
-    const ttl = write("time", policies.message_ttl);
+  if (settings.message_ttl != null) {
+    const ttl = write("time", settings.message_ttl);
     found.push(`${subject} has a message TTL of ${ttl}. ` +
       "Replayed messages that are older than that may expire before they are delivered.");
   }
-  const isLimited = policies.max_length != null || policies.max_bytes != null;
-  if (isLimited && policies.overflow === "drop-oldest") {
+  const isLimited = settings.max_length != null || settings.max_bytes != null;
+  if (isLimited && settings.overflow === "drop-oldest") {
     found.push(`${subject} drops its oldest messages when it is full. ` +
       "Replayed messages may be dropped before they are delivered.");
   }

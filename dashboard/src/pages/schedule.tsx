@@ -5,7 +5,7 @@ import type { Due, Schedule } from "../answers.ts";
 import { ask, at, change, reason, Refused } from "../api.ts";
 import { Dialog, tell } from "../dialog.tsx";
 import { Field } from "../parts.tsx";
-import { read, write } from "../policies.ts";
+import { read, write } from "../settings.ts";
 import { clock, day } from "../words.ts";
 import { DraftFields, propertiesOf, type Draft } from "./publish.tsx";
 

@@ -1,0 +1,145 @@
+/** The labels of queue settings, and conversions between their values and text. */
+import type { Queue, Settings, SettingValue } from "./answers.ts";
+import { Refused } from "./api.ts";
+
+type Form = "yes" | "count" | "bytes" | "time" | "text" | readonly string[];
+
+export interface Setting {
+  name: string;
+  label: string;
+  about: string;
+  form: Form;
+  /** Set if a policy cannot contain this setting. */
+  isDeclaredOnly?: true;
+}
+
+export const GROUPS: { title: string; settings: Setting[] }[] = [
+  {
+    title: "Deliveries",
+    settings: [
+      { name: "visibility", label: "Visibility timeout", form: "time",
+        about: "A message that is unacked for this long is redelivered." },
+      { name: "single_active", label: "Single active consumer", form: "yes",
+        about: "The next consumer takes over when it leaves." },
+      { name: "max_priority", label: "Maximum priority", form: "count", isDeclaredOnly: true,
+        about: "0 delivers messages in the order of arrival." },
+      { name: "paused", label: "Paused", form: "yes",
+        about: "The queue accepts messages but delivers none." },
+    ],
+  },
+  {
+    title: "When a message fails",
+    settings: [
+      { name: "max_attempts", label: "Maximum attempts", form: "count",
+        about: "After the last one, the message is dead-lettered." },
+      { name: "retry_delay", label: "Retry delay", form: "time", about: "" },
+      { name: "retry_backoff", label: "Retry backoff", form: ["fixed", "exponential"],
+        about: "Exponential doubles the delay after each failure." },
+      { name: "retry_delay_max", label: "Maximum retry delay", form: "time", about: "" },
+      { name: "retry_jitter", label: "Retry jitter", form: "yes", about: "" },
+      { name: "dead_letter", label: "Dead-letter destination", form: "text",
+        about: "For example, queue:NAME. With maximum attempts, the default is NAME/dead." },
+      { name: "dead_letter_key", label: "Dead-letter routing key", form: "text", about: "" },
+    ],
+  },
+  {
+    title: "Limits",
+    settings: [
+      { name: "max_length", label: "Maximum length", form: "count",
+        about: "The number of messages." },
+      { name: "max_bytes", label: "Maximum queue size", form: "bytes",
+        about: "For example, 64 MiB." },
+      { name: "max_message_bytes", label: "Maximum message size", form: "bytes", about: "" },
+      { name: "overflow", label: "Overflow behavior", form: ["reject", "block", "drop-oldest"],
+        about: "Applies when the queue is full." },
+      { name: "message_ttl", label: "Message TTL", form: "time", about: "For example, 24 h." },
+    ],
+  },
+  {
+    title: "Retention and deduplication",
+    settings: [
+      { name: "retain", label: "Retention time", form: "time",
+        about: "Keeps acknowledged messages for replay, counted from their arrival." },
+      { name: "retain_bytes", label: "Retention size", form: "bytes",
+        about: "For example, 1 GiB. The oldest messages are removed first." },
+      { name: "dedup_window", label: "Deduplication window", form: "time",
+        about: "At most 7 d. 0 s turns deduplication off." },
+    ],
+  },
+  {
+    title: "Fair share",
+    settings: [
+      { name: "fair_share", label: "Share turns between keys", form: "yes",
+        about: "A busy ordering key does not hold up the others." },
+      { name: "key_concurrency", label: "Unacked messages per key", form: "count", about: "" },
+      { name: "key_rate", label: "Messages per second per key", form: "count", about: "" },
+      { name: "key_weights", label: "Key weights", form: "text",
+        about: "For example, gold=5,silver=2. Other keys have the weight 1." },
+    ],
+  },
+  {
+    title: "Lifetime",
+    settings: [
+      { name: "durable", label: "Durable", form: "yes", isDeclaredOnly: true,
+        about: "The queue survives a restart." },
+      { name: "auto_delete", label: "Auto-delete", form: "yes", isDeclaredOnly: true,
+        about: "The queue is deleted when its last consumer leaves." },
+      { name: "expires", label: "Queue expiry", form: "time",
+        about: "The queue is deleted when it is unused for this long." },
+    ],
+  },
+  {
+    title: "AMQP",
+    settings: [
+      { name: "queue_type", label: "Queue type", form: ["native", "classic", "quorum"],
+        about: "Classic and quorum queues follow the rules of RabbitMQ.", isDeclaredOnly: true },
+      { name: "amqp_overflow", label: "Overflow argument",
+        form: ["unset", "drop-head", "reject-publish", "reject-publish-dlx"],
+        about: "The x-overflow argument of the declaration." },
+      { name: "consumer_timeout", label: "Consumer timeout", form: "time",
+        about: "The visibility timeout for AMQP consumers." },
+    ],
+  },
+];
+
+export const SETTINGS = GROUPS.flatMap((group) => group.settings);
+
+/** Returns the settings of a queue after its policies have been applied. */
+export function inEffect(queue: Queue): Settings {
+  return queue.applied?.settings ?? queue.policies;
+}
+
+/** Formats a value for display. */
+export function display({ form }: Setting, value: SettingValue | undefined): string {
+  if (form === "yes") return value === true ? "yes" : "no";
+  return write(form, value);
+}
+
+const TIMES = { ms: 1, s: 1000, min: 60_000, h: 3_600_000, d: 86_400_000 };
+const SIZES = { B: 1, KiB: 1024, MiB: 1024 ** 2, GiB: 1024 ** 3, TiB: 1024 ** 4 };
+
+/** A value as it is typed: 5 min, 64 MiB. Nothing is lost: the largest unit that divides it. */
+export function write(form: Form, value: SettingValue | undefined): string {
+  if (value === null || value === undefined) return "";
+  if (typeof value !== "number" || (form !== "time" && form !== "bytes")) return String(value);
+  const units = Object.entries(form === "time" ? TIMES : SIZES).reverse();
+  // Only 0 has no unit that divides it, and only times can be 0.
+  const [unit, size] = units.find(([, size]) => value >= size && value % size === 0) ?? ["s", 1];
+  return `${value / size} ${unit}`;
+}
+
+/** Parses a typed value. Empty text gives null, the default. An error starts with the label. */
+export function read(form: Form, text: string, label = ""): SettingValue {
+  const typed = text.trim();
+  if (typed === "") return null;
+  if (form === "yes") return typed === "true";
+  if (form !== "time" && form !== "bytes" && form !== "count") return typed;
+  const units = Object.entries(form === "time" ? { ...TIMES, m: 60_000 } : form === "bytes"
+    ? { ...SIZES, kB: 1e3, MB: 1e6, GB: 1e9 } : {});
+  const [, number = "NaN", unit = ""] = /^([\d.]+)\s*([a-z]*)$/i.exec(typed) ?? [];
+  const size = units.find(([name]) => name.toLowerCase() === unit.toLowerCase())?.[1];
+  const value = Number(number) * (size ?? (unit === "" && form !== "time" ? 1 : NaN));
+  if (Number.isInteger(value)) return value;
+  const example = { time: "30 s or 5 min", bytes: "64 MiB", count: "1000" }[form];
+  throw new Refused(0, `${label}: “${typed}” is not understood; write it as in ${example}.`);
+}
