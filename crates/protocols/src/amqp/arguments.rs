@@ -125,11 +125,10 @@ pub(crate) fn arguments_of(policies: &QueuePolicies) -> serde_json::Value {
                 Some((_, exchange)) => exchange.into(),
                 None => continue,
             },
-            ("x-overflow", _) => continue,
+            ("x-overflow", _) | ("x-max-priority", PolicyValue::Number(0)) => continue,
             ("x-single-active-consumer", _) => true.into(),
             ("x-delivery-limit", PolicyValue::Number(most)) => most.saturating_sub(1).into(),
             // That of most queues.
-            ("x-max-priority", PolicyValue::Number(0)) => continue,
             (_, PolicyValue::Number(number)) => number.into(),
             (_, PolicyValue::Text(text)) => text.as_ref().into(),
         };
@@ -221,7 +220,7 @@ fn with_field(value: &serde_json::Value, take: &mut dyn FnMut(Field<'_>)) {
         )),
         Json::String(text) => take(Field::Text(text.as_bytes())),
         Json::Object(object) => {
-            take(Table::new(&encode_json(object)).map_or(Field::Void, Field::Table))
+            take(Table::new(&encode_json(object)).map_or(Field::Void, Field::Table));
         }
         Json::Array(items) => {
             let mut bytes = Vec::new();

@@ -154,8 +154,7 @@ impl Rig {
                 Conditions { key: key(name), not_before_ms, ..plain }
             }
             Order::Priority(priority) => {
-                Conditions { priority: priority.min(PRIORITY_MAX), ..plain }
-            }
+                Conditions { priority: priority      }
         }
     }
 

@@ -58,7 +58,7 @@ impl Converted {
         let is_too_long = converted.command().len() > Limits::DEFAULT.line_bytes_max;
         if is_too_long || PolicyRule::new("p", pattern).check().is_err() {
             faults.push(format!("'{pattern}' is not a supported regular expression"));
-            converted.rule.pattern = ".*".to_owned();
+            ".*".clone_into(&mut converted.rule.pattern);
         }
         if !faults.is_empty() {
             converted.definition.clear();

@@ -6,5 +6,5 @@ mod delivery;
 mod limits;
 mod management;
 mod plugins;
-pub mod program;
+pub(crate) mod program;
 mod properties;

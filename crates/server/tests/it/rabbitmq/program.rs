@@ -9,10 +9,10 @@ use courant_wire::amqp::method::{Arguments, id};
 use courant_wire::amqp::{Basic, Field, List, MethodId, Table, TableWriter};
 use serde_json::{Value, json};
 
-pub const DURABLE: u8 = 2;
-pub const PASSIVE: u8 = 1;
+pub(crate) const DURABLE: u8 = 2;
+pub(crate) const PASSIVE: u8 = 1;
 
-pub fn start() -> (Broker, Program) {
+pub(crate) fn start() -> (Broker, Program) {
     let broker = Broker::launched(Launch::amqp);
     let program = Program::on(&broker);
     (broker, program)
@@ -62,29 +62,29 @@ fn to_json(field: Field<'_>) -> Value {
     }
 }
 
-pub fn headers(message: &Said) -> Value {
+pub(crate) fn headers(message: &Said) -> Value {
     message.basic().headers.map_or(Value::Null, |table| to_json(Field::Table(table)))
 }
 
-pub struct Program {
+pub(crate) struct Program {
     pub amqp: Amqp,
     /// The deliveries that arrived while a reply was awaited.
     deliveries: VecDeque<Said>,
 }
 
 impl Program {
-    pub fn on(broker: &Broker) -> Self {
+    pub(crate) fn on(broker: &Broker) -> Self {
         Self::with(Amqp::open(broker.server().amqp_address().unwrap()).unwrap())
     }
 
-    pub fn with(amqp: Amqp) -> Self {
+    pub(crate) fn with(amqp: Amqp) -> Self {
         let mut program = Self { amqp, deliveries: VecDeque::new() };
         program.call(MethodId(85, 10), |it| it.u8(0)).unwrap();
         program
     }
 
     /// Closes the channel and opens it again.
-    pub fn reopen(&mut self, confirms: bool) {
+    pub(crate) fn reopen(&mut self, confirms: bool) {
         self.call(id::CHANNEL_CLOSE, |it| it.u16(200).short(b"").u16(0).u16(0)).unwrap();
         self.open(confirms);
     }
@@ -99,7 +99,7 @@ impl Program {
 
     /// Returns the next reply. If the broker closes the channel, this reopens it and returns the
     /// reply code.
-    pub fn reply(&mut self) -> Result<Said, u16> {
+    pub(crate) fn reply(&mut self) -> Result<Said, u16> {
         loop {
             let said = self.amqp.hear().unwrap();
             match said.id {
@@ -114,7 +114,7 @@ impl Program {
         }
     }
 
-    pub fn call(
+    pub(crate) fn call(
         &mut self,
         method: MethodId,
         fill: impl for<'o> FnOnce(Arguments<'o>) -> Arguments<'o>,
@@ -124,7 +124,12 @@ impl Program {
     }
 
     /// Returns the numbers of ready messages and of consumers.
-    pub fn declare(&mut self, name: &str, bits: u8, arguments: &Value) -> Result<(u32, u32), u16> {
+    pub(crate) fn declare(
+        &mut self,
+        name: &str,
+        bits: u8,
+        arguments: &Value,
+    ) -> Result<(u32, u32), u16> {
         let reply = self.call(MethodId(50, 10), |it| {
             it.u16(0).short(name.as_bytes()).u8(bits).table(fill(arguments))
         })?;
@@ -132,21 +137,21 @@ impl Program {
         Ok((number(name.len() + 1), number(name.len() + 5)))
     }
 
-    pub fn queue(&mut self, name: &str, arguments: &Value) {
+    pub(crate) fn queue(&mut self, name: &str, arguments: &Value) {
         self.declare(name, DURABLE, arguments).unwrap();
     }
 
-    pub fn queues(&mut self, names: &[&str]) {
+    pub(crate) fn queues(&mut self, names: &[&str]) {
         for name in names {
             self.queue(name, &json!({}));
         }
     }
 
-    pub fn ready(&mut self, queue: &str) -> u32 {
+    pub(crate) fn ready(&mut self, queue: &str) -> u32 {
         self.declare(queue, PASSIVE, &json!({})).unwrap().0
     }
 
-    pub fn exchange(
+    pub(crate) fn exchange(
         &mut self,
         name: &str,
         kind: &str,
@@ -160,7 +165,7 @@ impl Program {
     }
 
     /// Binds a queue, or an exchange if the name begins with `x`.
-    pub fn bind(&mut self, from: &str, to: &str, key: &str, arguments: &Value) {
+    pub(crate) fn bind(&mut self, from: &str, to: &str, key: &str, arguments: &Value) {
         let method = if to.starts_with('x') { MethodId(40, 30) } else { MethodId(50, 20) };
         let bound = self.call(method, |it| {
             let it = it.u16(0).short(to.as_bytes()).short(from.as_bytes()).short(key.as_bytes());
@@ -169,7 +174,7 @@ impl Program {
         bound.unwrap();
     }
 
-    pub fn unbind(&mut self, from: &str, to: &str, key: &str, arguments: &Value) {
+    pub(crate) fn unbind(&mut self, from: &str, to: &str, key: &str, arguments: &Value) {
         let unbound = self.call(MethodId(50, 50), |it| {
             let it = it.u16(0).short(to.as_bytes()).short(from.as_bytes()).short(key.as_bytes());
             it.table(fill(arguments))
@@ -178,23 +183,28 @@ impl Program {
     }
 
     /// Publishes a persistent message. Returns true for an ack, and false for a nack.
-    pub fn publish(&mut self, to: (&str, &str), basic: Basic<'_>, body: &str) -> Result<bool, u16> {
+    pub(crate) fn publish(
+        &mut self,
+        to: (&str, &str),
+        basic: Basic<'_>,
+        body: &str,
+    ) -> Result<bool, u16> {
         self.amqp.publish(to, Basic { delivery_mode: Some(2), ..basic }, body.as_bytes()).unwrap();
         Ok(self.reply()?.id == id::ACK)
     }
 
-    pub fn send(&mut self, queue: &str, body: &str) -> bool {
+    pub(crate) fn send(&mut self, queue: &str, body: &str) -> bool {
         self.publish(("", queue), Basic::default(), body).unwrap()
     }
 
-    pub fn send_with(&mut self, to: (&str, &str), headers: &Value, body: &str) {
+    pub(crate) fn send_with(&mut self, to: (&str, &str), headers: &Value, body: &str) {
         let bytes = table(headers);
         let basic = Basic { headers: Some(Table::new(&bytes).unwrap()), ..Basic::default() };
         assert_eq!(self.publish(to, basic, body), Ok(true));
     }
 
     /// Gets a message, which may have to arrive first.
-    pub fn get(&mut self, queue: &str) -> Said {
+    pub(crate) fn get(&mut self, queue: &str) -> Said {
         let mut got = None;
         until(&format!("a message in {queue}"), || {
             let reply = self.call(MethodId(60, 70), |it| it.u16(0).short(queue.as_bytes()).u8(0));
@@ -205,12 +215,12 @@ impl Program {
     }
 
     /// Gets all ready messages, and returns their bodies.
-    pub fn drain(&mut self, queue: &str) -> Vec<String> {
+    pub(crate) fn drain(&mut self, queue: &str) -> Vec<String> {
         (0..self.ready(queue)).map(|_| self.get(queue).body()).collect()
     }
 
     /// Starts a consumer with the tag `c`.
-    pub fn consume(&mut self, queue: &str, no_ack: bool) -> Result<(), u16> {
+    pub(crate) fn consume(&mut self, queue: &str, no_ack: bool) -> Result<(), u16> {
         let bits = u8::from(no_ack) << 1;
         let fill = fill(&json!({}));
         self.call(MethodId(60, 20), |it| {
@@ -219,34 +229,34 @@ impl Program {
         .map(drop)
     }
 
-    pub fn cancel(&mut self) {
+    pub(crate) fn cancel(&mut self) {
         self.call(id::CANCEL, |it| it.short(b"c").u8(0)).unwrap();
     }
 
-    pub fn qos(&mut self, prefetch: u16, is_global: bool) {
+    pub(crate) fn qos(&mut self, prefetch: u16, is_global: bool) {
         self.call(MethodId(60, 10), |it| it.u32(0).u16(prefetch).u8(is_global.into())).unwrap();
     }
 
-    pub fn delivery(&mut self) -> Said {
+    pub(crate) fn delivery(&mut self) -> Said {
         self.deliveries.pop_front().unwrap_or_else(|| self.amqp.expect(id::DELIVER).unwrap())
     }
 
     /// Returns the bodies that have been delivered by the end of a round trip.
-    pub fn delivered(&mut self) -> Vec<String> {
+    pub(crate) fn delivered(&mut self) -> Vec<String> {
         self.exchange("amq.direct", "", PASSIVE, &json!({})).unwrap();
         self.deliveries.drain(..).map(|it| it.body()).collect()
     }
 
-    pub fn ack(&mut self, message: &Said) {
+    pub(crate) fn ack(&mut self, message: &Said) {
         self.amqp.say(1, id::ACK, |it| it.u64(message.tag()).u8(0)).unwrap();
     }
 
-    pub fn reject(&mut self, message: &Said, requeue: bool) {
+    pub(crate) fn reject(&mut self, message: &Said, requeue: bool) {
         self.amqp.say(1, MethodId(60, 90), |it| it.u64(message.tag()).u8(requeue.into())).unwrap();
     }
 
     /// Gets a message and rejects it.
-    pub fn kill(&mut self, queue: &str) {
+    pub(crate) fn kill(&mut self, queue: &str) {
         let message = self.get(queue);
         self.reject(&message, false);
     }

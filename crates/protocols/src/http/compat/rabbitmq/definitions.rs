@@ -118,7 +118,7 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
     Ok(report(&caller, &skipped.join(", ")))
 }
 
-fn in_entry(problem: Problem, section: &str, index: usize) -> Problem {
+fn in_entry(problem: &Problem, section: &str, index: usize) -> Problem {
     let detail =
         format!("the import stopped at entry {} of {section}: {}", index + 1, problem.detail);
     let status = problem.status();

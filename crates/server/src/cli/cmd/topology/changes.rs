@@ -185,10 +185,10 @@ impl Step {
         let queue = DestinationKind::Queue;
         match self {
             Self::SetPolicy((is_operator, name), options) => {
-                policy::write(out, (*is_operator, name), Some(options))
+                policy::write(out, (*is_operator, name), Some(options));
             }
             Self::DeletePolicy((is_operator, name)) => {
-                policy::write(out, (*is_operator, name), None)
+                policy::write(out, (*is_operator, name), None);
             }
             Self::MakeExchange(name, exchange) => {
                 let line = request::declare_line(out, DestinationKind::Exchange, name.as_bytes());
