@@ -15,8 +15,15 @@ use crate::packages;
 use crate::process::{self, Outcome};
 use crate::tools::once;
 
-const PYTHON: &[&str] =
-    &["celery==5.7.0", "pika==1.3.2", "paho-mqtt==2.1.0", "mypy==1.18.2", "ruff==0.14.0"];
+const PYTHON: &[&str] = &[
+    "celery==5.7.0",
+    "faststream[rabbit]==0.7.8",
+    "aio-pika==10.2.1",
+    "pika==1.3.2",
+    "paho-mqtt==2.1.0",
+    "mypy==1.18.2",
+    "ruff==0.14.0",
+];
 const NODE: &[&str] = &[
     "amqplib@0.10.9",
     "mqtt@5.17.0",
@@ -64,6 +71,8 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
     let all = [
         ("pika", "--amqp", script(python(), "work_pika.py")),
         ("Celery", "--amqp", script(python(), "work_celery.py")),
+        ("Celery on quorum queues", "--amqp", script(python(), "work_celery_quorum.py")),
+        ("FastStream", "--amqp", script(python(), "work_faststream.py")),
         ("amqplib", "--amqp", script(node(), "work_amqplib.mjs")),
         ("lapin", "--amqp", Command::new(place.target.join("lapin/debug/work-lapin"))),
         ("paho", "--mqtt", script(python(), "work_paho.py")),

@@ -128,7 +128,7 @@ pub(crate) fn arguments_of(policies: &QueuePolicies) -> serde_json::Value {
             ("x-overflow", _) | ("x-max-priority", PolicyValue::Number(0)) => continue,
             ("x-single-active-consumer", _) => true.into(),
             ("x-delivery-limit", PolicyValue::Number(most)) => most.saturating_sub(1).into(),
-            // That of most queues.
+
             (_, PolicyValue::Number(number)) => number.into(),
             (_, PolicyValue::Text(text)) => text.as_ref().into(),
         };

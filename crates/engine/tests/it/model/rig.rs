@@ -10,8 +10,8 @@ use super::shelf::Shelf;
 use crate::log::Fact;
 use courant_engine::limits::{MESSAGE_BYTES_MAX, SEQ_BLOCK};
 use courant_engine::{
-    Cause, Conditions, Effects, Engine, ExchangeId, NEVER, NamespaceId, PRIORITY_MAX, Principal,
-    Quotas, Record, Refusal, Route, SessionId, Settling, SubscribeOptions,
+    Cause, Conditions, Effects, Engine, ExchangeId, NEVER, NamespaceId, Principal, Quotas, Record,
+    Refusal, Route, SessionId, Settling, SubscribeOptions,
 };
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -153,8 +153,7 @@ impl Rig {
                 let not_before_ms = now_ms + u64::from(ms);
                 Conditions { key: key(name), not_before_ms, ..plain }
             }
-            Order::Priority(priority) => {
-                Conditions { priority: priority      }
+            Order::Priority(priority) => Conditions { priority, ..plain },
         }
     }
 

@@ -111,7 +111,7 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
                 let session = kept.map_or_else(|| caller.session_in(vhost), Ok)?;
                 import_entry(&mut current.insert((vhost, session)).1, section, entry).await
             };
-            imported.await.map_err(|problem| in_entry(problem, section, index))?;
+            imported.await.map_err(|problem| in_entry(&problem, section, index))?;
         }
     }
     skipped.dedup();
