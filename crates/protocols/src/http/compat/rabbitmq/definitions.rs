@@ -123,7 +123,7 @@ fn in_entry(problem: &Problem, section: &str, index: usize) -> Problem {
         format!("the import stopped at entry {} of {section}: {}", index + 1, problem.detail);
     let status = problem.status();
     let status = if status == StatusCode::NOT_FOUND { StatusCode::BAD_REQUEST } else { status };
-    Problem { detail, ..problem }.with(status)
+    Problem { detail, ..*problem }.with(status)
 }
 
 async fn import_entry(session: &mut Session, section: &str, entry: &Fields) -> Result<(), Problem> {
