@@ -1,5 +1,5 @@
-//! Messages that go to one destination in one way, written as they stand in a PUBLISH: one buffer
-//! and one account for all of them, whatever their number.
+//! Batches of messages with the same destination and mode, encoded as in a PUBLISH frame. Each
+//! batch has one buffer and is accounted for as a unit.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::limits::{FRAME_BYTES_MAX, FRAME_MESSAGES_MAX};
 use crate::new_message::NewMessage;
 use crate::publisher::{Account, Confirm};
 
-/// What all messages of a PUBLISH have in common beside their destination.
+/// The options that all messages of a PUBLISH share, apart from the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct PublishMode {
@@ -23,22 +23,22 @@ pub(crate) struct PublishMode {
     pub(crate) is_transient: bool,
     pub(crate) is_mandatory: bool,
     pub(crate) has_properties: bool,
-    /// Over the next connection, if this one ends before the confirm.
+    /// Resend on the next connection if this one ends before the confirm.
     pub(crate) is_sent_again: bool,
-    /// Fails when the broker is short of something, instead of waiting.
+    /// Fail during a resource alarm instead of waiting.
     pub(crate) is_urgent: bool,
 }
 
-/// Who gets the confirm of a message.
+/// The recipient of a message's confirm.
 #[derive(Debug)]
 pub(crate) enum Recipient<'a> {
-    /// A publisher, with its number of the message.
+    /// A publisher, and the number that it assigned to the message.
     Publisher(&'a Arc<Account>, u64),
-    /// One who awaits it.
+    /// A caller that awaits the confirm.
     Waiter(Waiter),
 }
 
-/// One who awaits the confirm of a message, and the room of that in the window.
+/// A caller that awaits a confirm, and the window capacity that its message occupies.
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) sender: oneshot::Sender<Result<Confirm, PublishError>>,
@@ -47,28 +47,28 @@ pub(crate) struct Waiter {
 
 #[derive(Debug)]
 enum Recipients {
-    /// The messages have numbers that follow the first one's.
+    /// The messages are numbered consecutively from `first`.
     Publisher { account: Arc<Account>, first: u64 },
-    /// `None` once it was told.
+    /// An entry is `None` once its waiter has been notified.
     Waiters(Vec<Option<Waiter>>),
 }
 
-/// Those messages. They are answered in their order, each once; those that go without an answer
-/// have failed.
+/// The messages of one PUBLISH. Each receives exactly one result, in order. Messages without a
+/// result fail when the batch is dropped.
 #[derive(Debug)]
 pub(crate) struct Batch {
     to: Destination,
     mode: PublishMode,
     bytes: Vec<u8>,
-    /// Where each ends in `bytes`.
+    /// The end offset of each message in `bytes`.
     ends: Vec<usize>,
     recipients: Recipients,
-    /// How many are answered.
+    /// The number of messages that have a result.
     answered: usize,
 }
 
 impl Batch {
-    /// One message.
+    /// Creates a batch with one message.
     pub(crate) fn of(
         to: &Destination,
         mode: PublishMode,
@@ -87,7 +87,7 @@ impl Batch {
         batch
     }
 
-    /// Returns true if a message goes with these.
+    /// Returns true if the message can join this batch.
     #[inline]
     pub(crate) fn takes(
         &self,
@@ -114,7 +114,7 @@ impl Batch {
     pub(crate) fn push(&mut self, message: &NewMessage, recipient: Recipient<'_>) {
         if self.mode.has_properties {
             let properties = |out: &mut Vec<u8>| out.extend_from_slice(&message.properties);
-            // invariant: they were checked when the message was handed over.
+            // invariant: the properties were validated before the message was queued.
             let _ = request::message_with(&mut self.bytes, properties, &message.payload);
         } else {
             request::message(&mut self.bytes, &message.payload);
@@ -131,17 +131,17 @@ impl Batch {
         self.mode
     }
 
-    /// How many are not answered.
+    /// Returns the number of messages without a result.
     pub(crate) fn left(&self) -> usize {
         self.ends.len() - self.answered
     }
 
-    /// The place of the first that is not answered.
+    /// Returns the index of the first message without a result.
     pub(crate) fn answered(&self) -> usize {
         self.answered
     }
 
-    /// Appends a PUBLISH of all of them.
+    /// Appends a PUBLISH frame with all messages of the batch.
     pub(crate) fn write(&self, req: u32, out: &mut Vec<u8>) -> Result<(), RequestError> {
         let head = PublishHead {
             destination: self.to.wire(),
@@ -156,7 +156,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Answers the next `count` of them; `result` is given the place among these.
+    /// Completes the next `count` messages. `result` receives each message's index in that range.
     pub(crate) fn answer(
         &mut self,
         count: usize,
@@ -179,7 +179,7 @@ impl Batch {
                 let waiters = waiters.get_mut(start..end).unwrap_or_default();
                 for (after, waiter) in (0..).zip(waiters) {
                     if let Some(waiter) = waiter.take() {
-                        // Whoever does not wait any more need not be told.
+                        // The caller may have stopped waiting.
                         let _ = waiter.sender.send(result(after));
                     }
                 }
@@ -187,8 +187,8 @@ impl Batch {
         }
     }
 
-    /// Answers the next `count` of them with their confirms, all of which are good: of a publisher,
-    /// nobody asks for them.
+    /// Confirms the next `count` messages. A publisher does not need the individual confirms, so
+    /// they are built only for waiters.
     pub(crate) fn confirm(&mut self, count: usize, confirm: impl Fn(u64) -> Confirm) {
         if let Recipients::Publisher { account, .. } = &self.recipients {
             let start = self.answered;
@@ -201,7 +201,7 @@ impl Batch {
         }
     }
 
-    /// Takes the next `count` out, to be sent again; here they count as answered.
+    /// Moves the next `count` messages to a new batch for resending, and marks them completed here.
     pub(crate) fn split_off(&mut self, count: usize) -> Self {
         let start = self.answered;
         let end = start.saturating_add(count).min(self.ends.len());
@@ -209,7 +209,7 @@ impl Batch {
         self.part(start..end)
     }
 
-    /// Those that are not answered, to be sent again.
+    /// Returns the messages without a result, for resending.
     pub(crate) fn rest(mut self) -> Self {
         if self.answered == 0 { self } else { self.split_off(usize::MAX) }
     }
@@ -232,7 +232,7 @@ impl Batch {
         Self { to: self.to.clone(), mode: self.mode, bytes, ends, recipients, answered: 0 }
     }
 
-    /// Where a message begins in the bytes.
+    /// Returns the start offset of a message in `bytes`.
     fn start_of(&self, index: usize) -> usize {
         let before = index.checked_sub(1).and_then(|before| self.ends.get(before));
         before.copied().unwrap_or_default()
@@ -247,7 +247,7 @@ impl Drop for Batch {
     }
 }
 
-/// Bytes of a message in a PUBLISH; a window counts these.
+/// Returns the encoded size of a message in a PUBLISH, which is what a window counts.
 #[inline]
 pub(crate) fn wire_bytes(message: &NewMessage) -> usize {
     let properties = if message.properties.is_empty() { 0 } else { message.properties.len() + 2 };

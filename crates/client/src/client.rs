@@ -1,4 +1,4 @@
-//! The handle of a client: cheap to clone, and all that its users hold.
+//! The public client handle, which is cheap to clone.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -25,13 +25,15 @@ use crate::subscription::{Inbox, Subscribe, Subscription};
 use crate::transaction::Transaction;
 use crate::worker::{self, Command, TaskHandle};
 
-/// How long [`Client::close`] waits for confirms and the end.
+/// How long [`Client::close`] waits for outstanding confirms and a clean shutdown.
 const CLOSE_WITHIN: Duration = Duration::from_secs(10);
 
-/// A client of a broker. Clones are the same client; it ends when the last of them, of its
-/// subscriptions, publishers and messages is dropped, or with [`Client::close`].
+/// A client of a Courant broker.
 ///
-/// The connection is made again by itself whenever it ends. See the page of the crate.
+/// Clones share one connection. The client shuts down when you call [`Client::close`], or when all
+/// of its clones, subscriptions, publishers and messages have been dropped.
+///
+/// The client reconnects automatically. See the crate documentation for its guarantees.
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -48,44 +50,44 @@ struct Inner {
     task: TaskHandle,
 }
 
-/// What the client and the connection's task both see.
+/// State shared by the client handles and the connection task.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// How many connections have ended.
+    /// The number of connections that have ended.
     pub(crate) epoch: AtomicU64,
     pub(crate) events: broadcast::Sender<Event>,
-    /// What users publish and settle.
+    /// Outgoing messages and acknowledgments.
     pub(crate) outbox: Outbox,
-    /// Why the client ended by itself.
+    /// Why the client stopped, if it does not reconnect.
     pub(crate) lost: OnceLock<Lost>,
 }
 
-/// The client's task has ended.
+/// The connection task has exited.
 #[derive(Debug)]
 pub(crate) struct Ended;
 
-/// The answer to a command.
+/// The response to a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
-    /// What the OK says, in the words of the text protocol.
+    /// The fields of the OK reply, in text protocol syntax.
     pub fields: String,
-    /// The ITEMs before it, each in those words.
+    /// The ITEM replies that preceded the OK, in text protocol syntax.
     pub items: Vec<String>,
 }
 
-/// What became of deliveries that were settled.
+/// The result of applying a verdict, such as ack or nack, to a set of deliveries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settled {
-    /// How many were.
+    /// The number of deliveries that the verdict was applied to.
     pub count: u32,
-    /// Why others were not: they were open no more.
+    /// The errors for the remaining deliveries, which were no longer unacked.
     pub refused: Vec<Refusal>,
 }
 
 impl Client {
-    /// Connects and logs in. From then on the connection is made again whenever it ends.
+    /// Connects to the broker and authenticates. After that, the client reconnects automatically.
     ///
-    /// It has to be called in a Tokio runtime.
+    /// This function must be called within a Tokio runtime.
     pub async fn connect(options: Options) -> Result<Self, ConnectError> {
         let window = Window::new(options.window);
         let shared = Arc::new(Shared {
@@ -102,8 +104,10 @@ impl Client {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Publishes a message, and waits until it is confirmed: on disk, in all its queues. After a
-    /// disconnect it is sent again, so it may be there twice.
+    /// Publishes a message and waits for its confirm.
+    ///
+    /// By default, the broker confirms a message once it is on disk in all of its queues. An
+    /// unconfirmed message is resent after a disconnect, which can cause a duplicate.
     pub async fn publish(
         &self,
         to: &Destination,
@@ -112,8 +116,10 @@ impl Client {
         self.send(to, message).await?.await
     }
 
-    /// The same without waiting for the confirm: await what this gives for that. Waits for room in
-    /// the window that all users of this client share. What one of them sends keeps its order.
+    /// Publishes a message and returns a future that resolves to its confirm.
+    ///
+    /// Waits for capacity in the window that all clones of this client share. The messages of each
+    /// caller stay in order.
     pub async fn send(
         &self,
         to: &Destination,
@@ -122,24 +128,24 @@ impl Client {
         publisher::send(self, &self.inner.window, to, message.into()).await
     }
 
-    /// Publishes many messages, confirmed in the background.
+    /// Creates a publisher, which sends many messages and tracks their confirms in the background.
     pub fn publisher(&self, to: &Destination, options: PublisherOptions) -> Publisher {
         Publisher::new(self.clone(), to.clone(), options)
     }
 
-    /// Subscribes, and waits until the broker said yes.
+    /// Creates a subscription and waits until the broker has accepted it.
     pub async fn subscribe(&self, subscribe: Subscribe) -> Result<Subscription, RequestError> {
         subscribe.check()?;
         let sub = self.inner.last_sub.fetch_add(1, Ordering::Relaxed) + 1;
         let inbox = Arc::new(Inbox::new(&subscribe));
-        // Made first: if nobody waits any more, dropping it ends the subscription.
+        // Create this first, so that dropping it unsubscribes if the caller stops waiting.
         let subscription = Subscription::new(self.clone(), sub, Arc::clone(&inbox));
         let command = |answer| Command::Subscribe { sub, subscribe, inbox, answer };
         self.request_of_task(command).await?;
         Ok(subscription)
     }
 
-    /// Makes the subscription whose messages go to those who wait for them.
+    /// Creates the subscription that passes replies to the pending requests.
     pub(crate) async fn subscribe_replies(
         &self,
         subscribe: Subscribe,
@@ -152,11 +158,12 @@ impl Client {
         Ok(replies)
     }
 
-    /// Publishes a request and waits for the one reply to it. Whoever gets it answers with
+    /// Publishes a request and waits for a single reply. The consumer responds with
     /// [`Message::reply`].
     ///
-    /// It goes transient and unconfirmed by any disk, unless the message says a level; a request
-    /// that reaches nobody fails at once. What comes after the time is over is dropped.
+    /// Unless the message sets a confirm level, the request is transient and does not wait for the
+    /// disk. An unroutable request fails immediately. A reply that arrives after the timeout
+    /// `within` is discarded.
     pub async fn request(
         &self,
         to: &Destination,
@@ -166,8 +173,8 @@ impl Client {
         self.inner.requester.request(self, to, message.into(), within).await
     }
 
-    /// Takes up to `count` messages (1 to 1,024) that are ready now from a queue; fewer, or none,
-    /// if there are not so many.
+    /// Fetches up to `count` ready messages (1 to 1,024) from a queue. It does not wait for
+    /// messages to arrive, so it may return fewer or none.
     pub async fn claim(
         &self,
         queue: &Destination,
@@ -179,7 +186,8 @@ impl Client {
         Ok(taken.into_iter().map(message).collect())
     }
 
-    /// Acks many messages at once. Those of before a disconnect come again.
+    /// Acknowledges several messages at once. Any that were received before a disconnect are
+    /// redelivered instead.
     pub async fn ack_all(&self, messages: &[Message]) -> Result<(), SettleError> {
         self.settle_all(Settling { verdict: Verdict::Ack, is_upto: false }, messages).await
     }
@@ -198,8 +206,9 @@ impl Client {
         if fresh.count() == open.count() { Ok(()) } else { Err(SettleError::Stale) }
     }
 
-    /// Settles deliveries by their handles, as [`Message::ack`] and its like do: what was not open
-    /// any more is told by [`Event::Refused`].
+    /// Applies a verdict to deliveries by handle without waiting for the broker, as
+    /// [`Message::ack`] does. Deliveries that are no longer unacked are reported as
+    /// [`Event::Refused`].
     pub async fn settle_soon(
         &self,
         verdict: Verdict,
@@ -210,8 +219,10 @@ impl Client {
         settled.map_err(|Ended| SettleError::Closed)
     }
 
-    /// Settles deliveries by their handles, and waits until that is on disk (but for an extension,
-    /// which never is). [`Message::ack`] and its like are faster.
+    /// Applies a verdict to deliveries by handle, and waits until the result is on disk.
+    ///
+    /// Deadline extensions are never written to disk. [`Message::ack`] and the related methods are
+    /// faster because they do not wait for the broker.
     pub async fn settle(
         &self,
         verdict: Verdict,
@@ -220,8 +231,10 @@ impl Client {
         self.settle_because(verdict, "", handles).await
     }
 
-    /// The same with a reason for people. Of one that is not handled 512 bytes are kept with the
-    /// message: a dead letter says it.
+    /// Applies a verdict as `settle` does, and attaches a human-readable reason.
+    ///
+    /// If the message was not processed, the broker stores up to 512 bytes of the reason with it.
+    /// The reason appears in the dead letter.
     pub async fn settle_because(
         &self,
         verdict: Verdict,
@@ -239,11 +252,13 @@ impl Client {
         Ok(settled)
     }
 
-    /// Does all that is in a transaction, or nothing, and waits until it is on disk. It is refused
-    /// whole if a delivery in it is open no more. The answer has the ids of the messages.
+    /// Commits a transaction atomically and waits until it is on disk.
     ///
-    /// After [`RequestError::Unknown`] it may have been done: give messages a
-    /// [`NewMessage::dedup_key`], and they can be sent again.
+    /// The whole transaction fails if any of its deliveries is no longer unacked. The response
+    /// contains the IDs of the published messages.
+    ///
+    /// After [`RequestError::Unknown`], the transaction may or may not have been committed. Give
+    /// each message a [`NewMessage::dedup_key`] so that it is safe to send again.
     pub async fn commit(&self, transaction: Transaction) -> Result<Answer, RequestError> {
         if transaction.frames.len() + 4 > Limits::DEFAULT.frame_bytes_max {
             return Err(RequestError::Unsayable);
@@ -251,8 +266,8 @@ impl Client {
         self.request_of_task(|answer| Command::Commit { transaction, answer }).await
     }
 
-    /// Says one line of the text protocol that is not about messages: DECLARE, DELETE, BIND, PURGE,
-    /// LIST and the like.
+    /// Runs an administrative command of the text protocol, such as DECLARE, DELETE, BIND, PURGE or
+    /// LIST.
     pub async fn command(&self, line: &str) -> Result<Answer, RequestError> {
         if line.len() > LINE_BYTES_MAX || line.contains(['\r', '\n']) {
             return Err(RequestError::Unsayable);
@@ -261,13 +276,15 @@ impl Client {
         self.request_of_task(|answer| Command::Line { line, answer }).await
     }
 
-    /// What happens from now on.
+    /// Returns a receiver for the events that occur after this call.
     pub fn events(&self) -> Events {
         Events { receiver: self.inner.shared.events.subscribe() }
     }
 
-    /// Ends the client: what was published is sent and confirmed first. Waits ten seconds at most;
-    /// whether it was in order. Whatever others still ask of it is refused.
+    /// Closes the client after all published messages have been sent and confirmed.
+    ///
+    /// Waits for at most ten seconds, and returns true if the shutdown was clean. Further
+    /// operations on clones of this client fail.
     pub async fn close(self) -> bool {
         let (answer, ended) = oneshot::channel();
         let in_order = async {
@@ -279,12 +296,14 @@ impl Client {
         is_in_order
     }
 
-    /// Why the client ended by itself: one that does not connect again ([`Options::once`]).
+    /// Returns the reason that the connection ended, if the client does not reconnect
+    /// ([`Options::once`]).
     pub fn lost(&self) -> Option<&Lost> {
         self.inner.shared.lost.get()
     }
 
-    /// Asks for something that is answered; there may be a limited number of them.
+    /// Sends a command to the connection task and waits for the response. The number of concurrent
+    /// requests is limited.
     pub(crate) async fn request_of_task<T>(
         &self,
         command: impl FnOnce(oneshot::Sender<Result<T, RequestError>>) -> Command,
@@ -309,7 +328,7 @@ impl Client {
         &self.inner.shared.outbox
     }
 
-    /// How many connections have ended.
+    /// Returns the number of connections that have ended.
     #[inline]
     pub(crate) fn epoch(&self) -> u64 {
         self.inner.shared.epoch.load(Ordering::Acquire)

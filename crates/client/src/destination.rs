@@ -1,4 +1,4 @@
-//! Where messages are published to and subscriptions point.
+//! The destinations that clients publish and subscribe to.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use courant_wire::limits::NAME_BYTES_MAX;
 use courant_wire::text::DestinationKind;
 use courant_wire::{NameError, Text, binary, escape, text, validate_name};
 
-/// A queue, a topic or an exchange, with the key where there is one. Cheap to clone.
+/// A queue, topic or exchange, with an optional key. It is cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     kind: DestinationKind,
@@ -17,16 +17,16 @@ pub struct Destination {
     key: Arc<[u8]>,
 }
 
-/// Why something is no destination.
+/// The reason that a destination is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DestinationError {
-    /// No name of anything.
+    /// The name is invalid.
     #[error("it has a bad name: {0}")]
     Name(NameError),
-    /// A key that is too long.
+    /// The key is too long.
     #[error("{0}")]
     Key(RequestError),
-    /// Words that name no destination.
+    /// The string does not have the syntax of a destination.
     #[error(
         "write queue:NAME, topic:NAME or exchange:NAME, and key:KEY behind it where there is one"
     )]
@@ -34,22 +34,23 @@ pub enum DestinationError {
 }
 
 impl Destination {
-    /// A queue.
+    /// Creates a destination for the named queue.
     pub fn queue(name: &str) -> Result<Self, DestinationError> {
         Self::of(DestinationKind::Queue, name, &[])
     }
 
-    /// A topic.
+    /// Creates a destination for the named topic.
     pub fn topic(name: &str) -> Result<Self, DestinationError> {
         Self::of(DestinationKind::Topic, name, &[])
     }
 
-    /// An exchange and the key to publish with, or to bind by.
+    /// Creates a destination for the named exchange. `key` is the routing key when publishing, and
+    /// the binding key when subscribing.
     pub fn exchange(name: &str, key: &[u8]) -> Result<Self, DestinationError> {
         Self::of(DestinationKind::Exchange, name, key)
     }
 
-    /// With a key: of a topic or an exchange.
+    /// Sets the key of a topic or exchange destination.
     pub fn with_key(mut self, key: &[u8]) -> Result<Self, DestinationError> {
         if key.len() > NAME_BYTES_MAX {
             return Err(DestinationError::Key(RequestError::NameTooLong));
@@ -63,7 +64,7 @@ impl Destination {
         Self { kind, name: name.as_bytes().into(), key: Arc::default() }.with_key(key)
     }
 
-    /// Returns true if it is the same; quick where it is a clone.
+    /// Compares two destinations, with a fast path for clones.
     pub(crate) fn is(&self, other: &Self) -> bool {
         let is_clone = Arc::ptr_eq(&self.name, &other.name) && Arc::ptr_eq(&self.key, &other.key);
         is_clone && self.kind == other.kind || self == other
@@ -74,7 +75,7 @@ impl Destination {
     }
 }
 
-/// In the words of the text protocol, which can be published to: `exchange:logs key:app.error`.
+/// Formats the destination in text protocol syntax, such as `exchange:logs key:app.error`.
 impl fmt::Display for Destination {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let escaped = |bytes| {

@@ -1,24 +1,24 @@
-//! What can go wrong, by operation.
+//! The error types, by operation.
 //!
-//! An error whose sentence has its cause in it does not give that as its source, too: who prints
-//! the chain of sources would say it twice.
+//! An error whose message includes its cause does not also return that cause as its source.
+//! Otherwise, printing the chain of sources would show it twice.
 
 use bytes::Bytes;
 use courant_wire::binary::{Properties, Refused, Retry, WireError};
 
 use crate::publisher::Confirm;
 
-/// What the broker refused, and why: see `docs/reference/errors.md`.
+/// An error returned by the broker. See `docs/reference/errors.md`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{number} {name}: {sentence}")]
 pub struct Refusal {
-    /// The stable number.
+    /// The error number, which is stable across releases.
     pub number: u16,
-    /// The stable name.
+    /// The error name, which is stable across releases.
     pub name: String,
-    /// For people.
+    /// A human-readable description.
     pub sentence: String,
-    /// Whether asking again can help.
+    /// Whether a retry can succeed.
     pub retry: Retry,
 }
 
@@ -33,22 +33,22 @@ impl Refusal {
     }
 }
 
-/// Why there is no connection.
+/// An error that occurred while connecting to the broker.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The socket.
+    /// An I/O error occurred on the socket.
     #[error("no connection: {0}")]
     Io(std::io::Error),
-    /// TLS cannot be set up.
+    /// TLS could not be set up.
     #[error("TLS cannot be set up: {0}")]
     Tls(TlsError),
-    /// It took too long.
+    /// The broker did not respond in time.
     #[error("the broker did not answer in time")]
     TimedOut,
-    /// The broker does not let it in.
+    /// The broker rejected the connection.
     #[error("the broker refused the connection: {0}")]
     Refused(Refusal),
-    /// What answered is no broker of this protocol.
+    /// The peer does not speak the binary protocol.
     #[error("the other end does not speak the binary protocol")]
     Protocol,
 }
@@ -65,91 +65,91 @@ impl From<TlsError> for ConnectError {
     }
 }
 
-/// Why TLS cannot be set up.
+/// An error in the TLS setup.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The host of the address.
+    /// The host in the address is not a valid server name.
     #[error("{0} is no name that a certificate could have")]
     Host(String),
-    /// The file of what to trust.
+    /// The CA file could not be read.
     #[error("{file}: {error}")]
     Ca {
-        /// The file.
+        /// The path of the file.
         file: String,
-        /// What is wrong with it.
+        /// The underlying error.
         error: std::io::Error,
     },
-    /// There is nothing to trust.
+    /// No trusted CA certificates were found.
     #[error("there is no certificate in PEM to trust; name a file")]
     NoRoots,
-    /// What rustls says.
+    /// An error from rustls.
     #[error(transparent)]
     Rustls(#[from] rustls::Error),
 }
 
-/// Why a connection ended.
+/// The reason that a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub enum Lost {
-    /// The socket.
+    /// An I/O error occurred on the socket.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// The broker closed it, without a word.
+    /// The broker closed the connection without giving a reason.
     #[error("the broker closed it")]
     Closed,
-    /// The broker closed it, and said why.
+    /// The broker closed the connection with an error.
     #[error("{0}")]
     Refused(Refusal),
-    /// It was asked and did not answer.
+    /// The broker did not respond to a ping.
     #[error("the broker said nothing for too long")]
     Silent,
-    /// The broker sent what is not of this protocol.
+    /// The broker sent data that violates the protocol.
     #[error("the broker sent what cannot be understood: {0}")]
     Protocol(&'static str),
 }
 
-/// A mandatory message that reached nobody, as it came back.
+/// A mandatory message that the broker returned as unroutable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the message reached nobody: {reason}")]
 pub struct Returned {
-    /// Why, in a word.
+    /// The reason, as one word.
     pub reason: String,
-    /// What was published.
+    /// The payload of the message.
     pub payload: Bytes,
     pub(crate) said: Bytes,
-    /// What the broker said of it all the same.
+    /// The confirm, which the broker sends even for a returned message.
     pub confirm: Confirm,
 }
 
 impl Returned {
-    /// Its properties.
+    /// Returns the message's properties.
     pub fn properties(&self) -> Properties<'_> {
         Properties::of_server(&self.said).unwrap_or_default()
     }
 }
 
-/// Why a message was not confirmed.
+/// An error that occurred while publishing a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
-    /// The broker refused it.
+    /// The broker rejected the message.
     #[error("{0}")]
     Refused(Refusal),
-    /// It is mandatory, and reached nobody. It is in here.
+    /// The message was mandatory and unroutable. This variant contains the returned message.
     #[error("{0}")]
     Returned(Box<Returned>),
-    /// Its properties are not valid.
+    /// The message's properties are invalid.
     #[error("{0}")]
     Property(WireError),
-    /// Its properties are too large.
+    /// The message's properties exceed 65,535 bytes.
     #[error("the properties of a message have at most 65,535 bytes")]
     TooMuchSaid,
-    /// The connection ended before the confirm, and it is not sent again as the publisher asked.
-    /// The broker may have it.
+    /// The connection ended before the confirm, and the publisher has disabled resending. The
+    /// broker may or may not have the message.
     #[error("the connection ended before the confirm")]
     Unknown,
-    /// It is larger than the broker takes.
+    /// The payload exceeds the size limit.
     #[error("a payload has at most {bytes_max} bytes")]
     TooLarge {
-        /// The limit.
+        /// The maximum payload size in bytes.
         bytes_max: usize,
     },
     /// The client was closed.
@@ -157,22 +157,22 @@ pub enum PublishError {
     Closed,
 }
 
-/// Why there is no reply, or why there can be none.
+/// An error that occurred while making a request or replying to one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
-    /// None came in time. Whoever got the request may still be at it.
+    /// No reply arrived in time. A consumer may still be processing the request.
     #[error("no reply came in time")]
     TimedOut,
-    /// The request, or the reply, did not reach anybody.
+    /// The request or reply could not be published, or was unroutable.
     #[error(transparent)]
     Unsent(#[from] PublishError),
-    /// There can be no subscription to replies.
+    /// The client could not subscribe to replies.
     #[error("there can be no replies: {0}")]
     Unsubscribed(RequestError),
-    /// The message does not say where a reply should go.
+    /// The message has no valid reply-to address.
     #[error("the message asks for no reply")]
     NotAsked,
-    /// Nothing tells this client from others.
+    /// The system's random number generator failed, so the client has no unique reply key.
     #[error("the system gives no random numbers")]
     NoChance,
 }
@@ -183,19 +183,19 @@ impl From<RequestError> for ReplyError {
     }
 }
 
-/// Why a command, a claim or a subscription was not carried out.
+/// An error from a command, claim or subscribe request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The broker refused it.
+    /// The broker rejected the request.
     #[error("{0}")]
     Refused(Refusal),
-    /// The connection ended before the answer. It may have been carried out.
+    /// The connection ended before the response. The request may or may not have taken effect.
     #[error("the connection ended before the answer")]
     Unknown,
-    /// It does not fit on a line or into a frame, or has a line end in it.
+    /// The request is too large for a line or frame, or contains a line break.
     #[error("it cannot be said in a frame")]
     Unsayable,
-    /// The answer is larger than the client keeps.
+    /// The response exceeds the client's size limit.
     #[error("the answer is too large; ask for less at a time")]
     AnswerTooLarge,
     /// The client was closed.
@@ -203,10 +203,11 @@ pub enum RequestError {
     Closed,
 }
 
-/// Why a message was not settled.
+/// An error that occurred while acking, nacking or rejecting a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettleError {
-    /// The connection that it came over has ended: it comes again, with another handle.
+    /// The connection that delivered the message has ended. The message will be redelivered with a
+    /// new handle.
     #[error("the message came over a connection that has ended; it comes again")]
     Stale,
     /// The client was closed.
@@ -214,16 +215,16 @@ pub enum SettleError {
     Closed,
 }
 
-/// Why no message of a subscription follows.
+/// The reason that a subscription ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndOfSubscription {
-    /// The broker ended it.
+    /// The broker canceled the subscription for the given reason.
     #[error("the broker ended the subscription: {0}")]
     Cancelled(String),
-    /// It was refused when it was made again after a disconnect.
+    /// The broker rejected the subscription when the client tried to restore it after a disconnect.
     #[error("{0}")]
     Refused(Refusal),
-    /// The client was closed.
+    /// The client was closed, or the application ended the subscription.
     #[error("the client is closed")]
     Closed,
 }

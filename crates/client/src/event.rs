@@ -1,58 +1,58 @@
-//! What happens to a client beside the answers that it waits for.
+//! Asynchronous notifications from the client.
 
 use tokio::sync::broadcast;
 
 use crate::error::Refusal;
 
-/// Something that happened.
+/// A notification about the connection, the broker or a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The connection is there again. Durable and queue subscriptions go on; what was published to
-    /// subscriptions of the session and live ones meanwhile did not reach them.
+    /// The client has reconnected. Durable and queue subscriptions resume where they left off.
+    /// Session and live subscriptions have missed the messages published in the meantime.
     Connected,
-    /// The connection has ended; another one is being made.
+    /// The connection was lost. The client tries to reconnect unless reconnection is disabled.
     Disconnected {
-        /// Why.
+        /// A description of the cause.
         cause: String,
     },
-    /// The broker is short of something: publishing waits.
+    /// The broker is low on a resource, and publishing is paused.
     Blocked {
-        /// Of what, in a word.
+        /// The resource that is low, as one word.
         reason: String,
     },
-    /// Publishing goes on.
+    /// Publishing has resumed.
     Unblocked,
-    /// Messages were refused since the broker is short of something. They are sent again when it
-    /// has enough; those that nobody may hold up ([`crate::NewMessage::urgent`]) fail instead.
+    /// The broker rejected messages because of a resource alarm, and the client will resend them
+    /// when it clears. Urgent messages ([`crate::NewMessage::urgent`]) fail instead.
     PutOff(Refusal),
-    /// The broker ended a subscription.
+    /// The broker canceled a subscription.
     Cancelled {
-        /// Its number: see [`crate::Subscription::number`].
+        /// The subscription's number. See [`crate::Subscription::number`].
         sub: u32,
-        /// Why, in a word.
+        /// The reason, as one word.
         reason: String,
     },
-    /// Something was refused that nobody waits for: a settle, mostly.
+    /// The broker returned an error that no caller is waiting for, usually for an acknowledgment.
     Refused(Refusal),
-    /// A live subscription was read too slowly: messages of it were lost.
+    /// A live subscription lost messages because it was read too slowly.
     LiveLost {
-        /// Its number.
+        /// The subscription's number.
         sub: u32,
-        /// How many.
+        /// The number of messages lost.
         messages: u64,
     },
-    /// This listener was too slow, and missed so many events.
+    /// This receiver fell behind and missed the given number of events.
     Missed(u64),
 }
 
-/// A listener.
+/// A receiver of client events.
 #[derive(Debug)]
 pub struct Events {
     pub(crate) receiver: broadcast::Receiver<Event>,
 }
 
 impl Events {
-    /// The next event; `None` when the client has ended.
+    /// Waits for the next event. Returns `None` once the client has shut down and been dropped.
     pub async fn next(&mut self) -> Option<Event> {
         match self.receiver.recv().await {
             Ok(event) => Some(event),
@@ -61,7 +61,7 @@ impl Events {
         }
     }
 
-    /// The next event if it has happened already.
+    /// Returns the next event if one is available, without waiting.
     pub fn try_next(&mut self) -> Option<Event> {
         match self.receiver.try_recv() {
             Ok(event) => Some(event),

@@ -1,8 +1,8 @@
-//! Messages on their way to the broker, in their order: those that were not sent yet, and those
-//! that were and are not answered. When the connection ends, the latter go before the former again.
+//! Unsent and in-flight messages, in publish order.
 //!
-//! So do those that the broker refused because it was short of something, as soon as all that was
-//! sent is answered: it may have refused more.
+//! After a disconnect, in-flight messages return to the front of the queue. So do messages rejected
+//! by a resource alarm, but only once every in-flight message has a response, because the broker
+//! may have rejected more.
 
 use std::collections::VecDeque;
 
@@ -13,10 +13,10 @@ use crate::error::{PublishError, Refusal, Returned};
 use crate::outbox::Outbox;
 use crate::publisher::Confirm;
 
-/// Refusals that an alarm is the reason of.
+/// The error numbers for the memory alarm and a full disk.
 const ALARMS: [u16; 2] = [613, 703];
 
-/// All of them; as many as there is room for in windows.
+/// All unconfirmed messages. The publish windows limit their number.
 #[derive(Debug, Default)]
 pub(crate) struct Flight {
     postponed: VecDeque<Batch>,
@@ -29,18 +29,18 @@ pub(crate) struct Flight {
 struct Frame {
     req: u32,
     batch: Batch,
-    /// Messages that came back, by their place, until their confirm comes.
+    /// Returned messages and their indexes in the frame, held until their confirms arrive.
     returned: Vec<(u32, Returned)>,
 }
 
-/// What a refusal was about.
+/// How an error from the broker was handled.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// Messages whose owners were told.
+    /// The messages failed, and their publishers were notified.
     Told,
-    /// Messages that are sent again later.
+    /// The messages will be resent later.
     Postponed,
-    /// No messages of here.
+    /// The error does not refer to an in-flight PUBLISH.
     Other,
 }
 
@@ -49,24 +49,24 @@ impl Flight {
         self.postponed.is_empty() && self.unsent.is_empty() && self.frames.is_empty()
     }
 
-    /// Returns true if messages wait until the broker has enough again.
+    /// Returns true if messages are waiting for a resource alarm to clear.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.postponed.is_empty()
     }
 
-    /// Returns true if nothing is to be heard of what was sent.
+    /// Returns true if every sent message has a response.
     pub(crate) fn is_answered(&self) -> bool {
         self.frames.is_empty()
     }
 
-    /// What was put off goes before the rest again.
+    /// Moves the postponed messages to the front of the unsent queue.
     pub(crate) fn resume(&mut self) {
         self.postponed.append(&mut self.unsent);
         std::mem::swap(&mut self.postponed, &mut self.unsent);
     }
 
-    /// Appends the next PUBLISH; `false` if there is none. While the broker `is_short` only what
-    /// does not wait for it goes.
+    /// Appends the next PUBLISH, or returns false if there is none. During a resource alarm
+    /// (`is_short`), only urgent messages are sent.
     pub(crate) fn send(
         &mut self,
         outbox: &Outbox,
@@ -80,14 +80,14 @@ impl Flight {
         let is_next = |batch: &Batch| !is_short || batch.mode().is_urgent;
         let Some(next) = self.unsent.iter().position(is_next) else { return false };
         let Some(batch) = self.unsent.remove(next) else { return false };
-        // invariant: names and keys were checked when the destination was made.
+        // invariant: the name and key were validated when the destination was created.
         if batch.write(req, out).is_ok() {
             self.frames.push_back(Frame { req, batch, returned: Vec::new() });
         }
         true
     }
 
-    /// Messages were taken over. Whether they are the next to be answered.
+    /// Applies a confirm. Returns false if it is not for the next messages of an in-flight frame.
     pub(crate) fn confirmed(&mut self, confirmed: &Confirmed) -> bool {
         let Some(frame) = self.frame(confirmed.req) else { return false };
         let (index, count) = (place(confirmed.index), place(confirmed.count));
@@ -119,14 +119,14 @@ impl Flight {
         true
     }
 
-    /// A message reached nobody; its confirm follows.
+    /// Records an unroutable message until its confirm arrives.
     pub(crate) fn returned(&mut self, req: u32, index: u32, returned: Returned) {
         if let Some(frame) = self.frame(req) {
             frame.returned.push((index, returned));
         }
     }
 
-    /// Messages were refused; all of the frame without a range.
+    /// Applies an error to a range of messages, or to the whole frame if `range` is `None`.
     pub(crate) fn refused(
         &mut self,
         req: u32,
@@ -146,7 +146,7 @@ impl Flight {
         if is_postponed { Refused::Postponed } else { Refused::Told }
     }
 
-    /// The connection has ended: what was not answered is to be sent again, or has failed.
+    /// Requeues the in-flight messages after a disconnect, or fails those that must not be resent.
     pub(crate) fn take_back(&mut self) {
         while let Some(frame) = self.frames.pop_back() {
             let mut batch = frame.batch.rest();
@@ -159,7 +159,7 @@ impl Flight {
         self.resume();
     }
 
-    /// Nearly always the first.
+    /// Finds an in-flight frame, which is almost always the first one.
     fn frame(&mut self, req: u32) -> Option<&mut Frame> {
         self.frames.iter_mut().find(|frame| frame.req == req)
     }
@@ -222,7 +222,7 @@ mod tests {
             told
         }
 
-        /// Sends all that goes; the queue and the payloads of each frame.
+        /// Sends everything that can be sent, and returns the queue and payloads of each frame.
         fn frames(&mut self, first_req: u32) -> Vec<(String, Vec<String>)> {
             let mut frames = Vec::new();
             let mut out = Vec::new();

@@ -1,4 +1,4 @@
-//! A client of Courant, over the binary protocol (`docs/reference/protocols/binary.md`).
+//! The Rust client for Courant. It uses the binary protocol (`docs/reference/protocols/binary.md`).
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -24,7 +24,7 @@
 //! let many = subscription.next_many(100).await?;
 //! client.ack_all(&many).await?;
 //!
-//! // Whoever gets it answers with `message.reply("…")`.
+//! // The consumer responds with `message.reply("…")`.
 //! let reply = client.request(&orders, "how many?", Duration::from_secs(5)).await?;
 //! println!("{reply:?}");
 //! client.close().await;
@@ -32,28 +32,31 @@
 //! # }
 //! ```
 //!
-//! # What it guarantees
+//! # Guarantees
 //!
-//! - What was confirmed is as safe as its level says. Messages of one [`Publisher`] are in their
-//!   order.
-//! - When the connection ends, it is made again, with pauses that grow to five seconds.
-//!   Subscriptions go on under their numbers. What was not confirmed is sent again, in its order:
-//!   a message whose confirm was lost may be there twice. A publisher may ask that it fails instead
+//! - A confirmed message is as durable as its confirm level specifies. The messages of one
+//!   [`Publisher`] stay in order.
+//! - The client reconnects automatically, with a backoff of up to five seconds, and restores
+//!   subscriptions with their original numbers. It resends unconfirmed messages in order, so a lost
+//!   confirm can cause a duplicate. A publisher can choose to have such messages fail instead
 //!   ([`PublisherOptions::is_sent_again`]).
-//! - A message of before a disconnect is not settled any more ([`SettleError::Stale`]); it comes
-//!   again. What came and was not read is not shown, since it comes again too.
-//! - A broker that is short of memory or disk makes publishers wait. Any other refusal is told to
-//!   whoever published, and so is a mandatory message that reached nobody.
-//! - Nothing is dropped silently: [`Client::events`] tells of disconnects, of a broker that is
-//!   short of something, and of what was refused while nobody waited for it.
-//! - Memory is bounded: by windows of what is not confirmed, by the credit of subscriptions, by the
-//!   number of requests.
+//! - A message received before a disconnect can no longer be acknowledged ([`SettleError::Stale`]),
+//!   and the broker redelivers it. Unread messages are discarded because they are redelivered too.
+//!   Live subscriptions keep their unread messages.
+//! - Publishers wait while the broker is low on memory or disk space. Any other error is returned
+//!   to the publisher, as is an unroutable mandatory message.
+//! - Nothing is dropped silently. [`Client::events`] reports disconnects, resource alarms, and
+//!   errors that no caller is waiting for.
+//! - Memory use is bounded by the publish windows, the prefetch limits of subscriptions, and a
+//!   limit on pending requests.
 //!
-//! Enums that are returned may gain variants in later releases: match them with a `_` arm.
+//! The enums that this crate returns may gain variants in later releases, so match them with a `_`
+//! arm.
 //!
-//! Reading order: `client` is what users hold, `outbox` what they hand over in batches, `worker`
-//! owns the connection; `flight`, `subscriptions` and `requests` are what it keeps, `replies` is
-//! what it hears. `requester` is requests to other clients and their replies.
+//! To read the source, start with `client`, the public handle. `outbox` batches outgoing messages,
+//! and `worker` owns the connection. The worker keeps its state in `flight`, `subscriptions` and
+//! `requests`, and handles incoming frames in `replies`. `requester` implements request/reply
+//! between clients.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation)]

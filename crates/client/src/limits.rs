@@ -1,52 +1,52 @@
-//! Every bound of the client, with the relations between them asserted when this is compiled.
+//! The limits of the client. The relations between them are checked at compile time.
 
 use std::time::Duration;
 
 use courant_wire::BATCH_MAX;
 
-/// What handles ask of the connection's task and it has not taken yet.
+/// The capacity of the command channel to the connection task.
 pub(crate) const COMMANDS_MAX: usize = 1024;
-/// What the task takes of it at a time.
+/// The maximum number of commands that the task takes from the channel at once.
 pub(crate) const COMMAND_BATCH_MAX: usize = 256;
-/// Commands, claims and subscriptions that wait for an answer.
+/// The maximum number of commands, claims and subscribe requests awaiting a response.
 pub(crate) const REQUESTS_MAX: usize = 1024;
-/// Bytes that wait for the socket before nothing more is encoded.
+/// The number of unwritten bytes at which the task stops encoding more frames.
 pub(crate) const OUT_BYTES_MAX: usize = 256 * 1024;
-/// Messages of one frame.
+/// The maximum number of messages in a frame.
 pub(crate) const FRAME_MESSAGES_MAX: usize = 1024;
-/// Bytes of one frame with more than one message.
+/// The maximum size of a frame that has more than one message.
 pub(crate) const FRAME_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of settles that wait for the connection's task.
+/// The maximum size of the SETTLE frames waiting for the connection task.
 pub(crate) const SETTLES_BYTES_MAX: usize = 1024 * 1024;
-/// What is read at a time and not larger is copied, so that a message that is kept keeps no more.
+/// Reads up to this size are copied, so that a message does not keep the whole read buffer alive.
 pub(crate) const COPIED_BYTES_MAX: usize = 8 * 1024;
-/// Bytes that are read at a time.
+/// The buffer space reserved for each read.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
-/// Bytes of ITEMs that one command may be answered with.
+/// The maximum total size of the ITEM replies to one command.
 pub(crate) const ITEM_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Messages of one claim.
+/// The maximum number of messages in a claim.
 pub(crate) const CLAIM_MAX: u16 = 1024;
-/// Events that a listener may be behind.
+/// The number of events that a receiver may lag behind.
 pub(crate) const EVENTS_MAX: usize = 256;
-/// Messages of a live subscription that wait for their reader.
+/// The maximum number of unread messages in a live subscription.
 pub(crate) const LIVE_MAX: usize = 8192;
-/// Bytes of their payloads. A larger one waits alone.
+/// The maximum size of those unread messages. A single larger message is still accepted.
 pub(crate) const LIVE_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Bytes of payloads that may be open in a subscription that does not say how many.
+/// The default prefetch limit of a subscription, in payload bytes.
 pub(crate) const CREDIT_BYTES: u64 = 32 * 1024 * 1024;
 
-/// Between two looks at whether the broker still says something.
+/// The interval between heartbeat checks.
 pub(crate) const TICK: Duration = Duration::from_secs(10);
-/// Looks without a word, the first of which asks by a PING, after which the connection is given up.
+/// The number of ticks without input after which the connection is closed. A PING is sent before.
 pub(crate) const SILENT_TICKS_MAX: u32 = 3;
-/// Until messages that the broker refused, since it was short of something, are sent again, if it
-/// does not say itself when it has enough.
+/// The delay before messages rejected by a resource alarm are resent, unless the broker has sent
+/// BLOCKED and will announce the end of the alarm itself.
 pub(crate) const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// For a connection to be made and let in.
+/// The timeout for connecting and authenticating.
 pub(crate) const CONNECT_WITHIN: Duration = Duration::from_secs(10);
-/// The first pause before a connection is made again; it doubles.
+/// The initial reconnect delay, which doubles after each attempt.
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// The longest.
+/// The maximum reconnect delay.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 const _: () = {

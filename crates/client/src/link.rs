@@ -1,4 +1,4 @@
-//! One connection: what was read and not decoded, what is to be written, and how it ends.
+//! A single connection, with its handshake and its read and write buffers.
 
 use std::io::ErrorKind;
 
@@ -11,27 +11,27 @@ use crate::limits::{CONNECT_WITHIN, COPIED_BYTES_MAX, OUT_BYTES_MAX, READ_BYTES}
 use crate::options::Options;
 use crate::transport::Transport;
 
-/// A read buffer that has grown beyond this for a large frame is given back after it.
+/// A read buffer that grew beyond this size for a large frame is freed once it is empty.
 const READ_KEPT_BYTES_MAX: usize = 16 * READ_BYTES;
 
 const TOO_LARGE: Lost = Lost::Protocol("too large a frame");
 
-/// The number of CONNECT.
+/// The request number of CONNECT.
 const CONNECT_REQ: u32 = 1;
 
-/// A connection that was let in.
+/// A connection that the broker has accepted.
 #[derive(Debug)]
 pub(crate) struct Link {
     transport: Transport,
     pub(crate) input: BytesMut,
-    /// What is to be written.
+    /// The write buffer.
     pub(crate) out: Vec<u8>,
-    /// How much of `out` is written.
+    /// The number of bytes of `out` that have been written.
     written: usize,
 }
 
 impl Link {
-    /// Connects and logs in.
+    /// Connects and authenticates.
     pub(crate) async fn open(options: &Options) -> Result<Self, ConnectError> {
         let opened = tokio::time::timeout(CONNECT_WITHIN, Self::open_slowly(options)).await;
         opened.unwrap_or(Err(ConnectError::TimedOut))
@@ -72,13 +72,13 @@ impl Link {
         }
     }
 
-    /// Returns true if more may be encoded.
+    /// Returns true if the write buffer has space for more frames.
     pub(crate) fn has_room(&self) -> bool {
         self.out.len() - self.written < OUT_BYTES_MAX
     }
 
-    /// Writes what goes, waits until the socket can do something, and does it. Nothing is lost if
-    /// it is dropped before.
+    /// Writes pending data, waits until the socket is ready, and then reads and writes. This method
+    /// is cancel safe.
     pub(crate) async fn turn(&mut self) -> Result<(), Lost> {
         self.write()?;
         let has_outgoing = !self.out.is_empty();
@@ -89,7 +89,7 @@ impl Link {
         self.write()
     }
 
-    /// Takes the whole frames that were read.
+    /// Removes and returns the complete frames in the read buffer.
     pub(crate) fn take_frames(&mut self) -> Result<Bytes, Lost> {
         let mut end = 0;
         let next = |rest| reply_bytes(rest, &Limits::DEFAULT).map_err(|_| TOO_LARGE);
@@ -104,7 +104,7 @@ impl Link {
         Ok(frames)
     }
 
-    /// Reads what has come. Once is enough: what is left makes the socket ready again.
+    /// Reads available data. One read is enough, because any remainder keeps the socket ready.
     fn read(&mut self) -> Result<(), Lost> {
         if self.input.is_empty() && self.input.capacity() > READ_KEPT_BYTES_MAX {
             self.input = BytesMut::new();
@@ -117,7 +117,7 @@ impl Link {
         }
     }
 
-    /// Writes what goes without waiting.
+    /// Writes as much as possible without blocking.
     fn write(&mut self) -> Result<(), Lost> {
         loop {
             let left = self.out.get(self.written..).unwrap_or_default();
@@ -142,8 +142,8 @@ impl Link {
     }
 }
 
-/// What a broker says that refuses a connection before it knows which protocol is spoken: a line of
-/// the text protocol. No frame begins as it does.
+/// Parses the text protocol error that a broker sends when it rejects a connection before detecting
+/// its protocol. No binary frame starts with the same byte.
 fn refused_at_the_door(input: &[u8]) -> Option<Refusal> {
     let text::DecodedReply::Reply { reply, .. } = text::decode_reply(input, &Limits::DEFAULT)
     else {

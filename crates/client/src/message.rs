@@ -1,4 +1,4 @@
-//! A message that came, and what becomes of it.
+//! Received messages and their acknowledgment.
 
 use bytes::Bytes;
 use courant_wire::binary::{Delivery, Properties, Verdict};
@@ -10,36 +10,38 @@ use crate::new_message::NewMessage;
 use crate::outbox::Settling;
 use crate::requester;
 
-/// A message. One that has to be settled (of all subscriptions but live ones) counts against the
-/// credit of its subscription until it is, and comes again if it never is.
+/// A message received from the broker.
 ///
-/// A settle is sent with those that come soon before and after it; one that did not reach the
-/// broker before the connection ended was none, and the message comes again. Dropping a message
-/// settles nothing.
+/// Unless it came from a live subscription, a message must be acked, nacked or rejected. Until
+/// then, it counts toward its subscription's prefetch limit, and it is redelivered if that never
+/// happens. Dropping a message does not acknowledge it.
+///
+/// Acknowledgments are sent in batches. If the connection ends before one reaches the broker, it
+/// has no effect and the message is redelivered.
 #[derive(Debug)]
 pub struct Message {
     pub(crate) delivered: Delivered,
     pub(crate) client: Client,
 }
 
-/// A message without the way back.
+/// A received message without a reference to the client.
 #[derive(Debug)]
 pub(crate) struct Delivered {
     pub(crate) payload: Bytes,
-    /// Exchange, key and properties of a message that has any.
+    /// The exchange, key and properties, if the message has any.
     said: Option<(Bytes, Bytes, Bytes)>,
     attempt: u16,
     is_suspect: bool,
     /// `None` for a live message.
     pub(crate) handle: Option<Handle>,
-    /// It was acked when it was handed out.
+    /// The message needs no ack, because it is live or was acked automatically.
     pub(crate) is_settled: bool,
-    /// Of which connection it is.
+    /// Identifies the connection that delivered the message.
     pub(crate) epoch: u64,
 }
 
 impl Delivered {
-    /// `delivery` is part of `frame`, and nothing of it is copied.
+    /// Creates a message without copying. `delivery` must point into `frame`.
     pub(crate) fn of(frame: &Bytes, delivery: &Delivery<'_>, epoch: u64) -> Self {
         let said = delivery.more.map(|more| {
             let part = |bytes: &[u8]| frame.slice_ref(bytes);
@@ -56,7 +58,7 @@ impl Delivered {
         }
     }
 
-    /// The same of a live message.
+    /// Creates a live message without copying.
     pub(crate) fn live(
         frame: &Bytes,
         (key, properties, payload): (&[u8], &Properties<'_>, &[u8]),
@@ -70,102 +72,110 @@ impl Delivered {
         Self { payload, said, attempt, is_suspect, handle, is_settled, epoch }
     }
 
-    /// Its properties.
+    /// Returns the properties.
     pub(crate) fn properties(&self) -> Properties<'_> {
         let said = self.said.as_ref();
         said.and_then(|(_, _, raw)| Properties::of_server(raw)).unwrap_or_default()
     }
 
-    /// What it is to be settled by.
+    /// Returns the handle if the message still needs an ack.
     pub(crate) fn open(&self) -> Option<Handle> {
         self.handle.filter(|handle| handle.lease.is_some() && !self.is_settled)
     }
 }
 
 impl Message {
-    /// What was published. It shares the memory of the messages that came in one frame with it, so
-    /// copy what is to be kept for long.
+    /// Returns the payload.
+    ///
+    /// The payload shares a buffer with the other messages that arrived with it. Copy it if you
+    /// need to keep it for a long time.
     pub fn payload(&self) -> &Bytes {
         &self.delivered.payload
     }
 
-    /// The payload alone.
+    /// Consumes the message and returns its payload.
     pub fn into_payload(self) -> Bytes {
         self.delivered.payload
     }
 
-    /// Its id; `None` for a live message.
+    /// Returns the message ID, or `None` for a live message.
     pub fn id(&self) -> Option<MessageId> {
         self.delivered.handle.map(|handle| handle.id)
     }
 
-    /// What [`Client::settle`] knows this delivery by; `None` for a live message.
+    /// Returns the delivery handle for [`Client::settle`], or `None` for a live message.
     pub fn handle(&self) -> Option<Handle> {
         self.delivered.handle
     }
 
-    /// The exchange or topic it was published to, where that is not what is subscribed to.
+    /// Returns the exchange or topic that the message was published to. It may be empty if that is
+    /// the subscription's own destination.
     pub fn exchange(&self) -> &[u8] {
         self.delivered.said.as_ref().map_or(&[], |(exchange, _, _)| exchange)
     }
 
-    /// The key it was published with.
+    /// Returns the routing key that the message was published with.
     pub fn key(&self) -> &[u8] {
         self.delivered.said.as_ref().map_or(&[], |(_, key, _)| key)
     }
 
-    /// Its properties.
+    /// Returns the message's properties, including its headers.
     pub fn properties(&self) -> Properties<'_> {
         self.delivered.properties()
     }
 
-    /// The how-many-eth delivery it is, from 1.
+    /// Returns the delivery attempt number, starting at 1.
     pub fn attempt(&self) -> u16 {
         self.delivered.attempt
     }
 
-    /// Returns true if it may have come before: there was an earlier attempt, or an unclean stop.
+    /// Returns true if the message may have been delivered before, either in an earlier attempt or
+    /// before an unclean shutdown of the broker.
     pub fn may_be_repeated(&self) -> bool {
         self.delivered.attempt > 1 || self.delivered.is_suspect
     }
 
-    /// Done with.
+    /// Acknowledges the message as processed.
     pub async fn ack(&self) -> Result<(), SettleError> {
         self.settle(Verdict::Ack, false).await
     }
 
-    /// Done with, and so are all that its subscription gave before it.
+    /// Acknowledges this message and all earlier deliveries of its subscription.
     pub async fn ack_up_to(&self) -> Result<(), SettleError> {
         self.settle(Verdict::Ack, true).await
     }
 
-    /// Not done: back to its old place.
+    /// Requeues the message at its original position, subject to the queue's retry settings.
     pub async fn nack(&self) -> Result<(), SettleError> {
         self.settle(Verdict::Nack, false).await
     }
 
-    /// The same, and it comes again after so many milliseconds.
+    /// Requeues the message for redelivery after the given delay.
     pub async fn nack_for(&self, milliseconds: u64) -> Result<(), SettleError> {
         self.settle(Verdict::NackFor { milliseconds }, false).await
     }
 
-    /// Later: it comes again after so many milliseconds, and that is no failed attempt.
+    /// Requeues the message for redelivery after the given delay, without counting a failed
+    /// attempt.
     pub async fn snooze(&self, milliseconds: u64) -> Result<(), SettleError> {
         self.settle(Verdict::Snooze { milliseconds }, false).await
     }
 
-    /// Never to be done.
+    /// Rejects the message, so that it is not retried. It is dead-lettered, or else discarded.
     pub async fn reject(&self) -> Result<(), SettleError> {
         self.settle(Verdict::Reject, false).await
     }
 
-    /// Still at it, for so many milliseconds from now; `None` is what the queue says.
+    /// Extends the delivery's deadline to `milliseconds` from now. `None` uses the queue's
+    /// visibility timeout.
     pub async fn extend(&self, milliseconds: Option<u64>) -> Result<(), SettleError> {
         self.settle(Verdict::Extend { milliseconds }, false).await
     }
 
-    /// Answers a request ([`Client::request`]). Successful: the one who asked was there. The
-    /// message is settled by itself, before or after.
+    /// Sends the reply to a request ([`Client::request`]).
+    ///
+    /// Success means that the requester was still subscribed to replies. This method does not
+    /// acknowledge the request, which you can do before or after replying.
     pub async fn reply(&self, reply: impl Into<NewMessage>) -> Result<(), ReplyError> {
         requester::reply(self, reply.into()).await
     }

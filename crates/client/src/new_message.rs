@@ -1,4 +1,4 @@
-//! A message that is to be published: a payload and its properties.
+//! Outgoing messages and their properties.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use courant_wire::text::Confirm as Level;
 
 use crate::error::PublishError;
 
-/// A message to publish. Whatever becomes [`Bytes`] is one: a payload without properties.
+/// A message to publish. Any value that converts into [`Bytes`] also converts into a message
+/// without properties.
 ///
 /// ```
 /// use courant_client::{NewMessage, Property};
@@ -23,9 +24,9 @@ use crate::error::PublishError;
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct NewMessage {
     pub(crate) payload: Bytes,
-    /// Its properties, as they are sent.
+    /// The encoded properties.
     pub(crate) properties: Vec<u8>,
-    /// A name in it is longer than any may be.
+    /// A header name is too long to encode.
     is_unsayable: bool,
     pub(crate) level: Option<Level>,
     pub(crate) is_transient: bool,
@@ -41,20 +42,20 @@ impl<T: Into<Bytes>> From<T> for NewMessage {
 }
 
 impl NewMessage {
-    /// A payload alone.
+    /// Creates a message with a payload and no properties.
     #[inline]
     pub fn new(payload: impl Into<Bytes>) -> Self {
         Self { payload: payload.into(), ..Self::default() }
     }
 
-    /// With another payload.
+    /// Replaces the payload.
     #[must_use]
     pub fn payload(mut self, payload: impl Into<Bytes>) -> Self {
         self.payload = payload.into();
         self
     }
 
-    /// With a property. Each occurs once, but for headers.
+    /// Adds a property. Only headers may be added more than once.
     #[must_use]
     pub fn with(mut self, property: Property<'_>) -> Self {
         match property {
@@ -66,75 +67,75 @@ impl NewMessage {
         self
     }
 
-    /// With a header that is text; [`NewMessage::with`] takes the others.
+    /// Adds a text header. Use [`NewMessage::with`] for other value types.
     #[must_use]
     pub fn header(self, name: &str, value: &str) -> Self {
         self.with(Property::Header(Header { name, value: Value::Text(value) }))
     }
 
-    /// Gone if it waits in a queue for so long: a millisecond at least.
+    /// Sets how long the message may stay in a queue before it expires. The minimum is 1 ms.
     #[must_use]
     pub fn time_to_live(self, time: Duration) -> Self {
         let milliseconds = u64::try_from(time.as_millis()).unwrap_or(MS_MAX);
         self.with(Property::TimeToLive(milliseconds.clamp(1, MS_MAX)))
     }
 
-    /// Not delivered before so long.
+    /// Delays delivery of the message by at least `time`.
     #[must_use]
     pub fn delay(self, time: Duration) -> Self {
         let milliseconds = u64::try_from(time.as_millis()).unwrap_or(MS_MAX);
         self.with(Property::Delay(milliseconds.min(MS_MAX)))
     }
 
-    /// Delivered before those with a lower one; 0 is the usual, 31 the highest.
+    /// Sets the priority, from 0 (the default) to 31. Higher priorities are delivered first.
     #[must_use]
     pub fn priority(self, priority: u8) -> Self {
         self.with(Property::Priority(priority))
     }
 
-    /// Handled after all earlier ones with the same key, and before later ones.
+    /// Sets the ordering key. Messages with the same key are processed one at a time, in order.
     #[must_use]
     pub fn ordering_key(self, key: &[u8]) -> Self {
         self.with(Property::OrderingKey(key))
     }
 
-    /// Published once, however often it is sent while the broker knows the key: what answers a
-    /// repeated one is the id of the first.
+    /// Sets the deduplication key. While the broker remembers the key, it discards duplicates and
+    /// confirms them with the ID of the original message.
     #[must_use]
     pub fn dedup_key(self, key: &[u8]) -> Self {
         self.with(Property::DedupKey(key))
     }
 
-    /// Confirmed when it is that safe, whatever its publisher says of others.
+    /// Sets the confirm level of this message, overriding that of its publisher.
     #[must_use]
     pub fn level(mut self, level: Level) -> Self {
         self.level = Some(level);
         self
     }
 
-    /// Not kept in the log: it does not survive the broker.
+    /// Marks the message as transient, so it is not guaranteed to survive a broker restart.
     #[must_use]
     pub fn transient(mut self) -> Self {
         self.is_transient = true;
         self
     }
 
-    /// Comes back if it reaches nobody: then it fails with [`PublishError::Returned`].
+    /// Marks the message as mandatory. If it is unroutable, publishing fails with
+    /// [`PublishError::Returned`].
     #[must_use]
     pub fn mandatory(mut self) -> Self {
         self.is_mandatory = true;
         self
     }
 
-    /// Fails at once when the broker is short of memory or disk, instead of waiting.
+    /// Makes publishing fail instead of waiting when the broker is low on memory or disk space.
     #[must_use]
     pub fn urgent(mut self) -> Self {
         self.is_urgent = true;
         self
     }
 
-    /// Returns true if a broker would take it for a message; one that is none would take others
-    /// along.
+    /// Validates the message. The broker would reject a whole frame for one invalid message.
     #[inline]
     pub(crate) fn check(&self) -> Result<(), PublishError> {
         let limits = &Limits::DEFAULT;

@@ -1,10 +1,10 @@
-//! How to reach a broker, and who one is there.
+//! Connection options and credentials.
 
 use std::path::PathBuf;
 
 use serde_json::{Map, Value};
 
-/// How to connect.
+/// Options for connecting to a broker.
 ///
 /// ```
 /// use courant_client::{Login, Options};
@@ -21,17 +21,17 @@ pub struct Options {
     pub(crate) is_once: bool,
 }
 
-/// Who one is.
+/// The credentials that the client authenticates with.
 #[derive(Clone)]
 pub enum Login {
-    /// A user with a password.
+    /// A user name and password.
     Password {
-        /// The name of the user.
+        /// The user name.
         user: String,
         /// The password.
         password: String,
     },
-    /// A token.
+    /// An access token.
     Token(String),
 }
 
@@ -41,31 +41,31 @@ impl std::fmt::Debug for Login {
     }
 }
 
-/// TLS, and what to trust.
+/// TLS options.
 #[derive(Clone, Debug, Default)]
 pub struct Tls {
-    /// A file with certificates in PEM; `None` is what the system trusts.
+    /// A PEM file of trusted CA certificates. `None` uses the system's trust store.
     pub ca: Option<PathBuf>,
 }
 
-/// How much may be published and not confirmed yet: whoever publishes more waits.
+/// Limits on unconfirmed messages. Publishing waits while the window is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WindowSize {
-    /// Messages, at least one.
+    /// The maximum number of messages, at least 1.
     pub messages: u32,
-    /// Bytes of them, with their properties. A larger message goes alone.
+    /// The maximum total size in bytes, including properties. A larger message is sent on its own.
     pub bytes: u32,
 }
 
 impl Default for WindowSize {
-    /// 8,192 messages, 32 MiB.
+    /// Returns a window of 8,192 messages and 32 MiB.
     fn default() -> Self {
         Self { messages: 8192, bytes: 32 * 1024 * 1024 }
     }
 }
 
 impl Options {
-    /// To a broker at `host:port`, without TLS and without a login.
+    /// Creates options for the broker at `host:port`, without TLS or credentials.
     pub fn new(address: impl Into<String>) -> Self {
         Self {
             address: address.into(),
@@ -78,49 +78,50 @@ impl Options {
         }
     }
 
-    /// Behind TLS. The certificate has to be for the host of the address.
+    /// Enables TLS. The broker's certificate must be valid for the host in the address.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// As somebody.
+    /// Sets the credentials.
     #[must_use]
     pub fn login(mut self, login: Login) -> Self {
         self.login = Some(login);
         self
     }
 
-    /// In that namespace instead of `/`.
+    /// Sets the namespace. The default is `/`.
     #[must_use]
     pub fn namespace(mut self, namespace: impl Into<String>) -> Self {
         self.namespace = Some(namespace.into());
         self
     }
 
-    /// With a name that is shown to people.
+    /// Sets a name that identifies this client to operators.
     #[must_use]
     pub fn client_id(mut self, client_id: impl Into<String>) -> Self {
         self.client_id = Some(client_id.into());
         self
     }
 
-    /// The window of [`crate::Client::publish`]; a publisher has its own.
+    /// Sets the window for [`crate::Client::publish`]. Each publisher has a separate window.
     #[must_use]
     pub fn window(mut self, window: WindowSize) -> Self {
         self.window = window;
         self
     }
 
-    /// Ends with its connection instead of making another one: [`crate::Client::lost`] says why.
+    /// Disables reconnection. The client stops when its connection ends, and
+    /// [`crate::Client::lost`] returns the reason.
     #[must_use]
     pub fn once(mut self) -> Self {
         self.is_once = true;
         self
     }
 
-    /// The object of CONNECT.
+    /// Returns the JSON object for the CONNECT frame.
     pub(crate) fn json(&self) -> Vec<u8> {
         let mut object = Map::new();
         let mut set = |key: &str, value: &str| {

@@ -1,7 +1,7 @@
-//! Between those who publish and settle and the connection's task: what they hand over is written
-//! as it is to be sent, and waits under one lock for the task to take all of it at once.
+//! The buffer between callers and the connection task. Callers encode their messages and acks under
+//! one lock, and the task takes them all at once.
 //!
-//! The task is woken when there is something again, not for every message.
+//! The task is woken when new data becomes available, not for every message.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,28 +16,28 @@ use crate::destination::Destination;
 use crate::limits::{FRAME_BYTES_MAX, SETTLES_BYTES_MAX};
 use crate::new_message::NewMessage;
 
-/// What is to be sent. As many messages as there is room for in windows.
+/// Data waiting to be sent. The publish windows limit the number of messages.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     state: Mutex<State>,
-    /// For the task.
+    /// Wakes the connection task.
     news: Notify,
-    /// For those who settle.
+    /// Wakes callers that are waiting for space for their acks.
     room: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
     batches: VecDeque<Batch>,
-    /// One of them does not wait for a broker that is short of something.
+    /// At least one batch is urgent and does not wait during a resource alarm.
     has_urgent: bool,
     settles: Settles,
-    /// The task knows that there is something.
+    /// The task has already been notified.
     is_told: bool,
     is_ended: bool,
 }
 
-/// SETTLE frames of one connection.
+/// The SETTLE frames for one connection.
 #[derive(Debug, Default)]
 struct Settles {
     epoch: u64,
@@ -45,7 +45,7 @@ struct Settles {
     open: Option<Open>,
 }
 
-/// The last of them, to which more may be added.
+/// The last SETTLE frame, which can still take more handles.
 #[derive(Clone, Copy, Debug)]
 struct Open {
     settling: Settling,
@@ -53,11 +53,11 @@ struct Open {
     count: usize,
 }
 
-/// What becomes of deliveries.
+/// The action to apply to deliveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Settling {
     pub(crate) verdict: Verdict,
-    /// And of all before them.
+    /// Also apply it to all earlier deliveries of the subscription.
     pub(crate) is_upto: bool,
 }
 
@@ -87,7 +87,7 @@ impl Outbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets go of the lock, and wakes the task if it does not know yet.
+    /// Releases the lock and wakes the task, unless it has already been notified.
     #[inline]
     fn tell(&self, mut state: MutexGuard<'_, State>) {
         let is_told = std::mem::replace(&mut state.is_told, true);
@@ -97,7 +97,7 @@ impl Outbox {
         }
     }
 
-    /// Hands a message over. Those that follow each other in one way are one batch.
+    /// Queues a message. Consecutive messages with the same destination and mode share a batch.
     #[inline]
     pub(crate) fn publish(
         &self,
@@ -107,7 +107,7 @@ impl Outbox {
         recipient: Recipient<'_>,
     ) -> Result<(), Ended> {
         if wire_bytes(message) > FRAME_BYTES_MAX {
-            // It goes alone, and is copied before others have to wait.
+            // A large message gets its own batch. Copy it before taking the lock.
             let batch = Batch::of(to, mode, message, recipient);
             let mut state = self.lock();
             if state.is_ended {
@@ -133,8 +133,8 @@ impl Outbox {
         Ok(())
     }
 
-    /// Moves the messages that wait behind those in `unsent`; if only urgent ones may go, then not
-    /// unless there are some, so that the others go on to become fewer and larger batches.
+    /// Appends the queued batches to `unsent`. With `is_for_urgent`, it does so only if one of them
+    /// is urgent, so that the others can keep growing into fewer, larger batches.
     pub(crate) fn take_batches(&self, unsent: &mut VecDeque<Batch>, is_for_urgent: bool) {
         let mut state = self.lock();
         if std::mem::take(&mut state.has_urgent) || !is_for_urgent {
@@ -146,7 +146,7 @@ impl Outbox {
         !self.lock().batches.is_empty()
     }
 
-    /// Settles deliveries that came over the connection with that number; waits if very many wait.
+    /// Queues a verdict for deliveries from connection `epoch`. Waits if the buffer is full.
     pub(crate) async fn settle(
         &self,
         settling: Settling,
@@ -164,7 +164,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// The same without waiting; `false` if too many wait.
+    /// Queues a verdict without waiting. Returns false if the buffer is full.
     #[inline]
     pub(crate) fn try_settle(
         &self,
@@ -177,7 +177,7 @@ impl Outbox {
             return Err(Ended);
         }
         if state.settles.epoch != epoch {
-            // Those of another connection come again.
+            // Discard the acks for another connection, whose messages will be redelivered.
             state.settles = Settles { epoch, ..Settles::default() };
         }
         if state.settles.bytes.len() > SETTLES_BYTES_MAX {
@@ -190,7 +190,7 @@ impl Outbox {
         Ok(true)
     }
 
-    /// Appends the settles of this connection.
+    /// Appends the SETTLE frames for connection `epoch` to `out`.
     pub(crate) fn take_settles(&self, epoch: u64, out: &mut Vec<u8>) {
         let mut state = self.lock();
         state.is_told = false;
@@ -210,18 +210,18 @@ impl Outbox {
         }
     }
 
-    /// Waits until there is something that [`Outbox::take_settles`] has not seen.
+    /// Waits for data that was added after the last call to [`Outbox::take_settles`].
     pub(crate) async fn news(&self) {
         self.news.notified().await;
     }
 
-    /// Takes nothing any more.
+    /// Stops accepting messages and acks.
     pub(crate) fn end(&self) {
         self.lock().is_ended = true;
         self.room.notify_waiters();
     }
 
-    /// Takes nothing any more, and gives up what waits: its owners are told.
+    /// Stops accepting messages and acks, and fails the queued messages.
     pub(crate) fn give_up(&self) {
         self.end();
         let batches = std::mem::take(&mut self.lock().batches);

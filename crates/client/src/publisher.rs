@@ -1,4 +1,4 @@
-//! Publishing with a window: so much may be on its way unconfirmed, whoever wants more waits.
+//! Publishing with a window that limits unconfirmed messages and applies backpressure.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -17,35 +17,36 @@ use crate::error::PublishError;
 use crate::new_message::NewMessage;
 use crate::options::WindowSize;
 
-/// What the broker said of a message that it took over.
+/// The broker's confirmation that it accepted a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirm {
-    /// Its id; `None` if it is kept nowhere.
+    /// The message ID, or `None` if the broker did not assign one.
     pub id: Option<MessageId>,
-    /// How safe it is.
+    /// The durability level that the message reached.
     pub level: Level,
-    /// How many queues have it.
+    /// The number of queues that received the message.
     pub queues: u32,
 }
 
-/// How a publisher publishes, where a message does not say it itself.
+/// The options of a publisher. They are the defaults for messages that do not set their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PublisherOptions {
-    /// How much may be unconfirmed.
+    /// The limits on unconfirmed messages.
     pub window: WindowSize,
-    /// When a message counts as confirmed.
+    /// The durability level at which the broker confirms a message.
     pub level: Level,
-    /// Not kept in the log.
+    /// Marks messages as transient, so they are not guaranteed to survive a broker restart.
     pub is_transient: bool,
-    /// What reaches nobody fails with [`PublishError::Returned`].
+    /// Makes unroutable messages fail with [`PublishError::Returned`].
     pub is_mandatory: bool,
-    /// Whether what was not confirmed when the connection ended is sent over the next one. Then it
-    /// may be there twice; without, it fails with [`PublishError::Unknown`].
+    /// Whether to resend unconfirmed messages after a disconnect, which can cause duplicates. If
+    /// false, those messages fail with [`PublishError::Unknown`].
     pub is_sent_again: bool,
 }
 
 impl Default for PublisherOptions {
-    /// The default window, confirmed when it is on disk, sent again.
+    /// Returns options that use the default window, confirm once a message is on disk, and resend
+    /// after a disconnect.
     fn default() -> Self {
         Self {
             window: WindowSize::default(),
@@ -58,7 +59,7 @@ impl Default for PublisherOptions {
 }
 
 impl PublisherOptions {
-    /// How a message goes that may say something else.
+    /// Combines these options with the message's overrides.
     #[inline]
     fn mode(&self, message: &NewMessage) -> PublishMode {
         PublishMode {
@@ -76,33 +77,33 @@ impl PublisherOptions {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("message {number} was not confirmed: {error}")]
 pub struct Unconfirmed {
-    /// The number that [`Publisher::send`] gave it.
+    /// The number that [`Publisher::send`] assigned to the message.
     pub number: u64,
-    /// Why.
+    /// The cause of the failure.
     pub error: PublishError,
 }
 
-/// What became of the messages of a publisher, kept by the connection's task.
+/// The results of a publisher's messages, updated by the connection task.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
-    /// How many are answered, and their bytes.
+    /// The number and total size of the messages that have a result.
     messages: AtomicU64,
     bytes: AtomicU64,
     has_failures: AtomicBool,
-    /// What failed and was not told yet; at most a window of them, since `send` tells them first.
+    /// Unreported failures. There is at most one window of them, because `send` reports them first.
     failures: Mutex<VecDeque<Unconfirmed>>,
     news: Notify,
 }
 
 impl Account {
-    /// Notes a failure; it is to be noted before the room is free.
+    /// Records a failure. Call this before freeing the message's window capacity.
     pub(crate) fn fail(&self, number: u64, error: PublishError) {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         failures.push_back(Unconfirmed { number, error });
         self.has_failures.store(true, Ordering::Release);
     }
 
-    /// So many messages, of so many bytes, are answered.
+    /// Frees the window capacity of messages that have a result.
     pub(crate) fn free(&self, messages: u64, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Release);
         self.messages.fetch_add(messages, Ordering::Release);
@@ -121,14 +122,14 @@ impl Account {
     }
 }
 
-/// Publishes to one destination, in order, with a window. See [`Client::publisher`].
+/// Publishes messages to one destination in order, with its own window. See [`Client::publisher`].
 #[derive(Debug)]
 pub struct Publisher {
     client: Client,
     to: Destination,
     options: PublisherOptions,
     account: Arc<Account>,
-    /// How many were handed over, and their bytes.
+    /// The number and total size of the messages queued so far.
     sent: u64,
     sent_bytes: u64,
 }
@@ -138,12 +139,14 @@ impl Publisher {
         Self { client, to, options, account: Arc::default(), sent: 0, sent_bytes: 0 }
     }
 
-    /// Waits for room in the window and hands the message over; its number, from 0. It is confirmed
-    /// when a [`Publisher::flush`] after it succeeds.
+    /// Waits for window capacity, queues the message, and returns its number, starting at 0.
+    ///
+    /// The message is known to be confirmed once a later [`Publisher::flush`] succeeds.
     ///
     /// # Errors
     ///
-    /// A message before it that failed, each once; then this one was not handed over.
+    /// Fails if the message is invalid, the client is closed, or an earlier message failed. Each
+    /// earlier failure is reported once. In all cases, this message is not queued.
     #[inline]
     pub async fn send(&mut self, message: impl Into<NewMessage>) -> Result<u64, Unconfirmed> {
         let (message, number) = (message.into(), self.sent);
@@ -162,8 +165,10 @@ impl Publisher {
         Ok(number)
     }
 
-    /// Waits until all that was sent is answered. Successful: all of it is confirmed, but for what
-    /// an error told before.
+    /// Waits until the broker has responded to every message sent so far.
+    ///
+    /// Success means that all messages are confirmed, except those already reported as failed. Each
+    /// call reports at most one failure.
     pub async fn flush(&mut self) -> Result<(), Unconfirmed> {
         while self.account.messages.load(Ordering::Acquire) < self.sent {
             self.account.news.notified().await;
@@ -189,12 +194,12 @@ impl Publisher {
     }
 }
 
-/// The room of [`Client::publish`], which all users of a client share.
+/// The window for [`Client::publish`], which all clones of a client share.
 #[derive(Debug)]
 pub(crate) struct Window {
     bytes: Arc<Semaphore>,
     bytes_max: u32,
-    /// What the smallest message counts, so that bytes bound the number of messages, too.
+    /// The minimum size charged per message, so that the byte limit also limits the message count.
     bytes_min: u32,
 }
 
@@ -206,7 +211,7 @@ impl Window {
         Self { bytes: Arc::new(Semaphore::new(permits)), bytes_max, bytes_min }
     }
 
-    /// Waits for room, in turn. A message larger than all bytes takes all.
+    /// Waits for capacity, in FIFO order. A message larger than the window takes all of it.
     async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, PublishError> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).clamp(self.bytes_min, self.bytes_max);
         let room = Arc::clone(&self.bytes).acquire_many_owned(bytes).await;
@@ -214,7 +219,7 @@ impl Window {
     }
 }
 
-/// A message on its way: await it for the confirm. Dropping it takes nothing back.
+/// A future that resolves to the confirm of a message. Dropping it does not cancel the publish.
 #[derive(Debug)]
 #[must_use = "only the confirm says that the broker has it"]
 pub struct Sent {
@@ -230,7 +235,7 @@ impl Future for Sent {
     }
 }
 
-/// As [`Client::send`].
+/// Implements [`Client::send`].
 pub(crate) async fn send(
     client: &Client,
     window: &Window,

@@ -1,4 +1,4 @@
-//! What the broker sends, and what is done about it.
+//! Handles the frames that the broker sends.
 
 use bytes::Bytes;
 use courant_wire::Limits;
@@ -16,10 +16,10 @@ use crate::requests::Pending;
 use crate::run::Run;
 use crate::worker::{End, Worker, give_back};
 
-/// The number of what a queue had none of: an empty claim is no fault.
+/// The error number for a queue with no ready messages. An empty claim is not a failure.
 const NOTHING_READY: u16 = 402;
 
-/// Frames of one subscription that follow each other in what was read.
+/// A range of consecutive frames for one subscription in the input.
 #[derive(Clone, Copy, Debug, Default)]
 struct Open {
     sub: u32,
@@ -29,7 +29,7 @@ struct Open {
 }
 
 impl Worker {
-    /// Takes all whole frames that were read.
+    /// Processes all complete frames in the read buffer.
     pub(crate) fn take_replies(&mut self, link: &mut Link) -> Result<(), Lost> {
         let frames = link.take_frames()?;
         let (mut open, mut at) = (Open::default(), 0);
@@ -59,7 +59,7 @@ impl Worker {
             at = end;
         }
         self.delivered(&frames, open, &mut link.out)?;
-        // Once for all that was read together.
+        // Report losses once per read.
         while let Some((sub, messages)) = self.live_lost.pop_first() {
             self.tell(Event::LiveLost { sub, messages });
         }
@@ -85,7 +85,7 @@ impl Worker {
                     reason: returned.reason.to_owned(),
                     payload: frames.slice_ref(payload),
                     said: frames.slice_ref(properties.raw()),
-                    // The real one follows.
+                    // A placeholder until the CONFIRM arrives.
                     confirm: Confirm { id: None, level: Level::Memory, queues: 0 },
                 };
                 self.flight.returned(returned.req, returned.index, message);
@@ -106,7 +106,7 @@ impl Worker {
                 self.tell(Event::Unblocked);
             }
             Reply::Refused(refused) => self.refused(&refused),
-            // Messages are taken before; an empty DELIVER has none.
+            // The caller has handled all frames with messages, so only an empty DELIVER gets here.
             Reply::Deliver { .. }
             | Reply::Live { .. }
             | Reply::Pong { .. }
@@ -115,7 +115,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Hands messages to their reader.
+    /// Passes messages to their subscription or claim.
     fn delivered(&mut self, frames: &Bytes, open: Open, out: &mut Vec<u8>) -> Result<(), Lost> {
         let Open { sub, start, end, messages } = open;
         if messages == 0 {
@@ -135,26 +135,26 @@ impl Worker {
                 let is_asked_for = self.requests.claimed(run.all());
                 return is_asked_for.then_some(()).ok_or(Lost::Protocol("messages unasked for"));
             }
-            // It was on its way when the subscription ended.
+            // The messages were in flight when the subscription ended.
             None => run,
         };
         give_back(left_over.all(), out);
         Ok(())
     }
 
-    /// An OK.
+    /// Handles an OK frame.
     fn answered(&mut self, req: u32, count: u32, fields: &[u8]) {
         if let End::Quitting(quit, answer) = &mut self.end
             && *quit == req
         {
             if let Some(answer) = answer.take() {
-                // Whoever does not wait any more need not be told.
+                // The caller may have stopped waiting.
                 let _ = answer.send(());
             }
             self.end = End::Quit;
             return;
         }
-        // Whoever does not wait any more need not be told.
+        // The caller may have stopped waiting.
         match self.requests.take(req) {
             Some(Pending::Subscribe(sub)) => self.subscriptions.made(sub),
             Some(Pending::Unsubscribe(answer)) => drop(answer.send(Ok(()))),
@@ -179,7 +179,7 @@ impl Worker {
             if refused.closes == Closes::Nothing {
                 return self.tell(Event::Refused(refusal));
             }
-            // The end of the connection follows, and is told with it.
+            // The broker closes the connection next, and this error is reported as the cause.
             self.close_reason = Some(refusal);
             return;
         }
@@ -192,10 +192,10 @@ impl Worker {
             return;
         }
         let error = RequestError::Refused(refusal);
-        // Whoever does not wait any more need not be told.
+        // The caller may have stopped waiting.
         match self.requests.take(refused.req) {
             Some(Pending::Subscribe(sub)) => self.subscriptions.refused(sub, Refusal::of(refused)),
-            // It was ended before.
+            // The subscription had already ended.
             Some(Pending::Unsubscribe(answer)) => drop(answer.send(Ok(()))),
             Some(Pending::Claim { answer, taken }) if refused.number == NOTHING_READY => {
                 drop(answer.send(Ok(taken)));

@@ -1,8 +1,8 @@
-//! Requests to other clients, and their replies.
+//! Request/reply between clients.
 //!
-//! Replies come to a live subscription, one for each client: nothing on their way waits or is
-//! kept. All clients of a namespace share one exchange, [`EXCHANGE`], each with a key of its own.
-//! The connection's task hands a reply straight to the one who waits for its correlation id.
+//! Each client receives replies on one live subscription, so replies are never queued or stored.
+//! All clients of a namespace share the exchange [`EXCHANGE`], each with its own key. The
+//! connection task passes a reply directly to the caller that is waiting for its correlation ID.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,20 +19,20 @@ use crate::message::{Delivered, Message};
 use crate::new_message::NewMessage;
 use crate::subscription::{Inbox, Mode, Subscribe};
 
-/// Where replies are published to.
+/// The exchange that replies are published to.
 const EXCHANGE: &str = "courant.replies";
-/// The number of what has no such exchange.
+/// The error number for an exchange that does not exist.
 const NO_SUCH_EXCHANGE: u16 = 203;
 
-/// The requests of a client that wait for a reply.
+/// Tracks the requests of a client that are awaiting a reply.
 #[derive(Debug, Default)]
 pub(crate) struct Requester {
-    /// The subscription to replies, once there is one, and where they are to go.
+    /// The reply-to address and the reply subscription, once they have been created.
     made: tokio::sync::Mutex<Option<(Arc<str>, Arc<Inbox>)>>,
     pending: Arc<PendingReplies>,
 }
 
-/// Who waits, by the numbers of their requests.
+/// The waiting callers, indexed by request number.
 #[derive(Debug, Default)]
 pub(crate) struct PendingReplies(Mutex<State>);
 
@@ -42,7 +42,7 @@ struct State {
     by_number: HashMap<u64, oneshot::Sender<Delivered>>,
 }
 
-/// One who waits, until this is dropped.
+/// Keeps a request registered until this guard is dropped.
 struct PendingReply<'a> {
     pending: &'a PendingReplies,
     number: u64,
@@ -62,7 +62,7 @@ impl PendingReplies {
         (PendingReply { pending: self, number }, receiver)
     }
 
-    /// Hands a reply to the one who waits for it; one that comes too late has nobody.
+    /// Passes a reply to the waiting caller, or discards it if it is too late.
     pub(crate) fn answer(&self, reply: Delivered) {
         let number = reply.properties().iter().find_map(|property| match property {
             Property::CorrelationId(bytes) => Some(u64::from_be_bytes(bytes.try_into().ok()?)),
@@ -70,7 +70,7 @@ impl PendingReplies {
         });
         let sender = number.and_then(|number| self.lock().by_number.remove(&number));
         if let Some(sender) = sender {
-            // Whoever does not wait any more need not be told.
+            // The caller may have stopped waiting.
             let _ = sender.send(reply);
         }
     }
@@ -83,7 +83,7 @@ impl Drop for PendingReply<'_> {
 }
 
 impl Requester {
-    /// As [`Client::request`].
+    /// Implements [`Client::request`].
     pub(crate) async fn request(
         &self,
         client: &Client,
@@ -104,7 +104,7 @@ impl Requester {
         let reply_to = self.reply_to(client).await?;
         let (registered, mut reply) = self.pending.add();
         if message.level.is_none() {
-            // Who waits for the reply is gone with a broker that forgets the request.
+            // A broker restart also disconnects the requester, so the request need not survive it.
             message = message.transient().level(Level::Memory);
         }
         let number = registered.number.to_be_bytes();
@@ -122,7 +122,8 @@ impl Requester {
         Ok(Message { delivered, client: client.clone() })
     }
 
-    /// Where replies are to go. Somebody may have deleted the exchange: then it is made again.
+    /// Returns the reply-to address. Creates the subscription and the exchange if necessary,
+    /// including after the exchange was deleted.
     async fn reply_to(&self, client: &Client) -> Result<Arc<str>, ReplyError> {
         let mut made = self.made.lock().await;
         if let Some((reply_to, inbox)) = &*made
@@ -149,7 +150,7 @@ impl Requester {
     }
 }
 
-/// As [`Message::reply`].
+/// Implements [`Message::reply`].
 pub(crate) async fn reply(request: &Message, reply: NewMessage) -> Result<(), ReplyError> {
     let (mut to, mut reply) = (None, reply);
     for property in request.properties().iter() {

@@ -1,4 +1,4 @@
-//! Commands that wait for an answer, by their numbers.
+//! Commands that are awaiting a response, indexed by request number.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,7 +8,7 @@ use crate::limits::ITEM_BYTES_MAX;
 use crate::message::Delivered;
 use crate::worker::Responder;
 
-/// What was asked.
+/// A command that is awaiting its response.
 #[derive(Debug)]
 pub(crate) enum Pending {
     Subscribe(u32),
@@ -18,17 +18,18 @@ pub(crate) enum Pending {
     Line { answer: Responder<Answer>, so_far: Answer, bytes: usize },
 }
 
-/// All that wait; the client lets in a limited number of them.
+/// All pending commands. The client limits how many there can be.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     last: u32,
     pending: HashMap<u32, Pending>,
-    /// Claims are answered in their order, and their messages do not say of which they are.
+    /// The pending claims, oldest first. Deliveries do not identify their claim, but the broker
+    /// responds to claims in order.
     claims: VecDeque<u32>,
 }
 
 impl Requests {
-    /// The next number; 0 is none.
+    /// Returns the next request number. It skips 0, which means that no response is wanted.
     pub(crate) fn number(&mut self) -> u32 {
         self.last = self.last.checked_add(1).unwrap_or(1);
         self.last
@@ -46,7 +47,7 @@ impl Requests {
         req
     }
 
-    /// Messages of the first claim. `false`: there is none.
+    /// Adds messages to the oldest claim. Returns false if no claim is pending.
     pub(crate) fn claimed(&mut self, messages: impl IntoIterator<Item = Delivered>) -> bool {
         let first = self.claims.front().and_then(|req| self.pending.get_mut(req));
         let Some(Pending::Claim { taken, .. }) = first else { return false };
@@ -54,7 +55,8 @@ impl Requests {
         true
     }
 
-    /// An ITEM of a command. More than the client keeps is not kept, and the command fails.
+    /// Adds an ITEM to a command's response. Items over the size limit are discarded, and the
+    /// command then fails.
     pub(crate) fn item(&mut self, req: u32, fields: &[u8]) {
         if let Some(Pending::Line { so_far, bytes, .. }) = self.pending.get_mut(&req) {
             *bytes = bytes.saturating_add(fields.len() + size_of::<String>());
@@ -64,14 +66,15 @@ impl Requests {
         }
     }
 
-    /// A delivery was not open; the answer to its SETTLE follows. `false`: it was of no such.
+    /// Records the error for one handle of a SETTLE, whose OK is still to come. Returns false if
+    /// `req` is not a pending SETTLE.
     pub(crate) fn unsettled(&mut self, req: u32, refusal: &Refusal) -> bool {
         let Some(Pending::Settle { so_far, .. }) = self.pending.get_mut(&req) else { return false };
         so_far.refused.push(refusal.clone());
         true
     }
 
-    /// Takes what the answer is for.
+    /// Removes and returns the command that a response belongs to.
     pub(crate) fn take(&mut self, req: u32) -> Option<Pending> {
         let pending = self.pending.remove(&req)?;
         if matches!(pending, Pending::Claim { .. }) {
@@ -80,14 +83,15 @@ impl Requests {
         Some(pending)
     }
 
-    /// The connection has ended: nobody knows what became of them. Subscriptions are made again.
+    /// Fails the pending commands after a disconnect, because their outcome is unknown.
+    /// Subscriptions are restored separately.
     pub(crate) fn fail(&mut self) {
         self.claims.clear();
         for (_, pending) in self.pending.drain() {
-            // Whoever does not wait any more need not be told.
+            // The caller may have stopped waiting.
             match pending {
                 Pending::Subscribe(_) => {}
-                // There is nothing to end any more.
+                // The subscription ended with the connection.
                 Pending::Unsubscribe(answer) => drop(answer.send(Ok(()))),
                 Pending::Settle { answer, .. } => drop(answer.send(Err(RequestError::Unknown))),
                 Pending::Claim { answer, .. } => drop(answer.send(Err(RequestError::Unknown))),

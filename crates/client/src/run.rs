@@ -1,4 +1,4 @@
-//! Messages that came together: whole frames of one subscription, decoded as they are read.
+//! Runs of complete frames that arrived together for one subscription. They are decoded on demand.
 
 use std::collections::VecDeque;
 
@@ -8,13 +8,13 @@ use courant_wire::binary::{DecodedReply, Reply, decode_reply};
 
 use crate::message::Delivered;
 
-/// Frames that follow each other.
+/// A sequence of consecutive frames.
 #[derive(Debug)]
 pub(crate) struct Run {
     frames: Bytes,
-    /// How many messages are in them.
+    /// The number of messages in the frames.
     pub(crate) messages: usize,
-    /// Of which connection they are.
+    /// Identifies the connection that delivered the frames.
     pub(crate) epoch: u64,
 }
 
@@ -23,14 +23,14 @@ impl Run {
         Self { frames, messages, epoch }
     }
 
-    /// Bytes of the frames that are left.
+    /// Returns the size of the remaining frames.
     pub(crate) fn bytes(&self) -> usize {
         self.frames.len()
     }
 
-    /// Adds the messages of the next frame; `false` after the last.
+    /// Decodes the next frame's messages into `into`. Returns false if no frames remain.
     pub(crate) fn next(&mut self, into: &mut VecDeque<Delivered>) -> bool {
-        // invariant: they are whole, since they were decoded when they came.
+        // invariant: the frames are valid, because they were decoded once when they arrived.
         let DecodedReply::Reply { reply, consumed } = decode_reply(&self.frames, &Limits::DEFAULT)
         else {
             return false;
@@ -49,7 +49,7 @@ impl Run {
         true
     }
 
-    /// All of its messages.
+    /// Decodes all remaining messages.
     pub(crate) fn all(mut self) -> VecDeque<Delivered> {
         let mut all = VecDeque::new();
         while self.next(&mut all) {}

@@ -1,4 +1,4 @@
-//! Subscriptions: what is asked for, and the messages that came and were not read yet.
+//! Subscriptions, their options, and their buffers of unread messages.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -20,7 +20,7 @@ use crate::requester::PendingReplies;
 use crate::run::Run;
 use crate::worker::Command;
 
-/// What to subscribe to, and how.
+/// The destination and options of a subscription.
 ///
 /// ```
 /// use courant_client::{Destination, Mode, Subscribe};
@@ -42,64 +42,71 @@ pub struct Subscribe {
     priority: i32,
 }
 
-/// What a subscription keeps.
+/// Determines where a subscription's messages are stored until they are consumed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Of a queue: its messages. Of a topic or an exchange: a queue of the session's own, which
-    /// goes with the connection.
+    /// Consumes directly from a queue. For a topic or exchange, the broker creates a private queue
+    /// and deletes it when the connection ends.
     Session,
-    /// Of a topic or an exchange: the queue of this name, which waits when nobody is there.
+    /// Consumes a topic or exchange through a durable subscriber with this name. Its queue keeps
+    /// collecting messages while no consumer is connected.
     Durable(String),
-    /// Straight from the publisher, at most once, with nothing to settle.
+    /// Receives messages directly from publishers, at most once and without acknowledgments.
     Live,
 }
 
 impl Subscribe {
-    /// In mode [`Mode::Session`], with a credit of 256 messages and 32 MiB.
+    /// Creates subscription options with [`Mode::Session`] and a prefetch limit of 256 messages and
+    /// 32 MiB.
     pub fn new(to: Destination) -> Self {
         let (mode, credit_bytes) = (Mode::Session, CREDIT_BYTES);
         let (visibility_ms, is_auto, priority) = (None, false, 0);
         Self { to, mode, credit: 256, credit_bytes, visibility_ms, is_auto, priority }
     }
 
-    /// In another mode.
+    /// Sets the subscription mode.
     #[must_use]
     pub fn mode(mut self, mode: Mode) -> Self {
         self.mode = mode;
         self
     }
 
-    /// How many messages may be open, those that were not read yet included; at least one.
+    /// Sets the prefetch limit, which is the maximum number of unacked messages, including unread
+    /// ones. The minimum is 1.
     #[must_use]
     pub fn credit(mut self, messages: u32) -> Self {
         self.credit = messages.max(1);
         self
     }
 
-    /// The same in bytes of their payloads, at least one; a message that is larger comes alone.
+    /// Sets the prefetch limit in payload bytes. The minimum is 1, and a message that exceeds the
+    /// limit is delivered on its own.
     #[must_use]
     pub fn credit_bytes(mut self, bytes: u64) -> Self {
         self.credit_bytes = bytes.max(1);
         self
     }
 
-    /// How long a message may be open before it goes to another.
+    /// Sets the visibility timeout. A message that stays unacked for this long is redelivered,
+    /// possibly to another consumer.
     #[must_use]
     pub fn visibility_ms(mut self, milliseconds: u64) -> Self {
         self.visibility_ms = Some(milliseconds);
         self
     }
 
-    /// Gets messages before subscriptions with a lower priority, as long as it has credit; 0 is the
-    /// usual.
+    /// Sets the consumer priority. A subscription receives messages before those with a lower
+    /// priority, until it reaches its prefetch limit. The default is 0.
     #[must_use]
     pub fn priority(mut self, priority: i32) -> Self {
         self.priority = priority;
         self
     }
 
-    /// Acks each message as it is read, so that there is nothing to settle. What was read and not
-    /// handled when a process dies is lost; what was not read is not.
+    /// Acknowledges each message automatically as it is read.
+    ///
+    /// If the process crashes, messages that were read but not processed are lost. Unread messages
+    /// are redelivered.
     #[must_use]
     pub fn auto_ack(mut self) -> Self {
         self.is_auto = true;
@@ -135,7 +142,7 @@ impl Subscribe {
         }
     }
 
-    /// Messages and bytes that may wait for the reader.
+    /// Returns the limits on unread messages and bytes.
     fn waiting_max(&self) -> (usize, usize) {
         if self.is_live() {
             return (LIVE_MAX, LIVE_BYTES_MAX);
@@ -145,19 +152,19 @@ impl Subscribe {
     }
 }
 
-/// A subscription; it ends when it is dropped. What came and was not read is given back then.
+/// An active subscription. Dropping it unsubscribes and requeues its unread messages.
 ///
-/// It goes on after a disconnect by itself, under the same number. As a [`Stream`] it ends behind
-/// the error that says why.
+/// After a disconnect, the subscription is restored automatically with the same number. As a
+/// [`Stream`], it yields one final error with the reason that it ended.
 #[derive(Debug)]
 pub struct Subscription {
     client: Client,
     sub: u32,
     inbox: Arc<Inbox>,
-    /// What was taken from the inbox, decoded and not.
+    /// Messages taken from the inbox. `ready` holds the decoded ones, and `run` the rest.
     ready: VecDeque<Delivered>,
     run: Option<Run>,
-    /// The stream has told why it ended.
+    /// The stream has yielded its final error.
     is_over: bool,
 }
 
@@ -167,17 +174,18 @@ impl Subscription {
         Self { client, sub, inbox, ready, run: None, is_over: false }
     }
 
-    /// The number that events call it by.
+    /// Returns the number that identifies this subscription in events.
     pub fn number(&self) -> u32 {
         self.sub
     }
 
-    /// Waits for the next message. Nothing is lost if it is dropped before.
+    /// Waits for the next message. This method is cancel safe, so dropping the future loses
+    /// nothing.
     pub async fn next(&mut self) -> Result<Message, EndOfSubscription> {
         poll_fn(|context| self.poll_message(context)).await
     }
 
-    /// Waits for a message, and takes all that are there then, but no more than so many.
+    /// Waits for at least one message, then returns all available messages, up to `max`.
     pub async fn next_many(&mut self, max: usize) -> Result<Vec<Message>, EndOfSubscription> {
         let mut messages = vec![self.next().await?];
         while messages.len() < max
@@ -188,8 +196,10 @@ impl Subscription {
         Ok(messages)
     }
 
-    /// Ends it, and waits until the broker has ended it, too. Of a queue or a durable subscriber,
-    /// what was read may still be settled. What was not read is given back, and no more is read.
+    /// Unsubscribes and waits for the broker's response.
+    ///
+    /// Unread messages are requeued, and no more are returned. For a queue or a durable subscriber,
+    /// you can still acknowledge the messages that you have already read.
     pub async fn end(&mut self) -> Result<(), RequestError> {
         self.leave();
         let sub = self.sub;
@@ -198,7 +208,7 @@ impl Subscription {
             .await
     }
 
-    /// Nothing is read any more; what was taken and not read is put where it can be given back.
+    /// Stops reading, and moves buffered messages back to the inbox so that they can be requeued.
     fn leave(&mut self) {
         let mut state = self.inbox.lock();
         state.is_left = true;
@@ -207,18 +217,19 @@ impl Subscription {
         state.runs.extend(self.run.take());
     }
 
-    /// The next message that is there.
+    /// Returns the next message if one is available.
     #[inline]
     fn take(&mut self) -> Option<Message> {
         loop {
             while let Some(delivered) = self.ready.pop_front() {
-                // One of another connection comes again, but for those that never do.
+                // Skip messages from an earlier connection, which will be redelivered. Live
+                // messages are never redelivered, so keep those.
                 if delivered.epoch == self.client.epoch() || self.inbox.is_live {
                     return Some(self.hand_out(delivered));
                 }
             }
             if !self.run.as_mut().is_some_and(|run| run.next(&mut self.ready)) {
-                // What was read is let go of, also if there is nothing else.
+                // Release the finished run even if there is no next one.
                 self.run = self.inbox.take();
                 self.run.as_ref()?;
             }
@@ -232,7 +243,7 @@ impl Subscription {
         {
             delivered.is_settled = true;
             let ack = Settling { verdict: Verdict::Ack, is_upto: false };
-            // One that finds no room, or nobody, comes again.
+            // If the ack buffer is full or the client is closed, the message is redelivered.
             let handles = std::iter::once(handle);
             let _ = self.client.outbox().try_settle(ack, delivered.epoch, handles);
         }
@@ -282,21 +293,21 @@ impl Stream for Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         self.leave();
-        // If there is no room for it, the connection's task finds it left at its next look.
+        // If the channel is full, the connection task unsubscribes on its next tick.
         let _ = self.client.try_send_command(Command::Unsubscribe { sub: self.sub, answer: None });
     }
 }
 
-/// Messages between the connection's task and the reader.
+/// The message buffer between the connection task and a subscription's reader.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     waiting_max: usize,
     bytes_max: usize,
-    /// Its messages do not come again after a disconnect.
+    /// Messages are not redelivered after a disconnect.
     is_live: bool,
-    /// They are acked as they are read.
+    /// Messages are acked as they are read.
     is_auto: bool,
-    /// They are replies, and go to those who wait for them.
+    /// Set if the messages are replies, which go directly to the waiting callers.
     replies: Option<Arc<PendingReplies>>,
     state: Mutex<InboxState>,
 }
@@ -304,15 +315,15 @@ pub(crate) struct Inbox {
 #[derive(Debug, Default)]
 struct InboxState {
     runs: VecDeque<Run>,
-    /// What a reader had taken when it left.
+    /// Messages that the reader had buffered when it stopped.
     unread: VecDeque<Delivered>,
-    /// How many messages are in the runs, and the bytes of their frames.
+    /// The number of messages in `runs`, and the size of their frames.
     messages: usize,
     bytes: usize,
-    /// Who waits for more.
+    /// Wakes the reader when messages arrive.
     reader: Option<Waker>,
     end: Option<EndOfSubscription>,
-    /// Nobody reads it any more.
+    /// The reader has stopped.
     is_left: bool,
 }
 
@@ -332,8 +343,8 @@ impl Inbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds messages; if there is no room, they come back, and so do live ones that nobody reads
-    /// any more. As long as there is room for one, a whole run finds some.
+    /// Adds a run, or returns it if the inbox is full or is live and has no reader. The whole run
+    /// is accepted as long as there is space for one message.
     pub(crate) fn add(&self, run: Run) -> Result<(), Run> {
         if let Some(replies) = &self.replies {
             run.all().into_iter().for_each(|reply| replies.answer(reply));
@@ -341,8 +352,8 @@ impl Inbox {
         }
         let mut state = self.lock();
         let has_room = state.messages < self.waiting_max && state.bytes < self.bytes_max;
-        // What comes after the reader left is given back with the rest: after the UNSUB, so that
-        // the broker takes none of it for a failed attempt.
+        // Messages that arrive after the reader stopped are requeued with the rest. That happens
+        // after the UNSUBSCRIBE, so that the broker does not count a failed attempt.
         let is_kept = if state.is_left { !self.is_live } else { has_room };
         if !is_kept {
             return Err(run);
@@ -362,7 +373,7 @@ impl Inbox {
         Some(run)
     }
 
-    /// Takes what was not read.
+    /// Removes and returns the unread messages.
     pub(crate) fn clear(&self) -> VecDeque<Delivered> {
         let mut state = self.lock();
         (state.messages, state.bytes) = (0, 0);
@@ -392,7 +403,7 @@ impl Inbox {
     }
 }
 
-/// Lets go of the lock and wakes the reader, if one waits.
+/// Releases the lock and wakes the reader if it is waiting.
 fn wake(mut state: MutexGuard<'_, InboxState>) {
     let reader = state.reader.take();
     drop(state);

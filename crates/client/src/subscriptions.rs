@@ -1,4 +1,4 @@
-//! All subscriptions of a client, by their numbers, so that they can be made again.
+//! The client's subscriptions, indexed by number, so that they can be restored after a reconnect.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::message::Delivered;
 use crate::subscription::{Inbox, Subscribe};
 use crate::worker::Responder;
 
-/// All of them. Their readers learn it when this is dropped.
+/// All subscriptions of a client. Dropping this value notifies their readers.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     all: BTreeMap<u32, Entry>,
@@ -20,7 +20,7 @@ pub(crate) struct Subscriptions {
 struct Entry {
     subscribe: Subscribe,
     inbox: Arc<Inbox>,
-    /// Who waits until it is made.
+    /// The caller that is waiting for the broker to accept the subscription.
     answer: Option<Responder<()>>,
 }
 
@@ -39,29 +39,29 @@ impl Subscriptions {
         self.all.keys().copied().collect()
     }
 
-    /// Those that nobody reads any more.
+    /// Returns the subscriptions that no longer have a reader.
     pub(crate) fn left(&self) -> Vec<u32> {
         let left = self.all.iter().filter(|(_, entry)| entry.inbox.is_left());
         left.map(|(sub, _)| *sub).collect()
     }
 
-    /// Appends its SUBSCRIBE.
+    /// Appends the SUBSCRIBE frame for a subscription.
     pub(crate) fn write(&self, sub: u32, req: u32, out: &mut Vec<u8>) {
         if let Some(entry) = self.all.get(&sub) {
-            // invariant: its names were checked when it was asked for.
+            // invariant: the names were validated when the subscription was requested.
             let _ = request::subscribe(out, req, &entry.subscribe.wire(sub));
         }
     }
 
-    /// The broker made it.
+    /// Records that the broker accepted the subscription.
     pub(crate) fn made(&mut self, sub: u32) {
         if let Some(answer) = self.all.get_mut(&sub).and_then(|entry| entry.answer.take()) {
-            // Whoever does not wait any more drops the subscription.
+            // A caller that has stopped waiting drops the subscription.
             let _ = answer.send(Ok(()));
         }
     }
 
-    /// The broker did not make it.
+    /// Records that the broker rejected the subscription.
     pub(crate) fn refused(&mut self, sub: u32, refusal: Refusal) {
         let Some(entry) = self.all.remove(&sub) else { return };
         match entry.answer {
@@ -70,26 +70,27 @@ impl Subscriptions {
         }
     }
 
-    /// The broker ended it.
+    /// Records that the broker canceled the subscription.
     pub(crate) fn cancelled(&mut self, sub: u32, reason: &str) {
         if let Some(entry) = self.all.remove(&sub) {
             entry.inbox.end(EndOfSubscription::Cancelled(reason.to_owned()));
         }
     }
 
-    /// Takes one away; what was not read.
+    /// Removes a subscription and returns its unread messages.
     pub(crate) fn remove(&mut self, sub: u32) -> Option<VecDeque<Delivered>> {
         self.all.remove(&sub).map(|entry| entry.inbox.clear())
     }
 
-    /// The connection has ended: what was not read comes again, but of live ones, which is read.
+    /// Discards unread messages after a disconnect, because they will be redelivered. Live
+    /// subscriptions keep theirs.
     pub(crate) fn clear(&self) {
         for entry in self.all.values().filter(|entry| !entry.subscribe.is_live()) {
             entry.inbox.clear();
         }
     }
 
-    /// The reader's end of one.
+    /// Returns the inbox of a subscription.
     pub(crate) fn inbox(&self, sub: u32) -> Option<&Inbox> {
         self.all.get(&sub).map(|entry| &*entry.inbox)
     }

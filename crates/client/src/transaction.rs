@@ -1,4 +1,4 @@
-//! What is done together, or not at all.
+//! Atomic groups of publishes and acknowledgments.
 
 use courant_wire::Handle;
 use courant_wire::binary::{PublishHead, Verdict, request};
@@ -8,9 +8,9 @@ use crate::error::PublishError;
 use crate::message::Message;
 use crate::new_message::NewMessage;
 
-/// Messages to publish and deliveries to settle, all of it or nothing: for [`Client::commit`].
+/// A group of publishes and acknowledgments that [`Client::commit`] applies atomically.
 ///
-/// Up to 10,000 together, with 16 MiB.
+/// A transaction can hold up to 10,000 operations and 16 MiB.
 ///
 /// ```no_run
 /// # use courant_client::{Client, Destination, Message, Transaction};
@@ -26,17 +26,18 @@ use crate::new_message::NewMessage;
 /// [`Client::commit`]: crate::Client::commit
 #[derive(Clone, Debug, Default)]
 pub struct Transaction {
-    /// A PUBLISH or SETTLE for each.
+    /// One PUBLISH or SETTLE frame per operation.
     pub(crate) frames: Vec<u8>,
 }
 
 impl Transaction {
-    /// With nothing in it.
+    /// Creates an empty transaction.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A message is to be published. It is on disk then, whatever level it says.
+    /// Adds a message to publish. The commit waits for the disk, regardless of the message's
+    /// confirm level.
     pub fn publish(
         &mut self,
         to: &Destination,
@@ -64,14 +65,14 @@ impl Transaction {
         })
     }
 
-    /// A message is done with. A live one has nothing to settle.
+    /// Adds an acknowledgment. It has no effect on a live message.
     pub fn ack(&mut self, message: &Message) {
         if let Some(handle) = message.delivered.open() {
             self.settle(Verdict::Ack, handle);
         }
     }
 
-    /// Any verdict but an extension, by the handle of a delivery.
+    /// Adds a verdict for the delivery with this handle. Deadline extensions are not allowed.
     pub fn settle(&mut self, verdict: Verdict, handle: Handle) {
         let open = request::begin_settle(&mut self.frames, 0, verdict, false, false);
         request::handle(&mut self.frames, handle);

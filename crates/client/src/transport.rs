@@ -1,5 +1,5 @@
-//! A socket, plain or behind TLS. Nothing here waits but [`Transport::connect`] and
-//! [`Transport::ready`]; the handshake goes along with the first bytes.
+//! A plaintext or TLS socket. Only [`Transport::connect`] and [`Transport::ready`] wait. The TLS
+//! handshake runs as part of the first reads and writes.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
@@ -19,10 +19,10 @@ use crate::limits::READ_BYTES;
 use crate::options::Options;
 use crate::trust::CaFileVerifier;
 
-/// Bytes that are sealed at a time.
+/// The maximum number of bytes encrypted at a time.
 const SEALED_BYTES_MAX: usize = 32 * 1024;
 
-/// Where systems keep the certificates that they trust.
+/// The common locations of the system's CA bundle.
 const TRUSTED: &[&str] = &[
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -30,14 +30,14 @@ const TRUSTED: &[&str] = &[
     "/etc/ssl/cert.pem",
 ];
 
-/// The way to a broker.
+/// A socket connected to a broker.
 #[derive(Debug)]
 pub(crate) struct Transport {
     stream: TcpStream,
     tls: Option<Box<ClientConnection>>,
 }
 
-/// The socket, for TLS.
+/// Adapts the socket to the I/O traits that rustls uses.
 struct Socket<'a>(&'a TcpStream);
 
 impl Read for Socket<'_> {
@@ -67,7 +67,7 @@ impl Transport {
         Ok(Self { stream, tls })
     }
 
-    /// Waits until there is something to read, or room for what there is to write.
+    /// Waits until the socket is readable, or writable if there is data to write.
     pub(crate) async fn ready(&self, has_outgoing: bool) -> io::Result<Ready> {
         let wants_room = match &self.tls {
             None => has_outgoing,
@@ -77,12 +77,12 @@ impl Transport {
         self.stream.ready(if wants_room { both } else { Interest::READABLE }).await
     }
 
-    /// Adds what has come. Nothing is the end.
+    /// Appends the available data to `bytes`. Returns 0 at the end of the stream.
     pub(crate) fn try_read(&mut self, bytes: &mut BytesMut) -> io::Result<usize> {
         bytes.reserve(READ_BYTES);
         let Some(tls) = &mut self.tls else { return self.stream.try_read_buf(bytes) };
         let before = bytes.len();
-        // The socket does not become ready for what is opened already: all of it is taken.
+        // Data that is already decrypted does not make the socket readable, so drain all of it.
         loop {
             let mut part = [0; 8 * 1024];
             match tls.reader().read(&mut part) {
@@ -110,7 +110,7 @@ impl Transport {
         }
     }
 
-    /// Takes as much as goes without waiting; `WouldBlock` if that is nothing.
+    /// Writes as much as possible without blocking. Returns `WouldBlock` if nothing can be written.
     pub(crate) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else {
             return if bytes.is_empty() { Ok(0) } else { self.stream.try_write(bytes) };
@@ -126,7 +126,7 @@ impl Transport {
     }
 }
 
-/// Gives the socket what is sealed, as far as it takes it.
+/// Writes as much pending encrypted data as the socket accepts.
 fn finish(stream: &TcpStream, tls: &mut ClientConnection) -> io::Result<()> {
     while tls.wants_write() {
         match tls.write_tls(&mut Socket(stream)) {
@@ -145,8 +145,8 @@ fn secure(address: &str, ca: Option<&Path>) -> Result<ClientConnection, TlsError
     Ok(ClientConnection::new(tls_config(ca)?, name)?)
 }
 
-/// How this client talks TLS: for those who bring sockets of their own. `ca` is a file with what to
-/// trust; `None` is what the system trusts.
+/// Builds the client's TLS configuration, for callers that manage their own sockets. `ca` is a file
+/// of trusted certificates, and `None` uses the system's trust store.
 pub fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))

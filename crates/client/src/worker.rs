@@ -1,13 +1,13 @@
-//! The task that owns the connection: it reads, writes, and connects again.
+//! The connection task, which reads, writes and reconnects.
 //!
-//! It waits for the socket, for what is asked of it, and for ticks; never for a user. What is asked
-//! of it at one time goes out in one write. In order:
+//! The task waits for the socket, commands and timers, but never for application code. Requests
+//! that arrive together are sent in one write.
 //!
-//! 1. Settles go out as they were written by those who settled ([`crate::outbox`]).
-//! 2. So do messages, a PUBLISH for each batch, while there is room for what is to be written and
-//!    the broker is not short of anything. The [`Flight`] keeps them until they are answered.
-//! 3. When a connection ends, its handles are stale, requests have failed, and what was not
-//!    confirmed is unsent again. After the next login subscriptions are made anew first.
+//! 1. SETTLE frames are sent first, as their callers encoded them ([`crate::outbox`]).
+//! 2. Messages follow, one PUBLISH per batch, while the write buffer has space and the broker has
+//!    no resource alarm. The [`Flight`] holds them until the broker responds.
+//! 3. After a disconnect, delivery handles are stale, pending requests fail, and unconfirmed
+//!    messages are queued again. On the next connection, subscriptions are restored first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,10 +35,10 @@ use crate::subscription::{Inbox, Subscribe};
 use crate::subscriptions::Subscriptions;
 use crate::transaction::Transaction;
 
-/// Where the answer to a command goes.
+/// The channel for a command's response.
 pub(crate) type Responder<T> = oneshot::Sender<Result<T, RequestError>>;
 
-/// What the task is to do.
+/// A command for the connection task.
 #[derive(Debug)]
 pub(crate) enum Command {
     Settle { verdict: Verdict, reason: String, handles: Vec<Handle>, answer: Responder<Settled> },
@@ -50,7 +50,7 @@ pub(crate) enum Command {
     Close { answer: oneshot::Sender<()> },
 }
 
-/// The running task, which can be ended.
+/// A handle for aborting the connection task.
 #[derive(Debug)]
 pub(crate) struct TaskHandle(AbortHandle);
 
@@ -85,7 +85,7 @@ pub(crate) async fn start(
     Ok((sender, TaskHandle(task.abort_handle())))
 }
 
-/// The task.
+/// The state of the connection task.
 #[derive(Debug)]
 pub(crate) struct Worker {
     options: Options,
@@ -94,29 +94,29 @@ pub(crate) struct Worker {
     pub(crate) flight: Flight,
     pub(crate) requests: Requests,
     pub(crate) subscriptions: Subscriptions,
-    /// Messages of live subscriptions that found no room, not told yet.
+    /// The number of dropped messages per live subscription that have not been reported yet.
     pub(crate) live_lost: BTreeMap<u32, u64>,
     /// Why the broker is about to close the connection.
     pub(crate) close_reason: Option<Refusal>,
-    /// The broker is short of something, and says when it is not any more.
+    /// The broker has sent BLOCKED, and will send UNBLOCKED when the alarm clears.
     pub(crate) is_blocked: bool,
-    /// It may have enough again for what it refused.
+    /// The alarm may have cleared, so postponed messages can be resent.
     pub(crate) may_resume: bool,
-    /// Looks since the broker said something.
+    /// The number of ticks since the last frame from the broker.
     pub(crate) silent_ticks: u32,
     pub(crate) end: End,
 }
 
-/// How far the client is on its way to its end.
+/// The progress of a shutdown.
 #[derive(Debug)]
 pub(crate) enum End {
-    /// Not.
+    /// No shutdown has been requested.
     Open,
-    /// Nothing more is asked; what was published is to be confirmed.
+    /// New commands are not accepted, and outstanding confirms are awaited.
     Draining(Option<oneshot::Sender<()>>),
-    /// QUIT was sent with this number.
+    /// QUIT was sent with this request number.
     Quitting(u32, Option<oneshot::Sender<()>>),
-    /// The broker has answered it.
+    /// The broker has responded to QUIT.
     Quit,
 }
 
@@ -132,7 +132,7 @@ impl Worker {
             }
             let cause = lost.to_string();
             if self.options.is_once {
-                // It is set here alone, and once.
+                // This is the only place that sets it, and it runs once.
                 let _ = self.shared.lost.set(lost);
             }
             self.disconnected(cause);
@@ -148,7 +148,7 @@ impl Worker {
     }
 
     pub(crate) fn tell(&self, event: Event) {
-        // Nobody has to listen.
+        // There may be no receivers.
         let _ = self.shared.events.send(event);
     }
 
@@ -162,7 +162,7 @@ impl Worker {
         self.tell(Event::Disconnected { cause });
     }
 
-    /// Tries until there is a connection; `None` when nobody is left who wants one.
+    /// Retries until connected. Returns `None` once all client handles have been dropped.
     async fn connect_again(&mut self) -> Option<Link> {
         let mut pause = PAUSE_MIN;
         loop {
@@ -186,14 +186,14 @@ impl Worker {
         }
     }
 
-    /// Goes on until the client has ended, or the connection.
+    /// Runs until the client shuts down or the connection is lost.
     async fn serve(&mut self, link: &mut Link) -> Result<(), Lost> {
         let mut tick = tokio::time::interval(TICK);
         tick.reset();
         let (mut again, mut tries_again) = (tokio::time::interval(AGAIN_AFTER), false);
         let mut batch = Vec::with_capacity(COMMAND_BATCH_MAX);
         let shared = Arc::clone(&self.shared);
-        // What came with the answer to CONNECT.
+        // Process any frames that arrived with the response to CONNECT.
         self.take_replies(link)?;
         loop {
             self.take_outbox(link);
@@ -217,7 +217,7 @@ impl Worker {
                     if count == 0 {
                         self.end = End::Draining(None);
                     }
-                    // What was settled before it was asked goes before it.
+                    // Acks that were issued before these commands must be sent first.
                     shared.outbox.take_settles(self.epoch(), &mut link.out);
                     for command in batch.drain(..) {
                         self.take_command(command, link);
@@ -230,14 +230,14 @@ impl Worker {
         }
     }
 
-    /// Encodes what was handed over, as far as there is room.
+    /// Moves data from the outbox to the write buffer while it has space.
     fn take_outbox(&mut self, link: &mut Link) {
         if !link.has_room() {
             return;
         }
         let shared = Arc::clone(&self.shared);
         shared.outbox.take_settles(self.epoch(), &mut link.out);
-        // What was refused goes first, when no more of it can come.
+        // Resend rejected messages first, once no further rejections can arrive.
         if self.may_resume && self.flight.is_answered() {
             self.may_resume = false;
             self.flight.resume();
@@ -267,8 +267,8 @@ impl Worker {
         }
     }
 
-    /// Asks a broker that said nothing since the last look, gives up one that does not answer, and
-    /// ends subscriptions that nobody reads.
+    /// Pings a silent broker, disconnects from one that does not respond, and ends subscriptions
+    /// that have no reader.
     fn look(&mut self, link: &mut Link) -> Result<(), Lost> {
         self.silent_ticks += 1;
         if self.silent_ticks >= SILENT_TICKS_MAX {
@@ -288,7 +288,7 @@ impl Worker {
             Command::Settle { verdict, reason, handles, answer } => {
                 let so_far = Settled::default();
                 let req = self.requests.add(Pending::Settle { answer, so_far });
-                // An extension is never on disk.
+                // Deadline extensions are never written to disk.
                 let is_synced = !matches!(verdict, Verdict::Extend { .. });
                 let flags = (is_synced, false);
                 let out = &mut link.out;
@@ -307,7 +307,7 @@ impl Worker {
             Command::Claim { queue, count, answer } => {
                 let req = self.requests.claim(answer);
                 let get = Get { is_auto: false, count, destination: queue.wire() };
-                // invariant: names were checked when the destination was made.
+                // invariant: the name was validated when the destination was created.
                 let _ = request::get(&mut link.out, req, &get);
             }
             Command::Line { line, answer } => {
@@ -327,11 +327,11 @@ impl Worker {
         }
     }
 
-    /// Ends a subscription that nobody reads; what was not read goes back.
+    /// Ends a subscription and requeues its unread messages.
     fn unsubscribe(&mut self, sub: u32, answer: Option<Responder<()>>, link: &mut Link) {
         let req = answer.map_or(0, |answer| self.requests.add(Pending::Unsubscribe(answer)));
         let Some(unread) = self.subscriptions.remove(sub) else {
-            // The broker ended it before.
+            // The broker has already canceled it.
             if let Some(Pending::Unsubscribe(answer)) = self.requests.take(req) {
                 drop(answer.send(Ok(())));
             }
@@ -349,7 +349,7 @@ impl Drop for Worker {
     }
 }
 
-/// Gives messages back to their old places.
+/// Nacks messages, which returns them to their original positions.
 pub(crate) fn give_back(messages: impl IntoIterator<Item = Delivered>, out: &mut Vec<u8>) {
     let mut open: Option<OpenFrame> = None;
     for (count, handle) in messages.into_iter().filter_map(|message| message.open()).enumerate() {
@@ -366,7 +366,7 @@ pub(crate) fn give_back(messages: impl IntoIterator<Item = Delivered>, out: &mut
     }
 }
 
-/// Between a half and all of it, so that clients do not come back all at once.
+/// Returns a random delay of 50% to 100% of `pause`, so that clients do not all reconnect at once.
 fn jittered(pause: Duration) -> Duration {
     let random = getrandom::u32().unwrap_or(u32::MAX);
     pause / 2 + pause.mul_f64(f64::from(random) / f64::from(u32::MAX) / 2.0)
