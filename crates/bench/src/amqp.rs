@@ -1,5 +1,5 @@
-//! AMQP 0-9-1 as `rabbitmq-server` speaks it: literal frames before the load, and messages as three
-//! frames (method, header, body) on channel 1.
+//! AMQP 0-9-1 for `rabbitmq-server`. Setup uses literal frames, and each message is three frames
+//! (method, header and body) on channel 1.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Figures of several brokers side by side: the median and the range of each, and how many times
-//! better the first broker is than each of the others.
+//! Compares the results of several brokers. It shows the median and range of each, and the ratio
+//! between the first broker and each of the others.
 
 use std::fmt::Write as _;
 

@@ -1,8 +1,7 @@
-//! What a process used: processor time in nanoseconds.
+//! The CPU time of a process, in nanoseconds.
 //!
-//! The time is the sum over the threads that are alive (nanoseconds), or that of the whole process
-//! with threads that ended (ticks of 10 ms), whichever is more: the first is finer, the second
-//! misses nothing.
+//! The result is the larger of two values. The sum over running threads has nanosecond resolution.
+//! The process total has only 10 ms resolution, but includes threads that have exited.
 
 use std::fs;
 

@@ -1,7 +1,7 @@
-//! The engine alone: publish → ready → deliver → acknowledge, in batches, without log or encoding.
+//! Benchmarks the engine without the WAL or codecs: publish → ready → deliver → ack, in batches.
 //!
-//! The durable way applies the record of each message and the records of the settles at the end of
-//! each batch, as the log thread would.
+//! The durable variant applies the record of each message and the ack records at the end of each
+//! batch, as the WAL thread would.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! `JetStream`, the streams of nats-server: publishing with acknowledged replies, and a push
-//! consumer that acknowledges every message by itself.
+//! The `JetStream` workload for nats-server. Publishes are acknowledged, and a push consumer acks
+//! each message individually.
 
 use anyhow::{Context, Result, bail};
 use courant_load::answered::{Event, OnEvent, Parser};

@@ -1,4 +1,4 @@
-//! A connection to another broker: questions with literal answers before the load begins.
+//! A connection to another broker, for the literal requests and responses that set up a workload.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

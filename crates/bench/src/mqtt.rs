@@ -1,5 +1,5 @@
-//! MQTT: version 3.1.1 with quality 0 for live messages, version 5 with quality 1 for those that
-//! are answered, which a session that outlives its connection gets.
+//! The MQTT workloads. Live messages use version 3.1.1 at `QoS` 0. Acknowledged messages use
+//! version 5 at `QoS` 1, with a persistent session.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 

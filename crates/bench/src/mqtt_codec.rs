@@ -1,4 +1,4 @@
-//! The codec of the MQTT door, beside those of the others in [`path`](crate::path).
+//! The hot paths of the MQTT codec. The other codecs are in [`path`](crate::path).
 
 use std::hint::black_box;
 

@@ -1,4 +1,4 @@
-//! The binary under the loads of `crates/load`, through either of its protocols.
+//! Runs the workloads of `crates/load` against Courant, over either native protocol.
 
 use anyhow::{Context, Result, ensure};
 use courant_load::answered::{self, AnsweredLoad, AnsweredRun};

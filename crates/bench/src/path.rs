@@ -1,10 +1,9 @@
-//! The hot paths that `counts` runs under callgrind, one at a time on one thread: the same number
-//! of messages always takes the same instructions.
+//! The hot paths that `counts` runs under callgrind. They run one at a time on one thread, so the
+//! same number of messages always takes the same number of instructions.
 //!
-//! What needs the log thread is not here: how its work falls into batches depends on the machine.
-//! Nor are the log's batches by themselves: while the release profile has several codegen units,
-//! whether `OpenBatch::push_with` is inlined here changes with unrelated code, and with it a count
-//! by up to 45 %.
+//! Paths that need the WAL thread are excluded, because its batching depends on the machine. WAL
+//! batches alone are excluded too. With several codegen units in the release profile, unrelated
+//! code affects whether `OpenBatch::push_with` is inlined here, which changes a count by up to 45%.
 
 use std::future::Future;
 use std::hint::black_box;

@@ -1,5 +1,5 @@
-//! How other brokers are spoken to on their publish-and-subscribe path: what both sides say first,
-//! and what one message looks like on either side. All frames of one run have the same length.
+//! The publish/subscribe protocols of other brokers: the handshakes, and the encoding of a message
+//! for publishers and subscribers. All frames in one run have the same length.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
-//! A Redis stream with a consumer group: what one read brought is acknowledged in one command, and
-//! then the next is read.
+//! A Redis stream with a consumer group. The consumer acknowledges each read's messages with one
+//! command, and then reads again.
 
 use anyhow::{Context, Result, bail, ensure};
 use courant_load::answered::{Event, OnEvent, Parser};

@@ -1,4 +1,4 @@
-//! Routing alone, in an engine without a broker around it.
+//! Benchmarks routing in the engine, without a broker.
 
 use anyhow::{Context as _, Result, ensure};
 use courant_engine::{

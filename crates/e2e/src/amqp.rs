@@ -1,4 +1,4 @@
-//! A client of the AMQP door that says what a test wants it to say, wrong things too.
+//! A low-level AMQP client that sends whatever a test specifies, including invalid frames.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

@@ -1,7 +1,7 @@
-//! A real Chromium without a window, that opens a page and says what is in it.
+//! A headless Chromium that opens a page and returns its contents.
 //!
-//! It is spoken to over its debugging port (the Chrome `DevTools` protocol), and reaches nothing
-//! but this machine.
+//! It is controlled through its debugging port (the Chrome `DevTools` protocol), and can reach only
+//! the local host.
 
 use anyhow::{Context, Result, bail};
 use futures_util::{SinkExt as _, StreamExt as _};

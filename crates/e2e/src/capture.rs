@@ -1,5 +1,5 @@
-//! The output of a child process, read by a thread of its own so that the child never blocks on a
-//! full pipe. Keeps the last bytes of a long output; lines can be waited for, with a deadline.
+//! Captures a child process's output on a separate thread, so that the child never blocks on a full
+//! pipe. Only the end of a long output is kept. Callers can wait for a line, with a deadline.
 
 use std::io::Read;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

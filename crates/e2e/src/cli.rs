@@ -1,5 +1,5 @@
-//! The command line under test as a child process: what goes in, what comes out, how it ends, each
-//! with a deadline.
+//! Runs the CLI as a child process, with access to its input, output and exit status. Every wait
+//! has a deadline.
 
 use std::io::Write;
 use std::net::SocketAddr;

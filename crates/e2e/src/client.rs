@@ -1,8 +1,8 @@
-//! A blocking client of the text door over a raw socket, for tests.
+//! A blocking test client for the text protocol, over a raw socket.
 //!
-//! Every wait has a deadline. A PING is answered at once and not shown. Replies are in the order of
-//! the commands. Messages that come between them wait in `inbox` until they are asked for, and so
-//! does what the server told beside them (RETURN, ITEM, CANCEL, …) until the next command.
+//! Every wait has a deadline. PINGs are answered immediately and hidden from the caller. Replies
+//! arrive in command order. Messages that arrive between them are kept in `inbox` until requested.
+//! Other server output, such as RETURN, ITEM and CANCEL, is kept until the next command.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};

@@ -1,4 +1,4 @@
-//! What a campaign did and what was wrong, in numbers.
+//! Counters for the operations and violations in a campaign.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The HTTP door of a real broker, as people use it by hand: with `curl`.
+//! Calls the HTTP API of a real broker with `curl`, as a user would.
 
 use crate::server::{Launch, Server};
 use serde_json::Value;

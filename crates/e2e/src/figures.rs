@@ -1,4 +1,4 @@
-//! Figures that a command measured, each with what it must not exceed.
+//! The measurements of a command, each with its upper limit.
 
 use std::borrow::Cow;
 use std::io::{self, Write};

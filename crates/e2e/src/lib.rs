@@ -1,14 +1,14 @@
-//! The real binary from outside: what its tests and campaigns need, and nothing of its insides.
+//! The harness for black-box tests and campaigns against the real binary.
 //!
-//! Only `courant_wire` is shared with it; [`scenario::outages`] tests the client library, too.
-//! Every wait has a deadline, every random choice comes from a seed that is printed, and a missing
-//! binary is an error.
+//! It shares only `courant_wire` with the broker, although [`scenario::outages`] also tests the
+//! client library. Every wait has a deadline, every random choice comes from a printed seed, and a
+//! missing binary is an error.
 //!
-//! Reading order: [`server`] starts and ends a broker, [`client`] speaks to it over a raw socket,
-//! [`cli`] runs its command line; [`broker`] has all three for a test. [`curl`] and [`browser`] are
-//! for its HTTP door, [`amqp`] for that of `RabbitMQ`'s clients. [`stamp`] makes messages that
-//! prove what they are, [`oracle`] judges what came out, [`counts`] are its numbers, and
-//! [`campaign`] kills a broker under load again and again and asks the oracle.
+//! [`server`] starts and stops a broker, [`client`] connects to it over a raw socket, and [`cli`]
+//! runs its CLI. [`broker`] combines all three for a test. [`curl`] and [`browser`] test HTTP, and
+//! [`amqp`] tests AMQP. [`stamp`] creates self-verifying messages, [`oracle`] checks the
+//! deliveries, and [`counts`] holds its results. [`campaign`] repeatedly kills a broker under load
+//! and consults the oracle.
 
 pub mod amqp;
 pub mod binary;

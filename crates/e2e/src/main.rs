@@ -1,8 +1,9 @@
-//! The campaigns: long tests of the real binary. `cargo xtask NAME` builds this program and runs
-//! one of them, with the same options.
+//! Runs the campaigns, which are long tests of the real binary. `cargo xtask NAME` builds this
+//! program and runs one campaign with the same options.
 //!
-//! Prints what was measured and its bounds. Ends with 1 if one is exceeded or anything was wrong,
-//! and then prints the line that repeats it; with 3 where the machine does not allow it.
+//! The program prints its measurements and their limits. If a limit is exceeded or a check fails,
+//! it prints the command that reproduces the run and exits with status 1. It exits with status 3 if
+//! the machine cannot run the campaign.
 
 use std::io::Write;
 use std::path::Path;

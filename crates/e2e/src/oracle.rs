@@ -1,22 +1,22 @@
-//! Judges what came out of a broker against what went in, over any number of crashes.
+//! Checks a broker's deliveries against what was published, across any number of crashes.
 //!
-//! The harness tells it, in this order in time: what is about to be sent, what was confirmed, what
-//! was delivered, which settles are about to be sent, and which were answered. From that follows:
+//! The harness reports, in chronological order, each message about to be sent, each confirm, each
+//! delivery, each acknowledgment about to be sent, and its response. The oracle detects:
 //!
-//! - *lost*: a message that was confirmed, or that any queue delivered once (a delivery shows that
-//!   the message is committed), and that at the end nobody has tried to ack in each of its queues;
-//! - *invented*: a delivery of what was never sent, or not to this queue;
-//! - *altered*: a body or stamp that is not what was sent;
-//! - *out of order*: in one lane, the first delivery of a message after a later one of the same
-//!   publisher. A queue that only ever has one consumer at a time is one lane through all crashes;
-//!   where consumers share a queue, each connection is a lane of its own;
-//! - *resurrected*: a delivery after an ack that was confirmed as synced, or was answered before an
-//!   orderly stop, or was answered in the same run of the broker;
-//! - *duplicated*: a second delivery in the same run though the first was not given back;
-//! - *unmarked*: a second delivery that neither counts its attempt nor says `redelivered`, or that
-//!   does not count on from one in the same run;
-//! - *ids reused*: one message id for two messages, two ids for one, or one handle for two
-//!   deliveries.
+//! - *lost*: a message was confirmed or delivered by any queue (which proves that it was
+//!   committed), but by the end at least one of its queues has seen no attempt to ack it.
+//! - *invented*: a delivered message was never sent, or was not sent to this queue.
+//! - *altered*: a body or stamp differs from what was sent.
+//! - *out of order*: within one lane, a message is first delivered after a later one from the same
+//!   publisher. A queue that never has more than one consumer is a single lane across all crashes.
+//!   If consumers share a queue, each connection is a separate lane.
+//! - *resurrected*: a message is delivered after an ack that was confirmed as synced, or that
+//!   received its response before a clean shutdown or in the same run of the broker.
+//! - *duplicated*: a message is delivered twice in the same run without having been requeued.
+//! - *unmarked*: a redelivery has neither a higher attempt number nor the `redelivered` flag, or
+//!   does not increase the attempt number of a delivery in the same run.
+//! - *ids reused*: two messages share an ID, one message has two IDs, or two deliveries share a
+//!   handle.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;

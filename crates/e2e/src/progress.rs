@@ -1,4 +1,4 @@
-//! How far a long command is, on stderr; nothing where stderr is no terminal.
+//! Shows the progress of a long command on stderr, if stderr is a terminal.
 
 use indicatif::{ProgressBar, ProgressStyle};
 

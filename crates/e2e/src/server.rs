@@ -1,8 +1,8 @@
-//! The real broker as a child process: started on port 0, known to be ready by its ready line,
-//! ended by SIGKILL, by SIGTERM, or, if a test forgets it, when it is dropped.
+//! Runs the real broker as a child process on port 0, and waits for its ready line. It is stopped
+//! with SIGKILL or SIGTERM, or on drop if a test does not stop it.
 //!
-//! What it wrote to stderr is part of every error of this module, and is shown when a test panics
-//! while a server is alive.
+//! The broker's stderr is included in every error from this module, and is printed if a test panics
+//! while the broker is running.
 
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;

@@ -1,8 +1,8 @@
-//! Messages that prove what they are: who published them, as which of its messages, how long the
-//! body is, and a hash over all of it.
+//! Self-verifying messages. A stamp contains the publisher, a sequence number, the body length and
+//! a hash of all of these and the body.
 //!
-//! A stamp stands at the beginning of the body, or in the header `stamp` where the body is too
-//! short for it (down to empty), so that both ways are tested.
+//! The stamp is at the start of the body, or in the `stamp` header if the body is too short or
+//! empty. Both forms are thus tested.
 //!
 //! ```text
 //! bytes  0..4   "crnt"

@@ -1,5 +1,5 @@
-//! Many numbered messages, quickly: a publisher that keeps a window full, and a consumer that acks
-//! many at once. Each body says which number it is and can be checked.
+//! Generates high-volume traffic with a publisher that keeps its window full and a consumer that
+//! acks in batches. Each body contains its message number and can be verified.
 
 use std::fmt::Write;
 use std::net::SocketAddr;

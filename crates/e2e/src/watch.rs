@@ -1,4 +1,4 @@
-//! What a broker uses while it works: memory of the process, sampled by a thread; bytes on disk.
+//! Monitors a running broker's disk use and its memory, which a background thread samples.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

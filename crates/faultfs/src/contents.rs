@@ -1,4 +1,4 @@
-//! One file: what it is now, what is certain of it, and the changes between the two.
+//! A single file: its current contents, its durable contents, and the changes between the two.
 
 use std::collections::VecDeque;
 

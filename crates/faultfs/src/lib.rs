@@ -1,13 +1,13 @@
-//! A folder that forgets what was not synced, for tests of power cuts: never shipped.
+//! A file system that loses unsynced writes, for power failure tests. It is never shipped.
 //!
-//! A process works in it as in any other folder; on command ([`Mount::cut`]) it is as it may be
-//! after the power failed. What a sync has answered is there for ever; of everything else a legal
-//! part is kept, chosen by the caller's numbers: of a write any of its blocks, of a change of
-//! length or of a name the change or not. It can also hold syncs back, to be a slow disk, and
-//! have a capacity, to be a full one.
+//! A process uses it like any other directory. [`Mount::cut`] puts it into a state that a power
+//! failure could leave. Synced data always survives, and the caller's random numbers select a legal
+//! subset of the rest. Each block of a write, each length change and each name change may or may
+//! not be kept. It can also delay syncs to simulate a slow disk, or limit its capacity to simulate
+//! a full one.
 //!
-//! Reading order: [`contents`] is one file, [`volume`] the folder, both without any I/O; [`mount`]
-//! shows it to the operating system through FUSE.
+//! [`contents`] models one file and [`volume`] the directory, both without I/O. [`mount`] exposes
+//! the volume to the operating system through FUSE.
 
 pub mod contents;
 pub mod mount;

@@ -1,7 +1,7 @@
-//! The folder as the operating system sees it, through FUSE, without a page cache: what a process
-//! wrote is in the [`Volume`], what it synced is certain there.
+//! Exposes the directory through FUSE, without a page cache. Writes go directly to the [`Volume`],
+//! and syncs make them durable there.
 //!
-//! Needs `/dev/fuse` and the right to mount; [`why_not`] says what is missing.
+//! It requires `/dev/fuse` and permission to mount. [`why_not`] reports what is missing.
 
 use std::ffi::OsStr;
 use std::fs;

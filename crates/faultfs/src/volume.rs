@@ -1,8 +1,9 @@
-//! The folder: files by number, names for them, and what a cut leaves of both. No I/O.
+//! The directory model, without I/O: numbered files, their names, and what survives a power
+//! failure.
 //!
-//! A name that was made, changed or removed is certain only after a sync of the folder; until then
-//! a cut may leave the old state, the new one, or any part of several such changes. A file without
-//! a name lives as long as somebody has it open.
+//! Creating, changing or removing a name is durable only after the directory is synced. Until then,
+//! a power failure may leave the old state, the new state, or any subset of several changes. An
+//! unlinked file exists as long as it is open.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,12 +1,12 @@
-//! Messages that are answered: publishers keep a number of them unanswered and are told of each,
-//! consumers compare every body with what was published, and answer it.
+//! Workloads in which every message gets a response. Publishers keep a window of outstanding
+//! messages. Consumers verify each body against what was published, and then respond.
 //!
-//! What an answer is depends on the path: a confirm to the publisher and an acknowledgement to the
-//! broker for a queue, a reply for a request. Where publishers ask for no answer, they keep a
-//! number of messages on their way to the consumers instead.
+//! The response depends on the path. For a queue, the publisher receives a confirm and the consumer
+//! sends an ack. For a request, the response is a reply. Publishers that request no response limit
+//! the number of messages in flight to the consumers instead.
 //!
-//! Each connection has a thread of its own. With one on each side the order is checked too;
-//! otherwise how often each body arrived.
+//! Each connection has its own thread. With one publisher and one consumer, the order is also
+//! verified. Otherwise, the check counts how often each body arrived.
 
 use std::collections::VecDeque;
 use std::io::{IoSlice, Write};

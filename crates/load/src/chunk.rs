@@ -1,4 +1,4 @@
-//! Messages that are encoded before the clock starts, in frames of one length.
+//! Messages that are encoded into frames of equal length before timing starts.
 
 /// Messages of one circle of bodies, at most.
 const CIRCLE: usize = 1000;

@@ -1,4 +1,4 @@
-//! Time: the only place that reads a clock.
+//! The only module of this crate that reads a clock.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

@@ -1,6 +1,6 @@
-//! Several reports side by side: how many times better each is than the first.
+//! Compares several reports, as ratios relative to the first.
 //!
-//! Where the ranges of two overlap, no difference is shown, and so none is claimed.
+//! If the ranges of two results overlap, the comparison claims no difference.
 
 use std::fmt::Write as _;
 

@@ -1,5 +1,5 @@
-//! Figures: histograms of nanoseconds, the median and the range of several rounds, and how numbers
-//! are written for people.
+//! Statistics: nanosecond histograms, the median and range of several rounds, and number
+//! formatting.
 
 use anyhow::Result;
 

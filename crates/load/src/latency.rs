@@ -1,6 +1,6 @@
-//! Latency of the live path at a steady rate, counted from when each message was due: see `pace`.
-//! The sender sleeps between messages and sends all that are due; how late it was itself is
-//! reported too.
+//! Measures the latency of the live path at a steady rate, from each message's scheduled send time
+//! (see `pace`). The sender sleeps between messages and then sends all that are due. Its own lag is
+//! also reported.
 
 use std::io::Write;
 use std::net::Shutdown;

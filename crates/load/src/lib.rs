@@ -1,14 +1,14 @@
-//! Load for a broker, and what it costs: `courant bench`.
+//! The load generator of `courant bench`.
 //!
-//! The loads cost little, so that they are not what is measured: blocking sockets, few threads,
-//! frames encoded before the clock starts. All that arrives is checked; a run that lost something
+//! It uses blocking sockets, few threads and frames that are encoded before timing starts, so that
+//! it does not become the bottleneck. It verifies what it receives, and a run that loses a message
 //! fails.
 //!
 //! - [`live`] and [`latency`] drive a [`live::LivePath`], at full speed and at a steady rate.
-//! - [`answered`] drives an [`answered::AnsweredPath`]: queues, and requests with replies.
-//! - [`courant`] fills both for this broker; `crates/bench` does for others.
-//! - [`plan`] runs several loads in rounds; a [`report::Report`] is what came of it, and [`table`]
-//!   and [`comparison`] show it.
+//! - [`answered`] drives an [`answered::AnsweredPath`], for queues and request/reply.
+//! - [`courant`] implements both traits for Courant, and `crates/bench` does so for other brokers.
+//! - [`plan`] runs several workloads in rounds and produces a [`report::Report`], which [`table`]
+//!   and [`comparison`] display.
 
 pub mod answered;
 pub mod chunk;

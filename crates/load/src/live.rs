@@ -1,9 +1,9 @@
-//! The live path: publishers to subscribers, at most once, as fast as the broker goes.
+//! The live workload: at-most-once delivery from publishers to subscribers at maximum throughput.
 //!
-//! One thread writes chunks for all publishers, one reads for all subscribers. The writer keeps at
-//! most [`LiveLoad::on_way_bytes`] on their way to the slowest subscriber, so that the broker need
-//! not drop anything; a run in which something was dropped fails. What arrives is counted by its
-//! length, and compared where it begins and ends.
+//! One thread writes chunks for all publishers, and another reads for all subscribers. The writer
+//! keeps at most [`LiveLoad::on_way_bytes`] in flight to the slowest subscriber, so that the broker
+//! need not drop messages. A run with dropped messages fails. Received data is counted by length,
+//! and its beginning and end are verified.
 
 use std::net::Shutdown;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! What figures depend on: the machine, and the file system of a folder.
+//! Describes the environment of a measurement: the machine and a directory's file system.
 
 use std::path::Path;
 

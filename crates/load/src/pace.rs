@@ -1,7 +1,7 @@
-//! When each message is due.
+//! Computes the scheduled send time of each message.
 //!
-//! Message n is due at the start + n / rate, whatever became of those before it. Latency counts
-//! from then, not from when it was sent: a sender or a broker that is late is late in the figures.
+//! Message n is due at start + n / rate, regardless of earlier messages. Latency is measured from
+//! that time, not from the actual send, so delays in both the sender and the broker are counted.
 
 use std::time::{Duration, Instant};
 

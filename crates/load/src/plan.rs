@@ -1,8 +1,8 @@
-//! Loads one behind the other on one broker, in rounds.
+//! Runs workloads one after another against one broker, in rounds.
 //!
-//! A round runs each load once, so that a machine that is disturbed for some time disturbs all of
-//! them. Each has a queue or topics of its own, called `bench.…`, which are deleted behind it. One
-//! that failed is not run again.
+//! Each round runs every workload once, so that temporary load on the machine affects all of them.
+//! Each workload has its own queue or topics, named `bench.…`, which are deleted afterward. A
+//! workload that fails is not run again.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,7 @@
-//! What was measured, as it is saved: the document of `--json` and `--save`, read by `compare`.
+//! The report that `--json` and `--save` write and that `compare` reads.
 //!
-//! `docs/operations/bench.md` describes it. Fields are only ever added; if one changes its meaning,
-//! [`FORMAT`] rises.
+//! `docs/operations/bench.md` describes it. Fields are only ever added. If the meaning of a field
+//! changes, [`FORMAT`] is incremented.
 
 use serde::{Deserialize, Serialize};
 

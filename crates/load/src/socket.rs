@@ -1,4 +1,4 @@
-//! A connection as a load uses it: blocking calls, made by one thread at a time.
+//! A blocking connection for workloads, used by one thread at a time.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Figures for people: plain text that fits 100 columns and can be pasted.
+//! Formats results as plain text that fits in 100 columns and can be pasted elsewhere.
 
 use std::fmt::Write as _;
 

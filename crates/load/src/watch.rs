@@ -1,4 +1,4 @@
-//! What others see of loads while they run, and how they end them early.
+//! Lets a caller observe running workloads and stop them early.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};

@@ -1,6 +1,6 @@
-//! Flow control between threads: senders wait while too much is on its way.
+//! Flow control between threads. Senders wait while too much data is in flight.
 //!
-//! Nobody spins: a sender sleeps, and a receiver that makes room wakes it.
+//! No thread spins. A sender sleeps until a receiver frees capacity and wakes it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};

@@ -1,4 +1,5 @@
-//! The file `clock`: what the caller's time was at a moment, beside what the machine's clocks said.
+//! The `clock` file, which records the caller's time together with the system clocks at that
+//! moment.
 //!
 //! ```text
 //!  0           8         12    16          24        32        40        56
@@ -7,7 +8,7 @@
 //!  └───────────┴─────────┴─────┴───────────┴─────────┴─────────┴─────────┘
 //! ```
 //!
-//! Replaced in place. A folder without it, or with a damaged one, opens as well.
+//! The file is overwritten in place. Recovery succeeds even if it is missing or corrupt.
 
 use std::io;
 

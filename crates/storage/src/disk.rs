@@ -1,7 +1,7 @@
-//! The one way to files: a flat folder behind a trait, so that faults can be injected.
+//! The trait for all file access. It models a flat directory and allows fault injection.
 //!
-//! Names are chosen by this crate and never by a client. A file made, renamed or removed is certain
-//! to be so after a crash only once [`Disk::sync_folder`] has returned.
+//! File names are chosen by this crate, never by a client. Creating, renaming or removing a file is
+//! durable only after [`Disk::sync_folder`] has returned.
 
 use std::collections::HashSet;
 use std::fs;

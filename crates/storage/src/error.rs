@@ -1,4 +1,4 @@
-//! One enum per operation. None of them is retried by this crate.
+//! The error types, one enum per operation. This crate never retries after any of them.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! One frame: the unit that is appended, found and checked.
+//! A frame, which is the unit of appending, lookup and verification.
 //!
 //! ```text
 //!  0        4        8        12       16
@@ -11,9 +11,10 @@
 //!  └────────┴────────┘
 //! ```
 //!
-//! `hcrc` is the CRC32C of bytes 4 up to the end of the head, `bcrc` that of the body. `prev` is
-//! the `hcrc` of the frame before in the same batch, or the checksum of the batch header for the
-//! first one: a frame checks on its own, and cannot be moved. Little-endian always.
+//! `hcrc` is the CRC32C from byte 4 to the end of the head, and `bcrc` is that of the body. `prev`
+//! is the `hcrc` of the previous frame in the batch, or the batch header's checksum for the first
+//! frame. A frame can therefore be verified on its own, but cannot be moved undetected. All
+//! integers are little-endian.
 
 use crate::limits::{FRAME_ALIGN_BYTES, FRAME_HEADER_BYTES};
 

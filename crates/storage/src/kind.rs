@@ -1,11 +1,11 @@
-//! The one table of frame kinds. Numbers are never reused.
+//! The table of frame kinds. Numbers are never reused.
 //!
-//! | range | whose |
+//! | range | use |
 //! | --- | --- |
-//! | `0x00` | no frame: padding |
-//! | `0x01..=0x0f` | storage's own, below |
-//! | `0x10..=0x7f` | the caller's; storage keeps them without looking inside |
-//! | `0x80..=0xff` | never a kind |
+//! | `0x00` | padding, not a frame |
+//! | `0x01..=0x0f` | the kinds of this crate, defined below |
+//! | `0x10..=0x7f` | the kinds of the caller, stored as opaque data |
+//! | `0x80..=0xff` | never valid |
 
 use crate::limits::{CALLER_KIND_MAX, CALLER_KIND_MIN};
 

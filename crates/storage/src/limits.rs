@@ -1,7 +1,7 @@
-//! Every bound of this crate, and the relations between them.
+//! The limits of this crate, and the relations between them.
 //!
-//! A caller of [`Store::append`](crate::Store::append) checks what it encodes against
-//! [`HEAD_BYTES_MAX`] and [`BODY_BYTES_MAX`] before it asks for room; the log asserts them.
+//! A caller of [`Store::append`](crate::Store::append) must check its frames against
+//! [`HEAD_BYTES_MAX`] and [`BODY_BYTES_MAX`] before it requests space. The WAL asserts both limits.
 
 /// Batches begin at multiples of this, so that a later write never touches a sector that holds
 /// committed data.

@@ -1,5 +1,5 @@
-//! What is needed of every lane, as sets of seqs: a dense stretch costs one bit a seq, a sparse one
-//! two bytes a member.
+//! The set of live seqs in each lane. Dense ranges take one bit per seq, and sparse ranges take two
+//! bytes per member.
 
 use crate::frame::{LaneId, Seq};
 

@@ -1,8 +1,8 @@
-//! A store that keeps everything in memory, with the same contract as the log on disk: commits come
-//! from a thread of its own, in append order, through the same listener.
+//! An in-memory store with the same contract as the WAL. A dedicated thread reports commits in
+//! append order, through the same listener interface.
 //!
-//! What it holds is bounded by [`Memory::bounded`]: beyond it nothing more is ever committed, as on
-//! a full disk. It gives back whole batches in which nothing is needed.
+//! [`Memory::bounded`] limits its size. Beyond that limit nothing more is committed, as on a full
+//! disk. It reclaims only whole batches that have no live frames.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};

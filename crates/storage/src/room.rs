@@ -1,16 +1,18 @@
-//! What may still be appended: as much as the disk has certainly room for.
+//! Admission control for appends, based on the disk space that is guaranteed to be available.
 //!
-//! The writing side states what there is (the rest of the segment, the one prepared behind it, what
-//! the reserve holds); an append compares with two numbers made of that, and asks nobody.
+//! The writer reports three amounts: the rest of the current segment, the prepared next segment,
+//! and the reserve. An append is normally just compared with two limits derived from them.
 //!
 //! Invariants:
-//! - what was admitted can be written. Two batches may wait, one being written and the open one;
-//!   none is ever split: so what waits has to fit into *one* of the three as a whole;
-//! - messages are admitted on the reserve only while it is whole and the disk is not known to be
-//!   full, and then on a half of it: what is left is for upkeep, which makes room again;
-//! - of the reserve a sixteenth is never used by the log (the list of segments has to be replaced
-//!   before anything is given back), and in the segment in use there is always room for the few
-//!   records that a restart writes: a folder opens with no byte free on the disk.
+//! - Every admitted append can be written. Two batches may be pending (the open one and the one
+//!   being written), and a batch is never split. All pending data must therefore fit into *one* of
+//!   the three amounts.
+//! - Messages may use half of the reserve, and only while it is complete and the disk is not known
+//!   to be full. The rest is for compaction, which frees space.
+//! - The WAL never uses the last sixteenth of the reserve, because the manifest must be replaced
+//!   before space can be reclaimed.
+//! - The current segment always has space for the few records that a restart writes, so recovery
+//!   succeeds on a completely full disk.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

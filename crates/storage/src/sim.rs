@@ -1,14 +1,13 @@
-//! A disk in memory that loses, tears and damages what a real one may.
+//! A simulated in-memory disk that loses, tears and corrupts data as a real disk can.
 //!
-//! What is written and what is durable are kept apart, for the contents of files and for the names
-//! in the folder. [`SimDisk::crash`] keeps a legal subset of what was not synced, chosen by a seed:
-//! each unit of 512 or 4,096 bytes on its own, the new length or an older one, each created,
-//! renamed or removed name on its own; new space may show what stood there before. Handles from
-//! before a crash fail for ever. [`Trace`] shows all such subsets of a recorded life.
+//! It tracks written and durable state separately, for both file contents and directory entries.
+//! [`SimDisk::crash`] keeps a legal subset of the unsynced changes, chosen by a seed. Each block of
+//! 512 or 4,096 bytes, each length change, and each create, rename or removal is decided
+//! independently. Newly allocated space may contain stale data. Handles opened before a crash fail
+//! permanently. [`Trace`] enumerates such subsets for a recorded run.
 //!
-//! A failed sync is as bad as on Linux: what it should have made durable is lost with the next
-//! crash, or a part of it, and until then reads as if it were there; every handle that was open is
-//! told once.
+//! A failed sync behaves as on Linux. The affected data remains readable, but some or all of it is
+//! lost in the next crash. Each handle that was open reports the error once.
 
 mod contents;
 mod dice;

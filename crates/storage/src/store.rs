@@ -1,8 +1,8 @@
-//! The trait of every store: append, learn what is durable, read back.
+//! The trait that every store implements, for appending, reporting commits and reading.
 //!
-//! Life of a store: open, [`Store::scan`] (recovery), [`Store::start`], then
-//! [`Store::append`] from any thread, [`Store::close`]. Everything between an append and its commit
-//! happens on the log thread, which tells a [`Listener`].
+//! A store is opened, recovered with [`Store::scan`], and started with [`Store::start`]. Any thread
+//! can then call [`Store::append`] until [`Store::close`]. All work between an append and its
+//! commit happens on the WAL thread, which notifies a [`Listener`].
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

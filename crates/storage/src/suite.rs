@@ -1,8 +1,8 @@
-//! The tests that every store must pass. Cases return an error instead of panicking, so that it can
-//! be asserted that a seeded defect makes them fail.
+//! The conformance tests that every store must pass. Cases return an error instead of panicking, so
+//! that a test can assert that they detect an injected defect.
 //!
-//! A new implementation adds a [`Harness`] and no tests. [`power`], [`rot`] and [`decay`]
-//! are for a [`Wal`](crate::Wal) on a simulated disk.
+//! A new implementation needs only a [`Harness`], not new tests. [`power`], [`rot`] and [`decay`]
+//! test a [`Wal`](crate::Wal) on a simulated disk.
 
 mod cases;
 pub mod decay;

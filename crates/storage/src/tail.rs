@@ -1,7 +1,7 @@
-//! The tail of the log in memory: committed batches, newest kept, oldest evicted first.
+//! The in-memory tail of the WAL: a cache of committed batches that evicts the oldest first.
 //!
-//! Invariants: batches are in append order; `held_bytes` is the sum over `batches`; the newest
-//! batch stays even when it alone is above the budget, so that its consumers need no file.
+//! Invariants: batches are in append order, and `held_bytes` is the sum over `batches`. The newest
+//! batch is kept even if it alone exceeds the budget, so that its consumers need no file read.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The campaigns of `crates/e2e`, long tests of the real binary, as subcommands: `cargo xtask
-//! kill9 --cycles 1000`. Their options are those of the program, which explains them.
+//! Subcommands for the campaigns in `crates/e2e`, which are long tests of the real binary, such as
+//! `cargo xtask kill9 --cycles 1000`. Options are passed to that program, which documents them.
 
 use std::path::Path;
 use std::process::Command;

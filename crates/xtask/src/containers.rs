@@ -1,5 +1,5 @@
-//! The image, the Compose file and the Helm chart, as far as they can be tried without a registry
-//! and a cluster: brings what `packaging/checks/containers.sh` needs, and runs it.
+//! Tests the image, the Compose file and the Helm chart, as far as possible without a registry or a
+//! cluster. It installs the tools that `packaging/checks/containers.sh` needs, and runs it.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,9 +1,9 @@
-//! Instructions per message on the hot paths: a number that does not depend on the machine's mood.
+//! Counts the instructions per message on the hot paths, which does not vary with machine load.
 //!
-//! The program `counts` of `courant-bench` runs one path for a number of messages. It is run under
-//! callgrind twice, with N and 2N messages; the difference divided by N leaves out start-up and
-//! warm-up. The result is compared with `crates/bench/counts.toml`: growth above 5 % fails until
-//! the file is changed, with a reason; shrinkage above 5 % asks for the file to be tightened.
+//! The `counts` program of `courant-bench` runs one path under callgrind twice, with N and 2N
+//! messages. Dividing the difference by N excludes startup and warm-up. The result is compared with
+//! `crates/bench/counts.toml`. An increase of more than 5% fails until the file is updated with a
+//! reason. A decrease of more than 5% prompts you to lower the recorded count.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

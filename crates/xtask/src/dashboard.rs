@@ -1,7 +1,7 @@
-//! The dashboard: linted, built again and compared with what is committed, and used in Chromium
-//! against the real binary.
+//! Lints the dashboard, verifies that a rebuild matches the committed files, and tests it in
+//! Chromium against the real binary.
 //!
-//! Its sources are copied into a folder below `target/`, where the packages from npm are, too.
+//! The sources are copied to a directory under `target/`, which also holds the npm packages.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

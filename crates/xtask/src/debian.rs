@@ -1,5 +1,5 @@
-//! The Debian package: made by cargo-deb around a binary that is built already, and tried on a
-//! fresh system by `packaging/checks/debian.sh`, as an upgrade of that of the commit before.
+//! Builds the Debian package from an existing binary with cargo-deb. `packaging/checks/debian.sh`
+//! then tests it on a fresh system, as an upgrade from the previous commit's package.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
-//! The policy of `deny.toml`, checked by `cargo deny`.
+//! Runs `cargo deny` to enforce the policy in `deny.toml`.
 //!
-//! Licences, bans and sources need nothing but the lock file, so they are always checked.
-//! Advisories need the `RustSec` database: where it can't be fetched soon, the outcome says so.
+//! Licenses, bans and sources need only the lock file, so they are always checked. Advisories need
+//! the `RustSec` database. If it cannot be fetched in time, the result reports that.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

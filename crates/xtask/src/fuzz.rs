@@ -1,8 +1,8 @@
-//! `cargo xtask fuzz`: builds the targets of `fuzz/` with coverage, runs them two at a time, from
-//! the corpus that is kept in the tree.
+//! `cargo xtask fuzz` builds the targets in `fuzz/` with coverage, and runs them two at a time,
+//! starting from the committed corpus.
 //!
-//! The compiler is that of the workspace: the coverage passes of LLVM are all that is needed. What
-//! a run finds stays in the target directory; `--keep` brings what reaches new code into the tree.
+//! It uses the workspace's compiler, because only LLVM's coverage passes are needed. New inputs
+//! stay in the target directory. `--keep` copies those that reach new code into the source tree.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

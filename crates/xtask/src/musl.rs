@@ -1,4 +1,4 @@
-//! `cargo xtask static`: the binary with musl linked in, which needs no library where it runs.
+//! `cargo xtask static` builds a static musl binary, which needs no shared libraries at run time.
 
 use std::process::Command;
 

@@ -1,7 +1,7 @@
-//! The document of the HTTP door against the door itself: schemathesis makes requests from it, good
-//! ones and bad ones, and judges the answers.
+//! Tests the HTTP API against its `OpenAPI` document. schemathesis generates valid and invalid
+//! requests from the document and checks the responses.
 //!
-//! It comes from the Python index into a virtual environment below `target/`.
+//! It is installed with pip into a virtual environment under `target/`.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;

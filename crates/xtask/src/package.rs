@@ -1,5 +1,5 @@
-//! What others install: the binary by the line of the README, from a git address, and every shipped
-//! crate as `cargo package` packs it.
+//! Tests what users install: the binary, from a git URL with the command in the README, and every
+//! shipped crate as `cargo package` packs it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Running other programs: output goes to the terminal, failure is an error that names the command.
+//! Runs other programs. Their output goes to the terminal, and errors include the failed command.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! A build of another copy of our sources: it takes the dependencies that are built already,
-//! does not optimise our own crates, and replaces nothing that other steps use.
+//! Builds another copy of the sources. It reuses the compiled dependencies, does not optimize the
+//! workspace's crates, and overwrites nothing that other steps use.
 
 use std::path::Path;
 use std::process::Command;

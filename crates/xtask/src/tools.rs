@@ -1,5 +1,5 @@
-//! Programs and libraries that Debian does not have: from crates.io, conda-forge and the Python
-//! index, each in a fixed version and installed once.
+//! Installs the programs and libraries that Debian lacks from crates.io, conda-forge and the Python
+//! package index. Each has a pinned version and is installed once.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! The tree as the rules see it: the files that git would commit, and the manifests of the crates.
+//! The source tree that the rules check: the files that git would commit, and the crate manifests.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -1,5 +1,5 @@
-//! The HTTP door beside a bare handler of the same web framework that answers 200: what the broker
-//! costs on top of HTTP.
+//! Measures the broker's overhead on top of HTTP, by comparing its HTTP API with a handler in the
+//! same web framework that only returns 200.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::SocketAddr;

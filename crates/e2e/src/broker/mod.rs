@@ -1,7 +1,7 @@
-//! One broker of a test: a folder of its own, the real binary on it, and what a test does to both.
-//! It can be ended and started again on the same folder, by `kill -9` or in order.
+//! A test fixture that runs the real binary on its own data directory. The broker can be stopped
+//! cleanly or with `kill -9`, and restarted on the same directory.
 //!
-//! Only tests use it: what does not work as it should panics, and says what was asked for.
+//! Only tests use it, so any failure panics with a description of the request.
 
 pub mod site;
 

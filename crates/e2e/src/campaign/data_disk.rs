@@ -1,5 +1,5 @@
-//! What a data directory lies on: a folder of this machine, or one that forgets what was not synced
-//! when the power fails.
+//! The storage under a data directory: either a normal directory, or one that loses unsynced data
+//! in a simulated power failure.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};

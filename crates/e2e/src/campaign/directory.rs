@@ -1,4 +1,4 @@
-//! The campaign in one data directory: its cycles, then its drain.
+//! Runs the cycles and the final drain of a campaign in one data directory.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;

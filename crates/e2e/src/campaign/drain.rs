@@ -1,4 +1,4 @@
-//! What stands before and after the cycles: the declarations, and the drain of all outlets.
+//! The declarations before a campaign's cycles, and the drain of all outlets after them.
 
 use std::fmt::Write;
 use std::net::SocketAddr;

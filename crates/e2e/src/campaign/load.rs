@@ -1,8 +1,8 @@
-//! Publishers and consumers of one run of the broker, each on a connection and a thread of its own.
+//! The publishers and consumers for one run of the broker, each with its own connection and thread.
 //!
-//! The oracle is told of a message or a settle before its bytes are sent, and of an answer after it
-//! was read. A connection that ends before [`Load::expect_end`] is a fault; one that ends after it
-//! has read everything that the broker got out.
+//! The oracle is notified of a publish or acknowledgment before it is sent, and of a response after
+//! it is read. A connection that ends before [`Load::expect_end`] is a failure. One that ends later
+//! has read everything that the broker sent.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

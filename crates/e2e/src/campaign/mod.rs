@@ -1,21 +1,21 @@
-//! Kills the real broker under load, again and again on the same data directory, and asks the
-//! oracle whether everything that was promised held.
+//! Repeatedly kills the real broker under load on the same data directory, and uses the oracle to
+//! verify its guarantees.
 //!
-//! One cycle:
+//! Each cycle has these steps:
 //!
-//! 1. with [`Plan::power`], the power is cut: what was not synced is forgotten, or a part of it;
-//! 2. now and then, a start that is killed before it is ready;
-//! 3. a start; publishers with windows, and consumers in several ways of settling;
-//! 4. after 5 to 400 ms, SIGKILL, or at a named step on the way to the disk (a testing build kills
-//!    itself there), or SIGTERM, after which even plain acks must hold;
-//! 5. the clients read what is left in their sockets, and everybody stops.
+//! 1. With [`Plan::power`], cut the power, which loses some or all unsynced data.
+//! 2. Occasionally, start the broker and kill it before it is ready.
+//! 3. Start the broker, publishers with windows, and consumers that acknowledge in various ways.
+//! 4. After 5 to 400 ms, send SIGKILL, or let a testing build kill itself at a named step of the
+//!    write path, or send SIGTERM. After SIGTERM, even unsynced acks must persist.
+//! 5. Let the clients read the remaining data from their sockets and stop.
 //!
-//! At the end everything is drained up to a marker that is published last: being FIFO, a queue has
-//! given everything that it holds when the marker comes, so nothing depends on how long one waits.
-//! Then an orderly stop, a restart, and a second marker, which must be all there is.
+//! At the end, a marker is published and every queue is drained up to it. Queues are FIFO, so a
+//! queue is empty when its marker arrives, and the result does not depend on a timeout. After a
+//! clean shutdown and a restart, a second marker must be the only message.
 //!
-//! The broker's instant of death is a matter of scheduling, so a seed repeats the plan of a
-//! campaign, not its every interleaving.
+//! The moment at which the broker dies depends on scheduling, so a seed reproduces the plan of a
+//! campaign, but not its exact interleaving.
 
 pub mod data_disk;
 mod directory;

@@ -1,4 +1,4 @@
-//! Named steps on the way to the disk at which a testing build kills itself.
+//! The named steps of the write path at which a testing build kills itself.
 
 use std::collections::BTreeMap;
 use std::fmt;

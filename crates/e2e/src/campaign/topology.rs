@@ -1,4 +1,4 @@
-//! What a campaign publishes to, and who takes it out.
+//! The destinations and consumers of a campaign.
 //!
 //! | outlet | fed by | consumers | settles |
 //! |---|---|---|---|

@@ -1,9 +1,10 @@
-//! A long backlog of durable messages, through the real binary: what it costs in memory and on
-//! disk, how soon it is served again after a `kill -9`, and that space comes back once messages
-//! are acked.
+//! Tests the real binary with a long backlog of durable messages. It measures memory and disk use
+//! and the time to resume after `kill -9`, and verifies that acks lead to reclaimed space.
 //!
-//! 1. publish N; 2. `kill -9`, start, first delivery; 3. take all, ack all but one in a thousand;
-//! 4. ack the rest.
+//! 1. Publish N messages.
+//! 2. Kill the broker, restart it, and wait for the first delivery.
+//! 3. Consume everything, and ack all but one message in a thousand.
+//! 4. Ack the rest.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,8 +1,9 @@
-//! Backups of a broker at full load: what they do to confirms, and what is restored from them.
+//! Backs up a broker under full load, measures the effect on confirms, and verifies the backups.
 //!
-//! Three queues: `backlog` waits; `flow` is published to and consumed as fast as it goes; `probe`
-//! gets one message at a time, whose confirms are timed, and nobody consumes it. Each round is a
-//! backup, then as long without one. At the end every backup is restored and read.
+//! There are three queues. `backlog` is idle, and `flow` is published to and consumed at full
+//! speed. `probe` has no consumer and receives one message at a time, whose confirm is timed. Each
+//! round is a backup followed by an equally long period without one. Finally, every backup is
+//! restored and read.
 
 use std::net::SocketAddr;
 use std::ops::Range;

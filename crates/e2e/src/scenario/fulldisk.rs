@@ -1,9 +1,9 @@
-//! Fill and drain, on a small volume, through the real binary.
+//! Repeatedly fills and drains a small volume through the real binary.
 //!
-//! One cycle: publish until messages are refused as `disk-full`; in one of three the rest of the
-//! volume is filled by a file, and the broker is ended and started with no byte free; everything
-//! that was confirmed is taken, in order and whole, and acked, while the disk is full; then the
-//! file goes, and messages have to be taken again without a restart.
+//! Each cycle publishes until the broker returns `disk-full`. In one cycle of three, a file then
+//! fills the rest of the volume, and the broker is restarted with no free space. While the disk is
+//! full, all confirmed messages must arrive intact and in order, and are acked. The file is then
+//! removed, and the broker must accept messages again without a restart.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A control group that caps the memory of a process, page cache included. Only root can make one.
+//! A cgroup that limits a process's memory, including its page cache. Creating one requires root.
 
 use std::fs;
 use std::path::{Path, PathBuf};

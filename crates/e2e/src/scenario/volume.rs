@@ -1,4 +1,4 @@
-//! Small file systems of their own, mounted for a test and unmounted when it ends. Only root can.
+//! Small dedicated file systems that are mounted for the duration of a test. This requires root.
 
 use std::fs::{self, File};
 use std::io::Write;

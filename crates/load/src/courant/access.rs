@@ -1,4 +1,4 @@
-//! Where the broker is, who one is there, and which of its protocols is spoken.
+//! The broker's address, the credentials and the protocol to use.
 
 use anyhow::Result;
 use courant_wire::text::Login;

@@ -1,5 +1,5 @@
-//! A session beside the loads: it declares what they use, reads the broker's counters, and takes
-//! away what was declared.
+//! A control session that declares the objects for the workloads, reads the broker's counters, and
+//! deletes the objects afterward.
 
 use std::sync::{Mutex, PoisonError};
 

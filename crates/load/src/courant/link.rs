@@ -1,4 +1,4 @@
-//! A connection before its load, or beside it: one question at a time, each with its answer.
+//! A connection for setup and control, which sends one request at a time and awaits its response.
 
 use std::io::Write;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! This broker under load: how its topics, queues and requests are spoken to through either door.
+//! The topic, queue and request/reply workloads for Courant, over the text or binary protocol.
 
 mod access;
 mod control;

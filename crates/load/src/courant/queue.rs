@@ -1,7 +1,7 @@
-//! A queue: durable, with each message committed before it is confirmed, or transient and without
-//! confirms.
+//! The queue workload. A durable queue commits each message before confirming it, and a transient
+//! queue runs without confirms.
 //!
-//! In the binary protocol what is published together is one frame, and so is what settles the
+//! In the binary protocol, each batch of publishes is one frame, and so are the acks for the
 //! deliveries of one frame.
 
 use anyhow::{Context, Result, bail, ensure};

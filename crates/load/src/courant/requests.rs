@@ -1,5 +1,5 @@
-//! Requests and replies over live topics: a request says where its reply should go, and a
-//! correlation id that the reply repeats. One connection serves all requests.
+//! Request/reply over live topics. Each request has a reply-to address and a correlation ID, which
+//! the reply echoes. One connection serves all requests.
 
 use anyhow::{Context, Result, bail, ensure};
 use courant_wire::Limits;

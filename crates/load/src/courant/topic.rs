@@ -1,4 +1,4 @@
-//! A topic with live subscribers. What is published together is one frame in the binary protocol.
+//! A topic with live subscribers. In the binary protocol, each batch of publishes is one frame.
 
 use anyhow::Result;
 use courant_wire::binary::{self, DecodedReply, Destination, PublishHead, Subscribe};

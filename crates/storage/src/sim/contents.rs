@@ -1,4 +1,4 @@
-//! One file: what is durable, what was done since, and what may be left of that.
+//! A simulated file: its durable contents, its unsynced changes, and the possible crash outcomes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

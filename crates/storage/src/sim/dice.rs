@@ -1,4 +1,4 @@
-//! Numbers from a seed.
+//! A seeded random number generator.
 
 /// A small generator of numbers from a seed (splitmix64).
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! What goes wrong, and when.
+//! The faults that can be injected, and when they trigger.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! All files and names, and the operations that change them: what is written and what is durable
-//! are kept apart for both.
+//! The simulated directory and its operations. Written and durable state are tracked separately for
+//! both files and names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

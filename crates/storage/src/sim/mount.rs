@@ -1,4 +1,4 @@
-//! The folder as one process sees it: every operation may meet a fault, and is recorded.
+//! One process's view of the simulated directory. Every operation is recorded and may hit a fault.
 
 use std::collections::BTreeMap;
 use std::io;

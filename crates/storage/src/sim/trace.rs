@@ -1,8 +1,8 @@
-//! A recorded life of a folder, and every state in which a power loss may have left it.
+//! Records the operations on a directory and enumerates the states that a power loss could leave.
 //!
-//! For each moment, that is behind each operation: everything kept; nothing kept that was not
-//! synced; each single unsynced change missing; and seeded subsets, with writes torn at 512 or
-//! 4,096 bytes and new space that shows old bytes. States that were shown before are passed over.
+//! After each operation, it produces the state with all changes, the state with only synced
+//! changes, and one state for each single missing unsynced change. It adds seeded subsets, with
+//! writes torn at 512 or 4,096 bytes and stale data in new space. Duplicate states are skipped.
 
 use std::collections::HashSet;
 use std::collections::hash_map::DefaultHasher;

@@ -1,4 +1,4 @@
-//! The cases that hold for every store.
+//! The test cases that apply to every store.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
-//! Decay: in a folder that was closed in order, with origins, an index beside segments and segments
-//! that were written again, one byte after another is changed, and one file after another is cut at
-//! every length.
+//! Exhaustive corruption tests, which change each byte in turn and truncate each file at every
+//! length. The directory was closed cleanly, and has origins, index files and rewritten segments.
 //!
-//! The oracle: the folder is refused; or all that a scan has to show is shown, every body that is
-//! needed reads as it was or as rotten, what is rotten was told at the opening or is found by the
-//! scrubber, and nothing that is needed is said not to be there.
+//! Either recovery must fail, or all of the following must hold:
+//! - A scan returns every frame that it should.
+//! - Every live body reads back unchanged or as corrupt, and is never reported as missing.
+//! - Every corruption is reported by recovery or found by the scrubber.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,11 @@
-//! What a log was asked and what it told, in order; and from it what must be found after a crash,
-//! and what may be.
+//! Records the requests to a WAL and its notifications in order, and derives what must and what may
+//! be found after a crash.
 //!
-//! The oracle: at or above the origin of its lane everything that is found is a prefix of what was
-//! appended, whole appends, no shorter than what was told as committed; origins are between those
-//! told and those asked; below them every committed frame is read as it was, unless it had been
-//! given up; nothing else is found.
+//! - At or above a lane's origin, the recovered frames are a prefix of the appends. The prefix
+//!   consists of whole appends and includes everything that was reported as committed.
+//! - Each origin lies between the reported one and the requested one.
+//! - Below the origin, every committed frame reads back unchanged, unless it was released.
+//! - Nothing else is found.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,7 @@
-//! Power losses: one life of a log is recorded, and every state in which it may have left the disk
-//! at any moment is opened and compared with what had been promised by then.
+//! Power loss tests. They record one run of a WAL, recover from every state that it could have left
+//! on disk at any moment, and compare the result with what had been committed by then.
 //!
-//! Some of the openings are recorded too, and cut in turn; some logs go on after their opening.
+//! Some recoveries are themselves recorded and interrupted. Some recovered WALs continue to run.
 
 use crate::sim::{Dice, Fault, State};
 use crate::store::{Store, Urgency};

@@ -1,11 +1,11 @@
-//! Rot: one thing in a folder at rest is changed, and the opening has to see it, or to find
-//! everything as it was.
+//! Corruption tests, which make one change to a directory at rest. Recovery must detect the change
+//! or find all data intact.
 //!
-//! The oracle: either the folder is refused; or every confirmed frame is found, and each body reads
-//! as it was or as rotten, as the opening reported. Damage to bytes without meaning (padding, the
-//! older slot of the checkpoint) is harmless. Behind the last seal damage cannot be told from a
-//! torn write: there, and only there, the last append may be dropped, and is reported unless the
-//! damage left nothing of it.
+//! Either recovery fails, or it finds every confirmed frame, and each body reads back unchanged or
+//! as corrupt, in agreement with the recovery report. Changes to unused bytes (padding or the older
+//! checkpoint slot) are harmless. After the last seal, corruption cannot be distinguished from a
+//! torn write. Only there may the last append be dropped, and it must be reported unless no trace
+//! of it remains.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A listener that remembers everything and checks the contract of [`Listener`].
+//! A listener that records every notification and checks the contract of [`Listener`].
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

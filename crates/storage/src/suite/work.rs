@@ -1,5 +1,5 @@
-//! A life of a log, by seed: appends of all kinds, origins that rise, frames that are given up,
-//! space that is given back, a disk that fills up, closings, kills and openings.
+//! A seeded workload for a WAL. It mixes all kinds of appends with advancing origins, released
+//! frames, space reclamation, a full disk, clean shutdowns, kills and recoveries.
 
 use std::sync::Arc;
 

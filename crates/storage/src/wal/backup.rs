@@ -1,14 +1,14 @@
-//! The log of a folder as it is at one moment, for a backup, while a broker goes on with it.
+//! A point-in-time view of the WAL, for backing up a directory while a broker is using it.
 //!
-//! Nothing is asked of the broker: what stands in the log never changes, a segment that it removes
-//! can be read as long as it is open here, and what was confirmed is on disk. So a backup is what a
-//! crash at this moment would leave:
+//! The broker is not involved. WAL data is immutable, a deleted segment stays readable while it is
+//! open here, and confirmed data is already on disk. A backup is therefore equivalent to the state
+//! after a crash at that moment.
 //!
-//! 1. [`Backup::begin`] reads the list of segments and opens them all. Those behind the last one
-//!    that holds a batch are left out. The log ends there at the first place that is not good and
-//!    was not durable yet; what comes later does not belong to the backup.
-//! 2. [`Backup::verify`] walks a segment and says where it ends.
-//! 3. [`Backup::small_files`] gives a manifest and a checkpoint that say the same.
+//! 1. [`Backup::begin`] reads the manifest and opens all segments, omitting those after the last
+//!    one that has a batch. In that segment, the WAL ends at the first invalid position that was
+//!    not yet durable. Later data is not part of the backup.
+//! 2. [`Backup::verify`] scans a segment and returns its end.
+//! 3. [`Backup::small_files`] produces a matching manifest and checkpoint.
 
 use std::io;
 use std::sync::Arc;

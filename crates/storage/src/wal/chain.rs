@@ -1,4 +1,4 @@
-//! The checksums of a batch: completing one before it is written, verifying one after it was read.
+//! Computes the checksums of a batch before it is written, and verifies them after it is read.
 //!
 //! ```text
 //!  0        4        8        12       16                32       36       40            64
@@ -8,10 +8,10 @@
 //!  └────────┴────────┴────────┴────────┴────────┴────────┴────────┴────────┴─────────────┘
 //! ```
 //!
-//! The batch header verifies on its own (`crc` is seeded by the segment). `prev` is the checksum of
-//! the last frame of the batch before it, or the seed of the segment; the first frame's `prev` is
-//! `crc`, each other frame's that of the frame before. So nothing can be left out, moved or brought
-//! back unseen.
+//! The batch header can be verified on its own, and its `crc` is seeded by the segment. Its `prev`
+//! is the checksum of the previous batch's last frame, or the segment's seed. The first frame's
+//! `prev` is `crc`, and each later frame's is the checksum of the frame before it. No data can
+//! therefore be omitted, moved or resurrected undetected.
 
 use crate::checksum::{crc32c, crc32c_seeded};
 use crate::frame::{BODY_CRC_AT, COVERED_FROM, FrameHeader, PREV_AT, le_u32, le_u64};

@@ -1,12 +1,11 @@
-//! A check of a folder that nobody runs: everything in it is read and verified, and nothing is
-//! changed.
+//! An offline check that reads and verifies a whole directory without changing it.
 //!
-//! 1. [`Check::begin`] takes the lock, reads the small files and the header of every segment.
-//! 2. [`Check::run`] walks all batches in order (`walk.rs`). Behind a damaged place it goes on
-//!    where the chain proves that frames begin again (`salvage.rs`).
-//! 3. What an opening would drop as a torn tail is not damage: the rule is that of `recovery.rs`.
+//! 1. [`Check::begin`] takes the lock, and reads the metadata files and every segment header.
+//! 2. [`Check::run`] scans all batches in order (`walk.rs`). After a corrupt range, it resumes
+//!    where the checksum chain proves that valid frames start again (`salvage.rs`).
+//! 3. A torn tail that recovery would discard is not corruption. The rule is in `recovery.rs`.
 //!
-//! What a check calls whole is what an opening accepts, and the other way round.
+//! The check reports a directory as intact if and only if recovery accepts it.
 
 use std::io;
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! How far the log is durable, in a file of its own.
+//! The checkpoint file, which records the position up to which the WAL is durable.
 //!
 //! ```text
 //!  0           8         12     16           24        32       40        44
@@ -7,8 +7,9 @@
 //!  └───────────┴─────────┴──────┴────────────┴─────────┴────────┴─────────┴────
 //! ```
 //!
-//! Two such slots, at 0 and 4096, are overwritten in turn and synced: a crash tears at most the one
-//! that is being written, and the other still holds the value before. The higher generation counts.
+//! Two such slots, at offsets 0 and 4096, are overwritten alternately and synced. A crash can tear
+//! only the slot being written, so the other still holds the previous value. The slot with the
+//! higher generation is authoritative.
 
 use std::io;
 use std::sync::Arc;

@@ -1,14 +1,15 @@
-//! The two equal copies of the manifest: damage to either file alone costs nothing.
+//! The two identical copies of the manifest, which make corruption of either one harmless.
 //!
-//! Replacing, in steps:
-//! 1. Both files get room for the longer manifest, while their contents are untouched: a full disk
-//!    is noticed before anything is overwritten, and a replacement that is no longer needs no room.
-//! 2. The copy that does not count, or the one whose replacing failed, is overwritten in place and
-//!    synced; then the other.
+//! The manifest is replaced in two steps:
+//! 1. Both files are extended to fit the new manifest, without changing their contents. A full disk
+//!    is thus detected before anything is overwritten. A manifest that does not grow needs no
+//!    space.
+//! 2. The non-authoritative copy, or the one whose last write failed, is overwritten in place and
+//!    synced. The other copy follows.
 //!
-//! So at every moment one copy is intact, and the older of two intact ones lists nothing that was
-//! removed, because files are removed only after both were replaced. A copy that is not there yet
-//! is made beside and renamed: no crash leaves a name without its contents.
+//! One copy is therefore always intact. Files are removed only after both copies have been
+//! replaced, so the older of two intact copies never lists a removed file. A missing copy is
+//! written under a temporary name and renamed, so a crash never leaves it without contents.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Where a walk stands in a segment, and what it sees from there.
+//! The position of a scan within a segment, and the data that it finds there.
 
 use std::ops::ControlFlow;
 

@@ -1,5 +1,5 @@
-//! Seeded defects: known wrong behaviour behind a switch, so that it can be shown that the tests
-//! catch it. Without the feature `testing` there is no switch.
+//! Deliberate defects that can be switched on to prove that the tests detect them. The switch
+//! exists only with the `testing` feature.
 
 use crate::wal::WalOptions;
 

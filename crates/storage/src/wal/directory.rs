@@ -1,8 +1,8 @@
-//! The set of segments: making the next one, and finding the segment and place of a frame.
+//! The set of segments. It creates new segments and finds the segment and offset of a frame.
 //!
-//! A segment is made in steps, each durable before the next: the file with its header, its name in
-//! the folder, the manifest that lists it. Only then is anything written to it, so a file that no
-//! manifest lists holds nothing.
+//! A segment is created in three steps, each durable before the next: the file with its header, its
+//! directory entry, and the manifest that lists it. Data is written only after that, so a segment
+//! that no manifest has listed is empty.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};

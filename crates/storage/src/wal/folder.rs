@@ -1,5 +1,5 @@
-//! What files there are in a folder, and which of them are needed: the part of an opening that
-//! looks at no batch.
+//! The first phase of recovery, which determines which files exist and which of them are needed. It
+//! does not read batches.
 
 use std::collections::HashSet;
 use std::io;

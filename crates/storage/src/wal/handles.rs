@@ -1,4 +1,4 @@
-//! The files of full segments that were read a short while ago: a bounded number is held open.
+//! A bounded cache of open file handles for recently read full segments.
 
 use std::collections::VecDeque;
 use std::io;

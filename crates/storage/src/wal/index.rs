@@ -1,8 +1,8 @@
-//! Where the frames of a segment stand, sparsely: for each lane one entry of 8 bytes per
-//! [`INDEX_STRETCH_BYTES`] of the segment. And what the frames are in sum.
+//! A sparse index of the frames in a segment, together with their totals. Each lane has one 8-byte
+//! entry per [`INDEX_STRETCH_BYTES`] of the segment.
 //!
-//! Invariant: a frame of a lane stands at most one stretch behind the last entry of its lane that
-//! is not above its seq. So a search walks at most one stretch, and knows by then.
+//! Invariant: a frame is at most one such stretch after the last entry of its lane whose seq does
+//! not exceed its own. A lookup therefore scans at most one stretch.
 
 use crate::frame::{LaneId, Seq};
 use crate::limits::{FRAME_ALIGN_BYTES, INDEX_STRETCH_BYTES};

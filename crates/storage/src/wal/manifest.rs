@@ -1,5 +1,5 @@
-//! The list of all segments: a segment exists only once a manifest that lists it is durable. It
-//! holds the origins of the lanes too.
+//! The manifest, which lists all segments and the origins of the lanes. A segment exists only once
+//! a manifest that lists it is durable.
 //!
 //! ```text
 //!  0           8         12      16           24       32     40         48      56
@@ -9,7 +9,7 @@
 //!   segment:  id │ generation │ last id │ length of the name │ name      lane:  lane │ origin
 //! ```
 //!
-//! Two equal copies are kept (`copies`). The version is that of the whole folder.
+//! There are two identical copies (`copies`). The version applies to the whole directory.
 
 use crate::checksum::{crc32c, crc32c_seeded};
 use crate::frame::{LaneId, Seq, le_u32, le_u64};

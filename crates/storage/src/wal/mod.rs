@@ -1,13 +1,16 @@
-//! The log on disk: one sequence of segments for all lanes.
+//! The on-disk WAL: one sequence of segments shared by all lanes.
 //!
-//! From the bytes up: `segment` (one file), `chain` (batches and their checksums), `manifest` with
-//! its `copies` and `checkpoint` (the small files beside), `index` and `summary` (its file),
-//! `directory` (the set of segments), `handles` (open files), `reserve` (for a full disk),
-//! `reader`, `reclaim` and `rewrite` (giving space back), `writer` (the log thread's end),
-//! `filler`, `folder` and `recovery` (opening). A folder that is stopped is looked at by `check`,
-//! with `walk`, `cursor`, `stopped` and `salvage`, and put right by `quarantine`; `scrub` looks at
-//! one that runs, and `backup` holds one for a copy. `docs/internals/storage-format.md` draws the
-//! bytes.
+//! - File formats: `segment`, `chain` (batches and checksums), `manifest` and its `copies`,
+//!   `checkpoint`, and `index` with its file `summary`.
+//! - Files and space: `directory` (the set of segments), `handles` (open files), `reserve` (for a
+//!   full disk), and `reclaim` and `rewrite` (compaction).
+//! - I/O: `reader`, `writer` (on the WAL thread) and `filler`.
+//! - Recovery: `folder` and `recovery`.
+//! - Offline tools: `check`, which uses `walk`, `cursor`, `stopped` and `salvage`, and
+//!   `quarantine`, which repairs a directory.
+//! - Online tools: `scrub` and `backup`.
+//!
+//! The format is specified in `docs/internals/storage-format.md`.
 
 mod backup;
 mod chain;

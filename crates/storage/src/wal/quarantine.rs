@@ -1,13 +1,13 @@
-//! Setting damage aside, so that a folder opens with everything that is not damaged.
+//! Quarantines corrupt data, so that a directory can be recovered with everything that is intact.
 //!
-//! 1. What is damaged is copied as it is into another folder, with a page that says what it is;
-//!    both are synced.
-//! 2. The checkpoint is overwritten: the log was not closed in order. So the next opening says that
-//!    messages may have been delivered before.
-//! 3. Every segment with a damaged place is written again, with all frames that the chain proves;
-//!    a body that is rotten is copied too, and stays so.
-//! 4. Both copies of the manifest are replaced. Until then the folder is as it was.
-//! 5. The checkpoint states no more than the new segments hold, and the old files are removed.
+//! 1. The corrupt data is copied unchanged to another directory, along with a file that describes
+//!    it. Both are synced.
+//! 2. The checkpoint is overwritten to record an unclean shutdown, so the next recovery reports
+//!    that messages may have been delivered before.
+//! 3. Every segment with corruption is rewritten with all frames that the checksum chain proves
+//!    valid. A corrupt body is copied too, and remains corrupt.
+//! 4. Both copies of the manifest are replaced. Until then, the old segments remain in effect.
+//! 5. The checkpoint is limited to what the new segments hold, and the old files are removed.
 
 use std::fmt::Write;
 use std::io;

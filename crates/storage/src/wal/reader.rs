@@ -1,4 +1,4 @@
-//! Reading: whole batches in order, for recovery and scans, and one body by its place.
+//! Reads whole batches in order for recovery and scans, and single bodies by position.
 
 use std::io;
 use std::ops::{ControlFlow, Range};

@@ -1,15 +1,15 @@
-//! Giving space back: which segments go, and which are written again.
+//! Reclaims space by choosing which segments to delete and which to rewrite.
 //!
-//! Only full segments in which every frame is below the origin of its lane are looked at. In steps:
-//! 1. Ask once what of them is needed.
-//! 2. Remove those in which nothing is.
-//! 3. Write again what has to be: a group of neighbours that shrinks to half at least, or many
-//!    small ones that become one.
+//! Only full segments whose frames are all below the origins of their lanes are considered.
+//! 1. Query once which of their frames are live.
+//! 2. Delete the segments that have no live frames.
+//! 3. Rewrite a group of adjacent segments if it shrinks by at least half, or merge many small
+//!    ones.
 //!
-//! Bounds: after enough calls a segment takes at most twice what is needed of it, apart from small
-//! ones; and what is written is never more than what is freed, apart from small ones, of which
-//! [`SMALL_MERGED_MIN`] make one that is so many times as large. A segment with a damaged place is
-//! never written again, and removed only when nothing in it is needed.
+//! After enough calls, a segment takes at most twice the size of its live data, and a rewrite never
+//! writes more than it frees. Small segments are the exception to both: [`SMALL_MERGED_MIN`] of
+//! them are merged into one of their combined size. A segment with corruption is never rewritten,
+//! and is deleted only when it has no live frames.
 
 use std::sync::Arc;
 

@@ -1,22 +1,21 @@
-//! Opening a folder: what is there, how far it is good, and whether what follows is torn or rotten.
+//! Recovery finds the end of the valid WAL, and decides whether what follows is torn or corrupt.
 //!
-//! Steps:
-//! 1. Manifest, checkpoint, header of every listed segment. Damage to any of them is rot; one copy
-//!    of the manifest alone is mended.
-//! 2. Pass over the oldest segments that, by their index files, have no frame at or above the
-//!    origin of its lane. Walk all batches behind them in order, verifying headers, heads, chain
-//!    and bodies, up to the first place P that is not a good batch.
+//! 1. Read the manifest, the checkpoint and the header of every listed segment. Damage to any of
+//!    them is corruption, except that a single bad copy of the manifest is repaired.
+//! 2. Skip the oldest segments if their index files show no frame at or above its lane's origin.
+//!    Scan the remaining batches in order, verifying headers, heads, the chain and bodies, up to
+//!    the first position P that is not a valid batch.
 //! 3. Let D be the furthest durable mark in the checkpoint, or in any valid batch header at or
-//!    after P. P < D: what stood at P was durable, so it is rot, and the folder is refused
-//!    untouched.
-//! 4. Else P is where the log ends. What is not zero behind it is a torn tail: it is overwritten
-//!    with zeros and synced, so that no later write can bring it back to life.
-//! 5. What stands between D and P may only be in the memory of the operating system:
-//!    it is written once more and synced, before anybody is told of it.
+//!    after P. If P < D, the data at P was durable and is now corrupt. Recovery fails and changes
+//!    nothing.
+//! 4. Otherwise, the WAL ends at P. Any nonzero data after P is a torn tail. It is overwritten with
+//!    zeros and synced, so that a later write cannot resurrect it.
+//! 5. The data between D and P may exist only in the page cache. It is rewritten and synced before
+//!    it is reported to the caller.
 //!
-//! A bad body below D does not end the walk: the frame keeps its place and is reported. At or above
-//! D it makes its batch torn. A valid frame behind a bad one in the same batch proves nothing,
-//! because the sectors of one write land in any order
+//! A corrupt body below D does not end the scan. The frame keeps its position and is reported. At
+//! or above D, a corrupt body marks its batch as torn. A valid frame after an invalid one in the
+//! same batch proves nothing, because the sectors of one write can reach the disk in any order
 //! (`docs/decisions/torn-writes-and-corruption.md`).
 
 use std::io;

@@ -1,9 +1,9 @@
-//! Space that is held back in a file, to be given to the log when the disk is full: so it can be
-//! drained, and opened, with no byte free.
+//! A file that reserves space for the WAL, so that a broker on a completely full disk can still
+//! start and be drained.
 //!
-//! The file is preallocated and never read or written. It is given back from its end, a piece at a
-//! time and only when a piece is needed, so that nobody else on the volume can take the rest
-//! meanwhile. It is made whole again before anything else is done with new space.
+//! The file is preallocated and never read or written. It is truncated one piece at a time, and
+//! only on demand, so that other users of the volume cannot take the rest. When space becomes
+//! available, the reserve is restored before anything else uses that space.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,9 +1,8 @@
-//! Writing segments again, with only what is needed of them.
+//! Rewrites segments with only their live frames.
 //!
-//! A frame is copied as it is, with its seq, its term and the checksum of its body: a body that
-//! was rotten before stays so. Only its place in the chain changes. The new file is complete,
-//! sealed and synced, and its name is certain, before it is given back; until a manifest lists it,
-//! it is nothing.
+//! A frame keeps its seq, its term and its body checksum, so a corrupt body remains corrupt. Only
+//! its position in the chain changes. The new file is complete, sealed and synced, and its name is
+//! durable, before it is returned. It has no effect until a manifest lists it.
 
 use std::io;
 use std::ops::ControlFlow;

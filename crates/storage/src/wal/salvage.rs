@@ -1,13 +1,14 @@
-//! Where frames go on behind a damaged place.
+//! Finds where valid frames resume after a corrupt range.
 //!
-//! A body may hold what looks like frames, so a checksum alone proves nothing. What proves is the
-//! chain: `prev` of the header of the next batch is the checksum of the last frame before it, and
-//! depends, through every frame before, on the salt of the segment. So a run of frames counts only
-//! if it is unbroken up to there.
+//! A body may contain bytes that look like frames, so a valid checksum alone proves nothing. The
+//! proof comes from the chain. The `prev` field of the next batch header is the checksum of the
+//! last frame before it, which depends on the segment's salt through all earlier frames. A run of
+//! frames is therefore accepted only if it is unbroken up to that header.
 //!
-//! 1. Try every place where a frame may begin, in order.
-//! 2. Follow the frames from there: each head verifies, and each `prev` is the checksum before it.
-//! 3. The run ends where frames end. Its last checksum is the proof, or the place was none.
+//! 1. Try each offset at which a frame could start, in order.
+//! 2. Follow the frames from there. Each head must verify, and each `prev` must match.
+//! 3. At the end of the run, compare its last checksum with the header. A mismatch rejects the
+//!    offset.
 
 use crate::frame::{FrameHeader, le_u64};
 use crate::limits::{BODY_BYTES_MAX, FRAME_ALIGN_BYTES, HEAD_BYTES_MAX};

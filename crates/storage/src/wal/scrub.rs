@@ -1,9 +1,8 @@
-//! Reading full segments for no other reason than to see whether they are still what was written:
-//! rot is found while there is a backup that does not have it yet.
+//! Rereads full segments to detect corruption while an intact backup still exists.
 //!
-//! Goes from the oldest segment to the newest that is full, a bounded number of bytes a call, and
-//! begins again. Behind a damaged place it goes on at the next intact batch. A segment with a
-//! damaged head is never written again: the copy would lack what stands behind the head.
+//! The scrubber cycles from the oldest full segment to the newest, and reads a limited number of
+//! bytes per call. After a corrupt range, it resumes at the next intact batch. A segment with a
+//! corrupt frame head is never rewritten, because the copy would lack the data after that head.
 
 use std::sync::Arc;
 

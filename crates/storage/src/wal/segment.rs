@@ -1,4 +1,4 @@
-//! One file of the log.
+//! A segment, which is one file of the WAL.
 //!
 //! ```text
 //!  sector 0: header         sector 1 …: batches, each from a sector of its own       zeros
@@ -8,8 +8,9 @@
 //!  └──────────────────────┴───────────────┴──────────┴─────────────────┴──────┴─ ─ ─
 //! ```
 //!
-//! The checksum of the header seeds all checksums of batch headers in the file: bytes of another
-//! segment, generation or folder never verify here, and the salt keeps a client from forging them.
+//! The header's checksum seeds the checksum of every batch header in the file. Data from another
+//! segment, generation or directory therefore never verifies, and the salt prevents a client from
+//! forging a batch header.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,8 +1,8 @@
-//! A folder that is being checked, as a store that can only be read: so that its caller builds its
-//! state from it with the code that it always uses.
+//! Presents a directory under check as a read-only store, so that the caller can rebuild its state
+//! with its normal recovery code.
 //!
-//! What [`Check::run`] saw is there, frames behind damage included; what is damaged is missing in
-//! a scan, and rotten or not found in a read.
+//! The store contains everything that [`Check::run`] found, including frames after a corrupt range.
+//! Corrupt data is omitted from scans, and reads report it as corrupt or not found.
 
 use std::io;
 use std::ops::ControlFlow;

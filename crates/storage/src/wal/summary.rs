@@ -1,4 +1,4 @@
-//! The file beside a full segment: its index, so that an opening need not walk it.
+//! The index file of a full segment, which saves recovery from scanning the segment.
 //!
 //! ```text
 //!  0           8         12      16     20      24     32       40             48             56
@@ -9,8 +9,9 @@
 //!       a run:  base seq │ entries u64 │ then each entry: distance from the base u32, place u32
 //! ```
 //!
-//! Derived data: written without a sync, bound to its segment by the seed and a checksum over
-//! everything. One that is missing or wrong costs a walk and is written again.
+//! The file is derived data and is written without a sync. The seed ties it to its segment, and a
+//! checksum covers its contents. If it is missing or invalid, it is rebuilt by scanning the
+//! segment.
 
 use std::io;
 

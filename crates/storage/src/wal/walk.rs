@@ -1,7 +1,7 @@
-//! The walk of a check over all batches, behind damaged places too.
+//! The scan of all batches for an offline check. It continues past corrupt ranges.
 //!
-//! Invariant: what is shown to the witness has an intact head, and is chained to the salt of its
-//! segment: from the header of its batch, or to the header of the batch behind it.
+//! Invariant: every frame passed to the witness has an intact head and is chained to its segment's
+//! salt, either from its own batch header or to the header of the next batch.
 
 use crate::frame::{FrameHeader, LaneId, Seq};
 use crate::kind;

@@ -1,13 +1,13 @@
-//! The writing end of the log: completes batches, puts them one behind the other, syncs, seals and
-//! rolls. Lives on the log thread.
+//! The WAL writer, which runs on the WAL thread. It checksums and appends batches, syncs, writes
+//! seals, and rolls over to new segments.
 //!
 //! Invariants:
-//! - a batch begins on a sector of its own, and never spans two segments;
-//! - in front of the end of a segment there is always room for the seal that ends it;
-//! - a segment is used only as far as its space is certain; on a full disk the next one is made of
-//!   the reserve;
-//! - the next segment is used only after the seal of the one before and the checkpoint are synced:
-//!   whatever stands in a segment proves that all before it was durable.
+//! - A batch starts on a new sector and never spans two segments.
+//! - A segment always has space left for its final seal.
+//! - A segment is used only as far as its space is guaranteed. On a full disk, the next segment
+//!   takes its space from the reserve.
+//! - A segment is used only after the previous segment's seal and the checkpoint are synced. Any
+//!   data in a segment thus proves that all earlier segments were durable.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

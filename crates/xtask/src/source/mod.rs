@@ -1,5 +1,5 @@
-//! One Rust file, parsed once for all rules: tokens, functions, modules, and the lines that are
-//! test code. Calls are found among tokens, not in the syntax tree, so that macros hide nothing.
+//! A Rust file, parsed once for all rules into tokens, functions, modules and test-code lines.
+//! Calls are found in the tokens instead of the syntax tree, so that macros cannot hide them.
 
 mod visit;
 

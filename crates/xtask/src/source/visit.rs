@@ -1,4 +1,4 @@
-//! The walk over the syntax tree that fills in what tokens alone do not tell.
+//! Walks the syntax tree to collect the information that tokens alone do not provide.
 
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};

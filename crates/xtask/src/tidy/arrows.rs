@@ -1,4 +1,4 @@
-//! Which crate may depend on which, and what the pure leaves may depend on at all.
+//! Checks the dependencies between crates, and the external dependencies of the pure leaf crates.
 
 use std::collections::BTreeMap;
 

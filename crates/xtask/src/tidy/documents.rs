@@ -1,4 +1,4 @@
-//! Documents: short enough to be read, and true about the tree they describe.
+//! Checks that documents stay within their length limits and match the source tree.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! How much there is to carry: code lines of the shipped crates.
+//! Counts the lines of code in the shipped crates.
 
 use std::path::Path;
 

@@ -1,6 +1,6 @@
-//! The house rules of STYLE.md that a program can check.
+//! The rules of STYLE.md that can be checked automatically.
 //!
-//! Each rule is a function from the tree to findings.
+//! Each rule is a function that takes the source tree and returns findings.
 
 mod arrows;
 mod documents;

@@ -1,6 +1,6 @@
-//! Every Rust file is compiled: reached from a crate's target by `mod`, or it is dead.
+//! Checks that every Rust file is reachable from a crate target through `mod` declarations.
 //!
-//! The same walk learns which whole files are test code: those that a test module declares.
+//! The same traversal identifies the files that a test module declares, which count as test code.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
-//! Shipped code does not panic: no unwrap, expect or panic outside tests, in macros either.
+//! Checks that shipped code has no unwrap, expect or panic outside tests, including in macros.
 //!
-//! A call that can't fail says so: `// invariant: why`, on its line or alone on the one above.
+//! A call that cannot fail needs `// invariant: why`, on the same line or alone on the line above.
 
 use super::Finding;
 use crate::source::SourceFile;

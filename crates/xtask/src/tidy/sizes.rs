@@ -1,4 +1,4 @@
-//! Small, and measured: columns, lines of a function, code lines of a file, bytes of a blob.
+//! Checks the limits on line width, function length, lines of code per file, and blob size.
 
 use super::{Finding, has_extension};
 use crate::source::SourceFile;

@@ -1,4 +1,4 @@
-//! Those who do their part badly: readers that stopped reading, and consumers that never ack.
+//! Misbehaving clients: readers that stop reading, and consumers that never ack.
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,6 +1,5 @@
-//! One publisher and one consumer that do their part well: a message every few milliseconds, and
-//! what it takes from the moment at which it was due to its arrival. A publisher that is held up
-//! sends late, and that counts.
+//! A well-behaved publisher and consumer that exchange a message every few milliseconds. Latency is
+//! measured from the scheduled send time, so it includes any time that the publisher was blocked.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,17 +1,17 @@
-//! A broker under a memory cap, with a long backlog and many consumers that do their part badly,
-//! and one pair that does it well.
+//! Tests a broker under a memory cap, with a long backlog and many misbehaving consumers alongside
+//! well-behaved clients.
 //!
-//! - the *backlog*: [`Plan::backlog_mib`] in one queue;
-//! - *stalled* readers: half subscribed to the backlog, half live to what the flood publishes; they
-//!   answer PING and never read;
-//! - *never-ackers* on the backlog: they read what they get and ack nothing;
-//! - the *flood*: a publisher at full speed, and a consumer that keeps up;
-//! - two *healthy* pairs: a message every few milliseconds, from publisher to consumer, through a
-//!   queue and live.
+//! - The *backlog* is [`Plan::backlog_mib`] in one queue.
+//! - *Stalled* readers send PONGs but never read. Half of them subscribe to the backlog, and half
+//!   have live subscriptions to the flood.
+//! - *Never-ackers* read from the backlog and never ack.
+//! - The *flood* is a publisher at full speed and a consumer that keeps up.
+//! - Two *healthy* pairs exchange a message every few milliseconds, one through a queue and one
+//!   live.
 //!
-//! Measured with flood and healthy pairs alone, then beside one live subscriber that stopped
-//! reading, then with all. At the end the abusers go, and the backlog is taken: every message of it
-//! once.
+//! The scenario first measures only the flood and the healthy pairs. It then adds one stalled live
+//! subscriber, and then all other clients. Finally, the misbehaving clients disconnect, and the
+//! backlog is drained to verify that each message arrives once.
 
 mod bad_consumers;
 mod flood;

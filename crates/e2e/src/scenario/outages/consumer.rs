@@ -1,5 +1,5 @@
-//! The consumers: each has a durable subscription to the topic and a share of the queue. They ack
-//! what they get, and give a little of it back once.
+//! The consumers. Each has a durable subscription to the topic and shares the queue with the
+//! others. They ack their messages, but requeue a few of them once.
 
 use std::sync::Arc;
 

@@ -1,16 +1,16 @@
-//! The client library while its broker fails, again and again. Nobody ever connects by hand.
+//! Tests the client library while its broker fails repeatedly. The test never reconnects manually.
 //!
-//! Publishers send numbered messages to a topic and to a queue. Every consumer has a durable
-//! subscription of its own to the topic, and a share of the queue. Half of the clients speak to the
-//! broker itself, the others through a proxy. In each round, at an instant that the seed
-//! chooses:
+//! Publishers send numbered messages to a topic and a queue. Each consumer has its own durable
+//! subscription to the topic, and all of them share the queue. Half of the clients connect
+//! directly, and the others through a proxy. In each round, one of these faults occurs at a seeded
+//! time:
 //!
-//! - the broker is stopped for a while (SIGSTOP), or
-//! - the proxy cuts its connections in the middle of a frame, or
-//! - it goes silent on them, if there is time enough for the clients to notice;
+//! - The broker is paused for a while (SIGSTOP).
+//! - The proxy cuts its connections in the middle of a frame.
+//! - The proxy stops forwarding, if the clients have enough time to notice.
 //!
-//! and at the end of the round the broker is killed and started again on the same port. When the
-//! time is over the publishers wait for their last confirms, and everything has to have come: see
+//! At the end of each round, the broker is killed and restarted on the same port. When the time is
+//! up, the publishers wait for their last confirms, and every message must have arrived. See
 //! `oracle.rs`.
 
 mod consumer;

@@ -1,11 +1,10 @@
-//! What has to be true of what comes, whatever happens to broker and connections:
+//! The guarantees that must hold despite broker and connection failures:
 //!
-//! 1. Everything that was confirmed comes: to every subscriber of the topic, and to one of those
-//!    who share the queue.
-//! 2. To a subscriber of the topic the messages of a publisher come first in their order.
-//! 3. The same message comes again only marked as one that may have come before.
-//! 4. Another message of the same number is one that the client sent again because it had lost the
-//!    confirm: not more than a window of them for each disconnect.
+//! 1. Every confirmed message reaches every subscriber of the topic, and one consumer of the queue.
+//! 2. A topic subscriber receives the first deliveries of each publisher's messages in order.
+//! 3. A redelivered message is marked as possibly repeated.
+//! 4. A different message with the same number can only be a resend after a lost confirm. There is
+//!    at most one window of those per disconnect.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,5 +1,5 @@
-//! Between clients and broker, and fails as networks do. Connections that are made later are not
-//! concerned by what happened before.
+//! A proxy between the clients and the broker that simulates network failures. A failure does not
+//! affect connections that are opened after it.
 
 use std::io;
 use std::net::SocketAddr;

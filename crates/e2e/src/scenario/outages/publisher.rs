@@ -1,4 +1,5 @@
-//! One publisher: numbered messages to the topic and to the queue, in bursts, until it is over.
+//! A publisher that sends bursts of numbered messages to the topic and the queue until the test
+//! ends.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

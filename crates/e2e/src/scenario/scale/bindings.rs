@@ -1,8 +1,7 @@
-//! Many bindings with wildcards: what a message costs that takes one of them.
+//! Measures the cost of routing a message that matches one of many wildcard bindings.
 //!
-//! Two exchanges of kind topic, alike but for the number of bindings. A message goes to the same
-//! one queue from both. Measured with few keys, whose routes are remembered, and with a new key
-//! for every message.
+//! Two topic exchanges differ only in their number of bindings, and both route to the same queue.
+//! The cost is measured with a few keys, whose routes are cached, and with a new key per message.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Connections that are logged in and do nothing: what each of them holds.
+//! Measures the memory that each idle, authenticated connection uses.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,13 +1,12 @@
-//! Many of everything, through the real binary: what one more costs where there are a hundred
-//! thousand.
+//! Scalability tests of the real binary, which measure the cost per object at 100,000 objects.
 //!
-//! - `queues`: declared, opened again, deleted;
-//! - `bindings`: a message through an exchange with one binding, and through one with all of them;
-//! - `connections`: they do nothing, and hold memory;
-//! - `traffic`: messages through all of many queues, topics, wildcards and connections.
+//! - `queues` declares, recovers and deletes queues.
+//! - `bindings` compares routing through an exchange with one binding and one with all of them.
+//! - `connections` measures the memory of idle connections.
+//! - `traffic` sends messages through many queues, topics, wildcards and connections.
 //!
-//! Processor time is that of the broker alone, in nanoseconds, and holds on a busy machine, too;
-//! times on the wall are judged only where the plan says that the machine is quiet.
+//! CPU time covers only the broker, is in nanoseconds, and is valid even on a busy machine.
+//! Wall-clock times are checked only if the plan specifies that the machine is idle.
 
 mod bindings;
 mod connections;

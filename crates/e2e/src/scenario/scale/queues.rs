@@ -1,4 +1,4 @@
-//! Many queues: declared, opened again after a `kill -9`, deleted.
+//! Declares many queues, recovers them after `kill -9`, and deletes them.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

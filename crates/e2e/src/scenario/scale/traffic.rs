@@ -1,15 +1,14 @@
-//! Traffic on all of many things, and the same traffic on one of them: what a message costs the
-//! broker in processor time. Everything is there at once while it is measured: queues, topics,
-//! subscriptions with wildcards, connections.
+//! Compares the broker's CPU time per message when traffic is spread over many objects and when it
+//! uses only one. All queues, topics, wildcard subscriptions and connections exist throughout.
 //!
-//! Like is compared with like: the same connections do the work, with as many messages in a write,
-//! and each message has one taker. The bound is what a message through one queue costs.
+//! Both cases use the same connections and the same number of messages per write, and each message
+//! has one recipient. The limit is based on the cost of a message through a single queue.
 //!
-//! - *queues*: one publisher, a few consumers that ack, durable messages; to all queues in turn;
-//! - *topics*, *wildcards*: one publisher to live subscribers; to all topics in turn, and to as
-//!   many keys of one exchange, each of which another pattern takes;
-//! - *connections*: each publishes one message and takes one in its turn, each on a queue of its
-//!   own; beside it a few that share one queue.
+//! - *queues*: one publisher sends durable messages to each queue in turn, and a few consumers ack.
+//! - *topics*, *wildcards*: one publisher sends to live subscribers. It cycles through all topics,
+//!   or through as many keys of one exchange, each of which matches a different pattern.
+//! - *connections*: each connection in turn publishes and consumes one message on its own queue.
+//!   The baseline is a few connections that share one queue.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
