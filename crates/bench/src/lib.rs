@@ -1,11 +1,12 @@
-//! Speed figures and instruction counts.
+//! Performance benchmarks and instruction counts.
 //!
-//! The program `counts` runs the hot paths of [`path`] one at a time, for callgrind. [`engine`] and
-//! [`route`] are those of the engine alone.
+//! The `counts` program runs the hot paths in [`path`] one at a time, for callgrind. [`engine`] and
+//! [`route`] contain the paths that involve only the engine.
 //!
-//! The program `rivals` measures the real binary, [`own`], and other brokers, [`peer`], under the
-//! loads of `crates/load`, which are those of `courant bench`. [`protocol`] and [`durable`] are how
-//! others are spoken to, [`cost`] is what the load cost, [`comparison`] shows all side by side.
+//! The `rivals` program measures the real binary ([`own`]) and other brokers ([`peer`]) with the
+//! workloads of `crates/load`, which `courant bench` also uses. [`protocol`] and [`durable`]
+//! implement the protocols of the other brokers. [`cost`] measures CPU time, and [`comparison`]
+//! shows the results side by side.
 
 pub mod amqp;
 mod amqp_codec;

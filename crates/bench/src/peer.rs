@@ -1,5 +1,5 @@
-//! Other brokers under the same load in the same run, where they are installed: each started on
-//! loopback, on a port that is free, with its data in a folder of its own.
+//! Starts the other brokers that are installed, to measure them with the same load in the same run.
+//! Each listens on a free loopback port and has its own data directory.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! A broker as a child process, the real binary or a peer's; killed when it is dropped.
+//! Runs Courant or another broker as a child process, which is killed on drop.
 
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -52,7 +52,7 @@ pub struct Events {
 }
 
 impl Events {
-    /// Waits for the next event. Returns `None` once the client has shut down and been dropped.
+    /// Waits for the next event. Returns `None` once the client and all its handles are gone.
     pub async fn next(&mut self) -> Option<Event> {
         match self.receiver.recv().await {
             Ok(event) => Some(event),

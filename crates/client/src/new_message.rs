@@ -87,7 +87,8 @@ impl NewMessage {
         self.with(Property::Delay(milliseconds.min(MS_MAX)))
     }
 
-    /// Sets the priority, from 0 (the default) to 31. Higher priorities are delivered first.
+    /// Sets the priority. Higher priorities are delivered first, and the default is 0. The queue's
+    /// `max_priority` setting, 31 by default, caps the value.
     #[must_use]
     pub fn priority(self, priority: u8) -> Self {
         self.with(Property::Priority(priority))

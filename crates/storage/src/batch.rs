@@ -1,11 +1,11 @@
-//! Batches: frames being collected, and frames handed over.
+//! Batches of frames, both while they are being collected and after they are submitted.
 //!
-//! An [`OpenBatch`] already has the form that goes to disk, except for checksums and chain, which
-//! are the log thread's work. Once handed over it is a [`Batch`]: immutable, shared, and also the
-//! body cache, because consumers' bytes are encoded straight from it.
+//! An [`OpenBatch`] already has its on-disk layout, except for the checksums and their chain, which
+//! the WAL thread adds. Once submitted, it becomes a [`Batch`], which is immutable and shared. A
+//! batch also serves as the body cache, because deliveries are encoded directly from it.
 //!
-//! Invariants: in a batch the seqs of one lane strictly increase in append order; every
-//! [`Offset`] that a batch gives out is the start of one of its frames.
+//! Invariants: within a batch, the seqs of each lane strictly increase in append order. Every
+//! [`Offset`] that a batch returns is the start of one of its frames.
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
-//! Files of the operating system that are written around the page cache.
+//! Operating system files whose writes bypass the page cache.
 //!
-//! What the log writes is not read back through the file as long as it is in the tail, and a page
-//! of the cache costs several times what its write does. So sectors go straight to the disk
+//! Data is not read back from the file while it is in the in-memory tail of the WAL, and caching a
+//! page costs several times as much as writing it. Whole sectors therefore go directly to the disk
 //! (`O_DIRECT`), and are first copied to an aligned buffer if they are not aligned in memory. Other
-//! writes, and file systems without `O_DIRECT`, use the page cache. The kernel keeps both views of
-//! the file consistent.
+//! writes, and file systems without `O_DIRECT`, use the page cache. The kernel keeps the two views
+//! of the file consistent.
 
 use std::fs;
 use std::io;

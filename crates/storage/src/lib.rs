@@ -1,14 +1,14 @@
-//! Durability: lanes of frames in one physical log. Knows bytes, lanes and sequence numbers, and no
-//! queue.
+//! The write-ahead log (WAL), which stores lanes of frames in one physical log. This crate deals
+//! with bytes, lanes and sequence numbers, and knows nothing about queues.
 //!
-//! Promised: what a [`Listener`] was told as committed is found again after any crash, in append
-//! order, unaltered or reported as rotten; what was not is either found whole or not at all. A
-//! failed write or sync ends everything ([`error::Poison`]). Where a frame stands in which file is
-//! never seen outside.
+//! A frame that was reported to a [`Listener`] as committed survives any crash. It is recovered in
+//! append order, and is either unaltered or reported as corrupt. Uncommitted data is recovered
+//! completely or not at all. A failed write or sync stops the store ([`error::Poison`]). The
+//! location of a frame on disk is never exposed.
 //!
-//! Reading order: [`store`] (the contract), `frame`, [`batch`], [`kind`], [`limits`], [`disk`],
-//! then [`wal`] from `wal/segment.rs` up. The bytes are drawn in
-//! `docs/internals/storage-format.md`.
+//! To read the source, start with [`store`] (the contract), `frame`, [`batch`], [`kind`],
+//! [`limits`] and [`disk`]. Then read [`wal`], beginning with `wal/segment.rs`. The on-disk format
+//! is specified in `docs/internals/storage-format.md`.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation)]
 #![cfg_attr(test, allow(clippy::indexing_slicing, clippy::cast_possible_truncation))]

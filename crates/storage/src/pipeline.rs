@@ -1,16 +1,18 @@
-//! Group commit: one open batch that everybody appends to, one log thread that makes it durable.
+//! Group commit. All threads append to one open batch, and one WAL thread makes it durable.
 //!
-//! The thread, in steps:
-//! 1. Sleep until there is something to do: an urgent append; a `Soon` append that waited
-//!    its write delay; something written that waited its sync delay; an idle log to seal.
-//! 2. Swap the open batch with an empty one. From here on no lock is held.
-//! 3. Let the sink write it, tell the listener, and, if anybody waits, sync. All that arrives
-//!    meanwhile is in the next batch.
-//! 4. After the sync: into the tail, `committed` rises, the listener is told.
+//! The WAL thread repeats these steps:
+//! 1. Sleep until there is an urgent append, a `Soon` append has reached its write delay, written
+//!    data has reached its sync delay, or an idle WAL needs a seal.
+//! 2. Swap the open batch for an empty one. No lock is held after this step.
+//! 3. Write the batch to the sink, notify the listener, and sync if a caller is waiting. Appends
+//!    that arrive in the meantime join the next batch.
+//! 4. After the sync, add the batch to the tail, advance `committed`, and notify the listener.
 //!
-//! Invariants: batches reach the sink in append order; `committed` only rises, and only after the
-//! sink synced; after a poison nothing is committed and every append is refused; what is admitted
-//! has room on the disk ([`Room`]).
+//! Invariants:
+//! - Batches reach the sink in append order.
+//! - `committed` only increases, and only after the sink has synced.
+//! - Once the WAL is poisoned, nothing more is committed and every append fails.
+//! - There is disk space for every admitted append ([`Room`]).
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};

@@ -1,8 +1,8 @@
-//! The same workloads on Courant and on other brokers, in one run; see
-//! `docs/operations/performance.md`.
+//! Runs the same workloads on Courant and on other brokers. See `docs/operations/performance.md`.
 //!
-//! A round measures every broker once with every workload, one behind the other, each started for
-//! it and stopped after: a machine that is disturbed for some time disturbs all of them.
+//! Each round measures every broker once with every workload, one at a time. A broker is started
+//! for its measurement and stopped afterward. Temporary load on the machine thus affects all
+//! brokers.
 
 use std::io::Write as _;
 use std::path::PathBuf;

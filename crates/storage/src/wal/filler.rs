@@ -1,18 +1,18 @@
-//! Keeps zeros written ahead of the log, because a sync of blocks that were written before is
-//! several times cheaper than one that has to note new blocks; and makes the next segment in time.
+//! Writes zeros ahead of the WAL, and creates the next segment before it is needed. Syncing blocks
+//! that were already written is several times cheaper than a sync that must record new blocks.
 //!
-//! When the disk is full it tries again, every [`FULL_DISK_PAUSE_MS`]: first the reserve is made
-//! whole, then the next segment; then messages are admitted again.
+//! On a full disk, the filler retries every [`FULL_DISK_PAUSE_MS`]. It first restores the reserve
+//! and then creates the next segment, after which messages are admitted again.
 //!
-//! How far ahead: twice what was written since the start, between [`AHEAD_BYTES_MIN`] and the
-//! option, so that a log that is hardly used costs nothing.
+//! It stays ahead by twice the amount written since startup, limited to between [`AHEAD_BYTES_MIN`]
+//! and the configured maximum. A rarely used WAL therefore costs almost nothing.
 //!
-//! While batches are large, no zeros are written. They would double the disk traffic to save a
-//! cost that is paid once per sync.
+//! While batches are large, no zeros are written. They would double the disk traffic to save a cost
+//! that is paid once per sync.
 //!
-//! Zeros are written and synced through a handle of the filler's own: an error of its sync is thus
-//! also reported to the log's own sync, and here only ends the filling. What a failed filling left
-//! is overwritten by the log, which writes what it needs itself.
+//! The filler writes and syncs through its own file handle, so a sync error is also reported to the
+//! WAL's own sync. Here, an error only stops the filling. The WAL writes everything that it needs
+//! itself, and overwrites whatever a failed fill left behind.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
