@@ -1,4 +1,4 @@
-//! A client of MQTT that says just what it is told to.
+//! A low-level MQTT client that sends exactly what a test specifies.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

@@ -1,7 +1,7 @@
-//! Public clients of AMQP and MQTT against the real binary, which is killed under them.
+//! Tests third-party AMQP and MQTT clients against the real binary, which is killed while they run.
 //!
-//! `tests/clients/` has a program for each. The libraries come from their registries into a
-//! directory below `target/`, with the tools that check those programs.
+//! `tests/clients/` has one program per client. The libraries, and the tools that check those
+//! programs, are installed from their registries into a directory under `target/`.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! The programs that the tests use and Rust does not bring: looked for, and installed if missing.
+//! Finds the non-Rust programs that the tests need, and installs any that are missing.
 
 use std::process::Command;
 
