@@ -1,28 +1,29 @@
-//! Alarms: memory or disk is short, so publishers have to wait; consumers, who make room, do not.
+//! Memory and disk alarms. They block publishers but not consumers, which free resources.
 //!
-//! A small thread looks once a second. The alarm of the memory comes on when what the broker holds,
-//! or what the process takes, is above its mark, and goes off when it is below nine tenths of it.
-//! Whoever keeps transient messages raises it at once if the broker holds too much then.
-//! That of the disk comes on when less is free on the volume than its mark, or when the log found
-//! it full; it goes off when a tenth more is free, and the log has room.
+//! A background thread checks once per second. The memory alarm is raised when the memory held by
+//! the broker or used by the process exceeds the limit, and is cleared below 90% of it. Storing
+//! transient messages raises it immediately if the broker then holds too much. The disk alarm is
+//! raised when free space on the volume falls below the limit or the WAL finds the disk full. It is
+//! cleared when free space is 10% above the limit and the WAL has capacity.
 //!
-//! While the alarm of the memory is on, every publish is refused. While less is free on the disk
-//! than its mark, messages for the log are. Where the log itself found the disk full it says so
-//! message by message, as without any alarm.
+//! During a memory alarm, every publish is rejected. While free disk space is below the limit,
+//! messages that need the WAL are rejected. If the WAL itself finds the disk full, it rejects
+//! messages individually, as it would without an alarm.
 //!
-//! Sessions that publish are told once when an alarm comes on, and when all are off. Each outbox
-//! looks at the alarms with its own lock held, and whoever changes them tells all outboxes
-//! afterwards: so nobody is left with old news. A session that publishes in between tells its own.
+//! Publishing sessions are notified once when an alarm is raised and once when all are cleared.
+//! Each outbox reads the alarms under its own lock, and the thread that changes them notifies all
+//! outboxes afterward, so no client keeps a stale state. A session that publishes in between
+//! notifies its own outbox.
 
 use courant_engine::Refusal;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
-/// What is short.
+/// A resource that is running low.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alarm {
-    /// Memory.
+    /// The memory limit is exceeded.
     Memory,
-    /// Room on the disk.
+    /// Free disk space is low.
     Disk,
 }
 
@@ -30,7 +31,7 @@ impl Alarm {
     /// All alarms.
     pub const ALL: [Self; 2] = [Self::Memory, Self::Disk];
 
-    /// One word for it.
+    /// Returns the alarm's name: `memory` or `disk`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Memory => "memory",

@@ -1,4 +1,4 @@
-//! The handle that programs and doors hold.
+//! `Broker`, the handle that applications and protocol adapters use to start sessions.
 
 use crate::access::{self, Access, Authenticator, Credentials, Revoked};
 use crate::admin::metrics::Metrics;
@@ -43,33 +43,33 @@ use tokio::runtime::Handle;
 /// An opening says how far it has come so often.
 const PROGRESS_MS: u64 = 1_000;
 
-/// What an opening found.
+/// The result of recovery at startup.
 #[derive(Debug, Clone, Default)]
 pub struct Opened {
-    /// Records that were applied.
+    /// The number of records that were replayed.
     pub records: u64,
-    /// Messages among them.
+    /// The number of messages among the replayed records.
     pub messages: u64,
-    /// Messages that wait in queues.
+    /// The number of ready messages in all queues.
     pub ready: u64,
-    /// Whether it began with a snapshot, so that only records behind it were applied.
+    /// Whether recovery started from a snapshot and replayed only the records after it.
     pub has_snapshot: bool,
-    /// How long it took.
+    /// The duration of recovery, in milliseconds.
     pub ms: u64,
-    /// The term that began.
+    /// The term of this run of the broker.
     pub term: u64,
-    /// What the log says of its files; `None` for a broker in memory.
+    /// The recovery report of the write-ahead log (WAL), or `None` for an in-memory broker.
     pub log: Option<Recovered>,
 }
 
-/// A user, without any secret.
+/// A description of a user, without credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserReport {
-    /// The name.
+    /// The user's name.
     pub name: String,
-    /// Names of roles.
+    /// The names of the user's roles.
     pub roles: Vec<String>,
-    /// How many connections there are at the moment.
+    /// The number of connections that the user has open.
     pub connections: usize,
 }
 
@@ -88,7 +88,7 @@ struct Inner {
     runtime: Handle,
 }
 
-/// A broker: a cheap handle.
+/// A handle to a running broker. It is cheap to clone.
 #[derive(Clone)]
 pub struct Broker {
     inner: Arc<Inner>,
@@ -101,11 +101,12 @@ impl std::fmt::Debug for Broker {
 }
 
 impl Broker {
-    /// Opens a folder, making it if it does not exist, and recovers what is in it.
+    /// Opens a data directory and recovers its contents. The directory is created if it is missing.
     ///
     /// # Errors
-    /// A second process on the folder, a newer format and rot are refused, with what to do; and a
-    /// thread without a tokio runtime.
+    /// Fails if another process is using the directory, if its format is newer than this version,
+    /// if its data is corrupt, or if the calling thread has no tokio runtime. The error message
+    /// explains how to proceed.
     pub async fn open(path: impl AsRef<Path>, options: Options) -> Result<Self, OpenError> {
         let path = path.as_ref().to_owned();
         let runtime = Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
@@ -117,7 +118,9 @@ impl Broker {
         threads::blocking(open).await
     }
 
-    /// Opens a log on any disk, within a tokio runtime. Waits for it: not for a network thread.
+    /// Opens a broker on any `Disk` implementation. Requires a tokio runtime.
+    ///
+    /// This blocks on disk I/O, so do not call it on a thread that serves connections.
     pub fn open_disk(disk: Arc<dyn Disk>, options: Options) -> Result<Self, OpenError> {
         let wal = WalOptions {
             segment_bytes: options.segment_bytes,
@@ -139,7 +142,7 @@ impl Broker {
         Self::begin(&store, Some((disk, recovered)), options)
     }
 
-    /// A broker that forgets everything when it is closed; to be made within a tokio runtime.
+    /// Creates a broker that keeps all data in memory until it is closed. Requires a tokio runtime.
     pub fn in_memory(options: Options) -> Result<Self, OpenError> {
         let bounds = MemoryOptions {
             in_flight_bytes_max: options.in_flight_bytes_max,
@@ -283,13 +286,15 @@ impl Broker {
         crate::jobs::lock(&self.inner.jobs.sampler).round();
     }
 
-    /// What the opening found.
+    /// Returns the result of recovery at startup.
     pub fn opened(&self) -> &Opened {
         &self.inner.opened
     }
 
-    /// Finds out who somebody is that came from there; the network decides nothing but how often
-    /// it may be wrong, and that nobody comes from elsewhere as long as no credential exists.
+    /// Authenticates a client that connects from `source`.
+    ///
+    /// The address has only two effects. It is used to throttle failed logins, and remote clients
+    /// are denied while no credentials are configured.
     pub async fn login(
         &self,
         credentials: &Credentials<'_>,
@@ -299,17 +304,17 @@ impl Broker {
         self.inner.authenticator.login(credentials, source, || clock.now_ms()).await
     }
 
-    /// What a user may do who is not there; `None` if there is no such user any more.
+    /// Returns a user's permissions without a login, or `None` if the user no longer exists.
     pub fn principal(&self, user: &str) -> Option<Arc<Principal>> {
         self.inner.authenticator.access().principal(user)
     }
 
-    /// Returns true if anybody may be asked for a credential.
+    /// Returns true if any credentials are configured.
     pub fn has_credentials(&self) -> bool {
         !self.inner.authenticator.access().is_empty()
     }
 
-    /// Everybody who may come in, by name.
+    /// Returns all users, sorted by name.
     pub fn users(&self) -> Vec<UserReport> {
         let access = self.inner.authenticator.access();
         let state = self.inner.shard.lock();
@@ -321,20 +326,21 @@ impl Broker {
         access.users().map(report).collect()
     }
 
-    /// Puts other users and roles in the place of those there are. When it returns, no session
-    /// does anything any more that its user may not do now, and those whose credential is gone
-    /// are being closed.
+    /// Replaces all users and roles.
+    ///
+    /// When this returns, every session is subject to its user's new permissions, and sessions
+    /// whose credential was removed are being closed.
     pub fn set_access(&self, access: Access) -> Revoked {
         access::set(&self.inner.authenticator, &self.inner.shard, access)
     }
 
-    /// Caps and quotas as they are now.
+    /// Returns the current limits and quotas.
     pub fn limits(&self) -> Limits {
         *self.inner.limits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts other caps and quotas in the place of those there are. What exists stays, also where
-    /// it is more than they allow; what comes next is refused then.
+    /// Replaces the limits and quotas. Existing resources are kept even if they exceed the new
+    /// limits, in which case further ones are rejected.
     pub fn set_limits(&self, limits: Limits) {
         let mut there = self.inner.limits.lock().unwrap_or_else(PoisonError::into_inner);
         *there = limits;
@@ -342,16 +348,18 @@ impl Broker {
         self.inner.shard.set_limits(&limits);
     }
 
-    /// How long publishers wait for a live subscriber that lags, from now on;
-    /// [`LIVE_WAIT_MS`](crate::limits::LIVE_WAIT_MS) unless it is set. With zero they never wait,
-    /// and what is too much for it is dropped at once.
+    /// Sets how long publishers wait for a lagging live subscriber.
+    ///
+    /// The default is [`LIVE_WAIT_MS`](crate::limits::LIVE_WAIT_MS). With zero, publishers never
+    /// wait, and messages that the subscriber has no capacity for are dropped immediately.
     pub fn set_live_wait(&self, wait: std::time::Duration) {
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let shard = &self.inner.shard;
         shard.live_wait_ms.store(wait_ms, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// Begins a session for a door. Whoever lost its credential since it logged in is refused.
+    /// Starts a session for a protocol adapter. Fails if the principal's credential has been
+    /// revoked since the login.
     pub fn attach(
         &self,
         namespace: &str,
@@ -415,9 +423,10 @@ impl Broker {
         &self.inner.persistent
     }
 
-    /// Begins another session of the same connection. What it has open, its credit, the order of
-    /// its replies and its end are its own; the exclusive queues are those of both, and go with the
-    /// first.
+    /// Starts another session on the same connection as `first`, such as an AMQP channel.
+    ///
+    /// The new session has its own unacked deliveries, prefetch limit and reply order, and it can
+    /// be closed separately. Exclusive queues are shared, and are deleted when `first` ends.
     pub fn attach_beside(
         &self,
         first: &Session,
@@ -458,12 +467,12 @@ impl Broker {
         Ok(Session::new(Arc::clone(shard), jobs, id, reporter, outbox, account, max))
     }
 
-    /// Begins a session in this process, in the namespace `/`, without restrictions.
+    /// Starts an in-process session with all permissions in the namespace `/`.
     pub fn session(&self, name: &str) -> Result<EmbeddedSession, Refusal> {
         self.session_as("/", &Arc::new(Principal::unrestricted(name)))
     }
 
-    /// Begins a session in this process for somebody.
+    /// Starts an in-process session in `namespace` with the permissions of `principal`.
     pub fn session_as(
         &self,
         namespace: &str,
@@ -474,12 +483,12 @@ impl Broker {
         })
     }
 
-    /// Counters since the opening.
+    /// Returns the broker's counters since startup.
     pub fn stats(&self) -> StatsSnapshot {
         self.inner.shard.stats.snapshot()
     }
 
-    /// Work that goes on in steps, such as emptying a long queue.
+    /// Returns the background operations in progress, such as the purge of a long queue.
     pub fn workers(&self) -> Vec<WorkerReport> {
         let purges = self.inner.shard.lock().engine.workers().into_iter().map(WorkerReport::from);
         purges.chain(self.inner.jobs.redrives.after(None)).collect()
@@ -499,7 +508,7 @@ impl Broker {
         all
     }
 
-    /// Gathers the figures for monitoring. With many queues this is slow, so do not call it on a
+    /// Collects the metrics for monitoring. With many queues this is slow, so do not call it on a
     /// thread that serves connections.
     pub fn metrics(&self) -> Metrics {
         Metrics::gather(&self.inner.shard, &self.inner.jobs.samples.last())
@@ -519,31 +528,35 @@ impl Broker {
             .filter(|it| *it > 0)
     }
 
-    /// What is wrong with the broker, and what to do about it; nothing while it takes messages.
+    /// Returns the broker's current problems, each with a suggested fix. The list is empty while
+    /// the broker accepts messages.
     pub fn problems(&self) -> Vec<&'static str> {
         self.inner.shard.problems()
     }
 
-    /// Alarms that are on.
+    /// Returns the active alarms.
     pub fn alarms(&self) -> impl Iterator<Item = Alarm> {
         self.inner.shard.alarms.on().without(AlarmSet::default())
     }
 
-    /// Returns true if new messages are refused because the broker ends.
+    /// Returns true if new messages are rejected because the broker is shutting down.
     pub fn is_closing(&self) -> bool {
         self.inner.shard.lock().is_closing
     }
 
-    /// A hash of everything that the log determines, to compare a replay with. Reads the parts of
-    /// queues that are not in memory: not for a network thread.
+    /// Returns a hash of the durable state, for comparison with a replay of the WAL.
+    ///
+    /// This reads the parts of queues that are not in memory, so do not call it on a thread that
+    /// serves connections.
     pub fn ledger_hash(&self) -> u64 {
         let shard = &self.inner.shard;
         snapshot::hash(&shard.lock().engine, &*shard.store, SHARD)
     }
 
-    /// From now on makes [spans](crate::span) of messages with a sampled trace context, and sends
-    /// each here when it ends. What is not taken in time is dropped, and counted as
-    /// `spans_dropped`. A second call takes the place of the first.
+    /// Starts recording [spans](crate::span) for messages with a sampled trace context.
+    ///
+    /// Each span is sent to the returned channel when it ends. If the channel is full, the span is
+    /// dropped and counted in `spans_dropped`. A second call replaces the first channel.
     pub fn record_spans(&self) -> tokio::sync::mpsc::Receiver<Span> {
         let (ended, spans) = tokio::sync::mpsc::channel(crate::limits::SPANS_MAX);
         self.inner.shard.lock().tracer = Some(Tracer::new(ended));
@@ -551,13 +564,16 @@ impl Broker {
         spans
     }
 
-    /// Counts spans that were taken and could not be passed on.
+    /// Counts spans that were received from the channel but could not be exported.
     pub fn note_spans_dropped(&self, count: u64) {
         crate::stats::Stats::add(&self.inner.shard.stats.spans_dropped, count);
     }
 
-    /// Hands out no more messages of queues, and waits until consumers have settled what they hold,
-    /// at most so long. Returns how many messages are still open. What is left to do is to close.
+    /// Stops deliveries from queues and waits up to `patience` for consumers to ack, nack or reject
+    /// their messages.
+    ///
+    /// Returns the number of messages that are still unacked. Deliveries do not resume, so close
+    /// the broker afterward.
     pub async fn finish_deliveries(&self, patience: std::time::Duration) -> usize {
         let shard = &self.inner.shard;
         let open = || shard.lock().engine.open_deliveries();
@@ -571,7 +587,7 @@ impl Broker {
         open()
     }
 
-    /// Refuses new messages and waits until those in flight are confirmed, at most so long.
+    /// Rejects new messages and waits up to `patience` until those in flight are confirmed.
     pub async fn drain(&self, patience: std::time::Duration) {
         let shard = &self.inner.shard;
         shard.lock().is_closing = true;
@@ -592,22 +608,22 @@ impl Broker {
         let _ = tokio::time::timeout(patience, drained).await;
     }
 
-    /// Ends all sessions: their clients are told that the broker closes.
+    /// Closes all sessions and notifies their clients that the broker is shutting down.
     pub fn end_sessions(&self) {
         self.inner.shard.close_sessions(Refusal::Closing);
     }
 
-    /// Bytes that wait for clients that read slowly; what waits for others is not counted.
+    /// Returns the number of bytes buffered for slow clients. Other clients are not included.
     pub fn outboxes_bytes(&self) -> usize {
         self.inner.budget.held()
     }
 
-    /// Returns true if messages for durable queues are refused because the disk is full.
+    /// Returns true if messages for durable queues are rejected because the disk is full.
     pub fn is_full(&self) -> bool {
         self.inner.shard.store.usage().is_full
     }
 
-    /// Returns true if the log failed: nothing is confirmed any more.
+    /// Returns true if the WAL has failed, after which no more messages are confirmed.
     pub fn is_poisoned(&self) -> bool {
         self.inner.shard.is_poisoned.load(std::sync::atomic::Ordering::Acquire)
     }
@@ -627,10 +643,10 @@ impl Broker {
         }
     }
 
-    /// Ends all sessions, writes and seals the log. Later publishes are refused.
+    /// Closes all sessions, then flushes and seals the WAL. Later publishes are rejected.
     ///
     /// # Errors
-    /// If the log could not be sealed; what was confirmed is safe all the same.
+    /// Fails if the WAL cannot be sealed. Confirmed messages are safe even then.
     pub async fn close(&self) -> Result<(), CloseError> {
         let inner = Arc::clone(&self.inner);
         let close = move || {

@@ -1,15 +1,16 @@
-//! Time: the only place that reads a clock.
+//! Time. This is the only module that reads a clock.
 //!
-//! The engine's time is milliseconds since 1970, as the wall clock said when the folder was made.
-//! It never goes back, and setting the wall clock does not change it. It goes on by what passes:
+//! Engine time is in milliseconds since 1970, starting from the wall clock when the data directory
+//! was created. It never goes backward, and setting the wall clock does not affect it. It advances
+//! by the elapsed time, which is measured as follows:
 //!
-//! - while the broker runs, and until a restart on a machine that was not restarted: by the clock
-//!   that counts from the machine's start, sleep included;
-//! - otherwise by the difference of the wall clock. If that went back, or ahead by more than a
-//!   year, somebody set it: then no time counts as passed, so that no message expires too early.
+//! - While the broker runs, and across a restart without a reboot, by the boot clock, which
+//!   includes time spent suspended.
+//! - Otherwise, by the wall clock. If that went backward, or forward by more than a year, it is
+//!   assumed to have been set. No time is counted then, so that no message expires early.
 //!
-//! For this the folder keeps what all three said at one moment ([`ClockReading`]). It is written at
-//! the start and whenever the wall clock was set.
+//! The data directory stores a simultaneous reading of all three clocks ([`ClockReading`]), which
+//! is written at startup and whenever the wall clock has been set.
 
 use courant_storage::{ClockReading, Disk};
 use rustix::time::{ClockId, Timespec, clock_gettime};
@@ -21,20 +22,20 @@ const STOPPED_MS_MAX: u64 = 366 * 24 * 3_600_000;
 /// A wall clock that differs by more than this from what is expected was set.
 const SET_MS: u64 = 1_000;
 
-/// The clocks of a machine.
+/// The system clocks, which tests can replace.
 #[derive(Debug, Clone, Copy)]
 #[cfg_attr(not(feature = "testing"), expect(unreachable_pub, reason = "tests set them"))]
 pub struct Clocks {
-    /// Milliseconds since 1970.
+    /// Returns the milliseconds since 1970.
     pub wall_ms: fn() -> u64,
-    /// Milliseconds since the machine started, with the time that it slept.
+    /// Returns the milliseconds since boot, including time spent suspended.
     pub boot_ms: fn() -> u64,
-    /// Which start of the machine this is; 0: unknown.
+    /// Identifies the current boot of the machine, or 0 if it is unknown.
     pub boot_id: u128,
 }
 
 impl Clocks {
-    /// Those of this machine.
+    /// Returns the real clocks of this machine.
     #[cfg_attr(not(feature = "testing"), expect(unreachable_pub, reason = "tests use them"))]
     pub fn of_machine() -> Self {
         let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();

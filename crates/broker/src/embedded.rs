@@ -1,4 +1,4 @@
-//! Sessions inside this process: the same queues without a protocol in between.
+//! In-process sessions, which use the broker's queues directly instead of through a protocol.
 
 use crate::alarm::Alarm;
 use crate::delivery::client_info::Client;
@@ -20,14 +20,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 
-/// A message that was handed over to this process.
+/// A message that was delivered to an in-process session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivered {
-    /// Names the message.
+    /// The message ID.
     pub id: MessageId,
-    /// Settles this delivery.
+    /// The handle with which to ack, nack or reject this delivery.
     pub handle: Handle,
-    /// 1 for the first handing-over.
+    /// The delivery attempt number, starting at 1.
     pub attempt: u16,
     /// The routing key.
     pub key: Vec<u8>,
@@ -107,7 +107,7 @@ impl Outlet for EmbeddedOutlet {
     }
 }
 
-/// A session inside this process.
+/// An in-process session for publishing and consuming messages.
 #[derive(Debug)]
 pub struct EmbeddedSession {
     session: Session,
@@ -115,7 +115,7 @@ pub struct EmbeddedSession {
     next_tag: Tag,
 }
 
-/// What [`EmbeddedSession::next`] takes messages by.
+/// Identifies a subscription in calls to [`EmbeddedSession::next`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subscription(Tag);
 
@@ -129,8 +129,8 @@ impl EmbeddedSession {
         Ok(Self { session, inner, next_tag: 0 })
     }
 
-    /// Makes a queue, or sees that it exists like this. Says its name: one that nobody has used
-    /// if `name` is empty.
+    /// Creates a queue, or verifies that it exists with the same settings. Returns the queue's
+    /// name. If `name` is empty, the broker generates a unique one.
     pub async fn declare_queue(
         &mut self,
         name: &str,
@@ -139,12 +139,12 @@ impl EmbeddedSession {
         self.session.declare_queue(name, options).await
     }
 
-    /// Makes a topic, or sees that it exists.
+    /// Creates a topic, or verifies that it exists.
     pub async fn declare_topic(&mut self, name: &str) -> Result<(), Refusal> {
         self.session.declare_topic(name).await
     }
 
-    /// Publishes one message and waits for its confirm, which states the level reached.
+    /// Publishes one message and waits for its confirm, which reports the durability level reached.
     pub async fn publish(
         &mut self,
         to: Destination<'_>,
@@ -163,7 +163,7 @@ impl EmbeddedSession {
         Ok(Confirm { id: published.id.ok_or(Refusal::Closing)?, level, queues })
     }
 
-    /// Begins a subscription.
+    /// Starts a subscription.
     pub async fn subscribe(
         &mut self,
         to: Subscribed<'_>,
@@ -176,7 +176,7 @@ impl EmbeddedSession {
         Ok(Subscription(tag))
     }
 
-    /// The next message of a subscription; refused when the subscription has ended.
+    /// Waits for the next message of a subscription. Fails if the subscription has ended.
     pub async fn next(&mut self, subscription: Subscription) -> Result<Delivered, Refusal> {
         loop {
             let news = self.inner.news.notified();
@@ -207,24 +207,24 @@ impl EmbeddedSession {
         }
     }
 
-    /// Says of one delivery that it was handled. It is synced within 50 ms.
+    /// Acknowledges a delivery. The ack is synced to disk within 50 ms.
     pub fn ack(&mut self, delivered: &Delivered) -> Result<(), Refusal> {
         self.settle(delivered, Verdict::Ack)
     }
 
-    /// Says anything else of one delivery.
+    /// Applies any verdict to a delivery, such as a nack or a reject.
     pub fn settle(&mut self, delivered: &Delivered, verdict: Verdict) -> Result<(), Refusal> {
         let mut results = Vec::with_capacity(1);
         self.session.settle(&[(Selector::One(delivered.handle), verdict)], &mut results);
         results.pop().unwrap_or(Err(Refusal::Closing)).map(|_| ())
     }
 
-    /// Waits until everything settled so far is on disk.
+    /// Waits until all acks, nacks and rejects so far are on disk.
     pub async fn sync_settles(&mut self) -> Result<(), Refusal> {
         self.session.sync_settles().await
     }
 
-    /// Everything else a session can do.
+    /// Returns the underlying session, which provides all other operations.
     pub fn session(&mut self) -> &mut Session {
         &mut self.session
     }

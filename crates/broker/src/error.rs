@@ -1,10 +1,11 @@
-//! Errors of opening and closing. Everything in between is a [`Refusal`](crate::Refusal).
+//! Errors from opening and closing a broker. Other operations fail with a
+//! [`Refusal`](crate::Refusal).
 
 use courant_engine::Refusal;
 use std::fmt;
 use thiserror::Error;
 
-/// A folder was not opened.
+/// The reason why a broker could not be opened.
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// The calling thread has no tokio runtime.
@@ -13,53 +14,53 @@ pub enum OpenError {
          `#[tokio::main]`, or after `let _guard = runtime.enter();`"
     )]
     NoRuntime,
-    /// The system gives no random bytes.
+    /// The operating system did not provide random bytes.
     #[error("the system gives no random bytes")]
     Randomness,
-    /// The folder could not be made or opened.
+    /// The data directory could not be created or opened.
     #[error("the folder cannot be used: {0}")]
     Folder(#[source] std::io::Error),
-    /// The log could not be opened.
+    /// The write-ahead log (WAL) could not be opened.
     #[error(transparent)]
     Log(#[from] courant_storage::OpenError),
-    /// The log could not be read through.
+    /// The WAL could not be read to its end.
     #[error(transparent)]
     Scan(#[from] courant_storage::ScanError),
-    /// The log thread could not be started.
+    /// The WAL thread could not be started.
     #[error(transparent)]
     Start(#[from] courant_storage::StartError),
-    /// A record is not understood: a newer version wrote it, or this one has a bug.
+    /// A record could not be decoded. Either a newer version wrote it, or this version has a bug.
     #[error("record {seq} of kind {kind:#04x} is not understood: {cause}")]
     Record {
-        /// The record's number.
+        /// The record's sequence number.
         seq: u64,
-        /// The record's kind.
+        /// The record's type.
         kind: u8,
-        /// What is wrong with it.
+        /// The reason why decoding failed.
         cause: CodecError,
     },
-    /// The last snapshot, or a part of a queue that a record needs, could not be read.
+    /// The latest snapshot, or a queue chunk that a record refers to, could not be read.
     #[error(
         "the snapshot cannot be read: {0}. Restore the folder from a backup, or set the damage \
          aside with `courant check DIR --quarantine`"
     )]
     Snapshot(#[source] courant_storage::ReadError),
-    /// What stands where the snapshot's root should be is no part of it.
+    /// A frame at the position of the snapshot's root does not belong to the root.
     #[error("the snapshot that begins at {seq} of the state lane has a part that is none")]
     Root {
-        /// Where the root begins.
+        /// The sequence number at which the root starts.
         seq: u64,
     },
-    /// The log says that every number that a message can have was given.
+    /// The WAL indicates that all message sequence numbers have been used.
     #[error("the log says that no numbers for messages are left: restore the folder from a backup")]
     Numbers,
-    /// The snapshot is in a form that is not read any more.
+    /// The snapshot has an old format that is no longer supported.
     #[error("the snapshot is not understood: {}", courant_engine::OUTDATED)]
     Outdated,
-    /// The snapshot's root is not understood.
+    /// The snapshot's root could not be decoded.
     #[error(transparent)]
     Restore(#[from] courant_engine::RestoreError),
-    /// The first record could not be committed.
+    /// The first record of this run could not be committed.
     #[error("the log does not take the opening's record")]
     Begin,
     /// A thread could not be started.
@@ -67,40 +68,40 @@ pub enum OpenError {
     Thread(#[from] std::io::Error),
 }
 
-/// A broker did not close cleanly.
+/// The reason why a broker did not close cleanly.
 #[derive(Debug, Error)]
 pub enum CloseError {
-    /// The log could not be sealed.
+    /// The write-ahead log could not be sealed.
     #[error(transparent)]
     Log(#[from] courant_storage::CloseError),
 }
 
-/// Why bytes are not a record.
+/// The reason why a record could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum CodecError {
-    /// The kind is unknown.
+    /// The record type is unknown.
     #[error("unknown kind; use the version that wrote it")]
     Kind,
-    /// The version is newer than this program.
+    /// The record's version is newer than this program supports.
     #[error("unknown version; use the version that wrote it")]
     Version,
-    /// The version is one that commit 2a4f856 still read.
+    /// The record's version is no longer supported. Commit 2a4f856 can still read it.
     #[error("{}", courant_engine::OUTDATED)]
     Outdated,
-    /// The length does not fit the kind.
+    /// The length is invalid for the record type.
     #[error("wrong length")]
     Length,
-    /// A field has a value that its kind does not have.
+    /// A field has a value that is invalid for the record type.
     #[error("wrong value")]
     Value,
 }
 
-/// Why something was not done, and what it was about.
+/// An error together with a message that names the affected object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
-    /// The reason.
+    /// The error from the catalog.
     pub refusal: Refusal,
-    /// Reason and remedy, with the names that they are about.
+    /// A message that gives the cause and the fix, including the relevant names.
     pub sentence: String,
 }
 
@@ -122,7 +123,7 @@ impl Refused {
         Self { refusal: Refusal::NotAllowed, sentence }
     }
 
-    /// A refusal about something that can be named.
+    /// Returns an error whose message names `subject`.
     pub fn about(refusal: Refusal, subject: &str) -> Self {
         Self { refusal, sentence: refusal.explain(subject) }
     }

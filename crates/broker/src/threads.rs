@@ -1,4 +1,4 @@
-//! Threads: starting them under a name, waking them, and running blocking work off the runtime.
+//! Helpers that start named threads, wake them, and run blocking work off the async runtime.
 
 use std::sync::{Mutex, PoisonError};
 use std::thread::{JoinHandle, Thread};

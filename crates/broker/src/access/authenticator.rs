@@ -1,9 +1,9 @@
 //! Authenticates clients.
 //!
-//! A password, in this order: one that `backoff.rs` refuses is not looked at; one that was right
-//! before is right again; any other is hashed, few at a time. Nobody can tell a user who is there
-//! from one who is not: both are hashed, both have to wait. A token is too long to be guessed, and
-//! never waits.
+//! A password is checked in three steps. If `backoff.rs` rejects it, it is not examined. If it has
+//! been verified before, it is accepted. Otherwise it is hashed, with a limit on concurrent hashes.
+//! Unknown users are hashed and throttled like known ones, so a client cannot tell them apart.
+//! Tokens are too long to guess and are never throttled.
 
 use super::Access;
 use super::credential::{Credentials, Digest, PasswordCheck};

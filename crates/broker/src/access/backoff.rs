@@ -1,15 +1,15 @@
-//! Whoever guesses passwords has to wait, longer with every guess.
+//! Throttles password guessing with a delay that grows after each guess.
 //!
-//! A guess is a wrong password that was not tried before for this user from this source. The same
-//! one again is refused without being hashed or counted: a job that goes on with an old password
-//! keeps nobody out. Guesses are counted twice:
+//! A guess is a wrong password that has not been tried before for this user from this source. A
+//! repeated one is rejected without being hashed or counted, so a job that keeps using an old
+//! password locks nobody out. Guesses are counted in two ways:
 //!
-//! 1. for the user at the source: after a few, this user waits there, and nobody else;
-//! 2. for all users together who never logged in from the source: after many, they wait there. Who
-//!    logged in before does not, so that trying many names is slow and harms no client that works.
+//! 1. Per user and source. After a few guesses, only this user is locked out at this source.
+//! 2. Per source, over all users who have never logged in from it. After many guesses, those users
+//!    are locked out there. This slows down trying many names without affecting working clients.
 //!
-//! Asking during a wait does not make it longer. A bounded number of users and sources is
-//! remembered; the one that was busy longest ago is forgotten for a new one.
+//! Attempts during a lockout do not extend it. The number of tracked users and sources is limited,
+//! and the least recently active entry is evicted first.
 
 use super::source::Source;
 use courant_engine::Refusal;

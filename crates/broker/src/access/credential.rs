@@ -1,9 +1,9 @@
-//! Passwords and tokens: made, hashed, and compared in a time that does not depend on them.
+//! Generates and hashes passwords and tokens, and compares them in constant time.
 //!
-//! A password is checked against its argon2 hash, which is slow on purpose. Once it was right, a
-//! digest of it under a key of this process is remembered, so that many clients of one user who
-//! come back at once need not wait for each other; a wrong one is as slow as ever. A token has 256
-//! bits of chance: its plain SHA-256 gives nothing away.
+//! A password is checked against its argon2 hash, which is deliberately slow. After a successful
+//! check, a digest of the password is cached under a per-process key, so that many clients of one
+//! user can reconnect at once without waiting for each other. Wrong passwords remain slow. A token
+//! has 256 random bits, so its plain SHA-256 reveals nothing.
 
 use argon2::Argon2;
 use argon2::password_hash::phc::{PasswordHash, Salt};
@@ -28,22 +28,22 @@ const SALT_BYTES_MAX: usize = 256;
 const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5LW5vYm9keQ\
                       $AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
-/// What somebody shows to be let in.
+/// The credentials that a client presents to log in.
 #[derive(Clone, Copy)]
 pub enum Credentials<'a> {
-    /// Nothing.
+    /// No credentials.
     None,
-    /// A name and its password.
+    /// A user name and password.
     Password {
         /// The user's name.
         user: &'a str,
-        /// Not its hash.
+        /// The plaintext password.
         password: &'a str,
     },
-    /// A token, which says who it is.
+    /// A token, which also identifies the user.
     Token(&'a str),
-    /// The name of the user for whom an authority signed a certificate; whoever asks has checked
-    /// that.
+    /// The user name from a CA-signed client certificate. The caller must have verified the
+    /// certificate.
     Certificate(&'a str),
 }
 
@@ -58,27 +58,27 @@ impl fmt::Debug for Credentials<'_> {
     }
 }
 
-/// Why a text is no usable hash of a password, or none could be made.
+/// The reason why a password hash is invalid or could not be created.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum HashError {
-    /// It is no PHC string.
+    /// The hash is not a valid PHC string.
     #[error("it is no PHC string such as $argon2id$v=19$m=19456,t=2,p=1$…$…")]
     Syntax,
-    /// Another algorithm.
+    /// The algorithm is not supported.
     #[error("only argon2id, argon2i and argon2d are known here")]
     Algorithm,
-    /// Costs out of range.
+    /// The cost parameters are out of range.
     #[error("its costs are out of range: memory is at most 1 GiB, rounds are at most 10000000")]
     Costs,
     /// The password cannot be hashed.
     #[error("a password has 1 to 1024 bytes")]
     Password,
-    /// The system has no randomness to give.
+    /// The operating system did not provide random bytes.
     #[error("the system gives no random bytes")]
     Randomness,
 }
 
-/// Makes the hash of a password, to be kept in [`UserOptions`](super::UserOptions).
+/// Hashes a password for use in [`UserOptions`](super::UserOptions).
 pub fn hash_password(password: &str) -> Result<String, HashError> {
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
         return Err(HashError::Password);
@@ -89,12 +89,12 @@ pub fn hash_password(password: &str) -> Result<String, HashError> {
     hash.map(|hash| hash.to_string()).map_err(|_| HashError::Password)
 }
 
-/// A token nobody had before.
+/// A newly generated token and its hash.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewToken {
-    /// For the client; kept nowhere else.
+    /// The token to give to the client. The broker does not store it.
     pub token: String,
-    /// For [`UserOptions`](super::UserOptions).
+    /// The hash to store in [`UserOptions`](super::UserOptions).
     pub hash: String,
 }
 
@@ -104,7 +104,7 @@ impl fmt::Debug for NewToken {
     }
 }
 
-/// Makes a token.
+/// Generates a random token.
 pub fn new_token() -> Result<NewToken, HashError> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|_| HashError::Randomness)?;

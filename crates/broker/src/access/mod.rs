@@ -1,14 +1,13 @@
-//! Who may come in, and as whom: users, their credentials and roles.
+//! Authentication and authorization: users, their credentials, and roles.
 //!
-//! [`Access`] is made from plain lists ([`AccessOptions`]) in one piece, checked and never changed;
-//! another one takes its place ([`Broker::set_access`](crate::Broker::set_access)). It turns a
-//! credential into a [`Principal`]: one for each credential, so that a session ends with the
-//! credential that it came with. Without users everybody on this machine may do everything, and
-//! nobody else anything.
+//! An [`Access`] is built and validated from [`AccessOptions`] and is immutable. To change it,
+//! replace it with [`Broker::set_access`](crate::Broker::set_access). It maps each credential to
+//! its own [`Principal`], so that removing a credential closes the sessions that used it. If there
+//! are no users, local clients have all permissions and remote clients have none.
 //!
-//! `credential.rs` hashes and compares, `source.rs` is where somebody comes from, `backoff.rs`
-//! slows down who guesses, `authenticator.rs` does a login, `revocation.rs` brings sessions in line
-//! with what may be done now.
+//! `credential.rs` hashes and compares secrets, `source.rs` identifies client addresses,
+//! `backoff.rs` throttles guessing, `authenticator.rs` performs logins, and `revocation.rs` applies
+//! changed permissions to existing sessions.
 
 mod authenticator;
 mod backoff;
@@ -30,138 +29,139 @@ pub use revocation::Revoked;
 pub(crate) use revocation::set;
 pub use source::Source;
 
-/// A user.
+/// The definition of a user.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UserOptions {
-    /// Unique; 1 to 255 bytes without control characters.
+    /// A unique name of 1 to 255 bytes, without control characters.
     pub name: String,
-    /// An argon2 hash as a PHC string, as [`hash_password`] makes it, or one of Mosquitto (`$7$…`,
-    /// `$6$…`).
+    /// An argon2 hash in PHC format, as returned by [`hash_password`], or a Mosquitto hash (`$7$…`
+    /// or `$6$…`).
     pub password_hash: Option<String>,
-    /// SHA-256 of each token, in hexadecimal, as [`new_token`] makes it.
+    /// The hexadecimal SHA-256 of each token, as returned by [`new_token`].
     pub token_hashes: Vec<String>,
-    /// What the user may do: names of roles.
+    /// The names of the roles that grant the user's permissions.
     pub roles: Vec<String>,
 }
 
-/// What somebody with a role may do. Each list has patterns of names; see [`Pattern`].
+/// The permissions of a role. Each is a list of name patterns (see [`Pattern`]).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RoleOptions {
-    /// Unique.
+    /// A unique name.
     pub name: String,
-    /// The only namespace it is about; `None` means every one.
+    /// The namespace that the role applies to, or `None` for all namespaces.
     pub namespace: Option<String>,
-    /// Publish to these.
+    /// The resources that the role may publish to.
     pub publish: Vec<String>,
-    /// Subscribe to these, claim and settle their messages, purge them.
+    /// The resources that the role may subscribe to, claim from, acknowledge messages of, and
+    /// purge.
     pub consume: Vec<String>,
-    /// Declare, bind and delete these.
+    /// The resources that the role may declare, bind and delete.
     pub configure: Vec<String>,
-    /// Look at counts and options of these.
+    /// The resources whose counts and settings the role may read.
     pub inspect: Vec<String>,
 }
 
 /// All users and roles.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AccessOptions {
-    /// Users; none means that no credential exists.
+    /// The users. If the list is empty, no credentials are configured.
     pub users: Vec<UserOptions>,
-    /// Roles.
+    /// The roles.
     pub roles: Vec<RoleOptions>,
 }
 
-/// Why users and roles cannot be taken.
+/// The reason why a set of users and roles is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AccessError {
-    /// A user's name is no name.
+    /// A user name is invalid.
     #[error("the user name {user:?} is not valid: {reason}")]
     UserName {
-        /// As given.
+        /// The invalid name.
         user: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: NameError,
     },
-    /// Two users have one name.
+    /// Two users have the same name.
     #[error("the user {user:?} is there twice")]
     UserTwice {
-        /// The name.
+        /// The duplicate name.
         user: String,
     },
-    /// A user could never log in.
+    /// A user has no credentials and could never log in.
     #[error("the user {user:?} has neither a password hash nor a token hash")]
     NoCredential {
-        /// Whose.
+        /// The user's name.
         user: String,
     },
-    /// What is given as a password hash is none.
+    /// A password hash is invalid.
     #[error(
         "the password hash of the user {user:?} is not valid: {reason}; \
          `courant user hash` makes one"
     )]
     PasswordHash {
-        /// Whose.
+        /// The user's name.
         user: String,
-        /// What is wrong with it.
+        /// The reason why the hash is invalid.
         reason: HashError,
     },
-    /// What is given as a token's hash is none.
+    /// A token hash is invalid.
     #[error(
         "token hash {ordinal} of the user {user:?} is not the SHA-256 of a token: 64 hexadecimal \
          digits; `courant user token` makes both"
     )]
     TokenHash {
-        /// Whose.
+        /// The user's name.
         user: String,
-        /// Which, counted from 1.
+        /// The position of the hash in the user's list, starting at 1.
         ordinal: usize,
     },
-    /// One token would be two users.
+    /// The same token hash occurs twice, so the token could identify two users.
     #[error("token hash {ordinal} of the user {user:?} is there twice")]
     TokenTwice {
-        /// Whose.
+        /// The name of the user who has the second occurrence.
         user: String,
-        /// Which, counted from 1.
+        /// The position of the hash in the user's list, starting at 1.
         ordinal: usize,
     },
-    /// A user has a role that is not there.
+    /// A user refers to a role that does not exist.
     #[error("the user {user:?} has the role {role:?}, which does not exist")]
     NoSuchRole {
-        /// Whose.
+        /// The user's name.
         user: String,
-        /// Which.
+        /// The name of the missing role.
         role: String,
     },
-    /// Two roles have one name.
+    /// Two roles have the same name.
     #[error("the role {role:?} is there twice")]
     RoleTwice {
-        /// The name.
+        /// The duplicate name.
         role: String,
     },
-    /// A role's namespace is no name.
+    /// A role's namespace is not a valid name.
     #[error("the namespace {namespace:?} of the role {role:?} is not valid: {reason}")]
     Namespace {
-        /// Whose.
+        /// The role's name.
         role: String,
-        /// As given.
+        /// The invalid namespace.
         namespace: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: NameError,
     },
-    /// A pattern is none.
+    /// A pattern is invalid.
     #[error("the pattern {pattern:?} in {list} of the role {role:?} is not valid: {reason}")]
     Pattern {
-        /// Whose.
+        /// The role's name.
         role: String,
-        /// In which of its lists.
+        /// The permission list that contains the pattern.
         list: &'static str,
-        /// As given.
+        /// The invalid pattern.
         pattern: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: NameError,
     },
 }
 
-/// Who may come in, and what each may do.
+/// A validated, immutable set of users and their permissions.
 #[derive(Debug)]
 pub struct Access {
     users: BTreeMap<String, User>,
@@ -198,13 +198,13 @@ impl Default for Access {
 }
 
 impl Access {
-    /// Checks users and roles.
+    /// Validates users and roles.
     pub fn new(options: AccessOptions) -> Result<Self, AccessError> {
         Self::default().with(options)
     }
 
-    /// The same where certificates are credentials: each user may come with one, and needs no
-    /// other.
+    /// Like `new`, but also accepts client certificates. Every user can log in with one and needs
+    /// no other credential.
     pub fn with_certificates(options: AccessOptions) -> Result<Self, AccessError> {
         Self { takes_certificates: true, ..Self::default() }.with(options)
     }
@@ -283,7 +283,7 @@ impl Access {
         Ok(())
     }
 
-    /// Returns true if no credential exists.
+    /// Returns true if no credentials are configured.
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
     }

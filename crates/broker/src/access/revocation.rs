@@ -1,8 +1,9 @@
-//! Brings sessions in line with what may be done now.
+//! Applies changed users and roles to existing sessions.
 //!
-//! Users are replaced first, so that nobody comes in as before; then every session that is there
-//! gets its new principal, and loses what that one may not have: under the shard's lock, a step at
-//! a time. A session whose credential is gone may do nothing from that moment on, and is closed.
+//! The users are replaced first, so that no new login gets the old permissions. Each session then
+//! gets its new principal and loses whatever is no longer permitted, in small steps under the
+//! shard's lock. A session whose credential was removed loses all permissions immediately and is
+//! closed.
 
 use super::Access;
 use super::authenticator::Authenticator;
@@ -11,12 +12,12 @@ use crate::shard::{Shard, Touched, flush, touch};
 use courant_engine::{Cause, Principal, Refusal, SessionId};
 use std::sync::Arc;
 
-/// What a change of users and roles did to the sessions that were there.
+/// The effect of a change of users and roles on existing sessions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Revoked {
-    /// Sessions that may do something else now.
+    /// The number of sessions whose permissions changed.
     pub changed: usize,
-    /// Sessions that were closed.
+    /// The number of sessions that were closed.
     pub closed: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Where connections come from.
+//! The network source of a connection.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -6,12 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// The bits of an IPv6 address that are the customer's network.
 const NETWORK: u128 = !0 << 64;
 
-/// An IPv4 address, or a network of 64 bits of IPv6, which is what one customer gets.
+/// An IPv4 address or an IPv6 /64 network, which is the usual allocation for one customer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Source {
-    /// One address.
+    /// An IPv4 address.
     V4(Ipv4Addr),
-    /// The network's first address.
+    /// The first address of an IPv6 /64 network.
     V6(Ipv6Addr),
 }
 

@@ -1,4 +1,4 @@
-//! Looking at messages without taking them, moving some by hand, and taking some out.
+//! Browses messages without consuming them, and moves or removes individual messages.
 
 use crate::admin::redrive::Died;
 use crate::jobs::forward::{Forwarding, Moved};
@@ -22,39 +22,40 @@ const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 /// Bytes of messages that are shown at a time, unless a single one has more.
 const SHOWN_BYTES_MAX: u64 = 8 << 20;
 
-/// A message as it lies in its queue.
+/// A message in a queue, as returned by browsing.
 #[derive(Debug, Clone)]
 pub struct BrowsedMessage {
-    /// Its id.
+    /// The message ID.
     pub id: MessageId,
-    /// What it waits for.
+    /// The message's state in the queue.
     pub state: MessageState,
-    /// How often it was delivered.
+    /// The number of times that the message was delivered.
     pub deliveries: u16,
-    /// How many of these were failed attempts.
+    /// The number of deliveries that counted as failed attempts.
     pub failed: u16,
-    /// What a consumer said of it last; empty if none did.
+    /// The last reason that a consumer gave, or empty if there is none.
     pub reason: String,
     pub(crate) body: Vec<u8>,
 }
 
 impl BrowsedMessage {
-    /// The exchange or topic that it was published to; empty for a queue.
+    /// Returns the exchange or topic that the message was published to, or empty for a queue.
     pub fn exchange(&self) -> &[u8] {
         envelope::decode(&self.body).map_or(b"", |envelope| envelope.exchange)
     }
 
-    /// Its routing key; that of a message published to a queue is the queue's name.
+    /// Returns the routing key. For a message published directly to a queue, it is the queue's
+    /// name.
     pub fn key(&self) -> &[u8] {
         envelope::decode(&self.body).map_or(b"", |envelope| envelope.key)
     }
 
-    /// Its payload.
+    /// Returns the payload.
     pub fn payload(&self) -> &[u8] {
         envelope::decode(&self.body).map_or(b"", |envelope| envelope.payload)
     }
 
-    /// The name of the user who published it, and the id of the client; empty where there is none.
+    /// Returns the publisher's user name and client ID. Either may be empty.
     pub fn publisher(&self) -> (&str, &str) {
         envelope::decode(&self.body).map_or(("", ""), |it| envelope::names_of(it.publisher))
     }
@@ -64,7 +65,7 @@ impl BrowsedMessage {
         LastDeath::read(&self.body).is_some_and(|death| how.takes(&death))
     }
 
-    /// What its publisher said of it; `headers` is room for the headers.
+    /// Returns the message properties. The headers are decoded into the buffer `headers`.
     pub fn properties<'a>(&'a self, headers: &'a mut Vec<Header<'a>>) -> Properties<'a> {
         let bytes = envelope::decode(&self.body).map_or(&b""[..], |envelope| envelope.properties);
         envelope::decode_properties(bytes, headers)
@@ -79,9 +80,11 @@ pub(crate) struct Part {
 }
 
 impl Session {
-    /// Shows messages of a queue behind one, the oldest first, at most `count`, without side
-    /// effects. Says whether there may be more. Those that were handled, and that the queue keeps,
-    /// are not shown. Needs the permission to consume.
+    /// Returns up to `count` messages of a queue that follow `after`, oldest first, and whether
+    /// there may be more.
+    ///
+    /// This has no side effects and requires the consume permission. Acknowledged messages that the
+    /// queue retains are omitted.
     pub async fn browse(
         &mut self,
         queue: &str,
@@ -142,10 +145,11 @@ impl Session {
         }
     }
 
-    /// Moves messages of a queue that no consumer has: there, or, where nothing is said, dead
-    /// letters back into the queue that they died in. Needs the permissions to consume and to
-    /// publish. One result each, in order; what was moved is on disk as the next
-    /// [`Session::sync_settles`] ends.
+    /// Moves messages that no consumer holds to `to`. Without a destination, it redrives dead
+    /// letters to the queues that dead-lettered them.
+    ///
+    /// Requires the consume and publish permissions. Returns one result per message, in order. The
+    /// moves are on disk when the next [`Session::sync_settles`] returns.
     pub async fn move_messages(
         &mut self,
         queue: &str,
@@ -170,8 +174,8 @@ impl Session {
         Ok(results)
     }
 
-    /// Takes messages out of a queue that no consumer has, for good. One result each, in order; it
-    /// is on disk as the next [`Session::sync_settles`] ends.
+    /// Permanently removes messages that no consumer holds. Returns one result per message, in
+    /// order. The removals are on disk when the next [`Session::sync_settles`] returns.
     pub async fn cancel_messages(
         &mut self,
         queue: &str,

@@ -1,5 +1,5 @@
-//! Lists of what there is, a page at a time: see `crates/engine/src/admin/list.rs`. Who is there is
-//! listed by `roster.rs`.
+//! Paginated lists of resources (see `crates/engine/src/admin/list.rs`). Sessions and subscriptions
+//! are listed in `connections.rs`.
 
 use crate::jobs::report::WorkerReport;
 use crate::session::Session;
@@ -10,23 +10,24 @@ use courant_engine::{
 };
 
 impl Session {
-    /// Queues behind a name, in order of names: at most `count`, and never more than 1,000.
+    /// Lists the queues whose names follow `after`, sorted by name. Returns at most `count`, and
+    /// never more than 1,000.
     pub fn queues(&self, after: Option<&str>, count: usize) -> Result<Part<ListedQueue>, Refusal> {
         self.shard.lock().engine.list_queues(self.id, after, count)
     }
 
-    /// One queue as [`Session::queues`] shows it.
+    /// Returns one queue in the same form as [`Session::queues`].
     pub fn queue(&self, name: &str) -> Result<ListedQueue, Refusal> {
         self.shard.lock().engine.list_queue(self.id, name)
     }
 
-    /// Namespaces that the user may enter, as [`Session::queues`].
+    /// Lists the namespaces that the user can access, paginated like [`Session::queues`].
     pub fn namespaces(&self, after: Option<&str>, count: usize) -> Result<Part<()>, Refusal> {
         self.shard.lock().engine.list_namespaces(self.id, after, count)
     }
 
-    /// Bindings behind a place, as [`Session::queues`], in order of their exchanges' names. With
-    /// `of` those of one queue or exchange.
+    /// Lists bindings by exchange name, paginated like [`Session::queues`]. `of` restricts the list
+    /// to one queue or exchange.
     pub fn bindings(
         &self,
         of: Option<BindTo<'_>>,
@@ -36,7 +37,7 @@ impl Session {
         self.shard.lock().engine.list_bindings(self.id, of, after, count)
     }
 
-    /// Exchanges and topics behind a name, as [`Session::queues`].
+    /// Lists exchanges and topics, paginated like [`Session::queues`].
     pub fn exchanges(
         &self,
         after: Option<&str>,
@@ -45,13 +46,13 @@ impl Session {
         self.shard.lock().engine.list_exchanges(self.id, after, count)
     }
 
-    /// One exchange or topic as [`Session::exchanges`] shows it.
+    /// Returns one exchange or topic in the same form as [`Session::exchanges`].
     pub fn exchange(&self, name: &str) -> Result<ListedExchange, Refusal> {
         self.shard.lock().engine.list_exchange(self.id, name)
     }
 
-    /// Work that goes on in steps with queues of the namespace that the session may look at, as
-    /// [`Session::queues`], in order of numbers; and behind which number it goes on.
+    /// Lists the background operations on the queues that the session may inspect, sorted by ID and
+    /// paginated like [`Session::queues`]. Also returns the `after` value for the next page.
     pub fn workers(
         &self,
         after: Option<u32>,
@@ -73,7 +74,7 @@ impl Session {
         Ok((found, last.filter(|_| is_cut)))
     }
 
-    /// The broker's counters, for whoever may look at everything in its namespace.
+    /// Returns the broker's counters. Requires the inspect permission for the whole namespace.
     pub fn stats(&self) -> Result<StatsSnapshot, Refusal> {
         self.shard.lock().engine.allow_all(self.id, Operation::Inspect)?;
         Ok(self.shard.stats.snapshot())

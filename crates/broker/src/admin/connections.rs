@@ -1,8 +1,8 @@
-//! Who is there: sessions and subscriptions, a page at a time: see
-//! `crates/engine/src/admin/connections.rs`.
+//! Paginated lists of sessions and subscriptions (see `crates/engine/src/admin/connections.rs`).
 //!
-//! Subscriptions to queues come first, in the order of their slots, then live ones, in the order in
-//! which they began. What only a door knows is asked for once the shard's lock is free.
+//! Queue subscriptions come first, in slot order, followed by live subscriptions in the order of
+//! their creation. Details that only the adapter knows are fetched after the shard's lock is
+//! released.
 
 use crate::delivery::client_info::Client;
 use crate::delivery::live_router::{ListedLive, LiveId};
@@ -17,78 +17,77 @@ use std::sync::atomic::Ordering;
 /// Live subscriptions that one page looks at.
 const LOOKED_AT_MAX: usize = 1000;
 
-/// A session, and who it is.
+/// A description of a session and its client.
 #[derive(Debug, Clone)]
 pub struct SessionReport {
-    /// What it has.
+    /// The engine's view of the session.
     pub listed: ListedSession,
-    /// Who is at the other end.
+    /// The connected client.
     pub client: Client,
-    /// When it began, in milliseconds since 1970.
+    /// The time when the session started, in milliseconds since 1970.
     pub since_ms: u64,
-    /// Its live subscriptions.
+    /// The number of live subscriptions.
     pub lives: u32,
-    /// Bytes on their way to it.
+    /// The number of bytes buffered for the client.
     pub bytes: u64,
-    /// Whether it reads too slowly to be sent more.
+    /// Whether deliveries are paused because the client reads too slowly.
     pub is_stalled: bool,
-    /// Live messages that were dropped because of that.
+    /// The number of live messages that were dropped because the client read too slowly.
     pub dropped: u64,
-    /// Messages that it published.
+    /// The number of messages that the session has published.
     pub published: u64,
-    /// Messages that it settled.
+    /// The number of messages that the session has acked, nacked or rejected.
     pub settled: u64,
 }
 
 impl SessionReport {
-    /// Returns true if it reads too slowly, or did.
+    /// Returns true if the client is stalled or has missed live messages.
     pub fn is_slow(&self) -> bool {
         self.is_stalled || self.dropped > 0
     }
 }
 
-/// What a subscription listens to.
+/// The source of a listed subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Listening {
     /// A queue.
     Queue(ListedSubscription),
-    /// An exchange, with a key or pattern, straight to the connection; and how many messages were
-    /// dropped.
+    /// A live subscription: the exchange, the key or pattern, and the number of dropped messages.
     Live(Name, Key, u64),
 }
 
-/// A subscription, and whose it is.
+/// A description of a subscription and its owner.
 #[derive(Debug, Clone)]
 pub struct SubscriptionReport {
-    /// What its client calls it, if it does.
+    /// The name that the client gave the subscription, if any.
     pub name: Option<Box<[u8]>>,
-    /// Its session.
+    /// The session that owns the subscription.
     pub session: SessionId,
-    /// What its client calls itself; may be empty.
+    /// The client ID, which may be empty.
     pub client_id: Box<str>,
-    /// The door that its session came through.
+    /// The session's protocol.
     pub door: &'static str,
-    /// What it listens to.
+    /// The source of the subscription.
     pub listening: Listening,
-    /// Whether its session reads too slowly to be sent more.
+    /// Whether deliveries are paused because the client reads too slowly.
     pub is_stalled: bool,
 }
 
 impl SubscriptionReport {
-    /// Returns true if its session reads too slowly, or something was dropped.
+    /// Returns true if the client is stalled or the subscription has missed messages.
     pub fn is_slow(&self) -> bool {
         self.is_stalled || matches!(self.listening, Listening::Live(_, _, dropped) if dropped > 0)
     }
 }
 
-/// A place in the list of subscriptions: behind it the list goes on.
+/// A position in the list of subscriptions, after which the next page starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SubscriptionPlace {
-    /// A slot of those to queues.
+    /// The slot of a queue subscription.
     Queue(u32),
-    /// The number of a live one.
+    /// The ID of a live subscription.
     Live(u64),
-    /// Before the first live one.
+    /// The position before the first live subscription.
     Lives,
 }
 
@@ -96,8 +95,11 @@ pub enum SubscriptionPlace {
 type Found = (SessionId, Arc<Outbox>, Tag, Listening);
 
 impl Session {
-    /// Sessions behind a slot, at most `count` and never more than 1,000: this one, and for
-    /// whoever may look at everything in its namespace the others there.
+    /// Lists the sessions whose slots follow `after`. Returns at most `count`, and never more than
+    /// 1,000.
+    ///
+    /// Sessions other than this one are included only with the inspect permission for the whole
+    /// namespace.
     pub fn sessions(
         &self,
         after: Option<u32>,
@@ -135,8 +137,11 @@ impl Session {
         Ok((reports.collect(), more))
     }
 
-    /// Subscriptions behind a place, at most `count` and never more than 1,000: its own, and those
-    /// to what it may look at. With `of` those of one queue or exchange.
+    /// Lists the subscriptions that follow `after`. Returns at most `count`, and never more than
+    /// 1,000.
+    ///
+    /// The list has the session's own subscriptions and those to resources that it may inspect.
+    /// `of` restricts it to one queue or exchange.
     pub fn subscriptions(
         &self,
         of: Option<BindTo<'_>>,

@@ -113,7 +113,7 @@ impl Session {
         self.shard.lock().engine.binding_labels(self.id, (from.name(), to.bind_to(), &key))
     }
 
-    /// Makes a binding under a label. The binding lasts until all of its labels are unbound.
+    /// Creates a binding with a label. The binding lasts until all of its labels are unbound.
     pub async fn bind_labeled(
         &mut self,
         binding: Binding<'_, '_>,

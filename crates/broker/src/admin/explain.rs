@@ -1,5 +1,5 @@
-//! Why a message does not come: a few sentences about a queue, a message, or a place to publish to,
-//! each with the command that helps.
+//! Explains why messages are not delivered. It examines a queue, a message or a destination and
+//! returns findings, each with a suggested command.
 
 use crate::admin::connections::{Listening, SubscriptionReport};
 use crate::message::destination::Destination;
@@ -13,12 +13,12 @@ use courant_engine::{
 /// Messages and consumers that are looked at.
 const LOOKED_AT_MAX: usize = 100;
 
-/// One thing that is so.
+/// One finding of an explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// A sentence for people.
+    /// A human-readable description.
     pub sentence: String,
-    /// The command that helps, or that shows more; empty where none does.
+    /// A command that fixes the problem or shows more detail, or empty if there is none.
     pub command: String,
 }
 
@@ -84,7 +84,8 @@ impl Session {
         full(name, &place, queue)
     }
 
-    /// Says how a queue is doing, and what its messages, consumers and publishers wait for.
+    /// Describes the state of a queue and anything that blocks its messages, consumers or
+    /// publishers.
     pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
         let queue = self.queue(name)?;
         let QueueCounts { ready, delayed, leased, subscriptions, .. } = queue.counts;
@@ -173,7 +174,7 @@ impl Session {
         ))
     }
 
-    /// Says what a message of a queue waits for; refused if it is not there.
+    /// Describes the state of a message in a queue. Fails if the queue does not contain it.
     pub async fn explain_message(
         &mut self,
         queue: &str,
@@ -230,7 +231,7 @@ impl Session {
         Ok(findings)
     }
 
-    /// Says what becomes of a message that is published there.
+    /// Describes what would happen to a message published to `to`.
     pub fn explain_publishing(&self, to: Destination<'_>) -> Result<Vec<Finding>, Refusal> {
         let (kind, name, key, publish) = match to {
             Destination::Queue(name) => ("queue", name, &b""[..], Publish::Queue(name)),

@@ -1,5 +1,4 @@
-//! Lists of what there is, a page at a time. A page says where the next one begins, in a text that
-//! only the broker understands.
+//! Paginated lists of resources. Each page has an opaque cursor that identifies the next page.
 
 use super::Resource;
 use crate::admin::browse::BrowsedMessage;
@@ -20,46 +19,46 @@ use courant_engine::{
 /// How many times messages are looked at to find those that are wanted.
 const SEARCHED_MAX: usize = 10;
 
-/// What can be listed.
+/// A type of resource that can be listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Collection {
     Queues,
-    /// Topics among them.
+    /// Exchanges, including topics.
     Exchanges,
     Bindings,
     Subscriptions,
     Sessions,
-    /// Work that the broker does in the background.
+    /// Background operations.
     Workers,
     Namespaces,
-    /// Those of one queue, without side effects; for who may consume from it.
+    /// The messages of one queue. Listing has no side effects and requires the consume permission.
     Messages,
     Schedules,
 }
 
-/// Which part of a list is wanted.
+/// A request for one page of a list.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct ListRequest<'a> {
-    /// What.
+    /// The type of resource to list.
     pub what: Collection,
-    /// Of what alone; for bindings, subscriptions and messages.
+    /// Restricts bindings, subscriptions or messages to those of one resource.
     pub of: Option<Resource<'a>>,
-    /// Where it begins: [`Page::next`] of the page before.
+    /// The cursor at which to start, from [`Page::next`] of the previous page.
     pub after: Option<&'a str>,
-    /// At most how many, from 1 to 1,000.
+    /// The maximum number of items, from 1 to 1,000.
     pub count: usize,
-    /// Only those that read too slowly, or did; for subscriptions and sessions.
+    /// Restricts subscriptions or sessions to those whose client is or was too slow.
     pub is_slow: bool,
-    /// Only dead letters that died so; for messages.
+    /// Restricts messages to the dead letters that match this filter.
     pub died: Option<Died<'a>>,
     /// Whether a list of queues includes the broker's internal ones, which hold MQTT state.
     pub with_internal: bool,
 }
 
 impl ListRequest<'_> {
-    /// The first hundred.
+    /// Returns a request for the first 100 items.
     pub fn new(what: Collection) -> Self {
         Self {
             what,
@@ -73,24 +72,24 @@ impl ListRequest<'_> {
     }
 }
 
-/// A part of a list.
+/// One page of a list.
 #[derive(Debug, Clone)]
 pub struct Page {
-    /// In order; fewer than were asked for, or none, does not mean that it is the last part.
+    /// The items, in order. A short or empty page is not necessarily the last one.
     pub items: Vec<Item>,
-    /// Where the next part begins; `None` after the last.
+    /// The cursor of the next page, or `None` on the last page.
     pub next: Option<String>,
 }
 
-/// One thing as it is listed. More kinds may be added in later releases.
+/// An item of a list. More variants may be added in later releases.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Item {
     /// A namespace.
     Namespace(String),
-    /// An exchange or topic of that name.
+    /// An exchange or topic, with its name.
     Exchange(String, ListedExchange),
-    /// A queue of that name.
+    /// A queue, with its name.
     Queue(String, Box<ListedQueue>),
     /// A binding.
     Binding(ListedBinding),
@@ -98,7 +97,7 @@ pub enum Item {
     Subscription(SubscriptionReport),
     /// A session.
     Session(SessionReport),
-    /// Work in the background.
+    /// A background operation.
     Worker(WorkerReport),
     /// A message.
     Message(Box<BrowsedMessage>),
@@ -240,7 +239,7 @@ impl Session {
 }
 
 impl Collection {
-    /// The word for it in the protocols.
+    /// Returns the name of the collection in the protocols.
     pub fn name(self) -> &'static str {
         match self {
             Self::Queues => "queues",

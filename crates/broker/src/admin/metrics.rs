@@ -1,4 +1,4 @@
-//! The figures for monitoring that are not plain counters.
+//! The metrics that are not simple counters, such as gauges and histograms.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub struct QueueMetrics {
     pub namespace: Name,
     /// The queue's name.
     pub name: Name,
-    /// Its contents.
+    /// The queue's current counts.
     pub counts: QueueCounts,
     /// The messages that entered it since the broker started.
     pub published: u64,

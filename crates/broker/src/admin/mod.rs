@@ -1,5 +1,6 @@
-//! Everything that can be asked of the broker beside messages: one type of request, one of answer.
-//! Lines, frames and JSON are renderings of them. `list.rs` has the lists.
+//! Administrative operations, with one request type and one response type.
+//!
+//! The text, binary and JSON protocols are encodings of these types. Lists are in `list.rs`.
 
 pub(crate) mod browse;
 pub(crate) mod catalog;
@@ -31,123 +32,127 @@ use explain::Finding;
 use overview::{Find, FoundQueue, Overview, SortBy};
 use std::borrow::Cow;
 
-/// Something that has a name, called as its client calls it.
+/// A named resource, with the type by which the client refers to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'a> {
     /// A queue.
     Queue(&'a str),
-    /// A topic: the exchange of that name.
+    /// A topic, which is the exchange of the same name.
     Topic(&'a str),
     /// An exchange.
     Exchange(&'a str),
-    /// A durable subscriber: its topic, and its name.
+    /// A durable subscriber: the topic and the subscriber's name.
     Subscriber(&'a str, &'a str),
 }
 
-/// What can be asked beside messages. More may be added in later releases.
+/// An administrative request. More variants may be added in later releases.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum AdminRequest<'a> {
-    /// Make a namespace, or see that it is there.
+    /// Creates a namespace, or verifies that it exists.
     DeclareNamespace(&'a str),
-    /// Make an exchange, or see that it is there like this. A topic is one of kind fanout.
+    /// Creates an exchange, or verifies that it exists with the same options. A topic is a fanout
+    /// exchange.
     DeclareExchange(&'a str, ExchangeOptions<'a>),
-    /// Make a queue, or see that it is there like this. The broker chooses a name if this is empty.
+    /// Creates a queue, or verifies that it exists with the same settings. If the name is empty,
+    /// the broker generates one.
     DeclareQueue(&'a str, QueuePolicies),
-    /// Give a queue that is there other policies, in place; `None` stands for the usual value. The
-    /// others stay, and so do `durable` and `exclusive`.
+    /// Changes settings of an existing queue. `None` resets a setting to its default. Unlisted
+    /// settings keep their values, and `durable` and `exclusive` cannot be changed.
     ChangeQueue(&'a str, Vec<(&'static Policy, Option<PolicyValue>)>),
-    /// Make a durable subscriber of a topic, with that name, or see that it is there like this.
+    /// Creates a durable subscriber from a topic and a name, or verifies that it exists with the
+    /// same settings.
     DeclareSubscriber(&'a str, &'a str, QueuePolicies),
-    /// See that it is there and may be used by this session.
+    /// Verifies that a resource exists and that this session may use it.
     Check(Resource<'a>),
-    /// Remove it, with what is in it.
+    /// Deletes a resource and its contents.
     Delete {
-        /// What.
+        /// The resource to delete.
         what: Resource<'a>,
-        /// Only if it holds no message.
+        /// Deletes the resource only if it has no messages.
         if_empty: bool,
-        /// Only if it has no subscription, or no binding leads from it.
+        /// Deletes the resource only if it has no subscriptions or is not the source of a binding.
         if_unused: bool,
     },
-    /// Make messages of the first go to the second too, by that rule.
+    /// Creates a binding that routes matching messages from the first resource to the second.
     Bind(Resource<'a>, Resource<'a>, BindingRule<'a>),
-    /// End that.
+    /// Removes a binding.
     Unbind(Resource<'a>, Resource<'a>, BindingRule<'a>),
-    /// Remove all messages of a queue that wait.
+    /// Removes all ready messages from a queue.
     Purge(&'a str),
-    /// Remove these messages of a queue, if no consumer has them.
+    /// Removes the given messages from a queue, unless a consumer holds them.
     Cancel(&'a str, Vec<MessageId>),
-    /// Move these messages of a queue: there, or dead letters back into the queue that they died
-    /// in.
+    /// Moves the given messages of a queue to a destination. Without one, it redrives dead letters
+    /// to the queues that dead-lettered them.
     Move(&'a str, Vec<MessageId>, Option<Destination<'a>>),
-    /// Say what the messages, consumers and publishers of a queue wait for, or one of its messages.
+    /// Explains what blocks a queue's messages, consumers and publishers, or one of its messages.
     Explain(&'a str, Option<MessageId>),
-    /// Say what becomes of a message that is published there.
+    /// Explains what would happen to a message published to a destination.
     ExplainPublishing(Destination<'a>),
-    /// Say how it is doing.
+    /// Returns the state of a resource.
     Show(Resource<'a>),
-    /// List a part of what there is.
+    /// Returns one page of a list.
     List(ListRequest<'a>),
-    /// Say how the broker is doing.
+    /// Returns the broker's counters.
     Stats,
-    /// Say how everything is doing, and show so many queues, the highest first by that.
+    /// Returns an overview and up to the given number of queues, highest first by the sort key.
     Overview(SortBy, usize),
-    /// Deliver again what a queue or subscriber keeps, from there on.
+    /// Redelivers the retained messages of a queue or subscriber, starting at the given point.
     Rewind(Resource<'a>, Since),
-    /// Make a queue of that name that begins with the messages of a queue or subscriber, from there
-    /// on.
+    /// Creates a queue with the given name that contains the messages of a queue or subscriber,
+    /// starting at the given point.
     Fork(Resource<'a>, Since, &'a str),
-    /// Make a schedule, or change one that is there.
+    /// Creates or changes a schedule.
     SetSchedule(&'a str, ScheduleChange<'a>),
-    /// Publish the message of a schedule now.
+    /// Publishes the message of a schedule immediately.
     RunSchedule(&'a str),
-    /// End a schedule.
+    /// Deletes a schedule.
     EndSchedule(&'a str),
 }
 
-/// Which messages of an exchange a binding leads on.
+/// Selects the messages of an exchange that a binding routes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum BindingRule<'a> {
-    /// Those whose key is this one, or matches it, by the kind of the exchange.
+    /// Messages whose routing key equals or matches this key, depending on the exchange type.
     Key(&'a [u8]),
-    /// A share of all, in proportion to this weight from 1 to 1,000,000; for the kind hash.
+    /// A share of all messages in proportion to this weight, from 1 to 1,000,000. For hash
+    /// exchanges.
     Weight(u64),
-    /// Those whose headers match; for the kind headers.
+    /// Messages whose headers match the filter. For headers exchanges.
     Headers(HeaderFilter<'a>),
 }
 
-/// What the broker says to a request that it did. More may be added in later releases.
+/// The response to a successful request. More variants may be added in later releases.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum AdminAnswer {
-    /// Nothing more.
+    /// The request succeeded and has no result.
     Done,
-    /// The name that the broker chose.
+    /// The name that the broker generated.
     Named(String),
-    /// How many messages there are, to [`AdminRequest::Check`] of a queue.
+    /// The counts of a queue, in response to [`AdminRequest::Check`].
     Counts(QueueCounts),
-    /// How many messages were removed.
+    /// The number of messages that were purged.
     Purged(u64),
-    /// How many messages were moved or removed, and which were not.
+    /// The number of messages that were moved or removed, and the error for each of the others.
     Moved(u64, Vec<(MessageId, Refusal)>),
-    /// How something is doing.
+    /// The state of a resource.
     Shown(Box<Item>),
-    /// What is so, the most important first.
+    /// The findings of an explanation, most important first.
     Explained(Vec<Finding>),
-    /// A part of a list.
+    /// One page of a list.
     Listed(Page),
-    /// How the broker is doing.
+    /// The broker's counters.
     Stats(Box<StatsSnapshot>),
-    /// How everything is doing, and some queues.
+    /// An overview of the broker, and the selected queues.
     Overview(Box<Overview>, Vec<FoundQueue>),
-    /// How many messages it was about.
+    /// The number of messages that a rewind or fork affected.
     Messages(u64),
 }
 
 impl Refused {
-    /// A refusal about a resource. A topic is an exchange to the broker; here it is called as its
-    /// client calls it.
+    /// Returns an error about a resource. The broker stores a topic as an exchange, but the message
+    /// uses the client's term.
     pub fn at(what: Resource<'_>, refusal: Refusal) -> Self {
         match (what, refusal) {
             (Resource::Topic(name) | Resource::Subscriber(name, _), Refusal::NoSuchExchange) => {
@@ -173,7 +178,7 @@ impl Refused {
 }
 
 impl<'a> Resource<'a> {
-    /// Its name; of a subscriber, that of its topic.
+    /// Returns the resource's name. For a subscriber, this is the name of its topic.
     pub fn name(self) -> &'a str {
         match self {
             Self::Queue(name)
@@ -248,7 +253,7 @@ fn changed(
 }
 
 impl Session {
-    /// Does what is asked, and waits until it is committed.
+    /// Runs an administrative request and waits until its changes are committed.
     pub async fn admin(&mut self, request: AdminRequest<'_>) -> Result<AdminAnswer, Refused> {
         let internal = self.internal_name(&request);
         let done = self

@@ -1,4 +1,5 @@
-//! Emptying queues: begun by a session, done by the shard's own thread in small steps.
+//! Purges queues. A session starts a purge, and the shard's background thread runs it in small
+//! steps.
 
 use crate::session::Session;
 use courant_engine::Refusal;
@@ -6,9 +7,10 @@ use courant_storage::{Purpose, Ticket, Urgency};
 use std::sync::Arc;
 
 impl Session {
-    /// Empties a queue of what is ready in it now, and says how many messages that are, once it is
-    /// certain to be done: it goes on after this returns, and after a crash. What is handed over
-    /// stays.
+    /// Purges the messages that are currently ready in a queue, and returns their number.
+    ///
+    /// This returns once the purge is committed. The purge itself may continue in the background,
+    /// and it resumes after a crash. Unacked messages are not removed.
     pub async fn purge(&mut self, queue: &str) -> Result<u64, Refusal> {
         let (ready, ticket) = loop {
             match self.begin_purge(queue) {

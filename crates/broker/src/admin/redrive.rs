@@ -1,8 +1,8 @@
-//! Dead letters: grouped by what they died of, and sent back, as fast as somebody wants.
+//! Groups dead letters by cause, and redrives them with an optional rate limit.
 //!
-//! What a message died of stands in it and never changes, so it is read once and remembered.
-//! Sending back is done by a task with the session of who asked: it goes on when that one is gone,
-//! may do no more than that one may, and ends with the broker.
+//! The cause is stored in the message and never changes, so it is read once and cached. A redrive
+//! runs as a task that owns the requester's session. It has the requester's permissions, continues
+//! after the requester disconnects, and ends when the broker stops.
 
 use crate::admin::browse::Part;
 use crate::delivery::outbox::Outbox;
@@ -28,14 +28,14 @@ const STEP: usize = 1_000;
 /// How many times a second some are sent back, if there is a rate.
 const STEPS_A_SECOND: u32 = 10;
 
-/// Which dead letters are meant; what is `None` does not matter.
+/// A filter for dead letters. A field that is `None` matches any value.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Died<'a> {
-    /// The queue that they died in last.
+    /// The queue that most recently dead-lettered the message.
     pub queue: Option<&'a str>,
-    /// The word for the cause, as in `max-attempts`.
+    /// The name of the cause, such as `max-attempts`.
     pub cause: Option<&'a str>,
-    /// What the last consumer said.
+    /// The reason that the last consumer gave.
     pub error: Option<&'a str>,
 }
 
@@ -46,37 +46,37 @@ impl Died<'_> {
     }
 }
 
-/// Dead letters that lie in one queue and died of the same.
+/// A group of dead letters in one queue that have the same source queue, cause and reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadGroup {
     /// The queue that holds them.
     pub queue: String,
-    /// The queue that they died in last.
+    /// The queue that most recently dead-lettered them.
     pub from: String,
-    /// The word for the cause.
+    /// The name of the cause.
     pub cause: String,
-    /// What the last consumer said; may be empty.
+    /// The reason that the last consumer gave, which may be empty.
     pub error: String,
-    /// How many there are.
+    /// The number of messages in the group.
     pub messages: u64,
-    /// When the first died, in milliseconds since 1970.
+    /// The time when the oldest was dead-lettered, in milliseconds since 1970.
     pub oldest_ms: u64,
-    /// When the last did.
+    /// The time when the newest was dead-lettered, in milliseconds since 1970.
     pub newest_ms: u64,
 }
 
-/// Dead letters that were chosen.
+/// The dead letters that were selected for a redrive.
 #[derive(Debug, Clone, Default)]
 pub struct Chosen {
-    /// Their ids.
+    /// The message IDs.
     pub messages: Vec<MessageId>,
-    /// How many go back into which queue.
+    /// The number of messages that would return to each queue.
     pub to: BTreeMap<String, u64>,
 }
 
 impl Session {
-    /// Groups the dead letters that the session may consume. Says whether that is all of them: no
-    /// more than 10,000 are looked at.
+    /// Groups the dead letters that the session may consume. Also returns whether the result is
+    /// complete, because at most 10,000 messages are examined.
     pub async fn dead_letters(&mut self) -> Result<(Vec<DeadGroup>, bool), Refusal> {
         let (mut groups, mut left, mut is_complete) = (BTreeMap::new(), GROUPED_MAX, true);
         for queue in self.view()?.dead_letter_queues() {
@@ -111,8 +111,8 @@ impl Session {
         Ok((groups.into_iter().map(group).collect(), is_complete))
     }
 
-    /// Chooses dead letters of a queue: those that died so, and of these only `messages` if some
-    /// are named; at most 100,000.
+    /// Selects up to 100,000 dead letters of a queue that match `died`. If `messages` is given,
+    /// only those are considered.
     pub async fn choose_dead_letters(
         &mut self,
         queue: &str,
@@ -178,9 +178,11 @@ impl Session {
         threads::blocking(move || shard.deaths_of(&jobs.deaths, &seqs, is_durable)).await
     }
 
-    /// Sends dead letters of a queue back into those that they died in, at most so many a second if
-    /// a rate is said, and returns at once. Gives the number that [`Session::workers`] shows until
-    /// it is done.
+    /// Starts to redrive dead letters to the queues that dead-lettered them, and returns
+    /// immediately.
+    ///
+    /// `rate` limits the number of messages per second. Returns the ID under which
+    /// [`Session::workers`] lists the operation until it finishes.
     pub fn redrive(
         self,
         queue: &str,

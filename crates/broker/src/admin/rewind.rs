@@ -1,4 +1,4 @@
-//! Going back in time: what a queue keeps is delivered again, in it or in a fork of it.
+//! Replays the retained messages of a queue, either in the same queue or in a fork of it.
 
 use crate::session::Session;
 use courant_engine::{Decided, Effects, Engine, Record, Refusal, SessionId, Since};
@@ -13,9 +13,10 @@ const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 type Records = Vec<Record<'static>>;
 
 impl Session {
-    /// Delivers messages of a queue again that were acknowledged and that it keeps, from there on,
-    /// before all that wait. Says how many these are, once it is on disk. Needs the permission to
-    /// consume.
+    /// Redelivers the acknowledged messages that a queue retains, starting at `since` and ahead of
+    /// all ready messages.
+    ///
+    /// Returns their number once the rewind is on disk. Requires the consume permission.
     pub async fn rewind(&mut self, queue: &str, since: Since) -> Result<u64, Refusal> {
         // What was acknowledged before is among them.
         self.sync_settles().await?;
@@ -32,9 +33,11 @@ impl Session {
         Ok(messages)
     }
 
-    /// Makes a queue that begins with the messages of another one from there on, those that it
-    /// keeps among them; no body is copied, and the other one does not change. Says how many these
-    /// are. Needs the permission to consume from the one, and to configure the other.
+    /// Creates the queue `name` with the messages of `queue` from `since` on, including retained
+    /// ones, and returns their number.
+    ///
+    /// No message bodies are copied, and the source queue does not change. Requires the consume
+    /// permission for the source and the configure permission for the new queue.
     pub async fn fork(&mut self, queue: &str, since: Since, name: &str) -> Result<u64, Refusal> {
         self.prepare_internal_queue(|shard, engine, open| {
             shard.protect_from_migration(engine, name, open);

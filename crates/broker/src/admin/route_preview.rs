@@ -1,23 +1,24 @@
-//! Where a message would go, without one.
+//! Previews the route of a message without publishing it.
 
 use crate::message::destination::{Destination, Target};
 use crate::session::Session;
 use courant_engine::{Header, ListedBinding, Name, Refusal};
 
-/// The way of a message, as far as the session may look at it.
+/// The route of a message, limited to the parts that the session may inspect.
 #[derive(Debug, Clone)]
 pub struct Trace {
-    /// The bindings that lead it on, in the order of the way; at most a thousand. One without a key
-    /// may stand for an alternate exchange.
+    /// Up to 1,000 matching bindings, in routing order. A binding without a key may represent an
+    /// alternate exchange.
     pub steps: Vec<ListedBinding>,
-    /// The queues that it reaches.
+    /// The queues that the message would reach.
     pub queues: Vec<Name>,
-    /// How many live subscribers get it.
+    /// The number of live subscribers that would receive the message.
     pub lives: usize,
 }
 
 impl Session {
-    /// Says where a message with these headers would go, for who may publish there or look at it.
+    /// Returns the route that a message with these headers would take. Requires the publish or
+    /// inspect permission for the destination.
     pub fn trace(&self, to: Destination<'_>, headers: &[Header<'_>]) -> Result<Trace, Refusal> {
         let (name, key) = match to {
             Destination::Queue(name) => ("", name.as_bytes()),

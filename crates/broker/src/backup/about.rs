@@ -1,4 +1,4 @@
-//! What a backup says of itself, in its first file.
+//! The metadata of a backup, which is stored in its first file.
 
 use super::error::BackupError;
 use serde::{Deserialize, Serialize};

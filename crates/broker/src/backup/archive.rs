@@ -1,4 +1,4 @@
-//! A backup in a file, and those of a folder.
+//! Reads a backup file, or all backups in a directory.
 
 use super::about::About;
 use super::disk::{ArchiveDisk, Part};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// The last file of every backup.
 pub(super) const LAST: &str = "manifest";
 
-/// A backup that was written to its end.
+/// A backup file that was written completely.
 #[derive(Debug, Clone)]
 pub struct Archive {
     path: Arc<PathBuf>,
@@ -21,18 +21,18 @@ pub struct Archive {
     parts: BTreeMap<String, Part>,
 }
 
-/// The backups of a folder.
+/// The backups in a directory.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Series {
-    /// The oldest first.
+    /// The usable backups, oldest first.
     pub archives: Vec<Archive>,
-    /// What is wrong with each of its other `.tar` files.
+    /// The error for each `.tar` file that is not a usable backup.
     pub unusable: Vec<BackupError>,
 }
 
 impl Series {
-    /// Looks at all `.tar` files of a folder.
+    /// Opens all `.tar` files in a directory.
     pub fn read(folder: impl AsRef<Path>) -> Result<Self, BackupError> {
         let (folder, mut series) = (folder.as_ref(), Self::default());
         for entry in std::fs::read_dir(folder).map_err(failed("reading", folder))? {
@@ -50,10 +50,10 @@ impl Series {
 }
 
 impl Archive {
-    /// Looks at what is in a file, without reading its log.
+    /// Opens a backup file and lists its contents, without reading the write-ahead log (WAL) in it.
     ///
     /// # Errors
-    /// With what is wrong with it, also if it was cut off.
+    /// Fails if the file cannot be read, is truncated, or is not a supported backup.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, BackupError> {
         let path = Arc::new(path.as_ref().to_owned());
         let name = path.display().to_string();
@@ -79,24 +79,24 @@ impl Archive {
         Ok(Self { path, about, parts })
     }
 
-    /// Its file.
+    /// Returns the path of the backup file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// When it was begun, in milliseconds since 1970: everything that was confirmed by then is in
-    /// it.
+    /// Returns the time when the backup started, in milliseconds since 1970. The backup contains
+    /// everything that was confirmed before then.
     pub fn created_ms(&self) -> u64 {
         self.about.created_ms
     }
 
-    /// Returns true if it leaves out segments that earlier ones have.
+    /// Returns true if the backup omits segments that earlier backups contain.
     pub fn is_incremental(&self) -> bool {
         self.about.left_out().next().is_some()
     }
 
-    /// The data folder that is in it, to look at. `others` are searched for the segments that it
-    /// leaves out.
+    /// Returns a read-only view of the data directory in the backup. Omitted segments are looked up
+    /// in `others`.
     pub fn disk(&self, others: &[Self]) -> Result<Arc<dyn Disk>, BackupError> {
         let parts = self.whole(others)?;
         if let Some(config) = &self.about.config {

@@ -1,4 +1,4 @@
-//! A backup as a folder that can only be read.
+//! Presents a backup as a read-only data directory.
 
 use courant_storage::{Disk, File};
 use std::collections::BTreeMap;

@@ -1,72 +1,72 @@
-//! What can be wrong with a backup.
+//! Errors from writing, reading and restoring backups.
 
 use courant_storage::CheckError;
 use std::io;
 use std::path::Path;
 
-/// Why there is no backup, or none that can be restored.
+/// The reason why a backup could not be written, read or restored.
 ///
-/// There may be more reasons in later releases.
+/// More variants may be added in later releases.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// The data folder cannot be read.
+    /// The data directory cannot be read.
     #[error(transparent)]
     Folder(#[from] CheckError),
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("{what} {file} failed: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// The file.
+        /// The affected file.
         file: String,
-        /// Its words.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// It is something else.
+    /// The file is not a Courant backup.
     #[error("{file} is no backup of Courant; if it is compressed or encrypted, undo that first")]
     Foreign {
         /// The file.
         file: String,
     },
-    /// Written by a later version.
+    /// The backup was written by a newer version.
     #[error("{file} was written by Courant {version}: restore it with that version or a later one")]
     Newer {
-        /// The file.
+        /// The backup file.
         file: String,
-        /// Who wrote it.
+        /// The version of Courant that wrote it.
         version: String,
     },
-    /// It ends early.
+    /// The backup is truncated.
     #[error("{file} is only a part of a backup: it was cut off or is damaged. Take another one")]
     CutOff {
-        /// The file.
+        /// The backup file.
         file: String,
     },
-    /// It leaves out what an earlier one has.
+    /// The backup is incremental, and an earlier backup that it depends on is missing.
     #[error(
         "{file} needs {count} segments of earlier backups that are not there: put the files that \
          were written before it into the same folder"
     )]
     Incomplete {
-        /// The file.
+        /// The backup file.
         file: String,
-        /// How many segments are missing.
+        /// The number of missing segments.
         count: usize,
     },
-    /// Its configuration is not what was written.
+    /// The configuration file in the backup does not match its checksum.
     #[error(
         "{file} in the backup is damaged: take another backup, or unpack this one with tar and \
          correct that file"
     )]
     DamagedConfig {
-        /// Its name in the backup.
+        /// The file's name in the backup.
         file: String,
     },
-    /// There is something in the folder.
+    /// The target directory is not empty.
     #[error("{folder} is not empty: a backup is restored into a new folder")]
     NotEmpty {
-        /// The folder.
+        /// The target directory.
         folder: String,
     },
 }

@@ -1,14 +1,16 @@
-//! Backups of a data folder, also of one that a broker works on.
+//! Backups of a data directory, which can be taken while a broker is running.
 //!
-//! A backup is a tar file, and what is in it is a data folder as a crash would leave it: any `tar`
-//! unpacks it. First comes `backup.json` with what a later backup has to know, then the
-//! configuration, then the segments of the log in their order, and last the list of segments,
-//! without which no broker takes the folder. So one that was cut off is never taken for whole.
+//! A backup is a standard tar file that contains the data directory as a crash would leave it. It
+//! starts with `backup.json`, which has the metadata that later backups need, followed by the
+//! configuration and the segments of the write-ahead log (WAL) in order. The list of segments comes
+//! last. A broker does not open a directory without it, so a truncated backup is never mistaken for
+//! a complete one.
 //!
-//! A backup can leave out segments that earlier ones have. To restore it takes these, too.
+//! An incremental backup omits segments that earlier backups contain, and restoring it requires
+//! those backups too.
 //!
-//! [`Backup`] writes one, [`Archive`] reads it, and [`Archive::disk`] shows it as a folder, so that
-//! [`Inspection`](crate::inspect::Inspection) looks at it as at any other.
+//! [`Backup`] writes a backup and [`Archive`] reads one. [`Archive::disk`] presents it as a data
+//! directory, so that [`Inspection`](crate::inspect::Inspection) can check it like any other.
 
 mod about;
 mod archive;

@@ -1,7 +1,7 @@
-//! From a backup to a data folder.
+//! Restores a backup into a data directory.
 //!
-//! A restore that fails removes what it wrote. One that is killed leaves a folder without a list
-//! of segments, which no broker takes.
+//! A restore that fails removes the files that it wrote. A restore that is killed leaves a
+//! directory without a list of segments, which a broker does not open.
 
 use super::about::About;
 use super::archive::{Archive, LAST};
@@ -12,18 +12,21 @@ use std::io::{self, Read, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-/// What was restored. Its log is not verified yet: see [`Inspection`](crate::inspect::Inspection).
+/// The result of a restore. The data is not yet verified, which
+/// [`Inspection`](crate::inspect::Inspection) can do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Restored {
-    /// When the backup was begun, in milliseconds since 1970.
+    /// The time when the backup started, in milliseconds since 1970.
     pub created_ms: u64,
-    /// The configuration that came with it, now in the folder.
+    /// The path of the restored configuration file, if the backup had one.
     pub config: Option<PathBuf>,
 }
 
-/// Makes a data folder of a backup. `others` are searched for what it leaves out. The folder has
-/// to be new or empty; where root restores, the files are given to its owner.
+/// Restores a backup into a new or empty directory.
+///
+/// Segments that the backup omits are looked up in `others`. When run as root, this assigns the
+/// files to the directory's owner.
 pub fn restore(
     archive: &Archive,
     others: &[Archive],
@@ -40,7 +43,7 @@ pub fn restore(
     folder.finish(&archive.about)
 }
 
-/// The same of one that is read as it comes: it must not be incremental.
+/// Like `restore`, but reads the backup from a stream. The backup must not be incremental.
 pub fn restore_from(
     reader: &mut dyn Read,
     folder: &Path,

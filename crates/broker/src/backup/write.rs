@@ -1,4 +1,4 @@
-//! Writing a backup.
+//! Writes a backup.
 
 use super::about::{self, About, ConfigFile, Listed};
 use super::archive::Archive;
@@ -12,12 +12,12 @@ use std::sync::Arc;
 /// Bytes that are read at a time.
 pub(super) const STEP_BYTES: usize = 1 << 20;
 
-/// How far a backup has come, in bytes.
+/// The progress of a backup or restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
-    /// Copied so far.
+    /// The number of bytes copied so far.
     pub done: u64,
-    /// To be copied: an estimate until the end.
+    /// The total number of bytes to copy. This is an estimate until the end.
     pub of: u64,
 }
 
@@ -28,21 +28,21 @@ impl Progress {
     }
 }
 
-/// What was written.
+/// A summary of a finished backup.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Written {
-    /// Segments that were copied.
+    /// The number of segments that were copied.
     pub segments: usize,
-    /// Bytes of these.
+    /// The total size of the copied segments, in bytes.
     pub bytes: u64,
-    /// Segments that earlier backups have.
+    /// The number of segments that were omitted because earlier backups contain them.
     pub earlier: usize,
-    /// Places in the log that do not hold what was written, and were copied as they are.
+    /// The corrupt regions that were found in the WAL. They were copied unchanged.
     pub damaged: Vec<Damaged>,
 }
 
-/// A backup that is to be written.
+/// A builder that configures and writes a backup.
 #[derive(Debug)]
 pub struct Backup<'a> {
     folder: PathBuf,
@@ -52,30 +52,34 @@ pub struct Backup<'a> {
 }
 
 impl<'a> Backup<'a> {
-    /// Of a data folder, with the time that it is, in milliseconds since 1970.
+    /// Prepares a backup of a data directory. `now_ms` is the time in milliseconds since 1970.
     pub fn of(folder: impl Into<PathBuf>, now_ms: u64) -> Self {
         Self { folder: folder.into(), created_ms: now_ms, config: None, earlier: &[] }
     }
 
-    /// Takes the file of a configuration along.
+    /// Includes a configuration file in the backup.
     #[must_use]
     pub fn with_config(self, name: &str, contents: Vec<u8>) -> Self {
         Self { config: Some((name.to_owned(), contents)), ..self }
     }
 
-    /// Leaves out the full segments that the last of these has, or refers to in the others. So
-    /// nothing that is older than a full backup is needed by a later one.
+    /// Makes the backup incremental. It omits the full segments that the last backup in `earlier`
+    /// contains or refers to in the others.
+    ///
+    /// A backup therefore never depends on one that is older than the latest full backup.
     #[must_use]
     pub fn after(self, earlier: &'a [Archive]) -> Self {
         Self { earlier, ..self }
     }
 
-    /// Writes it: everything that was confirmed before the call, and nothing that happens while it
-    /// is copied. Each segment takes an open file.
-    /// The broker goes on meanwhile; space that it gives back is free once this is done.
+    /// Writes the backup to `out`.
+    ///
+    /// It contains everything that was confirmed before the call, and no changes made during the
+    /// copy. Each segment needs one file descriptor. The broker keeps running, but disk space that
+    /// it reclaims becomes free only when the backup has finished.
     ///
     /// # Errors
-    /// What was written by then is never taken for a backup.
+    /// Fails if reading or writing fails. The partial output is never accepted as a backup.
     pub fn write(
         self,
         out: &mut dyn Write,

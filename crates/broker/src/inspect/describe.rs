@@ -1,4 +1,4 @@
-//! Records as names and values that people can read.
+//! Formats records as human-readable names and values.
 
 use super::RecordSeen;
 use crate::log::codec::{self, Scratch};

@@ -1,11 +1,12 @@
-//! A data folder that no broker runs: is it whole, and what is in it.
+//! Checks the integrity of a data directory that is not in use, and reports its contents.
 //!
-//! 1. Everything in the log is read and verified ([`courant_storage::Check`]).
-//! 2. The state is built from what is good, by the code of an opening.
-//! 3. What the state needs is held against what was found: so it is known which messages of which
-//!    queues are damaged or missing, also those below the last snapshot.
+//! 1. The whole write-ahead log (WAL) is read and verified ([`courant_storage::Check`]).
+//! 2. The recovery code rebuilds the state from the intact records.
+//! 3. The messages that the state refers to are compared with those that were found. This
+//!    identifies the corrupt or missing messages of each queue, including those before the last
+//!    snapshot.
 //!
-//! Nothing is changed.
+//! The check does not modify the directory.
 
 mod describe;
 
@@ -33,83 +34,84 @@ const CHUNK_BYTES_MAX: u64 = 64 << 20;
 /// More damaged messages of one queue than this are only counted.
 const LOST_MAX: usize = 100;
 
-/// A stopped folder.
+/// An inspection of a data directory that no broker is using.
 pub struct Inspection {
     check: Check,
     roots: Roots,
 }
 
-/// What was found.
+/// The result of an inspection.
 #[derive(Debug)]
 pub struct Report {
-    /// What the log says of its files.
+    /// The result of checking the WAL's files.
     pub log: Checked,
-    /// Records, and messages among them.
+    /// The number of records, including messages.
     pub records: u64,
-    /// Messages among them.
+    /// The number of messages among the records.
     pub messages: u64,
-    /// Bytes of each segment that are still needed, in the order of `log.segments`.
+    /// The number of live bytes in each segment, in the order of `log.segments`.
     pub live_bytes: Vec<u64>,
-    /// The queues, by name.
+    /// The queues, sorted by name.
     pub queues: Vec<QueueSeen>,
-    /// The last snapshot, if there is one.
+    /// The latest snapshot, if there is one.
     pub snapshot: Option<SnapshotSeen>,
-    /// Why the state could not be built: nothing is known of queues then.
+    /// The reason why the state could not be rebuilt. If this is set, nothing is known about
+    /// queues.
     pub unknown: Option<OpenError>,
 }
 
-/// A durable queue.
+/// A durable queue that an inspection found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct QueueSeen {
-    /// Its name.
+    /// The queue's name.
     pub name: String,
-    /// Its policies.
+    /// The queue's basic options.
     pub options: QueueOptions,
-    /// All its policies.
+    /// All settings of the queue.
     pub policies: QueuePolicies,
-    /// Messages in it.
+    /// The number of ready messages.
     pub ready: u64,
-    /// Bytes of their properties and bodies.
+    /// The total size of the messages' properties and bodies, in bytes.
     pub bytes: u64,
-    /// The oldest of them.
+    /// The oldest message.
     pub oldest: Option<MessageId>,
-    /// Messages whose bodies are damaged or not there, the first hundred of them.
+    /// The first 100 messages whose bodies are corrupt or missing.
     pub lost: Vec<MessageId>,
-    /// How many these are.
+    /// The total number of messages whose bodies are corrupt or missing.
     pub lost_count: u64,
-    /// Why its messages could not be counted out.
+    /// The reason why the queue's messages could not be enumerated, if any.
     pub unread: Option<String>,
 }
 
-/// A snapshot.
+/// A snapshot that an inspection found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotSeen {
-    /// Pages that it refers to.
+    /// The number of pages that the snapshot refers to.
     pub pages: u64,
-    /// The last record that it covers.
+    /// The last record that the snapshot covers.
     pub covers: MessageId,
 }
 
-/// One record of the log, decoded.
+/// A decoded record of the WAL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordSeen {
-    /// The segment's file.
+    /// The name of the segment file.
     pub file: String,
-    /// Start of its frame in it.
+    /// The offset of the record's frame in that file.
     pub offset: u64,
-    /// What kind it is.
+    /// The name of the record's type.
     pub kind: &'static str,
-    /// Its lane: the shard, or for state the shard with the top bit set.
+    /// The lane. This is the shard's number, with the top bit set for snapshot data.
     pub lane: u16,
-    /// Its number.
+    /// The sequence number.
     pub seq: u64,
-    /// The term in which it was written.
+    /// The term in which the record was written.
     pub term: u64,
-    /// What it says.
+    /// The record's fields, as names and values.
     pub fields: Vec<(&'static str, String)>,
-    /// Bytes of the body.
+    /// The size of the body, in bytes.
     pub body_bytes: u32,
-    /// Whether the body is what was written.
+    /// Whether the body matches its checksum.
     pub body_is_intact: bool,
 }
 
@@ -210,7 +212,7 @@ impl Witness for Memo<'_> {
 }
 
 impl Inspection {
-    /// Takes the lock of a folder that exists.
+    /// Locks an existing data directory for inspection.
     pub fn begin(path: impl AsRef<Path>) -> Result<Self, CheckError> {
         let path = path.as_ref();
         let failed = |source| {
@@ -223,17 +225,18 @@ impl Inspection {
         Self::begin_on(&(Arc::new(RealDisk::new(path).map_err(failed)?) as Arc<dyn Disk>))
     }
 
-    /// The same on any disk.
+    /// Like `begin`, for any `Disk` implementation.
     pub fn begin_on(disk: &Arc<dyn Disk>) -> Result<Self, CheckError> {
         Ok(Self { check: Check::begin(disk)?, roots: Roots::default() })
     }
 
-    /// Bytes that a run reads.
+    /// Returns the number of bytes that `run` reads.
     pub fn bytes(&self) -> u64 {
         self.check.bytes()
     }
 
-    /// Reads everything; `progress` is told how many bytes more were read.
+    /// Reads and verifies all data. `progress` receives the number of bytes read since its last
+    /// call.
     pub fn run(&mut self, progress: &mut dyn FnMut(u64)) -> Result<Report, CheckError> {
         let (whole, state) = (Seqs::default(), BTreeMap::new());
         let roots = Roots::default();
@@ -251,8 +254,8 @@ impl Inspection {
         Ok(report)
     }
 
-    /// Sets aside what a run found, into a folder that is made for it. The folder itself then holds
-    /// all the rest.
+    /// Quarantines the corrupt data in `report` by moving it into the new directory `into`. All
+    /// other data stays in the data directory.
     pub fn set_aside(self, report: &Report, into: &Path) -> Result<SetAside, CheckError> {
         let failed =
             |source| CheckError::Io { what: "making", file: into.display().to_string(), source };
@@ -260,12 +263,12 @@ impl Inspection {
         self.set_aside_on(report, &aside)
     }
 
-    /// The same on any disk.
+    /// Like `set_aside`, for any `Disk` implementation.
     pub fn set_aside_on(self, report: &Report, aside: &dyn Disk) -> Result<SetAside, CheckError> {
         self.check.set_aside(&report.log, aside, &self.roots.origins())
     }
 
-    /// Shows every record, until `see` breaks.
+    /// Passes each record to `see`, until it returns `Break`.
     pub fn records(
         &mut self,
         see: &mut dyn FnMut(RecordSeen) -> ControlFlow<()>,
@@ -277,13 +280,13 @@ impl Inspection {
 }
 
 impl Report {
-    /// Returns true if nothing is damaged and nothing missing.
+    /// Returns true if no data is corrupt or missing.
     pub fn is_whole(&self) -> bool {
         let is_whole = |queue: &QueueSeen| queue.lost_count == 0 && queue.unread.is_none();
         self.log.faults.is_empty() && self.unknown.is_none() && self.queues.iter().all(is_whole)
     }
 
-    /// Returns true if there is damage that a broker does not get over by itself.
+    /// Returns true if there is corruption that a broker cannot recover from automatically.
     pub fn needs_quarantine(&self) -> bool {
         let is_in_the_way = |fault: &Fault| {
             let is_body = matches!(fault.at.what, Damage::Body { .. });
@@ -292,7 +295,7 @@ impl Report {
         self.log.faults.iter().any(is_in_the_way)
     }
 
-    /// The queues that a damaged body is in.
+    /// Returns the names of the queues that contain the message whose body is corrupt.
     pub fn queues_of(&self, fault: &Fault) -> Vec<&str> {
         let Damage::Body { lane, seq } = fault.at.what else { return Vec::new() };
         let id = MessageId { shard: lane.0, seq: seq.0 };

@@ -1,9 +1,9 @@
-//! The memory that one namespace fills: bodies of its transient messages, and what waits for its
-//! clients.
+//! Accounts for the memory of one namespace: the bodies of its transient messages and the data
+//! buffered for its clients.
 //!
-//! Invariant: `held` is the sum of what its batches and its outboxes have counted. A batch counts
-//! from its arrival until nobody needs any message of it; an outbox counts what it holds above its
-//! minimum (`budget.rs`), so that a client that keeps up counts nothing.
+//! Invariant: `held` is the sum of what its batches and outboxes have counted. A batch counts from
+//! its arrival until none of its messages is needed. An outbox counts only while it is above its
+//! minimum (`budget.rs`), so a client that keeps up counts nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
-//! The memory that all outboxes of a broker fill together.
+//! The memory budget that all outboxes of a broker share.
 //!
-//! Each outbox may hold [`OUTBOX_BYTES_MAX`] as long as the sum is within the budget, and always
-//! [`OUTBOX_BYTES_MIN`], so that clients that do not read leave enough to those that do.
+//! Each outbox may hold [`OUTBOX_BYTES_MAX`] while the total is within the budget, and can always
+//! hold [`OUTBOX_BYTES_MIN`]. Clients that stop reading therefore cannot starve the others.
 //!
-//! Invariant: `held` is the sum of what all shares have counted. What an outbox holds below its
-//! minimum is not counted: a client that keeps up never touches the number that all share.
+//! Invariant: `held` is the sum of what all shares have counted. An outbox below its minimum is not
+//! counted, so a client that keeps up never touches the shared counter.
 
 use crate::limits::{OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
 use crate::memory::account::Account;

@@ -5,33 +5,37 @@ pub(crate) mod budget;
 
 use std::path::Path;
 
-/// The part of the memory there is that a broker may take before publishers have to wait, in
-/// percent. The rest is for the page cache, and for what was begun before they wait.
+/// The percentage of available memory that a broker may use before it blocks publishers. The rest
+/// is left for the page cache and for work that is already in progress.
 pub const SHARE_PERCENT: u8 = 60;
 
 /// Where control groups are.
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// Bytes that this process may take now: of the machine, or of its control group if that is less.
-/// As good as endless where nobody knows.
+/// Returns the memory available to this process, in bytes.
+///
+/// This is the machine's memory or the cgroup limit, whichever is lower. It is effectively
+/// unlimited if neither is known.
 pub fn available_bytes() -> u64 {
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     machine_bytes().min(group_bytes(&groups, Path::new(GROUPS)))
 }
 
-/// A part of [`available_bytes`].
+/// Returns a percentage of [`available_bytes`].
 pub fn percent_bytes(percent: u8) -> u64 {
     available_bytes() / 100 * u64::from(percent)
 }
 
-/// The default of a size, or that part of what a broker may take if it is less: so that a broker
-/// with little memory refuses messages before the kernel kills it. In whole MiB.
+/// Returns `default_bytes`, or `1 / part` of the broker's memory share in whole MiB if that is
+/// less.
+///
+/// With these defaults, a broker with little memory rejects messages before the kernel kills it.
 pub fn default_or_part(default_bytes: u64, part: u64) -> u64 {
     let part_bytes = percent_bytes(SHARE_PERCENT) / part;
     default_bytes.min((part_bytes >> 20).max(1) << 20)
 }
 
-/// Bytes of memory that this process has at hand; `None` where nobody knows.
+/// Returns the resident memory of this process in bytes, or `None` if it is unknown.
 pub fn resident_bytes() -> Option<u64> {
     kib(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }

@@ -15,7 +15,7 @@ impl<'a> AmqpExtension<'a> {
     pub const EXPIRATION: u8 = 1;
     /// The header table, if the broker's headers do not reproduce it.
     pub const HEADERS: u8 = 2;
-    /// An empty field that stands for delivery mode 1.
+    /// An empty field that indicates delivery mode 1.
     pub const TRANSIENT: u8 = 3;
     /// The encoded properties, if the broker's properties do not reproduce them.
     pub const PROPERTIES: u8 = 4;

@@ -1,20 +1,20 @@
-//! What a publisher is told.
+//! Publisher confirms and their durability levels.
 
 use courant_engine::MessageId;
 
-/// How durable a message is when it is confirmed.
+/// The durability of a message at the time it is confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConfirmLevel {
-    /// The broker has it in memory.
+    /// The message is in the broker's memory.
     Memory,
-    /// The operating system has it.
+    /// The message has been written to the operating system, but not necessarily synced.
     Written,
-    /// It is on disk: synced here, on a quorum in a cluster.
+    /// The message has been synced to disk. In a cluster, this would mean on a quorum of nodes.
     Committed,
 }
 
 impl ConfirmLevel {
-    /// The word for it.
+    /// Returns the level's name: `memory`, `written` or `committed`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Memory => "memory",
@@ -30,13 +30,13 @@ impl ConfirmLevel {
     }
 }
 
-/// What a confirm states.
+/// The confirmation that the broker has accepted a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Confirm {
-    /// The message.
+    /// The message ID.
     pub id: MessageId,
-    /// How far it has come.
+    /// The durability level that the message has reached.
     pub level: ConfirmLevel,
-    /// How many queues it reached.
+    /// The number of queues that the message was routed to.
     pub queues: u32,
 }

@@ -1,4 +1,4 @@
-//! What a dead letter says of its past, in headers that every protocol has.
+//! The history of a dead letter, stored in headers that every protocol can carry.
 
 use crate::message::amqp_extension::AmqpExtension;
 use crate::message::destination::Target;

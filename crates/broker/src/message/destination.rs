@@ -1,15 +1,15 @@
-//! The destination of a message, borrowed and owned.
+//! The destination of a message, in borrowed and owned forms.
 
 use courant_engine::Publish;
 
-/// Where a publisher wants its messages to go.
+/// The destination of a published message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Destination<'a> {
-    /// To one queue.
+    /// A queue.
     Queue(&'a str),
-    /// To a topic.
+    /// A topic.
     Topic(&'a str),
-    /// To an exchange with a routing key.
+    /// An exchange and a routing key.
     Exchange(&'a str, &'a [u8]),
 }
 

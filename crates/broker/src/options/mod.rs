@@ -1,4 +1,4 @@
-//! What an embedding program or the server may choose.
+//! The options that an embedding application or the server passes to the broker.
 
 pub(crate) mod quota;
 #[cfg(feature = "testing")]
@@ -9,24 +9,24 @@ use crate::memory::default_or_part;
 use courant_storage::limits::{CACHE_BYTES_MAX, IN_FLIGHT_BYTES_MAX, SEGMENT_BYTES};
 use quota::Limits;
 
-/// Options of a broker. All have safe defaults.
+/// The options of a broker. All have safe defaults.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Bytes of the log's tail that are kept in memory to serve bodies from.
+    /// The bytes at the end of the write-ahead log (WAL) that are cached to serve message bodies.
     pub cache_bytes_max: usize,
-    /// Bytes that may wait for their commit before publishers wait.
+    /// The limit on uncommitted bytes, above which publishers wait.
     pub in_flight_bytes_max: usize,
-    /// Bytes that may wait for all clients together before each may have only a little.
+    /// The limit on the bytes buffered for all clients. Above it, each gets only a small buffer.
     pub outboxes_bytes_max: usize,
-    /// Bytes of transient messages before more are refused.
+    /// The limit on the bytes of transient messages, above which more are rejected.
     pub transient_bytes_max: usize,
-    /// Bytes that long queues take in memory; the rest of them stays on disk.
+    /// The limit on the memory used by the entries of long queues. The rest stay on disk.
     pub chunk_bytes_max: u64,
-    /// Size of a segment of the log.
+    /// The size of a WAL segment, in bytes.
     pub segment_bytes: u64,
-    /// Caps and quotas, which [`Broker::set_limits`](crate::Broker::set_limits) changes.
+    /// Limits and quotas, which [`Broker::set_limits`](crate::Broker::set_limits) can change later.
     pub limits: Limits,
-    /// Switches for tests.
+    /// Options for tests.
     #[cfg(feature = "testing")]
     pub testing: crate::options::testing::Testing,
 }

@@ -1,6 +1,7 @@
-//! What one tenant, one user or one connection may use up. Nothing here is a message's concern.
+//! Resource limits for the broker and for each namespace, user and connection.
 //!
-//! Whatever is lowered below what exists removes nothing: it refuses what comes next.
+//! These do not apply to individual messages. Lowering a limit below the current usage removes
+//! nothing, but further requests are rejected.
 
 use crate::limits::{
     BINDINGS_PER_NAMESPACE_MAX, MEMORY_PER_CONNECTION_MAX_BYTES, MEMORY_PER_NAMESPACE_MAX_BYTES,
@@ -10,27 +11,26 @@ use crate::memory::{SHARE_PERCENT, default_or_part, percent_bytes};
 use courant_engine::Quotas;
 use courant_engine::limits::{EXCHANGES_MAX, QUEUES_MAX};
 
-/// Caps that may be changed while the broker runs, with
-/// [`Broker::set_limits`](crate::Broker::set_limits).
+/// Limits that [`Broker::set_limits`](crate::Broker::set_limits) can change while the broker runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Sessions in one namespace at a time.
+    /// The maximum number of concurrent sessions in one namespace.
     pub sessions_per_namespace_max: usize,
-    /// Sessions of one user at a time, in all namespaces together.
+    /// The maximum number of concurrent sessions of one user, across all namespaces.
     pub sessions_per_user_max: usize,
-    /// Queues in one namespace.
+    /// The maximum number of queues in one namespace.
     pub queues_per_namespace_max: usize,
-    /// Exchanges in one namespace, topics among them.
+    /// The maximum number of exchanges in one namespace, including topics.
     pub exchanges_per_namespace_max: usize,
-    /// Bindings in one namespace.
+    /// The maximum number of bindings in one namespace.
     pub bindings_per_namespace_max: usize,
-    /// Bytes that the broker may hold for one connection.
+    /// The most memory that the broker holds for one connection, in bytes.
     pub memory_per_connection_max_bytes: u64,
-    /// Bytes that the broker may hold for one namespace.
+    /// The most memory that the broker holds for one namespace, in bytes.
     pub memory_per_namespace_max_bytes: u64,
-    /// Bytes in memory above which publishers have to wait.
+    /// The memory usage in bytes above which the memory alarm blocks publishers.
     pub memory_max_bytes: u64,
-    /// Bytes of the data folder's volume below which publishers have to wait.
+    /// The free bytes on the data directory's volume below which the disk alarm blocks publishers.
     pub disk_free_min_bytes: u64,
 }
 

@@ -5,30 +5,30 @@ use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::{Cause, Effects, Engine, LiveCursor, Record};
 use courant_storage::WalOptions;
 
-/// Known wrong behaviour, to show that the tests catch it.
+/// A deliberate bug, injected to show that the tests detect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
-    /// One of the log's.
+    /// A bug in the WAL.
     Log(courant_storage::Defect),
-    /// An opening goes on in the block of numbers of the one before, behind the last number in the
-    /// log: what the one before gave to transient messages is given again.
+    /// After a restart, the broker continues in the previous block of sequence numbers, after the
+    /// last number in the WAL. This reuses the numbers of the previous run's transient messages.
     ReusedBlock,
-    /// Before a snapshot a message is settled that nobody settled.
+    /// Before a snapshot, a message is marked as acknowledged although no consumer acknowledged it.
     ChunkBitLost,
-    /// How often messages were handed over is not written to the log.
+    /// Delivery counts are not written to the WAL.
     AttemptLost,
 }
 
-/// What tests may choose beside the options.
+/// Additional options for tests.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Testing {
-    /// What is to be wrong.
+    /// The bug to inject.
     pub defect: Option<Defect>,
-    /// Zeros kept written ahead of the log; `None` means what the log says.
+    /// The number of zero bytes written ahead of the WAL's end. `None` uses the WAL's default.
     pub fill_ahead_bytes: Option<u64>,
-    /// When an idle log is sealed; `None` means what the log says.
+    /// The delay after which an idle WAL is sealed. `None` uses the WAL's default.
     pub seal_delay_ms: Option<u64>,
-    /// Clocks that a test sets; `None` means those of the machine.
+    /// The clocks to use. `None` uses the system clocks.
     pub clocks: Option<Clocks>,
 }
 

@@ -1,9 +1,9 @@
-//! A publisher that waits for room in a full queue that blocks.
+//! Backpressure on a publisher whose message targets a full queue that blocks on overflow.
 //!
-//! The session is held at its first message without room, for [`HOLD_MS`] at most; then that
-//! message is refused, and so is what follows it in the same batch. The shard counts how often a
-//! queue for which somebody waits got room; whoever sees another count than when it was held asks
-//! again.
+//! The session pauses at the first message that does not fit, for at most [`HOLD_MS`]. That message
+//! is then rejected, as are those after it in the same batch. The shard increments a counter
+//! whenever a queue with blocked publishers gains capacity, and a publisher retries when it sees
+//! that the counter has changed.
 
 use crate::session::publish::PublishBuffers;
 use crate::shard::Shard;

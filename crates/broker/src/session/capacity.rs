@@ -8,9 +8,11 @@ use crate::session::route_cache::CachedRoute;
 use crate::shard::state::State;
 
 impl Session {
-    /// Makes a message that some of its queues reject go to the other queues and to live
-    /// subscribers. Each queue that it misses counts a dropped message. If nobody remains, the
-    /// message is rejected. Transactions are always all or nothing.
+    /// Enables partial delivery: a message that some of its queues reject still goes to the other
+    /// queues and to live subscribers.
+    ///
+    /// Each queue that it misses counts a dropped message. If no recipient remains, the message is
+    /// rejected. Transactions are always all or nothing.
     pub fn accept_partial_delivery(&mut self) {
         self.buffers.accepts_partial = true;
     }

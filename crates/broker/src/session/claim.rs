@@ -1,4 +1,4 @@
-//! Claiming: one message of a queue without a subscription.
+//! Claims, which take a single message from a queue without a subscription.
 
 use crate::delivery::body::find;
 use crate::delivery::outlet::Message;
@@ -16,7 +16,7 @@ const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 /// A message that was claimed without a subscription.
 #[derive(Debug)]
 pub struct Claimed {
-    /// Names the message.
+    /// The message ID.
     pub id: MessageId,
     pub(crate) delivery: Delivery,
     pub(crate) batch: Arc<Batch>,
@@ -24,7 +24,7 @@ pub struct Claimed {
 }
 
 impl Claimed {
-    /// The message as it is handed to a client.
+    /// Decodes the message into the form in which it is delivered to a client.
     pub fn message(&self) -> Option<Message<'_>> {
         Message::new(self.id.shard, &self.delivery, self.batch.body(self.at))
     }
@@ -47,8 +47,7 @@ impl Drop for Reading<'_> {
 }
 
 impl Session {
-    /// Claims one message of a queue without a subscription. One that turns out to be damaged is
-    /// passed over.
+    /// Claims one message from a queue without a subscription. Corrupt messages are skipped.
     pub async fn claim(
         &mut self,
         queue: &str,

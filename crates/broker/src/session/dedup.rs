@@ -1,4 +1,4 @@
-//! Messages that are sent again: which one was the first with a deduplication key.
+//! Deduplication, which finds the first message that was published with a given key.
 
 use crate::session::Session;
 use crate::session::publish::Outgoing;

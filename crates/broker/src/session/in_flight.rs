@@ -1,6 +1,6 @@
-//! What a session has on its way into the log: its part of the account of its connection.
+//! Tracks a session's uncommitted bytes, which count toward its connection's memory limit.
 //!
-//! Invariant: `bytes` is the sum of `list`, which is in the order of the tickets.
+//! Invariant: `list` is in ticket order, and `bytes` is the sum of its sizes.
 
 use courant_storage::Ticket;
 use std::collections::VecDeque;

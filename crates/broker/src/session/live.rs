@@ -1,7 +1,8 @@
-//! The live path: from a publisher's own thread to the outboxes of live subscribers, encoded once
-//! per format and run. No queue, no hop, no id.
+//! Live delivery, in which the publisher's thread writes directly to the subscribers' outboxes.
 //!
-//! Before a batch is admitted its publisher waits for subscribers that lag (`outbox.rs`).
+//! Each run of messages is encoded once per format. This needs no queue, thread switch or message
+//! ID. Before a batch is admitted, its publisher waits for lagging subscribers
+//! (`delivery/outbox/`).
 
 use crate::delivery::live_router::LiveTargets;
 use crate::delivery::outlet::LiveMessage;

@@ -50,7 +50,7 @@ use subscribe::Held;
 /// The longest wait of a synced ack for space on a full disk.
 const FULL_DISK_WAIT_MS: u64 = 5_000;
 
-/// One connection's hold on the broker.
+/// The broker's state for one connection or AMQP channel, used to publish and consume.
 pub struct Session {
     pub(crate) shard: Arc<Shard>,
     /// Keeps the background jobs running while this session exists.
@@ -119,25 +119,27 @@ impl Session {
         }
     }
 
-    /// Looks up a destination, so that a batch can name it by a number. Numbers stay valid until
-    /// [`Session::forget_destinations`].
+    /// Returns the ID by which a batch refers to a destination. IDs stay valid until
+    /// [`Session::forget_destinations`] evicts some.
     pub fn destination(&mut self, to: Destination<'_>) -> DestinationId {
         self.known.number(to)
     }
 
-    /// The same for messages with several routing keys, which reach each queue once. With an empty
-    /// name the keys are those of queues. Not remembered: each call gives another number.
+    /// Like `destination`, for messages with several routing keys. They reach each queue only once.
+    ///
+    /// If `exchange` is empty, the keys are queue names. The result is not cached, so each call
+    /// returns a new ID.
     pub fn destination_with_keys(&mut self, exchange: &str, keys: &[&[u8]]) -> DestinationId {
         self.known.several(exchange, keys)
     }
 
-    /// The same for messages that go into a queue besides, in the same record.
+    /// Like `destination`, for messages that also enter `queue` as part of the same WAL record.
     pub fn destination_and_queue(&mut self, exchange: (&str, &[u8]), queue: &str) -> DestinationId {
         self.known.beside(exchange, queue)
     }
 
-    /// Lets the session do anything with queues of that name, or whose names begin with it and `/`:
-    /// they are its client's own, whatever that one may do besides.
+    /// Grants the session all permissions on the queue `name` and on queues that start with
+    /// `name/`. These queues belong to its client, regardless of the user's other permissions.
     pub fn grant_prefix(&mut self, name: &str) {
         self.shard.lock().engine.grant_prefix(self.id, name);
     }
@@ -148,12 +150,13 @@ impl Session {
         self.shard.lock().engine.grant_queues(self.id, names);
     }
 
-    /// The name of the queue, topic or exchange that a destination is.
+    /// Returns the name of a destination's queue, topic or exchange.
     pub fn name_of(&self, to: DestinationId) -> &str {
         self.known.get(to.0 as usize).map_or("", CachedRoute::name)
     }
 
-    /// Refused if the session may not publish there, whether anybody listens or not.
+    /// Checks that the session is permitted to publish to a destination, even one without
+    /// recipients.
     pub fn may_publish(&self, to: Destination<'_>) -> Result<(), Refusal> {
         let to = Target::from(to);
         match self.shard.lock().engine.resolve(self.id, to.publish(b"")) {
@@ -162,8 +165,9 @@ impl Session {
         }
     }
 
-    /// Forgets some destinations if there are too many; says whether it did. Call it between
-    /// batches.
+    /// Evicts some cached destinations if there are too many. Call this between batches.
+    ///
+    /// Returns true if any were evicted, which invalidates all destination IDs of this session.
     pub fn forget_destinations(&mut self) -> bool {
         self.known.forget_some()
     }
@@ -175,8 +179,8 @@ impl Session {
         }
     }
 
-    /// Changes the topology and waits until that is committed. While the log is full it waits
-    /// for room.
+    /// Changes the topology and waits until the change is committed. If the WAL has too much data
+    /// in flight, this first waits for capacity.
     pub async fn change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         if let Topology::Bind { exchange, to, .. } = request {
             self.provide(exchange).await?;
@@ -228,12 +232,12 @@ impl Session {
         })?
     }
 
-    /// What the namespace may not have more of, in words.
+    /// Returns a description of the quota that the namespace has exhausted, if any.
     pub fn used_up(&self) -> Option<String> {
         self.shard.lock().engine.used_up(self.id)
     }
 
-    /// A name for a queue that nobody has chosen and nobody will get again.
+    /// Generates a queue name that is not in use and will never be generated again.
     pub fn give_queue_name(&self) -> String {
         self.shard.lock().engine.give_queue_name()
     }
@@ -249,8 +253,8 @@ impl Session {
         state.engine.own_settings(id).cloned().ok_or(Refusal::NoSuchQueue)
     }
 
-    /// Makes a queue, or sees that it exists like this. Says its name: one that nobody has used
-    /// if `name` is empty.
+    /// Creates a queue, or verifies that it exists with the same settings. Returns the queue's
+    /// name. If `name` is empty, the broker generates a unique one.
     pub async fn declare_queue(
         &mut self,
         name: &str,
@@ -264,7 +268,7 @@ impl Session {
         Ok(name)
     }
 
-    /// The same with any of its policies.
+    /// Like `declare_queue`, but accepts all queue settings.
     pub async fn declare_queue_with(
         &mut self,
         name: &str,
@@ -278,8 +282,8 @@ impl Session {
         Ok(name)
     }
 
-    /// After [`Refusal::DeclaredOtherwise`]: the word for the first policy in which the queue
-    /// differs.
+    /// Returns the name of the first setting in which an existing queue differs from `options`. Use
+    /// this to explain [`Refusal::DeclaredOtherwise`].
     pub fn queue_difference(&self, name: &str, options: &QueueOptions) -> Option<&'static str> {
         self.difference(name, &(*options).into())
     }
@@ -288,31 +292,31 @@ impl Session {
         self.shard.lock().engine.queue_difference(self.id, name, policies)
     }
 
-    /// Makes a topic, or sees that it exists.
+    /// Creates a topic, or verifies that it exists.
     pub async fn declare_topic(&mut self, name: &str) -> Result<(), Refusal> {
         self.change(Topology::DeclareExchange(name, ExchangeOptions::of(ExchangeKind::Fanout)))
             .await
     }
 
-    /// How a queue is doing; refused if it does not exist.
+    /// Returns the counts of a queue. Fails if the queue does not exist.
     pub fn inspect(&self, queue: &str) -> Result<QueueCounts, Refusal> {
         let state = self.shard.lock();
         let id = state.engine.queue_of(self.id, Operation::Inspect, queue)?;
         state.engine.counts(id).ok_or(Refusal::NoSuchQueue)
     }
 
-    /// Returns true if a topic or exchange exists.
+    /// Checks that a topic or exchange exists and that the session may inspect it.
     pub fn inspect_exchange(&self, name: &str) -> Result<(), Refusal> {
         self.shard.lock().engine.exchange_of(self.id, Operation::Inspect, name).map(|_| ())
     }
 
-    /// How an exchange routes, for who may make this binding; `None` if it is not there, and for
-    /// others.
+    /// Returns the type of an exchange, or `None` if it does not exist or the session is not
+    /// permitted to bind it to `to`.
     pub fn exchange_kind(&self, exchange: &str, to: BindTo<'_>) -> Option<ExchangeKind> {
         self.shard.lock().engine.kind_of(self.id, exchange, to)
     }
 
-    /// The wire key of the first option by which an exchange that is there differs.
+    /// Returns the protocol key of the first option in which an existing exchange differs.
     pub fn exchange_difference(
         &self,
         name: &str,
@@ -321,7 +325,7 @@ impl Session {
         self.shard.lock().engine.exchange_difference(self.id, name, options)
     }
 
-    /// The broker's time, milliseconds since 1970: deadlines are looked at by it.
+    /// Returns the broker's time in milliseconds since 1970. Deadlines are compared with this time.
     pub fn now_ms(&self) -> u64 {
         self.shard.clock.now_ms()
     }
@@ -335,7 +339,7 @@ impl Session {
         self.shard.update_with(&mut self.touched, step)
     }
 
-    /// Settles open deliveries, in order; one result each, appended to `results`.
+    /// Acks, nacks or rejects deliveries in order, and appends one result per verdict to `results`.
     pub fn settle(
         &mut self,
         verdicts: &[(Selector, Verdict)],
@@ -345,8 +349,8 @@ impl Session {
         self.settle_each(verdicts, results);
     }
 
-    /// The same, each with a text that says why. It goes with a message that comes back or becomes
-    /// a dead letter; what is longer than 512 bytes is cut off.
+    /// Like `settle`, with a reason for each verdict. The reason is truncated to 512 bytes and
+    /// stays with a message that is requeued or dead-lettered.
     pub fn settle_with_reason(
         &mut self,
         verdicts: &[(Selector, Verdict, &str)],
@@ -426,7 +430,8 @@ impl Session {
         self.shard.lock().engine.is_orphan(handle)
     }
 
-    /// The ticket whose commit makes all settles so far durable.
+    /// Writes all pending acks, nacks and rejects, and returns the ticket whose commit makes them
+    /// durable.
     pub fn settles_synced(&mut self) -> Result<Ticket, Refusal> {
         let shard = Arc::clone(&self.shard);
         let mut guard = shard.lock();
@@ -436,7 +441,7 @@ impl Session {
         Ok(ticket)
     }
 
-    /// Like [`Self::settles_synced`], but waits for capacity in the log. On a full disk it also
+    /// Like [`Self::settles_synced`], but waits for capacity in the WAL. On a full disk it also
     /// waits for a write that it can share, and fails if no space is reclaimed within five seconds.
     pub async fn settles_logged(&mut self) -> Result<Ticket, Refusal> {
         let start = Stopwatch::start();
@@ -463,21 +468,22 @@ impl Session {
         }
     }
 
-    /// Waits until everything settled so far is on disk.
+    /// Waits until all acks, nacks and rejects so far are on disk.
     pub async fn sync_settles(&mut self) -> Result<(), Refusal> {
         let ticket = self.settles_logged().await?;
         self.outbox.committed(ticket).await
     }
 
-    /// Closes the session if more is held for its connection than may be: `carried` bytes that the
-    /// door read and that could not be done yet, what is on its way into the log, and what is on
-    /// its way to the client. Says whether it was closed.
+    /// Closes the session if its connection exceeds its memory limit, and returns true if it did.
+    ///
+    /// The total consists of uncommitted messages, data buffered for the client, and `carried`, the
+    /// bytes that the adapter has read but not yet processed.
     pub fn enforce_memory_limit(&mut self, carried: usize) -> bool {
         let more = self.flight.bytes().saturating_add(carried);
         self.shard.enforce_memory_limit(&self.outbox, more)
     }
 
-    /// Counts the connection as one that is closed because it says nothing.
+    /// Counts this connection as closed for inactivity.
     pub fn note_silent(&self) {
         Stats::add(&self.shard.stats.silent_closed, 1);
     }
@@ -487,18 +493,18 @@ impl Session {
         self.outbox.committed(ticket).await.map(|()| ConfirmLevel::Committed)
     }
 
-    /// Waits until all that this session published is committed, so that it can be seen.
+    /// Waits until all messages that this session published are committed and visible to consumers.
     pub async fn published(&self) -> Result<(), Refusal> {
         self.outbox.committed(self.last_ticket).await
     }
 
-    /// Waits until a ticket of this session has reached a level.
+    /// Waits until a ticket of this session has reached a confirm level.
     pub async fn reached(&self, ticket: Ticket, level: ConfirmLevel) -> Result<(), Refusal> {
         self.outbox.reached(ticket, level).await
     }
 
-    /// Which open delivery a client means that names a message of a shard, and perhaps a lease.
-    /// There is one shard: what is of another is not open.
+    /// Returns the selector for the delivery that a client identifies by message ID and optional
+    /// lease. There is only one shard, so an ID from any other matches no delivery.
     pub fn selector(shard: u16, seq: u64, lease: Option<Lease>) -> Selector {
         match lease {
             _ if shard != SHARD => Selector::One(Handle { seq, lease: Lease::NONE }),
@@ -507,9 +513,10 @@ impl Session {
         }
     }
 
-    /// Ends the session of a client whose connection was lost: it did not say that it goes. What
-    /// each of its consumers was working on, the oldest delivery that it had, counts as a failed
-    /// attempt, unless the broker ended the session.
+    /// Closes the session of a client whose connection was lost without a clean shutdown.
+    ///
+    /// Each consumer is assumed to have been processing its oldest unacked delivery, which counts
+    /// as a failed attempt unless the broker itself ended the session.
     pub fn close_lost(&mut self) {
         if self.is_open && self.outbox.refusal().is_none() {
             let session = self.id;
@@ -518,15 +525,15 @@ impl Session {
         self.close();
     }
 
-    /// Ends the session and leaves its deliveries open: until they are settled by
-    /// [`Session::settle_in`], over whichever session, or their time is over.
+    /// Closes the session without requeuing its deliveries. They stay unacked until any session
+    /// passes them to [`Session::settle_in`] or their leases expire.
     pub fn leave(mut self) {
         let session = self.id;
         let _ = self.step(|engine, _| engine.leave_open(session));
         self.close();
     }
 
-    /// Releases everything and ends the session.
+    /// Closes the session and releases its subscriptions, unacked deliveries and exclusive queues.
     pub fn close(&mut self) {
         if !self.is_open {
             return;

@@ -1,4 +1,4 @@
-//! Publishing: a batch of messages, one lock, one append.
+//! Publishing. Each batch of messages takes the shard's lock once and makes one WAL append.
 
 use crate::clock::Stopwatch;
 
@@ -27,47 +27,48 @@ use std::time::Duration;
 /// How long it takes until something is tried again that was refused for now.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
-/// Stands for a destination that a session looked up; see [`Session::destination`].
+/// Identifies a destination within one session. See [`Session::destination`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DestinationId(pub(crate) u32);
 
-/// One message to be published.
+/// A message to publish.
 #[derive(Debug, Clone, Copy)]
 pub struct Outgoing<'a> {
-    /// Where it goes.
+    /// The destination.
     pub to: DestinationId,
-    /// What is said of it.
+    /// The message properties.
     pub properties: &'a Properties<'a>,
-    /// Its payload.
+    /// The payload.
     pub payload: &'a [u8],
-    /// How far it must have come before it is confirmed, where it goes into a durable queue.
+    /// The level that the message must reach before it is confirmed, if it enters a durable queue.
     pub level: ConfirmLevel,
-    /// Whether its publisher wants to know that it is on disk. If not it is confirmed at once: as
-    /// [`ConfirmLevel::Memory`], whatever `level` says. Durable queues keep it in the log all the
-    /// same.
+    /// Whether the confirm waits for the disk. If false, the message is confirmed immediately as
+    /// [`ConfirmLevel::Memory`], regardless of `level`. Durable queues still write it to the WAL.
     pub is_durable: bool,
 }
 
-/// What became of one message.
+/// The outcome of a message that the broker accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Published {
-    /// Its id; `None` if nobody asked and no queue needed one.
+    /// The message ID, or `None` if none was requested and no queue needed one.
     pub id: Option<MessageId>,
-    /// The level it is confirmed at, once `after` has reached it.
+    /// The level at which the message is confirmed, once `after` has reached it.
     pub level: ConfirmLevel,
-    /// How many queues it reached.
+    /// The number of queues that the message was routed to.
     pub queues: u32,
-    /// Whether it reached nobody: no queue, and no live subscriber.
+    /// Whether the message reached neither a queue nor a live subscriber.
     pub is_unroutable: bool,
-    /// The ticket that has to reach the level; `None` if it has.
+    /// The ticket that must reach `level` before the confirm, or `None` if no wait is needed.
     pub after: Option<Ticket>,
-    /// Whether a message with its deduplication key was there already: nothing was published, and
-    /// `id` is that of the first one.
+    /// Whether the deduplication key had already been used. If so, nothing was published, and `id`
+    /// is the ID of the original message.
     pub is_duplicate: bool,
 }
 
-/// There is no room now, in the log, in a queue that blocks, or for a live subscriber that lags: of
-/// the batch only so much was done as there are [`Session::outcomes`]. Wait with
+/// A batch was interrupted because the WAL, a blocking queue or a lagging live subscriber has no
+/// capacity.
+///
+/// Only the messages that have an entry in [`Session::outcomes`] were processed. Wait with
 /// [`Session::room`], then publish the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backpressure;
@@ -128,8 +129,8 @@ impl Session {
         self.outcomes().first().copied().unwrap_or(Err(Refusal::Closing))
     }
 
-    /// Publishes a batch, in order. The outcomes are in [`Session::outcomes`], one a message.
-    /// With `wants_ids` each message that was admitted has an id.
+    /// Publishes a batch in order. [`Session::outcomes`] then has one outcome per message. If
+    /// `wants_ids` is true, every accepted message gets an ID.
     pub fn publish(&mut self, batch: &[Outgoing<'_>], wants_ids: bool) -> Result<(), Backpressure> {
         let mut buffers = std::mem::take(&mut self.buffers);
         buffers.outcomes.clear();
@@ -183,18 +184,18 @@ impl Session {
         }
     }
 
-    /// What became of each message of the last batch.
+    /// Returns the outcome of each message of the last batch.
     pub fn outcomes(&self) -> &[Result<Published, Refusal>] {
         &self.buffers.outcomes
     }
 
-    /// Returns true if what has no room waits for a live subscriber: mostly that is a moment.
+    /// Returns true if the backpressure comes from a lagging live subscriber, which is usually
+    /// brief.
     pub fn waits_for_subscriber(&self) -> bool {
         self.buffers.lagging.is_some()
     }
 
-    /// Is ready when there may be room again for the subscriber or in the queue that a message
-    /// waits for, or in the log.
+    /// Waits until the subscriber, queue or WAL that caused backpressure may have capacity again.
     pub async fn room(&self) {
         if let Some(lagging) = &self.buffers.lagging {
             return lagging.caught_up(self.shard.live_wait()).await;
@@ -618,7 +619,7 @@ impl Shard {
 
 /// A session's outbox, for doors that reply.
 impl Session {
-    /// What is on its way to this session's client.
+    /// Returns the outbox, which buffers the data for this session's client.
     pub fn outbox(&self) -> &Arc<Outbox> {
         &self.outbox
     }

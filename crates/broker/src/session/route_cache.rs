@@ -1,9 +1,9 @@
-//! The destinations that a session publishes to, and where the messages for each go.
+//! A session's cache of destinations and their routes.
 //!
-//! They are found by their names without a copy of these. Each session may remember
-//! [`ROUTES_MIN`] of them; more count for all sessions of the shard together. Where those are too
-//! many, as many leave as came, whichever: who publishes to more of them in turn than there is
-//! room for still finds a part, and what is never used again goes in time.
+//! Lookups by name do not copy the name. Each session can cache [`ROUTES_MIN`] routes, and further
+//! ones count toward a limit that all sessions of the shard share. Above that limit, one random
+//! entry is evicted for each new one. A publisher that cycles through more destinations than fit
+//! therefore still gets some hits, and unused entries are eventually removed.
 
 use crate::delivery::live_router::LiveTargets;
 use crate::limits::{ROUTES_MIN, ROUTES_SHARED_MAX};

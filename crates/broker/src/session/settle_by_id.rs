@@ -1,4 +1,4 @@
-//! Settling messages of a queue by their ids, whoever holds them, or nobody.
+//! Acks, nacks and rejects by message ID, whether or not a consumer holds the message.
 
 use crate::limits::SHARD;
 use crate::session::Session;
@@ -12,10 +12,12 @@ use std::time::Duration;
 const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 
 impl Session {
-    /// Settles messages of a queue from which this session may consume: open deliveries, whichever
-    /// session has them, and messages that wait. A lease that came with the message may be added,
-    /// which is quicker; it need not be open any more. One result each, in order. Durable once
-    /// [`Session::settles_synced`] is.
+    /// Acks, nacks or rejects messages of a queue by ID. Requires the consume permission.
+    ///
+    /// This applies to ready messages and to the unacked deliveries of any session. Passing the
+    /// lease of a delivery speeds up the lookup, even though the lease need not be valid anymore.
+    /// Returns one result per message, in order. The changes are durable once the ticket from
+    /// [`Session::settles_synced`] is committed.
     pub async fn settle_in(
         &mut self,
         queue: &str,
@@ -25,7 +27,7 @@ impl Session {
         self.settle_in_with_reason(queue, messages, (verdict, "")).await
     }
 
-    /// The same with a text that says why; see [`Session::settle_with_reason`].
+    /// Like `settle_in`, with a reason for the verdict. See [`Session::settle_with_reason`].
     pub async fn settle_in_with_reason(
         &mut self,
         queue: &str,
@@ -92,7 +94,8 @@ impl Session {
         }
     }
 
-    /// Acknowledges every message of a queue up to one, whoever holds them, or nobody.
+    /// Acknowledges every message of a queue up to and including `last`, whether or not a consumer
+    /// holds it.
     pub async fn acknowledge_up_to(&mut self, queue: &str, last: MessageId) -> Result<(), Refusal> {
         if last.shard != SHARD {
             return Err(Refusal::NoSuchMessage);

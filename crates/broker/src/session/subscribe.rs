@@ -1,4 +1,4 @@
-//! What a session listens to: subscriptions, their credit, and when the first message may come.
+//! A session's subscriptions, their prefetch limits, and the start of their deliveries.
 
 use crate::delivery::live_router::{LiveId, LiveTarget};
 use crate::delivery::outlet::{LiveFormat, Tag};
@@ -21,32 +21,34 @@ pub(crate) enum Held {
 type Begin =
     fn(&mut Engine, SessionId, QueueId, SubscribeOptions) -> Result<SubscriptionId, Refusal>;
 
-/// What a subscriber asks for.
+/// The source of a subscription.
 #[derive(Clone)]
 pub enum Subscribed<'a> {
-    /// Messages of a queue, shared with its other subscribers.
+    /// The messages of a queue, which are shared with its other consumers.
     Queue(&'a str),
-    /// The same for a session that claims some messages and goes: a queue that is deleted with its
-    /// last consumer stays.
+    /// Like `Queue`, for a short-lived session that claims a few messages. The end of this
+    /// subscription does not delete an auto-delete queue.
     Claim(&'a str),
-    /// Messages of a topic or exchange (with that key) from now on, in a transient queue of the
-    /// session's own. Here and below, a name without a key that is a pattern and no exchange's
-    /// stands for all topics that match it.
+    /// New messages of a topic, or of an exchange with the given key, through a transient queue
+    /// that belongs to the session.
+    ///
+    /// In this and the following variants, a name without a key subscribes to all matching topics
+    /// if it is a pattern and no exchange has that name.
     Topic(&'a str, &'a [u8]),
-    /// Messages of a topic or exchange (with that key), kept for a durable subscriber of that
-    /// name while it is away: in the queue `topic/name`.
+    /// The messages of a topic, or of an exchange with the given key, for the named durable
+    /// subscriber. The queue `topic/name` keeps them while the subscriber is disconnected.
     Durable(&'a str, &'a [u8], &'a str),
-    /// Messages of a topic or exchange (with that key or pattern), straight to the connection, at
-    /// most once.
+    /// The messages of a topic, or of an exchange with the given key or pattern, sent directly to
+    /// the connection at most once.
     Live(&'a str, &'a [u8], Arc<dyn LiveFormat>),
-    /// Copies of the messages that come into a queue from now on, at most once; the queue keeps
-    /// them.
+    /// Copies of the new messages that enter a queue, sent at most once. The queue keeps the
+    /// originals.
     Copies(&'a str, Arc<dyn LiveFormat>),
 }
 
 impl Session {
-    /// Begins a subscription, to a topic as to the exchange that it is; its messages come to the
-    /// outlet with the tag.
+    /// Starts a subscription, whose messages are passed to the outlet with `tag`. A topic is
+    /// treated as the exchange of the same name.
     pub async fn subscribe(
         &mut self,
         to: Subscribed<'_>,
@@ -59,8 +61,8 @@ impl Session {
         Ok(())
     }
 
-    /// The same, but nothing comes from a queue before [`Self::begin_deliveries`]: the client hears
-    /// first that the subscription is there.
+    /// Like `subscribe`, but queues deliver nothing until [`Self::begin_deliveries`] is called.
+    /// This lets the adapter confirm the subscription to its client first.
     pub async fn prepare_subscription(
         &mut self,
         to: Subscribed<'_>,
@@ -147,13 +149,13 @@ impl Session {
         Ok(Held::Queue(id, Some(queue)))
     }
 
-    /// Starts handing over to new subscriptions. Called once their reply was added.
+    /// Starts deliveries to new subscriptions. Call this after adding their replies to the outbox.
     pub fn begin_deliveries(&mut self) {
         let begun = std::mem::take(&mut self.begun);
         let _ = self.step(|engine, _| begun.into_iter().for_each(|id| engine.offer_turn(id)));
     }
 
-    /// Ends a subscription.
+    /// Cancels a subscription.
     pub fn unsubscribe(&mut self, tag: Tag) -> Result<(), Refusal> {
         let held = self.held.remove(&tag).ok_or(Refusal::NoSuchSubscription)?;
         match held {
@@ -178,12 +180,12 @@ impl Session {
         }
     }
 
-    /// Forgets a subscription that the broker ended.
+    /// Releases the tag of a subscription that the broker has canceled.
     pub fn forget(&mut self, tag: Tag) {
         self.held.remove(&tag);
     }
 
-    /// Lets that many more deliveries of a subscription be open at a time.
+    /// Raises the prefetch limit of a subscription by `more` deliveries.
     pub fn credit(&mut self, tag: Tag, more: u32) -> Result<(), Refusal> {
         let session = self.id;
         match self.held.get(&tag) {
@@ -196,8 +198,9 @@ impl Session {
         }
     }
 
-    /// Gives a subscription to a queue another priority than 0: those with a higher one get
-    /// messages as long as they have credit, and the others what is left.
+    /// Sets the priority of a queue subscription, which is 0 by default. Subscriptions with a
+    /// higher priority receive messages up to their prefetch limits, and the others receive the
+    /// rest.
     pub fn set_priority(&mut self, tag: Tag, priority: i32) -> Result<(), Refusal> {
         match self.held.get(&tag) {
             Some(Held::Queue(id, _)) => {
@@ -209,8 +212,8 @@ impl Session {
         }
     }
 
-    /// Keeps others from consuming the queue of a subscription as long as that goes on. Refused if
-    /// somebody does.
+    /// Makes a subscription the exclusive consumer of its queue until it ends. Fails if the queue
+    /// has other consumers.
     pub fn consume_alone(&mut self, tag: Tag) -> Result<(), Refusal> {
         match self.held.get(&tag) {
             Some(Held::Queue(id, _)) => self.shard.lock().engine.consume_alone(*id),
@@ -219,8 +222,9 @@ impl Session {
         }
     }
 
-    /// Lets so many messages, and bytes of them, be open at a time over all subscriptions; `None`
-    /// means no bound. One that is larger than all these bytes comes alone.
+    /// Sets the prefetch limits that all subscriptions of the session share, in messages and bytes.
+    ///
+    /// `None` means no limit. A message that is larger than the byte limit is delivered on its own.
     pub fn set_credit(&mut self, messages: Option<u32>, bytes: Option<u64>) {
         let session = self.id;
         let _ = self.step(|engine, _| engine.set_credit(session, messages, bytes));

@@ -1,5 +1,5 @@
-//! What goes into the log together: messages, and what is settled or noted with them. An append is
-//! there as a whole after a crash, or not at all; so is all that is in one.
+//! Transactions, which write messages together with acks or a schedule's run in one WAL append. An
+//! append is atomic, so a crash keeps all of it or none.
 
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
@@ -34,9 +34,9 @@ pub(crate) enum With {
 /// The reason why a transaction was rejected. None of its operations took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionError {
-    /// What was refused: the place of a message, or of a verdict behind all messages.
+    /// The index of the rejected operation. Messages are counted first, followed by verdicts.
     pub place: usize,
-    /// Why.
+    /// The reason why the operation was rejected.
     pub refusal: Refusal,
 }
 
@@ -77,10 +77,11 @@ impl Session {
         self.known.pinned(to, std::sync::Arc::clone(&targets.0))
     }
 
-    /// Publishes messages and settles open deliveries together: all of it is on disk when this
-    /// returns, or nothing of it was done, whatever happens meanwhile. For a consumer that
-    /// publishes what it made of a message: neither is there without the other. What became of
-    /// each message is in [`Session::outcomes`].
+    /// Atomically publishes messages and acks, nacks or rejects deliveries.
+    ///
+    /// On success, all operations are on disk. A failure or crash never leaves only some of them
+    /// applied, so a consumer can acknowledge a message together with publishing its result.
+    /// [`Session::outcomes`] has the outcome of each message.
     pub async fn commit(
         &mut self,
         batch: &[Outgoing<'_>],
@@ -89,8 +90,8 @@ impl Session {
         self.commit_with(batch, With::Settles(verdicts.to_vec())).await
     }
 
-    /// The same with open deliveries of a queue from which this session may consume, whichever
-    /// session has them; see [`Session::settle_in`].
+    /// Like `commit`, for the unacked deliveries of a queue, whichever session holds them. Requires
+    /// the consume permission. See [`Session::settle_in`].
     pub async fn commit_in(
         &mut self,
         batch: &[Outgoing<'_>],

@@ -1,23 +1,23 @@
-//! W3C trace context, as a message carries it in its headers.
+//! The W3C trace context that a message carries in its headers.
 
 use courant_engine::{Properties, Value};
 
-/// The header that names trace and parent.
+/// The header that identifies the trace and the parent span.
 pub const TRACEPARENT: &str = "traceparent";
-/// The header with what vendors add.
+/// The header that carries vendor-specific trace data.
 pub const TRACESTATE: &str = "tracestate";
 /// The standard asks that so much is passed on.
 const STATE_BYTES_MAX: usize = 512;
 
-/// The span that a message was published in.
+/// The trace context in which a message was published.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TraceContext {
-    /// Its trace.
+    /// The trace ID.
     pub trace_id: u128,
-    /// The span.
+    /// The ID of the publisher's span.
     pub span_id: u64,
-    /// Its `tracestate`; empty if there is none, or one above 512 bytes.
+    /// The `tracestate` header, or empty if it is missing or longer than 512 bytes.
     pub state: String,
 }
 

@@ -1,8 +1,8 @@
-//! Spans for distributed tracing: what the broker did with messages that carry a sampled W3C
-//! `traceparent`. [`Broker::record_spans`](crate::Broker::record_spans) turns them on.
+//! Spans for distributed tracing of messages that carry a sampled W3C `traceparent`.
 //!
-//! A message is never changed. Each span is a child of the one that the message names, so a trace
-//! goes on over restarts and into dead-letter queues with nothing stored for it.
+//! [`Broker::record_spans`](crate::Broker::record_spans) enables them. Tracing never modifies a
+//! message. Each span is a child of the span that the message refers to, so a trace continues
+//! across restarts and into dead-letter queues without any stored state.
 
 mod context;
 
@@ -11,18 +11,18 @@ pub use context::{TRACEPARENT, TRACESTATE, TraceContext};
 use courant_engine::MessageId;
 use std::net::IpAddr;
 
-/// What a span covers. There may be more in later releases.
+/// The operation that a span covers. More variants may be added in later releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
-    /// From the admission of a message until it is committed, or refused.
+    /// From the admission of a message until it is committed or rejected.
     Publish,
-    /// From the handing-over by a queue until it is settled, or goes back.
+    /// From the delivery of a message until it is acked, nacked, rejected or requeued.
     Deliver,
 }
 
 impl Step {
-    /// Its name.
+    /// Returns the step's name: `publish` or `deliver`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Publish => "publish",
@@ -37,41 +37,41 @@ impl Step {
     }
 }
 
-/// One step of one message.
+/// The publishing or delivery of one message, as a span of a trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Span {
-    /// What the message carries.
+    /// The trace context that the message carries.
     pub parent: TraceContext,
-    /// Names it in its trace; never 0.
+    /// The span ID, which is never 0.
     pub id: u64,
-    /// What it covers.
+    /// The operation that the span covers.
     pub step: Step,
-    /// When it began, in nanoseconds since 1970.
+    /// The start time, in nanoseconds since 1970.
     pub start_ns: u64,
-    /// When it ended; not before it began.
+    /// The end time, which is never before the start time.
     pub end_ns: u64,
-    /// The queue, topic or exchange that was published to, or the queue that delivered. Empty for
-    /// a delivery from disk that needs no acknowledgement.
+    /// The queue, topic or exchange that the message was published to, or the queue that delivered
+    /// it. Empty for a delivery from disk that needs no acknowledgment.
     pub destination: String,
-    /// The namespace of the queue that delivered; else empty.
+    /// The namespace of the queue that delivered the message, and otherwise empty.
     pub namespace: String,
-    /// The message, if it got an id.
+    /// The message ID, if one was assigned.
     pub message: Option<MessageId>,
-    /// Size of its payload.
+    /// The size of the payload, in bytes.
     pub payload_bytes: usize,
-    /// 1 for a first delivery; none for a publish.
+    /// The delivery attempt number, starting at 1, or `None` for a publish.
     pub attempt: Option<u16>,
-    /// The door of the publisher or consumer.
+    /// The protocol of the publisher or consumer.
     pub door: &'static str,
-    /// What that calls itself.
+    /// The client ID of the publisher or consumer.
     pub client_id: String,
-    /// Where it is.
+    /// The client's IP address.
     pub source: Option<IpAddr>,
-    /// How it ended, in one word: `published`, `acked`, `timed-out`, the name of a refusal, ….
+    /// The outcome, such as `published`, `acked`, `timed-out` or the name of an error.
     pub outcome: &'static str,
-    /// Whether that is a failure.
+    /// Whether the outcome is a failure.
     pub is_failure: bool,
-    /// What the consumer said of it.
+    /// The reason that the consumer gave.
     pub reason: String,
 }

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! stats {
     ($($(#[doc = $doc:literal])* $name:ident,)*) => {
-        /// Counters of a broker since its opening.
+        /// The counters of a broker since startup.
         #[derive(Debug, Default)]
         pub struct Stats { $($(#[doc = $doc])* pub(crate) $name: AtomicU64,)* }
 
-        /// Their values at one moment.
+        /// The values of all counters at one moment.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
         pub struct StatsSnapshot { $($(#[doc = $doc])* pub $name: u64,)* }
 
@@ -27,12 +27,12 @@ macro_rules! stats {
         }
 
         impl StatsSnapshot {
-            /// All counters with their names.
+            /// Returns the name and value of each counter.
             pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> {
                 self.explained().map(|(name, value, _)| (name, value))
             }
 
-            /// The same, each with a sentence that says what it counts.
+            /// Returns the name, value and description of each counter.
             pub fn explained(&self) -> impl Iterator<Item = (&'static str, u64, &'static str)> {
                 [$((stringify!($name), self.$name, concat!($($doc),*)),)*].into_iter()
             }

@@ -1,15 +1,17 @@
-//! What fuzz targets drive that is not public: records and roots past their checksums.
+//! Entry points that let fuzz targets reach the private decoders of records and snapshot roots,
+//! bypassing their checksums.
 //!
-//! Bytes of `apply_records`: frames of `kind u8 │ version u8 │ step u8 │ len u8 │ head`. A frame's
-//! number is `step` and one above that of the one before; with the highest step, a block above.
+//! The input of `apply_records` is a sequence of frames:
+//! `kind u8 │ version u8 │ step u8 │ len u8 │ head`. Each frame's sequence number is `step + 1`
+//! above the previous one, or a whole block above it if `step` is 255.
 
 use crate::log::codec::{self, Form, Scratch};
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::{Effects, Engine, Page};
 use std::collections::BTreeMap;
 
-/// Decodes and applies records as an opening does; what is no record is left out. A snapshot of
-/// what came out, and each record written again, are the same. Panics otherwise.
+/// Decodes and applies records as recovery does, skipping invalid ones. Panics unless each record
+/// and a snapshot of the resulting state survive a round trip.
 pub fn apply_records(mut input: &[u8]) {
     let (mut engine, mut effects) = (Engine::default(), Effects::default());
     let (mut scratch, mut again) = (Scratch::default(), Scratch::default());
@@ -35,8 +37,7 @@ pub fn apply_records(mut input: &[u8]) {
     check_snapshot(&mut engine);
 }
 
-/// Takes the root of a snapshot back, if it is one. It is the same when it is written again.
-/// Panics otherwise.
+/// Restores a snapshot root if it is valid. Panics unless it survives a round trip.
 pub fn restore_root(root: &[u8]) {
     let Ok(mut engine) = Engine::restore(root) else { return };
     let hash = engine.hash_with(|page, _| Err(page));

@@ -1,12 +1,12 @@
-//! A simulated disk whose syncs wait while its gate is shut: what is in flight stays so as long as
-//! a test wants.
+//! A simulated disk whose syncs block while its gate is shut, so that a test can keep writes in
+//! flight for as long as it needs.
 
 use courant_storage::disk::{Disk, File};
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-/// Lets syncs pass, or not.
+/// Blocks and releases the syncs and reads of a simulated disk.
 #[derive(Debug, Default)]
 pub struct Gate {
     is_shut: Mutex<bool>,
@@ -19,12 +19,12 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Syncs wait from now on.
+    /// Blocks syncs from now on.
     pub fn shut(&self) {
         *self.is_shut.lock().unwrap_or_else(PoisonError::into_inner) = true;
     }
 
-    /// Syncs pass again.
+    /// Lets syncs continue.
     pub fn open(&self) {
         *self.is_shut.lock().unwrap_or_else(PoisonError::into_inner) = false;
         self.changed.notify_all();
@@ -36,18 +36,18 @@ impl Gate {
         self.waiting_syncs.load(Ordering::SeqCst) > 0
     }
 
-    /// Bodies are not read back from now on.
+    /// Blocks reads of message bodies from now on.
     pub fn shut_reader(&self) {
         *self.is_reader_shut.lock().unwrap_or_else(PoisonError::into_inner) = true;
     }
 
-    /// They are again.
+    /// Lets reads of message bodies continue.
     pub fn open_reader(&self) {
         *self.is_reader_shut.lock().unwrap_or_else(PoisonError::into_inner) = false;
         self.changed.notify_all();
     }
 
-    /// The next so many reads of bodies fail with an I/O error.
+    /// Makes the next `count` reads of message bodies fail with an I/O error.
     pub fn fail_reads(&self, count: u32) {
         self.failing_reads.store(count, Ordering::SeqCst);
     }

@@ -1,5 +1,5 @@
-//! Switches for tests, behind the feature `testing`: seeded defects, small logs, and the hash of a
-//! replay. The server never has them.
+//! Test support behind the `testing` feature: injected bugs, small WALs, and the hash of a replay.
+//! The server is never built with it.
 
 mod fuzzing;
 mod gate;
@@ -12,7 +12,7 @@ pub use crate::options::testing::{Defect, Testing};
 use courant_storage::{Disk, Wal, WalOptions};
 use std::sync::Arc;
 
-/// Names of all kinds of records that a broker writes.
+/// Returns the names of all record types that a broker writes.
 pub fn record_kinds() -> Vec<&'static str> {
     let mut kinds: Vec<_> = (0..=u8::MAX).filter_map(codec::name).collect();
     kinds.extend(["snapshot-page", "snapshot-page-with-deadlines", "snapshot-root"]);
@@ -23,7 +23,8 @@ pub use crate::clock::Clocks;
 pub use fuzzing::{apply_records, restore_root};
 pub use gate::Gate;
 
-/// The ledger's hash after a replay of what is on a disk, which is changed as by an opening.
+/// Replays the WAL on a disk and returns the hash of the durable state. This modifies the disk as
+/// recovery does.
 pub fn replayed_hash(disk: Arc<dyn Disk>) -> Result<u64, OpenError> {
     let options = WalOptions { fill_ahead_bytes: 0, ..WalOptions::default() };
     let (wal, _) = Wal::open(disk, options)?;
@@ -31,19 +32,19 @@ pub fn replayed_hash(disk: Arc<dyn Disk>) -> Result<u64, OpenError> {
     Ok(snapshot::hash(&engine, &wal, 0))
 }
 
-/// Makes a snapshot now and gives back all space that can be; says whether the snapshot was
-/// finished. Waits for the disk.
+/// Takes a snapshot now and reclaims all possible space, blocking on disk I/O. Returns true if the
+/// snapshot was completed.
 pub fn keep_up(broker: &Broker) -> bool {
     broker.keep_up()
 }
 
-/// Looks at all queues now, unless that was done at this very time.
+/// Samples all queues now, unless they have already been sampled at the current time.
 pub fn sample(broker: &Broker) {
     broker.sample();
 }
 
-/// A broker on a simulated disk whose syncs wait while the gate is shut; within a tokio runtime, on
-/// a thread that may wait.
+/// Opens a broker on a simulated disk whose syncs block while the gate is shut. Call this within a
+/// tokio runtime, on a thread that may block.
 pub fn gated(options: Options) -> Result<(Broker, Arc<Gate>), OpenError> {
     let gate = Arc::new(Gate::default());
     let disk = courant_storage::sim::SimDisk::new().mount();
