@@ -1,4 +1,4 @@
-//! Where the bodies of deliveries are.
+//! The location of a delivery's body, in memory or on disk.
 
 use courant_engine::Delivery;
 use courant_storage::{Batch, LaneId, Offset, Seq};

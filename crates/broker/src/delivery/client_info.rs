@@ -1,26 +1,26 @@
-//! What a door knows of who is at the other end: for people who look at lists, nothing else.
+//! The details that a protocol adapter reports about its client, for lists and log messages.
 
 use crate::delivery::outlet::Tag;
 use crate::stats::losses::Party;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The other end of a session.
+/// A description of a session's client.
 #[derive(Clone)]
 pub struct Client {
-    /// What it calls itself; empty if it does not.
+    /// The client ID, or empty if the client did not send one.
     pub id: Box<str>,
-    /// The door it came through.
+    /// The name of the client's protocol.
     pub door: &'static str,
-    /// Where it came from; nowhere, if it is this process.
+    /// The client's IP address, or `None` for an in-process session.
     pub source: Option<IpAddr>,
-    /// What it calls its subscriptions.
+    /// Looks up the names that the client gave its subscriptions.
     pub names: Arc<dyn SubscriptionNames>,
 }
 
-/// What a client calls its subscriptions.
+/// Maps subscription tags to the names that a client chose.
 pub trait SubscriptionNames: Send + Sync {
-    /// The name of one. Does not wait.
+    /// Returns the name of a subscription. This must not block.
     fn name_of(&self, tag: Tag) -> Option<Box<[u8]>>;
 }
 

@@ -1,4 +1,4 @@
-//! What is being encoded for a client: the door's outlet, and what waits for a disk.
+//! The encoding side of an outbox: the adapter's outlet and the deliveries that await a disk read.
 
 use crate::alarm::Alarm;
 use crate::delivery::body::{Placed, Source};

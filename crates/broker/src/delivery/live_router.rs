@@ -1,8 +1,8 @@
-//! Live subscriptions: from an exchange straight to connections, held nowhere.
+//! Routes messages from exchanges directly to live subscribers, without storing them.
 //!
-//! Publishers keep the list of a destination's targets as they found it, and compare one number
-//! per run of messages to see whether it still holds. A change makes new lists; nobody waits. The
-//! key of a live subscription is that of a binding: a pattern at a topic exchange.
+//! A publisher caches the subscribers of each destination and validates that list by comparing one
+//! version number per run of messages. A change creates new lists, so it never blocks publishers.
+//! The key of a live subscription works like a binding key, and is a pattern on a topic exchange.
 
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::{LiveFormat, Tag};

@@ -1,4 +1,4 @@
-//! The path from the broker to one client. `outbox.rs` is the entry point.
+//! The path from the broker to one client. `outbox/` is the entry point.
 
 pub(crate) mod body;
 pub(crate) mod client_info;

@@ -1,4 +1,4 @@
-//! What a door puts between the broker and its client.
+//! The interface that a protocol adapter implements to encode and send data to its client.
 
 use crate::alarm::Alarm;
 use crate::delivery::client_info::Client;
@@ -8,21 +8,21 @@ use courant_storage::Ticket;
 use std::future::Future;
 use std::pin::Pin;
 
-/// A door's own number for a subscription; it comes back with everything that concerns it.
+/// An adapter's own number for a subscription. The broker passes it back with every related event.
 pub type Tag = u32;
 
-/// One message as it is handed to a client, borrowed from the log.
+/// A message that is being delivered to a client, borrowed from its stored form.
 #[derive(Debug, Clone, Copy)]
 pub struct Message<'a> {
-    /// Names the message.
+    /// The message ID.
     pub id: MessageId,
-    /// Settles this delivery; [`Lease::NONE`] where nothing has to be settled.
+    /// The lease with which to acknowledge this delivery, or [`Lease::NONE`] if no ack is needed.
     pub lease: Lease,
-    /// 1 for the first handing-over.
+    /// The delivery attempt number, starting at 1.
     pub attempt: u16,
-    /// Whether it may have been handed over before an unclean stop, without a trace of it.
+    /// Whether the message may have had an unrecorded delivery before an unclean shutdown.
     pub is_suspect: bool,
-    /// Name of the exchange it came through; empty for the default exchange.
+    /// The exchange that the message was published to, or empty for the default exchange.
     pub exchange: &'a [u8],
     /// The routing key.
     pub key: &'a [u8],
@@ -30,7 +30,7 @@ pub struct Message<'a> {
     pub(crate) properties: &'a [u8],
     /// The payload.
     pub payload: &'a [u8],
-    /// Whether its publisher said that it may be lost.
+    /// Whether the publisher marked the message as not durable.
     pub is_transient: bool,
     /// Who published it; see [`Message::publisher`].
     publisher: &'a [u8],
@@ -56,57 +56,58 @@ impl<'a> Message<'a> {
         })
     }
 
-    /// The name of the user who published it, and the id of the client; empty where there is none.
+    /// Returns the publisher's user name and client ID. Either may be empty.
     pub fn publisher(&self) -> (&'a str, &'a str) {
         envelope::names_of(self.publisher)
     }
 
-    /// Returns true if the publisher said anything beside the payload.
+    /// Returns true if the message has any properties.
     pub fn has_properties(&self) -> bool {
         !self.properties.is_empty()
     }
 
-    /// What the publisher said beside the payload. `room` is for the headers.
+    /// Returns the message properties. The headers are decoded into the buffer `room`.
     pub fn properties(&self, room: &'a mut Vec<Header<'a>>) -> Properties<'a> {
         envelope::decode_properties(self.properties, room)
     }
 }
 
-/// What became of an attempt to give a client its bytes.
+/// The result of writing buffered data to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flush {
-    /// The client has everything.
+    /// All data has been written.
     Done,
-    /// The client takes no more for now.
+    /// The client cannot accept more data right now.
     Blocked,
-    /// The client is gone.
+    /// The client has disconnected.
     Gone,
 }
 
-/// The client's side of a session. Called by whoever has news for it, one at a time.
+/// Encodes a session's events and writes them to its client. Any thread may call it, but only one
+/// at a time.
 pub trait Outlet: Send {
-    /// Who that is, for lists and for `%c` in roles; asked when the session begins.
+    /// Describes the client, for lists and for `%c` in roles. Called when the session starts.
     fn client(&self) -> Client {
         Client::default()
     }
 
-    /// Adds a delivery of the subscription with that tag.
+    /// Adds a delivery for the subscription `tag`.
     fn deliver(&mut self, tag: Tag, message: &Message<'_>);
 
-    /// Says that a subscription ended.
+    /// Notifies the client that a subscription has been canceled.
     fn cancelled(&mut self, tag: Tag, cause: Cause);
 
-    /// Says that publishing is held back, and why.
+    /// Notifies the client that an alarm blocks publishing.
     fn blocked(&mut self, alarm: Alarm);
 
-    /// Says that publishing goes on.
+    /// Notifies the client that publishing can resume.
     fn unblocked(&mut self);
 
-    /// Says why the session ends; nothing comes after it.
+    /// Notifies the client of the error that ends the session. No events follow it.
     fn refused(&mut self, refusal: Refusal);
 
-    /// Adds bytes in the door's own form. May take the contents and leave other ones: the caller
-    /// only clears the vector afterwards.
+    /// Adds bytes that the adapter has already encoded. The outlet may swap the vector with
+    /// another, because the caller only clears it afterward.
     fn bytes(&mut self, bytes: &mut Vec<u8>);
 
     /// Announces deliveries of about this many bytes, so that a buffer can be allocated once.
@@ -121,28 +122,31 @@ pub trait Outlet: Send {
         false
     }
 
-    /// Everything up to the ticket is committed.
+    /// Reports that all tickets up to `up_to` are committed.
     fn committed(&mut self, up_to: Ticket) {
         let _ = up_to;
     }
 
-    /// Bytes that were added and that the client has not taken.
+    /// Returns the number of bytes that have been added but not yet written to the client.
     fn held_bytes(&self) -> usize;
 
-    /// Gives the client as much as it takes without waiting.
+    /// Writes as much as the client accepts without blocking.
     fn flush(&mut self) -> Flush;
 
-    /// Is ready when a client that was [`Flush::Blocked`] may take more.
+    /// Returns a future that completes when writing may be possible again after [`Flush::Blocked`].
     fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 }
 
-/// How a live subscriber wants its frames. Frames are the same for all subscribers whose format
-/// has the same [`LiveFormat::prefix`] and the same door, so that a run is encoded once.
+/// Encodes the frames of a live subscriber.
+///
+/// Subscribers with the same protocol and the same [`LiveFormat::prefix`] receive identical frames,
+/// so each run of messages is encoded only once for them.
 pub trait LiveFormat: Send + Sync {
-    /// Which door encodes them; never the same for two encodings.
+    /// Returns a number that identifies the protocol. Different encodings need different numbers.
     fn door(&self) -> u8;
 
-    /// What distinguishes this subscriber's frames from those of others at the same door.
+    /// Returns the bytes that distinguish this subscriber's frames from others of the same
+    /// protocol.
     fn prefix(&self) -> &[u8];
 
     /// Appends one frame.
@@ -155,14 +159,14 @@ pub trait LiveFormat: Send + Sync {
     }
 }
 
-/// One message on the live path: no id, no lease.
+/// A message for a live subscriber. It has no ID and no lease.
 #[derive(Debug, Clone, Copy)]
 pub struct LiveMessage<'a> {
-    /// The exchange or topic it was published to.
+    /// The exchange or topic that the message was published to.
     pub exchange: &'a [u8],
     /// The routing key.
     pub key: &'a [u8],
-    /// What the publisher said beside the payload.
+    /// The message properties.
     pub properties: &'a Properties<'a>,
     /// The payload.
     pub payload: &'a [u8],

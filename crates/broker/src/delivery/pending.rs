@@ -1,7 +1,7 @@
-//! What was pushed for a client and not encoded yet.
+//! The data that has been pushed for a client but not yet encoded.
 //!
-//! Replies that wait for a commit stand in spans, in the order of their requests; when the first
-//! may go, it moves to the items with all behind it that need not wait either.
+//! Replies that wait for a commit are kept in spans, in request order. When the first span is
+//! released, it moves to the items together with all following spans that are ready too.
 
 use crate::alarm::{Alarm, AlarmSet};
 use crate::delivery::body::{Placed, Source};

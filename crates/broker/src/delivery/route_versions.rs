@@ -1,5 +1,5 @@
-//! Counters that say whether a kept route still holds, to be read without the shard's lock. What
-//! hangs on which: `courant_engine::exchange::generations`.
+//! Version counters that validate a cached route without taking the shard's lock.
+//! `courant_engine::exchange::generations` defines which routes depend on which counter.
 
 use courant_engine::exchange::generations::{GENERATIONS, Generations, Slots};
 use std::sync::atomic::{AtomicU64, Ordering};

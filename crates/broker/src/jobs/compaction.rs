@@ -1,17 +1,17 @@
-//! What keeps the log short: snapshots, giving space back, letting long queues leave memory,
-//! looking for damage. One thread; everything that it does waits for disks, nothing waits for it.
+//! Keeps the WAL short by writing snapshots and reclaiming space. It also evicts chunks of long
+//! queues and scrubs for corruption. This one thread blocks on disk I/O, and nothing waits for it.
 //!
-//! A pass, every 250 ms:
-//! 1. A snapshot, if one is due: enough was appended since the last one, or a little and some time
-//!    passed, or something was settled and it is quiet, or the disk is full, or a part of the last
-//!    one turned out damaged.
-//! 2. Space is given back, if something was settled or a snapshot was made since it was looked
-//!    last: never more than a fiftieth of the time, unless that were rarer than every 20 s.
-//! 3. Chunks of long queues leave memory.
-//! 4. Where nothing happens, the log is read through for damage.
-//! 5. If the wall clock was set, the engine's time is written down beside it.
+//! A pass runs every 250 ms:
+//! 1. Write a snapshot if one is due. That is the case if enough has been appended since the last
+//!    one, if less has been appended and some time has passed, if messages were acknowledged and
+//!    the broker is idle, if the disk is full, or if part of the last snapshot is corrupt.
+//! 2. Reclaim space if there has been an ack or a snapshot since the last attempt. This takes at
+//!    most 2% of the time, except that the pause between attempts never exceeds 20 s.
+//! 3. Evict chunks of long queues from memory.
+//! 4. If the broker is idle, check part of the WAL for corruption.
+//! 5. If the wall clock has been set, store a new clock reading.
 //!
-//! The shard's lock is held for one step of each at a time.
+//! Each task holds the shard's lock for only one small step at a time.
 
 use crate::clock::Stopwatch;
 use crate::jobs::shutdown::Shutdown;

@@ -1,4 +1,4 @@
-//! Puts a message that is leaving one queue into others.
+//! Forwards a message that is leaving one queue to other queues.
 
 use crate::log::codec::Form;
 use crate::message::admission::{conditions_of, size_of_message};

@@ -1,25 +1,25 @@
-//! Numbers of the last minutes or hours in a few bytes each.
+//! A compact time series of the last minutes or hours, with two bytes per value.
 //!
-//! A number is kept as its first eleven binary digits and how many there are: up to 2,047 it is
-//! exact, above that it is wrong by less than a thousandth, which no plot shows.
+//! Each value is stored as its 11 most significant bits and its bit length. Values up to 2,047 are
+//! exact, and larger ones are off by less than 0.1%, which is invisible in a chart.
 
 use std::collections::VecDeque;
 
 /// Digits of a number that are kept behind its first one.
 const DIGITS: u32 = 10;
 
-/// What is noted at one time.
+/// One point of a time series.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Point {
-    /// Messages published since the point before.
+    /// The number of messages published since the previous point.
     pub published: u64,
-    /// Messages handed over since then.
+    /// The number of messages delivered since the previous point.
     pub delivered: u64,
-    /// Messages settled since then.
+    /// The number of messages acked, nacked or rejected since the previous point.
     pub settled: u64,
-    /// Messages that wait for a consumer.
+    /// The number of ready messages.
     pub waiting: u64,
-    /// Bytes of all messages.
+    /// The total size of all messages, in bytes.
     pub bytes: u64,
 }
 

@@ -1,8 +1,8 @@
-//! Moves messages from one queue into others: dead letters by itself, and what somebody asks for.
+//! Moves messages between queues: dead letters automatically, and other messages on request.
 //!
-//! A message on its way is in its old queue, where nobody gets it, until the record is applied that
-//! puts it into the new ones. After a crash it is still there, and what made it a dead letter does
-//! so again. What finds no room where it goes waits in its old queue.
+//! A message that is being moved stays in its old queue, hidden from consumers, until the record
+//! that adds it to the new queues is applied. After a crash it is still there, and the same cause
+//! dead-letters it again. If the destination has no capacity, the message waits in its old queue.
 
 use crate::jobs::forward::{Forwarding, Moved};
 use crate::jobs::shutdown::Shutdown;

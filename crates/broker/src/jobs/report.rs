@@ -2,20 +2,21 @@
 
 use courant_engine::Progress;
 
-/// Work that is done in steps, and how far it has come.
+/// The progress of a background operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerReport {
-    /// Its number.
+    /// The operation's ID.
     pub id: u32,
-    /// What it does: `purge` or `redrive`.
+    /// The type of operation: `purge` or `redrive`.
     pub kind: &'static str,
-    /// In which namespace.
+    /// The queue's namespace.
     pub namespace: String,
-    /// With which queue.
+    /// The queue that the operation works on.
     pub queue: String,
-    /// Messages it has dealt with since the opening.
+    /// The number of messages that it has processed since the broker started.
     pub done: u64,
-    /// Messages that are ready in the queue now; those that are still to be sent back.
+    /// For a purge, the queue's ready messages. For a redrive, the messages that remain to be
+    /// moved.
     pub ready: u64,
 }
 

@@ -1,8 +1,8 @@
-//! How all queues are doing, looked at every ten seconds: so lists can be searched and sorted, and
-//! plots drawn, without a look at every queue for each request.
+//! Samples all queues every ten seconds, so that requests can search, sort and chart them without
+//! visiting each queue.
 //!
-//! A round goes through the queues a thousand at a time, with the shard's lock held for no more
-//! than that. Of more than [`IDLE_MAX`] queues those that are empty and idle are left out.
+//! A round holds the shard's lock for at most 1,000 queues at a time. Beyond [`IDLE_MAX`] queues,
+//! those that are empty and idle are omitted.
 
 use crate::jobs::history::{History, Point};
 use crate::log::codec::{self, Scratch};
@@ -30,14 +30,14 @@ const IDLE_MAX: usize = 100_000;
 /// Messages of before the opening that are looked up in a round.
 const LOOKUPS_MAX: usize = 32;
 
-/// Messages a second.
+/// Message rates, in messages per second.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Rates {
-    /// Published.
+    /// The publish rate.
     pub published: f64,
-    /// Handed over.
+    /// The delivery rate.
     pub delivered: f64,
-    /// Settled.
+    /// The rate of acks, nacks and rejects.
     pub settled: f64,
 }
 

@@ -1,13 +1,14 @@
-//! Pages of long queues that cannot be read are built again from the log.
+//! Rebuilds the unreadable pages of long queues from the WAL.
 //!
-//! The frame of every living message of a chunk is in the log, and its head says to which queues it
-//! went. So the numbers of the chunk are gone through, and what went to its queue is what the page
-//! had; only frames of settled messages may have been given back. If none is missing, the bits of
-//! the root say who is alive; otherwise all that are left are taken to be, and some are handed over
-//! again, as `redelivered: maybe`. Nothing alive is lost.
+//! The WAL has the frame of every live message in a chunk, and the frame's head lists the message's
+//! queues. Scanning the chunk's sequence numbers for messages routed to its queue therefore yields
+//! the page's entries, except for acknowledged messages whose frames have been reclaimed. If none
+//! is missing, the bitmap in the root identifies the live messages. Otherwise all remaining
+//! messages are assumed to be live, and some are delivered again with `redelivered: maybe`. No live
+//! message is lost.
 //!
-//! It costs a walk over that part of the log, so it is done only when a page turns out damaged:
-//! while an opening replays, or when the queue needs the page. A new snapshot follows.
+//! This requires a scan of that part of the WAL, so it runs only when a page is found to be
+//! corrupt, during recovery or when the queue needs the page. A new snapshot is written afterward.
 
 use crate::log::codec::{self, Scratch};
 use courant_engine::{Cold, Conditions, Effects, Engine, Record};

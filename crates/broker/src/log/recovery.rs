@@ -1,8 +1,8 @@
-//! Opening: the last snapshot is taken back, then every record behind it is applied; then the
-//! opening writes its own.
+//! Recovery restores the latest snapshot and replays all later records. The new run then writes its
+//! own first record.
 //!
-//! Chunks of queues stay on the disk until a record or a consumer needs them: an opening takes as
-//! long as what changed since the snapshot.
+//! Queue chunks stay on disk until a record or a consumer needs them, so startup time depends only
+//! on the changes since the snapshot.
 
 use crate::clock::Stopwatch;
 use crate::error::{CodecError, OpenError};

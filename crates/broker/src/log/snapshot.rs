@@ -1,22 +1,23 @@
-//! Snapshots in the log: pages and the parts of a root, as frames of the shard's *state lane*.
+//! Stores snapshots in the WAL. Pages and the parts of a root are frames of the shard's *state
+//! lane*.
 //!
 //! ```text
 //!   page   seq = its number in the root    body: as the engine wrote it
 //!   root   parts with consecutive seqs     body: left u32 │ stamp u64 │ up to 1 MiB of the root
 //! ```
 //!
-//! Without its root a folder is lost, so all parts are written twice, in different batches: the
-//! second copy right behind the first. `left` says how many parts follow, those of the second copy
-//! included, and its top bit that there are two; so any part that can be read tells where the
-//! others are. An opening takes each part from the copy that is intact. A page needs no copy: what
-//! stood in it can be built again from the log (`rebuild.rs`).
+//! A data directory is unusable without its root, so all parts are written twice, in different
+//! batches, with the second copy directly after the first. `left` is the number of parts that
+//! follow, including the second copy, and its top bit indicates that there are two copies. Any
+//! readable part therefore locates the others, and recovery takes each part from an intact copy.
+//! Pages need no copy, because they can be rebuilt from the WAL (`rebuild.rs`).
 //!
-//! `stamp` is the time of the snapshot. All of them go the way of every append, in pieces of about
-//! 1 MiB, each awaited before the next, so that messages never stand behind much of it. A snapshot
-//! counts once its frames are committed and the origins of both lanes were raised: that of the data
-//! lane to the first record that it does not cover, that of the state lane to the first part of its
-//! root, which is how an opening finds it. Until then the one before counts; seqs that were used
-//! are never used again.
+//! `stamp` is the time of the snapshot. The frames are ordinary appends of about 1 MiB, each
+//! awaited before the next, so messages never wait behind much snapshot data. A snapshot takes
+//! effect once its frames are committed and the origins of both lanes have been advanced. The
+//! origin of the data lane moves to the first record that the snapshot does not cover. That of the
+//! state lane moves to the first part of the root, which is how recovery finds it. Until then, the
+//! previous snapshot remains in effect. Sequence numbers are never reused.
 
 use crate::error::OpenError;
 use crate::log::codec;

@@ -12,7 +12,7 @@ use tokio::sync::{Mutex as Turn, OwnedMutexGuard, oneshot};
 
 use crate::delivery::outbox::Outbox;
 
-/// Tells a delayed will how its client has reconnected.
+/// Indicates to a delayed will how its client has reconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reconnect {
     /// The client resumed its session, which cancels the will.

@@ -17,7 +17,7 @@ const DELAY: &str = "delay_s";
 /// A will and its owner.
 #[derive(Debug, Clone)]
 pub struct StoredWill {
-    /// The client that left it.
+    /// The ID of the client that set the will.
     pub client_id: String,
     /// The user with whose permissions it is published.
     pub user: String,

@@ -1,8 +1,9 @@
-//! Cron lines in time zones: when something is due. The only place that knows of both.
+//! Evaluates cron expressions in time zones. No other module deals with either.
 //!
-//! A line has five fields, or six with seconds in front. Where summer time begins or ends, a line
-//! with a fixed time runs once: in the hour that is skipped, right behind it; in the one that comes
-//! twice, the first time. A line with `*` or a step goes by what passes.
+//! An expression has five fields, or six with the seconds first. At a daylight saving transition,
+//! an expression with a fixed time runs once. A time in the skipped hour runs right after that
+//! hour, and a time in the repeated hour runs at its first occurrence. An expression with `*` or a
+//! step follows elapsed time.
 //!
 //! If neither day field is `*`, a day matches if either field does. A `+` before the day of the
 //! week requires both.
@@ -12,7 +13,7 @@ use croner::{Cron, CronError};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 
-/// A cron line in a time zone.
+/// A cron expression in a time zone.
 #[derive(Debug, Clone)]
 pub struct Calendar {
     cron: Cron,
@@ -20,10 +21,11 @@ pub struct Calendar {
 }
 
 impl Calendar {
-    /// Reads a cron line, and looks up the IANA name of a zone.
+    /// Parses a cron expression and looks up a time zone by its IANA name.
     ///
     /// # Errors
-    /// What is wrong, in a sentence that says what to do; also of a line that is never due.
+    /// Returns a message with the cause and the fix if the expression is invalid or never matches,
+    /// or if the time zone is unknown.
     pub fn new(cron: &str, zone: &str) -> Result<Self, String> {
         let parser = CronParser::builder()
             .seconds(Seconds::Optional)
@@ -61,30 +63,30 @@ impl Calendar {
         u64::try_from(at.timestamp().as_millisecond()).ok()
     }
 
-    /// When it is due next after a moment; both in milliseconds since 1970.
+    /// Returns the first occurrence after `after_ms`. Both are in milliseconds since 1970.
     pub fn next(&self, after_ms: u64) -> Option<u64> {
         let next = self.cron.find_next_occurrence(&self.at(after_ms)?, false).ok()?;
         Self::ms_of(&next)
     }
 
-    /// When it was due last, at a moment or before.
+    /// Returns the last occurrence at or before `until_ms`.
     pub fn last(&self, until_ms: u64) -> Option<u64> {
         let last = self.cron.find_previous_occurrence(&self.at(until_ms)?, true).ok()?;
         Self::ms_of(&last)
     }
 
-    /// The next moments after one at which it is due, at most so many.
+    /// Returns up to `count` occurrences after `after_ms`.
     pub fn upcoming(&self, after_ms: u64, count: usize) -> Vec<u64> {
         let next = |after_ms: &u64| self.next(*after_ms);
         std::iter::successors(self.next(after_ms), next).take(count).collect()
     }
 
-    /// The zone, as it is written.
+    /// Returns the IANA name of the time zone.
     pub fn zone(&self) -> &str {
         self.zone.iana_name().unwrap_or("UTC")
     }
 
-    /// The line in plain English.
+    /// Describes the expression in plain English.
     pub fn describe(&self) -> String {
         // croner joins the two day fields with "and", although either one is enough for a match.
         let text = self.cron.describe().replace(", and on ", ", or on ");
@@ -92,7 +94,7 @@ impl Calendar {
         text.strip_prefix("At every").map_or_else(|| text.to_owned(), |rest| format!("Every{rest}"))
     }
 
-    /// A moment as a clock in its zone shows it: `2026-03-29 03:00:00+02:00`.
+    /// Formats a time in the calendar's time zone, such as `2026-03-29 03:00:00+02:00`.
     pub fn local(&self, ms: u64) -> String {
         let Some(at) = self.at(ms) else { return String::new() };
         at.strftime("%Y-%m-%d %H:%M:%S%:z").to_string()

@@ -1,8 +1,7 @@
-//! Schedules: messages that are published when a calendar says so.
+//! Schedules, which publish a message at the times given by a cron expression.
 //!
-//! What stands in the log says of each up to when its due times are over, in the same append as the
-//! message that ran for them. So each due time has one run, whatever ends the process in between,
-//! and also where somebody sets the clock back.
+//! Each run appends the message together with a record of the due time that it covers. Every due
+//! time therefore runs only once, even if the process crashes or the clock is set back.
 
 pub(crate) mod calendar;
 mod thread;
@@ -29,26 +28,26 @@ pub(crate) const PUBLISHER: &str = "schedule";
 /// Due times that are told in advance.
 const UPCOMING: usize = 5;
 
-/// What becomes of runs whose time passed while the broker was not there. More may be added in
-/// later releases.
+/// How to handle runs that were due while the broker was down. More variants may be added in later
+/// releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Missed {
-    /// One run for all of them.
+    /// Runs once for all missed times.
     #[default]
     Once,
-    /// A run for each, the last thousand at most.
+    /// Runs once for each missed time, up to the last 1,000.
     All,
-    /// None.
+    /// Skips the missed runs.
     Skip,
 }
 
 impl Missed {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 3] = [Self::Once, Self::All, Self::Skip];
 
-    /// The word for it in the protocols.
+    /// Returns the keyword that the protocols use.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Once => "once",
@@ -63,60 +62,62 @@ impl Missed {
         self.as_str()
     }
 
-    /// The one that a word means.
+    /// Parses a protocol keyword.
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|missed| missed.as_str() == word)
     }
 }
 
-/// What a schedule is to be like. What is `None` stays as it is, or is the usual: UTC,
-/// [`Missed::Once`], an empty message.
+/// The settings with which to create or change a schedule.
+///
+/// A field that is `None` keeps its current value. For a new schedule, the defaults are UTC,
+/// [`Missed::Once`] and an empty message.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ScheduleChange<'a> {
-    /// When it is due: minute, hour, day, month, weekday. A new one has to say this.
+    /// The cron expression: minute, hour, day, month and weekday. Required for a new schedule.
     pub cron: Option<&'a str>,
-    /// The IANA name of the time zone in which that is meant.
+    /// The IANA name of the time zone in which the expression is evaluated.
     pub zone: Option<&'a str>,
-    /// What becomes of missed runs.
+    /// How to handle missed runs.
     pub missed: Option<Missed>,
-    /// Whether nothing is published until somebody says otherwise.
+    /// Whether the schedule is paused. A paused schedule publishes nothing until it is resumed.
     pub paused: Option<bool>,
-    /// Where the message goes. A new one has to say this.
+    /// The destination of the message. Required for a new schedule.
     pub to: Option<Destination<'a>>,
-    /// How long each message may wait to be delivered, in milliseconds; 0 for as long as it takes.
+    /// The time to live of each message in milliseconds, or 0 for no limit.
     pub ttl_ms: Option<u64>,
-    /// What is said of the message, and its payload.
+    /// The properties and payload of the message.
     pub message: Option<(&'a Properties<'a>, &'a [u8])>,
 }
 
-/// A schedule and how it is doing. More may be said in later releases.
+/// The settings and state of a schedule. More fields may be added in later releases.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScheduleReport {
-    /// Its name.
+    /// The schedule's name.
     pub name: String,
-    /// When it is due.
+    /// The cron expression.
     pub cron: String,
-    /// The same in plain English.
+    /// The cron expression in plain English.
     pub about: String,
-    /// The time zone in which that is meant.
+    /// The time zone in which the expression is evaluated.
     pub zone: String,
-    /// What becomes of missed runs.
+    /// How missed runs are handled.
     pub missed: Missed,
-    /// Whether it publishes nothing for now.
+    /// Whether the schedule is paused.
     pub paused: bool,
-    /// Where the message goes: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+    /// The destination of the message: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
     pub to: String,
-    /// The routing key; empty if there is none.
+    /// The routing key, or empty if there is none.
     pub key: String,
-    /// How long each message may wait, in milliseconds.
+    /// The time to live of each message, in milliseconds.
     pub ttl_ms: Option<u64>,
-    /// The next times at which it is due, in milliseconds since 1970; none while it is paused.
+    /// The next run times, in milliseconds since 1970. Empty while the schedule is paused.
     pub next_ms: Vec<u64>,
-    /// When it ran last.
+    /// The time of the last run, in milliseconds since 1970.
     pub ran_ms: Option<u64>,
-    /// Why the last run has to wait, if it does.
+    /// The reason why the latest run is delayed, if it is.
     pub problem: Option<String>,
     /// The user whose permissions it runs with. Without an owner, it runs unrestricted.
     pub owner: Option<String>,
@@ -184,8 +185,8 @@ impl Definition {
 }
 
 impl Session {
-    /// Makes a schedule, or changes one that is there. Needs the permissions to configure it, and
-    /// to publish where it does.
+    /// Creates or changes a schedule. Requires the configure permission for the schedule and the
+    /// publish permission for its destination.
     pub async fn set_schedule(
         &mut self,
         name: &str,
@@ -280,7 +281,7 @@ impl Session {
         Ok(ticket)
     }
 
-    /// Ends a schedule.
+    /// Deletes a schedule.
     pub async fn end_schedule(&mut self, name: &str) -> Result<(), Refusal> {
         let ticket = {
             let shard = Arc::clone(&self.shard);
@@ -300,8 +301,8 @@ impl Session {
         self.outbox.committed(ticket).await
     }
 
-    /// Publishes the message of a schedule now, once, whether it is paused or not. Its due times
-    /// stay as they are. Needs the permission to publish there.
+    /// Publishes a schedule's message once, immediately, even if the schedule is paused. This does
+    /// not affect its run times. Requires the publish permission for the destination.
     pub async fn run_schedule(&mut self, name: &str) -> Result<(), Refused> {
         let about = |refusal| Refused::about(refusal, name);
         let there = self.schedule(name).map_err(about)?;
@@ -328,8 +329,9 @@ impl Session {
         self.outbox.committed(self.last_ticket).await.map_err(about)
     }
 
-    /// Schedules of the session's namespace that it may look at, by name: at most so many behind
-    /// one. Says whether there are more.
+    /// Lists up to `count` schedules whose names follow `after`, sorted by name, and returns
+    /// whether there are more. Only schedules that the session may inspect in its namespace are
+    /// included.
     pub fn schedules(
         &self,
         after: Option<&str>,

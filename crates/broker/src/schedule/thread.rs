@@ -1,7 +1,7 @@
 //! The thread that publishes scheduled messages.
 //!
-//! It keeps the schedules ordered by their next time and hears about changes from the shard, so a
-//! round costs only as much as the schedules that are due or have changed.
+//! It keeps the schedules ordered by their next time and receives changes from the shard, so the
+//! cost of a round depends only on the schedules that are due or have changed.
 
 use super::{Definition, Missed, message_of, outgoing};
 use crate::clock::Stopwatch;

@@ -1,5 +1,5 @@
-//! Settles into the log. Who acks messages of thousands of queues settles one of each: these go
-//! into one record, since a frame costs more than what it says.
+//! Writes acks, nacks and rejects to the WAL. A consumer of thousands of queues may ack just one
+//! message in each. Such acks share a record, because a frame's overhead exceeds their size.
 
 use crate::shard::Shard;
 use crate::shard::state::State;

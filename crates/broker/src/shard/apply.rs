@@ -1,4 +1,5 @@
-//! What the log committed: its records are applied, in steps, and what follows is handed over.
+//! Applies the records that the WAL has committed, in steps, and dispatches the resulting
+//! deliveries.
 
 use crate::error::CodecError;
 use crate::log::codec;

@@ -1,8 +1,8 @@
-//! What is done about parts of the log that cannot be read.
+//! Handles the parts of the WAL that cannot be read.
 //!
-//! A message whose body is damaged leaves its queues with the cause `corrupt`, and nobody gets it;
-//! the others go on in their order. What the operating system would not read may come back: the
-//! delivery returns to its queue after a while.
+//! A message with a corrupt body is removed from its queues with the cause `corrupt` and is never
+//! delivered. The other messages keep their order. An I/O error may be temporary, so in that case
+//! the delivery is requeued after a delay.
 
 use crate::log::snapshot::state_lane;
 use crate::shard::Shard;

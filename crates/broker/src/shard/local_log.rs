@@ -1,7 +1,7 @@
-//! What happens when the log of this node commits: the same bytes that went to disk are applied.
+//! Handles the commits of the local WAL by applying the same bytes that were written to disk.
 //!
-//! Runs on the log's own thread. Committed means synced here; in a cluster another implementation
-//! of the listener will say that a quorum has it.
+//! This runs on the WAL's thread. Here, committed means synced locally. In a cluster, another
+//! implementation of the listener would report that a quorum has the data.
 
 use crate::shard::{Shard, flush};
 use courant_storage::{Batch, Listener, Poison, Ticket};

@@ -1,8 +1,8 @@
-//! The thread that reads back from the log's files: bodies, and pages of long queues; so that no
-//! network thread and nobody who holds a shard's lock ever waits for a disk.
+//! The thread that reads message bodies and queue pages from the WAL's files, so that network
+//! threads and holders of the shard's lock never block on the disk.
 //!
-//! Bounds: a session is on the list at most once; at most [`RUN_MAX`] bodies or about 1 MiB are
-//! read for it before the next session's turn. A queue asks for one page at a time.
+//! A session is on the work list at most once. Each turn reads at most [`RUN_MAX`] bodies or about
+//! 1 MiB for it. A queue requests one page at a time.
 
 use crate::delivery::outbox::Outbox;
 use crate::log::codec;

@@ -1,6 +1,6 @@
-//! Keeps spans from their beginning to their end, behind the shard's lock.
+//! Tracks open spans, under the shard's lock.
 //!
-//! Nobody waits for it: a span that finds no room is dropped and counted.
+//! Tracing never blocks. A span that exceeds the capacity is dropped and counted.
 
 use crate::clock::wall_ns;
 use crate::delivery::body::find;

@@ -1,4 +1,4 @@
-//! Bodies of transient messages: batches in memory, each kept while a queue needs one of its
+//! The bodies of transient messages. Each batch stays in memory while a queue needs any of its
 //! messages.
 
 use crate::memory::account::Account;

@@ -1,4 +1,4 @@
-//! From the inbox through the pipe to the client: all that is done with the pipe held.
+//! Moves data from the inbox through the pipe to the client, with the pipe's lock held.
 
 use crate::delivery::client_info::Client;
 use crate::delivery::encoder::Pipe;
@@ -15,8 +15,8 @@ use std::time::Duration;
 const WRITE_PATIENCE: Duration = Duration::from_secs(30);
 
 impl Outbox {
-    /// Encodes what is in the inbox and gives it to the client. Never waits, not even for the
-    /// lock: whoever holds the pipe does it.
+    /// Encodes the pending data and writes it to the client. This never blocks. If another thread
+    /// is already flushing, that thread does the work.
     pub fn flush(self: &Arc<Self>) {
         loop {
             let Ok(mut pipe) = self.pipe.try_lock() else { return };
@@ -60,7 +60,7 @@ impl Outbox {
         }
     }
 
-    /// Flushes if anything was added since somebody did: for who may have added something.
+    /// Flushes the outbox if anything has been added since the last flush.
     #[inline]
     pub fn flush_news(self: &Arc<Self>) {
         if self.is_dirty.load(Ordering::SeqCst) {

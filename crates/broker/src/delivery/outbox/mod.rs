@@ -1,22 +1,23 @@
-//! One per session: what is on its way to a client.
+//! The outbox of a session, which buffers the data for its client.
 //!
-//! Two locks. The *inbox* (`pending.rs`) is pushed to by anybody with news, often with the shard's
-//! lock held; only descriptors and bytes move there. The *pipe* (`encoder.rs`) is held by whoever
-//! flushes: it encodes through the door's [`Outlet`] and gives bytes to the socket, with no other
-//! lock held. Who finds the pipe taken leaves: its holder looks at the inbox again before it goes.
+//! An outbox has two locks. Any thread can push to the *inbox* (`pending.rs`), often under the
+//! shard's lock, so only descriptors and bytes are moved there. The flushing thread holds the
+//! *pipe* (`encoder.rs`) and no other lock while it encodes through the adapter's [`Outlet`] and
+//! writes to the socket. A thread that finds the pipe locked returns immediately, because the
+//! holder checks the inbox again before it finishes.
 //!
-//! Order: items leave in the order of pushing. Replies leave in the order of their requests, and
-//! those that wait for a commit hold back the later ones, but not deliveries. A delivery whose
-//! body must be read from disk holds its place: later deliveries wait behind it.
+//! Ordering: items are sent in the order in which they were pushed, and replies in request order. A
+//! reply that waits for a commit delays later replies, but not deliveries. A delivery whose body
+//! must be read from disk keeps its position, and later deliveries wait for it.
 //!
-//! Bounds: deliveries stop when as many bytes wait as the outbox's share of the common budget
-//! allows (`budget.rs`), those that are still on disk among them (the engine is told that the
-//! session is stalled), publishers of live messages wait a while, after which these are dropped and
-//! counted, and doors stop reading commands.
+//! Backpressure applies when the buffered bytes, including bodies still on disk, reach the outbox's
+//! share of the budget (`budget.rs`). The engine then marks the session as stalled and pauses its
+//! deliveries, and adapters stop reading commands. Publishers of live messages wait briefly, after
+//! which the messages are dropped and counted.
 //!
-//! A client *lags* from the moment at which too much waits for it until it has caught up, which is
-//! when little does. Publishers of live messages wait for it during the first [`LIVE_WAIT_MS`] of
-//! that time, all of them together, and not again before it has caught up.
+//! A client *lags* from the moment when it exceeds its limit until its buffer has mostly drained.
+//! All publishers of live messages share one wait, during the first [`LIVE_WAIT_MS`] of that
+//! period. They do not wait for the client again until it has caught up.
 //!
 //! [`LIVE_WAIT_MS`]: crate::limits::LIVE_WAIT_MS
 
@@ -61,7 +62,7 @@ pub(crate) struct LiveWait<'a> {
     pub(crate) max_ms: &'a AtomicU64,
 }
 
-/// What is on its way to one client.
+/// Buffers the replies and deliveries for one client.
 pub struct Outbox {
     shard_number: u16,
     inbox: Mutex<Inbox>,
@@ -233,7 +234,7 @@ impl Outbox {
         self.is_dirty.store(true, Ordering::SeqCst);
     }
 
-    /// Bytes on their way to the client.
+    /// Returns the number of bytes buffered for the client.
     pub fn pressure(&self) -> usize {
         self.queued.load(Ordering::SeqCst) + self.held.load(Ordering::SeqCst)
     }
@@ -243,18 +244,18 @@ impl Outbox {
         self.share.held_by_all()
     }
 
-    /// Returns true if so much waits that nothing should be added that can wait elsewhere.
+    /// Returns true if the outbox is over its limit, so callers should hold back whatever can wait.
     pub fn is_congested(&self) -> bool {
         let pressure = self.pressure();
         self.share.is_above(pressure)
     }
 
-    /// Returns true if the client is gone or was closed.
+    /// Returns true if the client has disconnected or the session has been closed.
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Is ready when the client caught up, or is gone.
+    /// Waits until the outbox is no longer congested, or is closed.
     pub async fn drained(&self) {
         loop {
             let news = self.news.notified();
@@ -266,7 +267,7 @@ impl Outbox {
         }
     }
 
-    /// Is ready when the client is gone or was closed.
+    /// Waits until the client disconnects or the session is closed.
     pub async fn closed(&self) {
         let ended = self.ended.notified();
         if !self.is_closed() {
@@ -274,7 +275,7 @@ impl Outbox {
         }
     }
 
-    /// Is ready when the client has everything, or is gone.
+    /// Waits until all buffered data has been written or the client has disconnected.
     pub async fn emptied(&self) {
         loop {
             let news = self.news.notified();
@@ -286,8 +287,8 @@ impl Outbox {
         }
     }
 
-    /// Adds replies in the door's own form: to go out after all replies before them, and not
-    /// before the ticket has reached the level.
+    /// Adds replies that the adapter has already encoded. They are sent after all earlier replies,
+    /// and only once the ticket in `after` has reached its level.
     pub fn reply(&self, bytes: &[u8], after: Option<(Ticket, ConfirmLevel)>) {
         if bytes.is_empty() {
             return;
@@ -307,7 +308,7 @@ impl Outbox {
         }
     }
 
-    /// Adds bytes that belong to no request, such as pings.
+    /// Adds bytes that are not a reply to a request, such as pings.
     pub fn notice(&self, bytes: &[u8]) {
         let mut inbox = lock(&self.inbox);
         self.queued.fetch_add(bytes.len(), Ordering::Relaxed);
@@ -450,17 +451,18 @@ impl Outbox {
         has_news
     }
 
-    /// Why the session was ended, if it was.
+    /// Returns the error that ended the session, if any.
     pub fn refusal(&self) -> Option<Refusal> {
         lock(&self.inbox).failed
     }
 
-    /// Who is at the other end.
+    /// Returns the description of the client.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Ends the session after everything that was added before. Says whether it had not ended.
+    /// Ends the session with an error, which is sent after the data that has already been added.
+    /// Returns false if the session had already ended.
     pub fn close(&self, refusal: Refusal) -> bool {
         let mut inbox = lock(&self.inbox);
         let is_first = inbox.failed.is_none();

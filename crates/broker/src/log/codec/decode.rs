@@ -1,4 +1,4 @@
-//! Bytes to records, in every version that is read.
+//! Decodes records in every supported version.
 
 use crate::error::CodecError;
 use crate::log::codec::{

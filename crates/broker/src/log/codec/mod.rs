@@ -1,8 +1,8 @@
-//! Records ⇄ bytes, as drawn in `docs/internals/storage-format.md`. Little-endian throughout.
+//! Encodes and decodes records, as specified in `docs/internals/storage-format.md`. All integers
+//! are little-endian.
 //!
-//! To change a record: give it a new version (never change an old one), keep reading the old ones
-//! in `codec/decode.rs`, draw the new form in `docs/internals/storage-format.md`, and add a
-//! fixture.
+//! To change a record, add a new version and never modify an old one. Keep decoding the old
+//! versions in `codec/decode.rs`, document the new layout in the specification, and add a fixture.
 
 mod decode;
 

@@ -1,4 +1,4 @@
-//! Every record comes back as it was written, and what is not known is refused.
+//! Tests that every record survives a round trip and that unknown input is rejected.
 
 use crate::error::CodecError;
 use crate::log::codec::*;
