@@ -50,7 +50,7 @@ impl Alarm {
     }
 }
 
-/// Some of the alarms.
+/// A set of alarms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct AlarmSet(u8);
 
@@ -67,36 +67,36 @@ impl AlarmSet {
         self.0 = self.0 & !alarm.bit() | if is_on { alarm.bit() } else { 0 };
     }
 
-    /// These and those.
+    /// Returns the union of both sets.
     pub(crate) fn and(self, more: Self) -> Self {
         Self(self.0 | more.0)
     }
 
-    /// These without those.
+    /// Returns the alarms that are in this set but not in `less`.
     pub(crate) fn without(self, less: Self) -> impl Iterator<Item = Alarm> {
         Alarm::ALL.into_iter().filter(move |alarm| self.has(*alarm) && !less.has(*alarm))
     }
 }
 
-/// The alarms of a broker, and the marks that they hang on.
+/// The alarms of a broker and their thresholds.
 #[derive(Debug, Default)]
 pub(crate) struct Alarms {
     on: AtomicU8,
-    /// Less is free on the disk than its mark. It is stored after `on` and counts only while that
-    /// has the disk's alarm, so that refusals end at the moment at which the alarm does.
+    /// Whether free disk space is below its threshold. This is stored after `on` and counts only
+    /// while `on` has the disk alarm, so that rejections end exactly when the alarm does.
     is_disk_short: AtomicBool,
     memory_max_bytes: AtomicU64,
     disk_free_min_bytes: AtomicU64,
 }
 
 impl Alarms {
-    /// From the next look on.
+    /// Sets the thresholds, which take effect at the next check.
     pub(crate) fn set_marks(&self, memory_max_bytes: u64, disk_free_min_bytes: u64) {
         self.memory_max_bytes.store(memory_max_bytes, Ordering::Relaxed);
         self.disk_free_min_bytes.store(disk_free_min_bytes, Ordering::Relaxed);
     }
 
-    /// Above that publishers have to wait.
+    /// Returns the memory usage above which publishers are blocked.
     pub(crate) fn memory_max_bytes(&self) -> u64 {
         self.memory_max_bytes.load(Ordering::Relaxed)
     }
@@ -112,7 +112,7 @@ impl Alarms {
         self.is_disk_short.store(is_disk_short, Ordering::SeqCst);
     }
 
-    /// Raises the alarm of the memory if the broker holds too much.
+    /// Raises the memory alarm if the broker holds too much.
     pub(crate) fn note_held(&self, held_bytes: u64) {
         if held_bytes > self.memory_max_bytes.load(Ordering::Relaxed) {
             self.on.fetch_or(Alarm::Memory.bit(), Ordering::SeqCst);
@@ -123,12 +123,12 @@ impl Alarms {
         AlarmSet(self.on.load(Ordering::SeqCst))
     }
 
-    /// Why nothing may be published now.
+    /// Returns the error for publishers if an alarm blocks all publishing.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         self.on().has(Alarm::Memory).then_some(Refusal::MemoryAlarm)
     }
 
-    /// Returns true if nothing may be published now that has to be on the disk.
+    /// Returns true if messages that need the disk must be rejected.
     pub(crate) fn is_disk_short(&self) -> bool {
         self.is_disk_short.load(Ordering::SeqCst) && self.on().has(Alarm::Disk)
     }

@@ -40,7 +40,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::runtime::Handle;
 
-/// An opening says how far it has come so often.
+/// The interval between progress messages during recovery.
 const PROGRESS_MS: u64 = 1_000;
 
 /// The result of recovery at startup.
@@ -84,7 +84,7 @@ struct Inner {
     limits: Mutex<Limits>,
     options: Options,
     opened: Opened,
-    /// Where the tasks of sessions run, also of those that begin on a thread without a runtime.
+    /// The runtime for the tasks of all sessions, including those started on a thread without one.
     runtime: Handle,
 }
 
@@ -435,7 +435,7 @@ impl Broker {
         self.let_in(outlet, |engine| engine.attach_beside(first.id))
     }
 
-    /// Begins a session that is let in with the shard's lock held.
+    /// Starts a session. `attach` admits it while the shard's lock is held.
     fn let_in(
         &self,
         outlet: Box<dyn Outlet>,

@@ -17,9 +17,9 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// A broker that was stopped for longer than this had a wrong clock, then or now.
+/// An apparent downtime longer than this means that the wall clock was or is wrong.
 const STOPPED_MS_MAX: u64 = 366 * 24 * 3_600_000;
-/// A wall clock that differs by more than this from what is expected was set.
+/// The deviation from the expected time above which the wall clock is assumed to have been set.
 const SET_MS: u64 = 1_000;
 
 /// The system clocks, which tests can replace.
@@ -59,7 +59,7 @@ fn boot_ms() -> u64 {
     u64::try_from(tv_sec.saturating_mul(1_000).saturating_add(tv_nsec / 1_000_000)).unwrap_or(0)
 }
 
-/// Where the last reading is kept, and what this start wrote there.
+/// The disk that stores the clock reading, and the last reading that this run wrote.
 type Kept = (Arc<dyn Disk>, Mutex<Option<ClockReading>>);
 
 /// The engine's time.
@@ -70,7 +70,7 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Goes on from what the folder keeps, but never before `last_ms`, the last stamp in the log.
+    /// Resumes from the stored reading, but never before `last_ms`, the last timestamp in the WAL.
     pub(crate) fn start(clocks: Clocks, disk: Option<Arc<dyn Disk>>, last_ms: u64) -> Self {
         let now = clocks.read();
         let kept = disk.as_ref().and_then(|disk| ClockReading::read(&**disk));
@@ -81,12 +81,12 @@ impl Clock {
         clock
     }
 
-    /// Milliseconds since 1970, never going back.
+    /// Returns the milliseconds since 1970. The value never decreases.
     pub(crate) fn now_ms(&self) -> u64 {
         self.at((self.clocks.boot_ms)())
     }
 
-    /// What the wall clock says, milliseconds since 1970. It may be set, and go back.
+    /// Returns the wall clock in milliseconds since 1970. It can be set and may go backward.
     pub(crate) fn wall_ms(&self) -> u64 {
         (self.clocks.wall_ms)()
     }
@@ -96,8 +96,7 @@ impl Clock {
         self.started.caller_ms.saturating_add(passed_ms)
     }
 
-    /// Writes down what the clocks say if the wall clock was set since that was done last. Waits
-    /// for the disk.
+    /// Stores a new reading if the wall clock has been set since the last one. Blocks on disk I/O.
     pub(crate) fn keep(&self) {
         let Some((disk, kept)) = &self.kept else { return };
         let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -114,7 +113,7 @@ impl Clock {
     }
 }
 
-/// The engine's time at a start.
+/// Returns the engine's time at startup.
 fn go_on(kept: Option<ClockReading>, last_ms: u64, now: &ClockReading) -> u64 {
     if kept.is_none() && last_ms == 0 {
         return now.wall_ms;
@@ -152,13 +151,13 @@ impl Stopwatch {
     }
 }
 
-/// The wall clock in nanoseconds since 1970: spans stand beside those of other machines.
+/// Returns the wall clock in nanoseconds since 1970, so that spans line up across machines.
 pub(crate) fn wall_ns() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Processor time that this process used since its start, all threads together, in microseconds.
+/// Returns the CPU time that all threads of this process have used, in microseconds.
 pub(crate) fn cpu_us() -> u64 {
     let spent = clock_gettime(ClockId::ProcessCPUTime);
     let us = spent.tv_sec.saturating_mul(1_000_000).saturating_add(spent.tv_nsec / 1000);

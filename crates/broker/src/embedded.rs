@@ -35,7 +35,7 @@ pub struct Delivered {
     pub payload: Vec<u8>,
 }
 
-/// Deliveries that wait to be taken; bounded by the subscriptions' credit, and as a door's bytes.
+/// Deliveries that the application has not taken yet. They are limited by prefetch and by bytes.
 #[derive(Debug, Default)]
 struct Waiting {
     by_tag: HashMap<Tag, VecDeque<Result<Delivered, Cause>>>,
@@ -82,7 +82,7 @@ impl Outlet for EmbeddedOutlet {
         self.push(tag, Err(cause));
     }
 
-    /// A publisher of this process sees the refusal.
+    /// Does nothing, because an in-process publisher gets an error instead.
     fn blocked(&mut self, _: Alarm) {}
 
     fn unblocked(&mut self) {}
@@ -198,7 +198,7 @@ impl EmbeddedSession {
         }
     }
 
-    /// Lets more come once half of what may wait was taken.
+    /// Resumes deliveries once the buffered bytes fall to half of their limit.
     fn note_taken(&self, bytes: usize) {
         let before = self.inner.waiting_bytes.fetch_sub(bytes, Ordering::SeqCst);
         let falls_below = |low: usize| before > low && before - bytes <= low;

@@ -14,22 +14,22 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::Semaphore;
 
-/// Passwords that are hashed at a time: each takes a core and 19 MiB.
+/// The most passwords that are hashed concurrently. Each takes a core and 19 MiB.
 const HASHED_MAX: usize = 2;
 
-/// Users as they are now.
+/// Holds the current users and authenticates clients against them.
 #[derive(Debug)]
 pub(crate) struct Authenticator {
     access: RwLock<Arc<Access>>,
     hashing: Arc<Semaphore>,
-    /// Of this process; what is remembered of right passwords is worth nothing elsewhere.
+    /// A per-process key, so that the cached password digests are useless elsewhere.
     key: [u8; 32],
-    /// One change at a time.
+    /// Serializes changes.
     changing: Mutex<()>,
 }
 
 impl Authenticator {
-    /// Without users.
+    /// Creates an authenticator without users.
     pub(crate) fn new() -> Result<Self, getrandom::Error> {
         let mut key = [0; 32];
         getrandom::fill(&mut key)?;
@@ -41,22 +41,23 @@ impl Authenticator {
         })
     }
 
-    /// Users as they are now.
+    /// Returns the current users.
     pub(crate) fn access(&self) -> Arc<Access> {
         Arc::clone(&self.access.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Puts others in their place.
+    /// Replaces the users.
     pub(super) fn replace(&self, access: Arc<Access>) {
         *self.access.write().unwrap_or_else(PoisonError::into_inner) = access;
     }
 
-    /// Held while users change.
+    /// Returns the lock that must be held while the users are changed.
     pub(super) fn change(&self) -> MutexGuard<'_, ()> {
         self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns who somebody is, or why the login is refused. `now_ms` is called when it is needed.
+    /// Returns the client's principal, or the reason why the login fails. `now_ms` is called
+    /// lazily.
     pub(crate) async fn login(
         &self,
         credentials: &Credentials<'_>,

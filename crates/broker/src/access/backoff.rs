@@ -17,22 +17,22 @@ use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 
-/// Entries that are remembered.
+/// The most entries that are tracked.
 const REMEMBERED_MAX: usize = 16_384;
-/// Guesses about a user at a source before it waits.
+/// The guesses for one user at one source before a lockout.
 const FREE_OF_USER: u32 = 5;
-/// Guesses about all strangers of a source before they wait.
+/// The guesses at one source for all users who never logged in there, before a lockout.
 const FREE_OF_STRANGERS: u32 = 50;
-/// The first wait; each guess doubles it.
+/// The duration of the first lockout. Each further guess doubles it.
 const WAIT_MS: u64 = 1_000;
-/// The longest wait.
+/// The longest lockout.
 const WAIT_MS_MAX: u64 = 60_000;
-/// After so long without a guess they count from zero.
+/// The time without a guess after which the count is reset.
 const FORGET_MS: u64 = 900_000;
-/// Wrong passwords of a user at a source that are known when they come again.
+/// The most wrong passwords that are remembered per user and source.
 const REFUSED_MAX: usize = 16;
 
-/// What is known of a user at a source, or of all strangers there.
+/// The state of one user at a source, or of all users who never logged in there.
 #[derive(Debug, Default)]
 struct Entry {
     guesses: u32,
@@ -57,7 +57,7 @@ impl Entry {
     }
 }
 
-/// Whom to keep waiting. The hashes are of this process: they say nothing elsewhere.
+/// Tracks guesses and lockouts. The hashes use per-process keys and are useless elsewhere.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     entries: HashMap<u64, Entry>,
@@ -65,7 +65,7 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// Why a password is refused without being looked at, if it is.
+    /// Returns an error if the password must be rejected without being verified.
     pub(super) fn refusal(
         &self,
         source: Source,
@@ -84,7 +84,7 @@ impl Backoff {
         has_to_wait.then_some(Refusal::LockedOut)
     }
 
-    /// Notes a wrong password.
+    /// Records a wrong password.
     pub(super) fn failed(&mut self, source: Source, (user, password): (&str, &str), now_ms: u64) {
         let password = self.keys.hash_one(password);
         let own = self.entry(self.key(source, Some(user)));
@@ -102,14 +102,14 @@ impl Backoff {
         }
     }
 
-    /// Notes a right password: the guesses about this user at this source are forgotten.
+    /// Records a successful login, which clears the guesses for this user at this source.
     pub(super) fn succeeded(&mut self, source: Source, user: &str, now_ms: u64) {
         let own = self.entry(self.key(source, Some(user)));
         (own.guesses, own.waits_until_ms) = (0, 0);
         (own.last_ms, own.has_logged_in) = (now_ms, true);
     }
 
-    /// Of a user at a source; without a user, of all strangers there.
+    /// Returns the key for a user at a source. `None` stands for all who never logged in there.
     fn key(&self, source: Source, user: Option<&str>) -> u64 {
         self.keys.hash_one((source, user))
     }

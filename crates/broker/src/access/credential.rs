@@ -18,13 +18,13 @@ use thiserror::Error;
 
 /// Most memory that checking one password may take, in KiB.
 const MEMORY_KIB_MAX: u32 = 1 << 20;
-/// Most rounds of PBKDF2 that checking one password may take: some seconds.
+/// The most PBKDF2 rounds for one password, which take a few seconds.
 const ROUNDS_MAX: u32 = 10_000_000;
-/// Longest password that is looked at.
+/// The maximum length of a password.
 const PASSWORD_BYTES_MAX: usize = 1024;
 /// The longest salt of an argon2 hash.
 const SALT_BYTES_MAX: usize = 256;
-/// A hash that no password is known for, with the usual cost.
+/// A hash with the default cost for which no password is known.
 const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5LW5vYm9keQ\
                       $AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
@@ -120,17 +120,17 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// A SHA-256. Two are compared in constant time.
+/// A SHA-256 digest. Comparisons take constant time.
 #[derive(Clone, Copy)]
 pub(super) struct Digest(pub(super) [u8; 32]);
 
 impl Digest {
-    /// Of a token.
+    /// Hashes one byte string, such as a token.
     pub(super) fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
     }
 
-    /// Of several texts, whatever bytes are in them.
+    /// Hashes several byte strings unambiguously.
     pub(super) fn of_parts(parts: &[&[u8]]) -> Self {
         let mut hash = Sha256::new();
         for part in parts {
@@ -140,7 +140,7 @@ impl Digest {
         Self(hash.finalize().into())
     }
 
-    /// From 64 hexadecimal digits.
+    /// Parses 64 hexadecimal digits.
     pub(super) fn from_hex(text: &str) -> Option<Self> {
         let (pairs, rest) = text.as_bytes().as_chunks::<2>();
         let mut bytes = [0; 32];
@@ -167,16 +167,16 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// What a password is compared with; a cheap handle.
+/// A stored password hash. It is cheap to clone.
 #[derive(Clone)]
 pub(super) struct PasswordCheck(Arc<Check>);
 
-/// What stands before a hash that `RabbitMQ` made: the salt and the SHA-256 of salt and password,
-/// in hexadecimal. It is quick to guess against: a new password gets a better one.
+/// The prefix of a `RabbitMQ` hash, which is the salt and the SHA-256 of salt and password in
+/// hexadecimal. Such a hash is easy to brute-force, so new passwords get a stronger one.
 const RABBITMQ: &str = "rabbitmq-sha256:";
 
-/// What a hash of Mosquitto begins with: `$7$ROUNDS$SALT$HASH` is PBKDF2 with HMAC and SHA-512, as
-/// many rounds as it says; the older `$6$SALT$HASH` is the SHA-512 of password and salt.
+/// The prefixes of Mosquitto hashes. `$7$ROUNDS$SALT$HASH` is PBKDF2 with HMAC-SHA-512, and the
+/// older `$6$SALT$HASH` is the SHA-512 of password and salt.
 const MOSQUITTO: [&str; 2] = ["$7$", "$6$"];
 
 enum Hash {
@@ -216,7 +216,7 @@ impl Hash {
         }
     }
 
-    /// Reads what comes behind `$6$`, or `$7$` if it has rounds.
+    /// Parses the text after `$6$`, or after `$7$` if `has_rounds` is true.
     fn mosquitto(text: &str, has_rounds: bool) -> Result<Self, HashError> {
         let (rounds, text) = match text.split_once('$') {
             Some((rounds, text)) if has_rounds => {
@@ -267,7 +267,7 @@ fn argon2_matches(hash: &PasswordHash, salt: &[u8], password: &str) -> Option<bo
 
 struct Check {
     hash: Hash,
-    /// The digest of the password, once it was shown.
+    /// The digest of the password, once it has been verified.
     verified: OnceLock<Digest>,
 }
 
@@ -278,7 +278,7 @@ impl fmt::Debug for PasswordCheck {
 }
 
 impl PasswordCheck {
-    /// Takes a PHC string, or a hash that `RabbitMQ` or Mosquitto made.
+    /// Parses a PHC string, or a hash from `RabbitMQ` or Mosquitto.
     pub(super) fn new(text: &str) -> Result<Self, HashError> {
         let verified = OnceLock::new();
         if let Some(hex) = text.strip_prefix(RABBITMQ) {
@@ -313,18 +313,20 @@ impl PasswordCheck {
         Ok(Self(Arc::new(Check { hash, verified })))
     }
 
-    /// What no password fits.
+    /// Returns a hash that no password matches.
     pub(super) fn of_nobody() -> Self {
         // invariant: the constant is a PHC string, as a test shows
         Self::new(NOBODY).expect("a PHC string")
     }
 
-    /// Returns true if it was shown before and is right. Quick, and says nothing of others.
+    /// Returns true if this password has been verified before. This is fast, but false is
+    /// inconclusive.
     pub(super) fn is_known(&self, key: &[u8; 32], password: &str) -> bool {
         self.0.verified.get().is_some_and(|verified| *verified == remembered(key, password))
     }
 
-    /// Returns true if it is right. Takes its time: not for a network thread.
+    /// Returns true if the password is correct. This is slow, so do not call it on a network
+    /// thread.
     pub(super) fn verify(&self, key: &[u8; 32], password: &str) -> bool {
         if password.len() > PASSWORD_BYTES_MAX {
             return false;

@@ -167,18 +167,18 @@ pub struct Access {
     users: BTreeMap<String, User>,
     /// Digests of all tokens.
     tokens: Vec<(Digest, Arc<Principal>)>,
-    /// What a password is compared with where there is no such user.
+    /// The hash that a password is checked against if the user does not exist.
     nobody: PasswordCheck,
     anonymous: Arc<Principal>,
     takes_certificates: bool,
-    /// What was guessed about these users; it goes with them.
+    /// The failed logins for these users. They are discarded when the users are replaced.
     backoff: Mutex<Backoff>,
 }
 
 #[derive(Debug)]
 struct User {
     password: Option<(PasswordCheck, Arc<Principal>)>,
-    /// Who comes with a certificate, if that is a credential.
+    /// The principal for a certificate login, if certificates are accepted.
     certified: Option<Arc<Principal>>,
     roles: Vec<String>,
 }
@@ -297,7 +297,7 @@ impl Access {
         self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What a user may do, by whatever credential; the nameless one as long as there are none.
+    /// Returns a user's principal for any credential, or the anonymous one if there are no users.
     pub(crate) fn principal(&self, user: &str) -> Option<Arc<Principal>> {
         if self.is_empty() {
             return Some(Arc::clone(&self.anonymous));
@@ -309,7 +309,7 @@ impl Access {
         all.into_iter().find(|principal| principal.name == user).cloned()
     }
 
-    /// Who somebody is now who was once let in; `None` if the credential is not valid any more.
+    /// Returns the current version of a principal, or `None` if its credential is no longer valid.
     pub(crate) fn current(&self, principal: &Arc<Principal>) -> Option<Arc<Principal>> {
         match principal.origin {
             Origin::Process => Some(Arc::clone(principal)),
@@ -328,7 +328,7 @@ impl Access {
     }
 }
 
-/// What a role permits.
+/// Converts a role into grants.
 fn grants(role: &RoleOptions) -> Result<Vec<Grant>, AccessError> {
     let namespace = match &role.namespace {
         None => None,

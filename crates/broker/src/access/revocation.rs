@@ -21,7 +21,7 @@ pub struct Revoked {
     pub closed: usize,
 }
 
-/// Puts other users in place.
+/// Replaces the users and updates all sessions.
 pub(crate) fn set(authenticator: &Authenticator, shard: &Shard, access: Access) -> Revoked {
     let _one = authenticator.change();
     let access = Arc::new(access);
@@ -50,7 +50,7 @@ pub(crate) fn set(authenticator: &Authenticator, shard: &Shard, access: Access) 
     revoked
 }
 
-/// Gives a session another principal. `None` if it is gone.
+/// Replaces a session's principal. Returns `None` if the session has ended.
 fn change(shard: &Shard, session: SessionId, now: &Arc<Principal>) -> Option<Arc<Outbox>> {
     let mut touched = Touched::new();
     let mut more = true;

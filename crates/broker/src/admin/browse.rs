@@ -17,9 +17,9 @@ use courant_engine::{
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long it waits for a part of the queue that is on disk.
+/// The longest wait for a queue chunk to be loaded.
 const PAGE_PATIENCE: Duration = Duration::from_secs(10);
-/// Bytes of messages that are shown at a time, unless a single one has more.
+/// The most message bytes that one call returns, unless a single message is larger.
 const SHOWN_BYTES_MAX: u64 = 8 << 20;
 
 /// A message in a queue, as returned by browsing.
@@ -60,7 +60,7 @@ impl BrowsedMessage {
         envelope::decode(&self.body).map_or(("", ""), |it| envelope::names_of(it.publisher))
     }
 
-    /// Returns true if it is a dead letter that died so.
+    /// Returns true if this is a dead letter that matches the filter.
     pub(crate) fn died(&self, how: &Died<'_>) -> bool {
         LastDeath::read(&self.body).is_some_and(|death| how.takes(&death))
     }
@@ -72,7 +72,7 @@ impl BrowsedMessage {
     }
 }
 
-/// Some messages of a queue.
+/// One page of a queue's messages.
 pub(crate) struct Part {
     pub(crate) messages: Vec<Seen>,
     pub(crate) has_more: bool,
@@ -94,7 +94,7 @@ impl Session {
         self.browse_more(queue, after, count, false).await
     }
 
-    /// The same, if that is wanted also of messages that were handled and are kept.
+    /// Like `browse`, but can include retained messages.
     pub(crate) async fn browse_more(
         &mut self,
         queue: &str,
@@ -121,7 +121,7 @@ impl Session {
         Ok((threads::blocking(show).await, has_more))
     }
 
-    /// The same without what the messages say, which may have to be read from the disk.
+    /// Like `browse_more`, but omits the bodies, which might require disk reads.
     pub(crate) async fn see(
         &mut self,
         queue: &str,
@@ -231,7 +231,7 @@ impl Shard {
         Some(BrowsedMessage { id, state, deliveries, failed: attempts.failed, reason, body })
     }
 
-    /// Sends a message on that somebody moves. Where that is refused it stays.
+    /// Forwards a manually moved message. If that fails, the message stays in its queue.
     fn send_on(
         &self,
         session: SessionId,

@@ -14,7 +14,7 @@ use courant_engine::{BindTo, ListedSession, ListedSubscription, Name, Refusal, S
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Live subscriptions that one page looks at.
+/// The most live subscriptions that are examined for one page.
 const LOOKED_AT_MAX: usize = 1000;
 
 /// A description of a session and its client.
@@ -91,7 +91,7 @@ pub enum SubscriptionPlace {
     Lives,
 }
 
-/// What was found under the lock.
+/// The details of a subscription that are collected under the lock.
 type Found = (SessionId, Arc<Outbox>, Tag, Listening);
 
 impl Session {

@@ -10,7 +10,7 @@ use courant_engine::{
     QueueCounts, Refusal, Seen,
 };
 
-/// Messages and consumers that are looked at.
+/// The most messages or consumers that are examined.
 const LOOKED_AT_MAX: usize = 100;
 
 /// One finding of an explanation.
@@ -46,12 +46,12 @@ fn quoted(name: &str) -> String {
     format!("'{}'", name.replace('%', "%25").replace('\'', "%27"))
 }
 
-/// A number with its noun.
+/// Formats a count with the singular or plural noun.
 fn plural(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-/// How long it is until then.
+/// Formats the time that remains until `then_ms`.
 fn until(then_ms: u64, now_ms: u64) -> String {
     let seconds = then_ms.saturating_sub(now_ms).div_ceil(1000);
     match seconds {
@@ -104,7 +104,7 @@ impl Session {
         Ok(findings)
     }
 
-    /// Says why nothing is delivered, if that is so.
+    /// Returns the reason why the queue delivers nothing, if there is one.
     pub(crate) async fn explain_deliveries(
         &mut self,
         name: &str,
@@ -158,7 +158,7 @@ impl Session {
         None
     }
 
-    /// The first messages; none if this session may not look at them.
+    /// Returns the first messages of a queue, or none if this session may not browse it.
     async fn look(&mut self, queue: &str) -> Vec<Seen> {
         self.see(queue, (0, LOOKED_AT_MAX), false)
             .await
@@ -277,7 +277,7 @@ impl Session {
 }
 
 impl SubscriptionReport {
-    /// Returns true if it has as much as it may.
+    /// Returns true if the subscription has reached its prefetch limit.
     fn is_busy(&self) -> bool {
         match &self.listening {
             Listening::Queue(queue) => {
@@ -289,7 +289,7 @@ impl SubscriptionReport {
     }
 }
 
-/// What messages do that are otherwise ready, because of their keys.
+/// Describes why otherwise ready messages are blocked by their keys.
 fn held_up(queue: &ListedQueue) -> &'static str {
     if queue.policies.fair_share {
         "waits for its key, which has as many messages open as key_concurrency allows, or had its \
@@ -299,7 +299,7 @@ fn held_up(queue: &ListedQueue) -> &'static str {
     }
 }
 
-/// What a queue keeps of what was handled.
+/// Returns a finding about a queue's retained messages.
 fn explain_retained(counts: &QueueCounts) -> Option<Finding> {
     let QueueCounts { retained, retained_bytes, .. } = *counts;
     let messages = plural(retained, "message is", "messages are");
@@ -311,7 +311,7 @@ fn explain_retained(counts: &QueueCounts) -> Option<Finding> {
     (retained > 0).then(|| Finding::new(sentence(), ""))
 }
 
-/// Who published a message, if anybody said so.
+/// Returns a finding that names the publisher, if it is known.
 fn published_by((user, client_id): (&str, &str)) -> Option<Finding> {
     let names = [("user", user), ("client", client_id)].into_iter();
     let names = names.filter(|(_, name)| !name.is_empty());
@@ -320,7 +320,7 @@ fn published_by((user, client_id): (&str, &str)) -> Option<Finding> {
     (!names.is_empty()).then(|| Finding::new(sentence(), ""))
 }
 
-/// An empty queue may have dead letters.
+/// Returns a finding about the messages that an empty queue has dead-lettered or dropped.
 fn explain_dead(place: &str, queue: &ListedQueue) -> Option<Finding> {
     let causes = [Cause::MaxAttempts, Cause::Rejected, Cause::Expired, Cause::Overflow];
     let dead: u64 = causes.into_iter().map(|cause| queue.counts.left.of(cause)).sum();
@@ -338,7 +338,7 @@ fn explain_dead(place: &str, queue: &ListedQueue) -> Option<Finding> {
     Some(Finding::new(sentence, format!("courant dlq ls {place}")))
 }
 
-/// Says so if a queue has no room.
+/// Returns a finding if a queue has reached its length or size limit.
 fn full(name: &str, place: &str, queue: &ListedQueue) -> Option<Finding> {
     let (counts, policies) = (&queue.counts, &queue.policies);
     let count = counts.ready + counts.delayed + counts.leased;

@@ -16,7 +16,7 @@ use courant_engine::{
     Part, QueueId, Refusal,
 };
 
-/// How many times messages are looked at to find those that are wanted.
+/// The most batches of messages that one request searches for matching dead letters.
 const SEARCHED_MAX: usize = 10;
 
 /// A type of resource that can be listed.
@@ -260,13 +260,13 @@ fn page<T>(part: Part<T>, item: impl Fn(String, T) -> Item) -> Page {
     Page { items: items.collect(), next: part.more.map(|name| name.to_string()) }
 }
 
-/// Reads a mark that a page gave.
+/// Parses the cursor of a page.
 fn read<T>(mark: Option<&str>, read: impl FnOnce(&str) -> Option<T>) -> Result<Option<T>, Refusal> {
     mark.map(|mark| read(mark).ok_or(Refusal::BadOption)).transpose()
 }
 
-/// A place in the list of subscriptions: the slot of one to a queue, or `l` and the number of a
-/// live one.
+/// Encodes a subscription cursor: the slot of a queue subscription, or `l` and the ID of a live
+/// one.
 fn write_subscription_place(place: SubscriptionPlace) -> String {
     match place {
         SubscriptionPlace::Queue(slot) => slot.to_string(),
@@ -283,8 +283,8 @@ fn read_subscription_place(text: &str) -> Option<SubscriptionPlace> {
     }
 }
 
-/// A place in the list of bindings as a client gives it back: the exchange, the key and what it
-/// leads to, split by line ends, which no name has. An exchange alone is behind all of it.
+/// Encodes a binding cursor: the exchange, key and target, separated by newlines, which no name
+/// contains. An exchange on its own is the position after all of its bindings.
 fn write_place(place: &BindingPlace) -> String {
     let Some((key, target)) = &place.at else { return place.exchange.to_string() };
     let hex: String = key.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));

@@ -165,7 +165,7 @@ impl Refused {
         }
     }
 
-    /// That something is there with another option.
+    /// Returns the error for a resource that exists with a different option.
     fn declared_otherwise(name: &str, option: Option<&str>) -> Self {
         let refused = Self::about(Refusal::DeclaredOtherwise, name);
         let Some(option) = option else { return refused };
@@ -188,7 +188,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// The queue that messages wait in.
+    /// Returns the name of the queue that holds the resource's messages.
     fn queue_name(self) -> Result<Cow<'a, str>, Refused> {
         match self {
             Self::Queue(name) => Ok(Cow::Borrowed(name)),
@@ -209,7 +209,7 @@ impl<'a> Resource<'a> {
 }
 
 impl BindingRule<'_> {
-    /// Returns true if an exchange of that kind has such bindings.
+    /// Returns true if an exchange of this type supports the rule.
     fn goes_with(&self, kind: ExchangeKind) -> bool {
         match self {
             Self::Key(_) => true,
@@ -218,7 +218,7 @@ impl BindingRule<'_> {
         }
     }
 
-    /// The rule as the key of a binding.
+    /// Encodes the rule as a binding key.
     fn key(&self) -> Result<Vec<u8>, Refused> {
         match self {
             Self::Key(key) => Ok(key.to_vec()),
@@ -234,7 +234,7 @@ impl BindingRule<'_> {
     }
 }
 
-/// Policies with other values of some; `None` stands for the usual one.
+/// Applies changes to queue settings. `None` resets a setting to its default.
 fn changed(
     mut policies: QueuePolicies,
     mut changes: Vec<(&Policy, Option<PolicyValue>)>,
@@ -383,7 +383,7 @@ impl Session {
         Ok(AdminAnswer::Overview(Box::new(overview), queues))
     }
 
-    /// The same of what queues keep, and of schedules.
+    /// Runs the requests for rewinds, forks and schedules.
     async fn carry_out_of_memory(
         &mut self,
         request: AdminRequest<'_>,
@@ -415,7 +415,7 @@ impl Session {
         Ok(AdminAnswer::Done)
     }
 
-    /// Makes something, or changes it.
+    /// Runs the requests that create or change a resource.
     async fn declare(&mut self, request: AdminRequest<'_>) -> Result<AdminAnswer, Refused> {
         match request {
             AdminRequest::DeclareNamespace(name) => {
@@ -465,7 +465,7 @@ impl Session {
         Ok(AdminAnswer::Done)
     }
 
-    /// Waits until what was moved is on disk, and says what was not.
+    /// Waits until the moves are on disk, and reports the messages that were not moved.
     async fn moved(
         &mut self,
         queue: &str,
@@ -549,7 +549,7 @@ impl Session {
         })
     }
 
-    /// Why a queue was not declared; where it is there already, in what it differs.
+    /// Returns the error for a failed queue declaration, naming the setting that differs, if any.
     fn queue_refused(&self, refusal: Refusal, name: &str, policies: &QueuePolicies) -> Refused {
         match refusal {
             Refusal::DeclaredOtherwise => {
@@ -571,7 +571,7 @@ impl Session {
         }
     }
 
-    /// The same of an exchange. The exchange that does not exist can only be the alternate.
+    /// Returns the error for a failed exchange declaration. Only the alternate can be missing.
     fn exchange_refused(
         &self,
         refusal: Refusal,

@@ -28,7 +28,7 @@ impl Session {
         Ok(ready)
     }
 
-    /// Admits it and writes its record, or neither.
+    /// Atomically admits a purge and writes its record.
     fn begin_purge(&mut self, queue: &str) -> Result<(u64, Option<Ticket>), Refusal> {
         let shard = Arc::clone(&self.shard);
         let mut guard = shard.lock();

@@ -17,15 +17,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Dead letters that are grouped at a time.
+/// The most dead letters that one call groups.
 const GROUPED_MAX: usize = 10_000;
-/// Groups that are shown.
+/// The most groups that are returned.
 const GROUPS_MAX: usize = 1_000;
-/// Dead letters that are sent back at a time.
+/// The most dead letters in one redrive.
 const CHOSEN_MAX: usize = 100_000;
-/// Messages of which it is looked up at a time.
+/// The number of messages that are looked up per step.
 const STEP: usize = 1_000;
-/// How many times a second some are sent back, if there is a rate.
+/// The number of steps per second in a rate-limited redrive.
 const STEPS_A_SECOND: u32 = 10;
 
 /// A filter for dead letters. A field that is `None` matches any value.
@@ -133,8 +133,8 @@ impl Session {
         Ok(chosen)
     }
 
-    /// What the first messages of a queue died of, and whether there are more. Those that are no
-    /// dead letters, and those that somebody has, are left out.
+    /// Returns the last death of each of a queue's first messages, and whether there are more. It
+    /// skips messages that are not dead letters or that a consumer holds.
     async fn deaths_in(
         &mut self,
         queue: &str,
@@ -154,7 +154,7 @@ impl Session {
         Ok((found, looked_at >= max))
     }
 
-    /// The same of those that are named.
+    /// Like `deaths_in`, for the given messages.
     async fn deaths_at(
         &mut self,
         queue: &str,
@@ -235,7 +235,7 @@ impl Session {
     }
 }
 
-/// A task as long as it runs.
+/// Keeps a redrive listed until it is dropped.
 struct Running {
     jobs: Arc<Jobs>,
     id: u32,
@@ -248,7 +248,7 @@ impl Drop for Running {
 }
 
 impl Shard {
-    /// What messages died of. Waits for the disk.
+    /// Returns the last death of each message. Blocks on disk I/O.
     fn deaths_of(
         &self,
         cache: &Deaths,

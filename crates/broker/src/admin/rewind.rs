@@ -6,10 +6,10 @@ use courant_storage::{Purpose, Ticket, Urgency};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long it waits for a part of the queue that is on disk.
+/// The longest wait for a queue chunk to be loaded.
 const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 
-/// What is written together.
+/// Records that are written atomically.
 type Records = Vec<Record<'static>>;
 
 impl Session {
@@ -53,8 +53,8 @@ impl Session {
         Ok(counts.ready + counts.delayed + counts.leased)
     }
 
-    /// Decides something, with the parts of queues in memory that it needs, and writes the records
-    /// together, or none of them.
+    /// Runs `decide` until the queue chunks that it needs are in memory, and writes its records
+    /// atomically.
     async fn decide(
         &mut self,
         mut decide: impl FnMut(&mut Engine, SessionId, &mut Effects) -> Decided<Records>,

@@ -6,29 +6,29 @@ use sha2::{Digest as _, Sha256};
 use std::fmt::Write as _;
 use std::io;
 
-/// The file.
+/// The name of the metadata file.
 pub(super) const NAME: &str = "backup.json";
-/// A later one is refused.
+/// The format version. Newer ones are rejected.
 pub(super) const FORMAT: u32 = 1;
 
 /// The contents of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct About {
     pub(super) format: u32,
-    /// Names it to later backups.
+    /// The ID by which later backups refer to this one.
     pub(super) id: String,
-    /// When it was begun, in milliseconds since 1970.
+    /// The start time, in milliseconds since 1970.
     pub(super) created_ms: u64,
     /// The version that wrote it.
     pub(super) version: String,
-    /// The configuration's file in it.
+    /// The configuration file in the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) config: Option<ConfigFile>,
-    /// The full segments of its log, in their order.
+    /// The full segments of the WAL, in order.
     pub(super) segments: Vec<Listed>,
 }
 
-/// The configuration has no checksum of its own, as all other files do.
+/// The configuration file and its checksum. All other files contain their own checksums.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ConfigFile {
     pub(super) file: String,
@@ -53,13 +53,13 @@ impl ConfigFile {
     }
 }
 
-/// A segment that never changes any more.
+/// A full segment, which no longer changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Listed {
     pub(super) file: String,
     pub(super) bytes: u64,
     pub(super) crc: u32,
-    /// The backup that has it, if it is not this one.
+    /// The ID of the earlier backup that contains the segment, if this one omits it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) backup: Option<String>,
 }

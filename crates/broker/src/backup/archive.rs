@@ -110,7 +110,7 @@ impl Archive {
         Ok(Arc::new(ArchiveDisk { parts }))
     }
 
-    /// All files of the folder.
+    /// Returns all files of the data directory, including those in earlier backups.
     pub(super) fn whole(&self, others: &[Self]) -> Result<BTreeMap<String, Part>, BackupError> {
         let others: HashMap<_, _> = others.iter().map(|other| (&other.about.id, other)).collect();
         let (mut parts, mut count) = (self.parts.clone(), 0);

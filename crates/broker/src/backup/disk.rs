@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Where one file of a folder is in a backup. It holds nothing open: a series may be long.
+/// The location of one file in a backup. It keeps no file open, because a series may be long.
 #[derive(Debug, Clone)]
 pub(super) struct Part {
     pub(super) archive: Arc<PathBuf>,

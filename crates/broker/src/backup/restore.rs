@@ -66,14 +66,14 @@ pub fn restore_from(
     folder.finish(&about)
 }
 
-/// A folder that is being filled.
+/// A directory that is being restored into.
 struct NewFolder<'a> {
     path: &'a Path,
-    /// What errors call the backup.
+    /// The backup's name in error messages.
     source: String,
     /// User and group.
     owner: (u32, u32),
-    /// What is removed unless it is finished.
+    /// The files to remove if the restore does not finish.
     files: Vec<PathBuf>,
     progress: Progress,
     watch: &'a mut dyn FnMut(Progress),
@@ -101,7 +101,7 @@ impl<'a> NewFolder<'a> {
         BackupError::CutOff { file: self.source.clone() }
     }
 
-    /// A name in a backup never leads out of the folder.
+    /// Returns the path for a file of the backup. Rejects names that could escape the directory.
     fn path_of(&self, name: &str) -> Result<PathBuf, BackupError> {
         if name.contains('/') || name.starts_with('.') || name.is_empty() {
             return Err(BackupError::Foreign { file: self.source.clone() });

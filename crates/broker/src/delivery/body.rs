@@ -4,12 +4,12 @@ use courant_engine::Delivery;
 use courant_storage::{Batch, LaneId, Offset, Seq};
 use std::sync::Arc;
 
-/// Where the bodies of a run are.
+/// The location of the bodies of a run.
 #[derive(Debug, Clone)]
 pub(crate) enum Source {
     /// In this batch.
     Memory(Arc<Batch>),
-    /// In the log's files only.
+    /// Only in the WAL's files.
     Disk,
 }
 
@@ -26,13 +26,13 @@ impl Placed {
         self.delivery.size as usize
     }
 
-    /// The place of a delivery whose source is a batch.
+    /// Returns the offset of the body, for a delivery whose source is a batch.
     pub(crate) fn at(&self) -> Offset {
         self.at.unwrap_or_else(|| unreachable!("a delivery from memory has a place"))
     }
 }
 
-/// The place of a message in a batch.
+/// Returns the offset of a message in a batch.
 pub(crate) fn find(batch: &Batch, shard: u16, seq: u64) -> Option<Offset> {
     batch.find(LaneId(shard), Seq(seq))
 }

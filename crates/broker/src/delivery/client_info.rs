@@ -24,7 +24,7 @@ pub trait SubscriptionNames: Send + Sync {
     fn name_of(&self, tag: Tag) -> Option<Box<[u8]>>;
 }
 
-/// Nobody said anything.
+/// The lookup for a client that does not name its subscriptions.
 struct NoNames;
 
 impl SubscriptionNames for NoNames {

@@ -49,7 +49,7 @@ impl Pipe {
         self.outlet = Box::new(Released);
     }
 
-    /// Encodes everything in `queue` whose body is at hand; the rest goes to `waiting`.
+    /// Encodes the items in `queue` whose bodies are in memory, and moves the rest to `waiting`.
     pub(crate) fn encode(&mut self, shard: u16) {
         // The common case: nothing but bytes; the vector itself changes hands.
         if self.queue.deliveries.is_empty()
@@ -101,8 +101,8 @@ impl Pipe {
         self.waiting.items.is_empty() && !self.queue.items.iter().any(is_on_disk)
     }
 
-    /// Lets deliveries wait for their turn. A durable body that waits is read again: the batch that
-    /// holds it may be large.
+    /// Moves deliveries to `waiting`. Durable bodies are read again later, to avoid holding on to a
+    /// large batch.
     fn put_off(&mut self, tag: Tag, source: Source, count: usize) {
         let is_durable = |placed: &Placed| placed.delivery.durable;
         let is_logged = self.queue.deliveries.front().is_some_and(is_durable);
@@ -157,7 +157,7 @@ impl Pipe {
         self.go_on(shard);
     }
 
-    /// Sends what waited behind a body, up to the next one that is on disk.
+    /// Sends the waiting items, up to the next one whose body is on disk.
     pub(crate) fn go_on(&mut self, shard: u16) {
         while let Some(item) = self.waiting.items.front() {
             match item {
@@ -179,7 +179,7 @@ impl Pipe {
         self.waiting.shrink();
     }
 
-    /// Gives up the bodies that wait: their deliveries stay open, and go back with the session.
+    /// Discards the waiting deliveries. They stay unacked and are requeued when the session ends.
     pub(crate) fn abandon(&mut self) {
         self.waiting.deliveries.clear();
         self.waiting_bytes = 0;

@@ -22,22 +22,22 @@ pub(crate) struct LiveTarget {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) tag: Tag,
     pub(crate) format: Arc<dyn LiveFormat>,
-    /// Messages that it did not get.
+    /// The number of messages that it has missed.
     pub(crate) dropped: AtomicU64,
 }
 
 impl LiveTarget {
-    /// Counts messages that it did not get, for it and for its session.
+    /// Counts missed messages for this subscriber and its session.
     pub(crate) fn note_dropped(&self, count: u64) {
         self.dropped.fetch_add(count, Ordering::Relaxed);
         self.outbox.note_dropped(count);
     }
 }
 
-/// The live subscribers of one destination; those with the same format stand together.
+/// The live subscribers of one destination, grouped by format.
 pub(crate) type LiveTargets = Arc<[Arc<LiveTarget>]>;
 
-/// Names a live subscription; never given again.
+/// Identifies a live subscription. IDs are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LiveId(pub(crate) u64);
 
@@ -47,7 +47,7 @@ impl Endpoint for LiveId {
     }
 }
 
-/// What a live subscription listens to.
+/// The source of a live subscription.
 #[derive(Debug, Clone)]
 struct Place {
     exchange: ExchangeId,
@@ -62,11 +62,11 @@ struct Lists {
     targets: HashMap<LiveId, (Place, Arc<LiveTarget>), FixedState>,
     /// The keys of `targets`, for lists.
     order: BTreeSet<LiveId>,
-    /// Who gets copies of what comes into a queue.
+    /// The subscribers that receive copies of each queue's new messages.
     copies: HashMap<QueueId, Vec<(LiveId, Arc<LiveTarget>)>, FixedState>,
 }
 
-/// A live subscription as a list finds it.
+/// A live subscription, as returned for lists.
 pub(crate) struct ListedLive {
     pub(crate) id: LiveId,
     pub(crate) exchange: ExchangeId,
@@ -97,14 +97,14 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    /// What a list is compared by: that of a destination from whose exchanges messages go on to
-    /// others hangs on every change, any other on its slots.
+    /// Returns the version that validates a cached list. A route through several exchanges depends
+    /// on every change, and any other route only on its slots.
     pub(crate) fn version(&self, slots: Slots, route: &Route) -> u64 {
         if route.is_branched { self.counters.changes() } else { self.counters.at(slots) }
     }
 
-    /// Who gets messages that go this way: with their key, and with the name of their topic where
-    /// that is the key.
+    /// Returns the live subscribers of a route. Each exchange matches either the routing key or,
+    /// where that serves as the key, the topic's name.
     pub(crate) fn targets(&self, route: &Route, (name, key): (&[u8], &[u8])) -> LiveTargets {
         let lists = self.lists.read().unwrap_or_else(PoisonError::into_inner);
         let mut found = Vec::new();
@@ -135,7 +135,7 @@ impl Router {
         targets.into()
     }
 
-    /// Adds a subscriber with a key that is bindable there.
+    /// Adds a subscriber. The key must be a valid binding key for the exchange.
     pub(crate) fn add(
         &self,
         (exchange, kind): (ExchangeId, ExchangeKind),
@@ -154,7 +154,7 @@ impl Router {
         id
     }
 
-    /// Adds somebody who gets copies of what comes into a queue.
+    /// Adds a subscriber to copies of a queue's new messages.
     pub(crate) fn add_copies(&self, queue: QueueId, target: LiveTarget) -> LiveId {
         let mut lists = self.write();
         let id = LiveId(lists.next);
@@ -165,7 +165,7 @@ impl Router {
         id
     }
 
-    /// Removes somebody who got copies of what came into a queue.
+    /// Removes a subscriber to copies of a queue's new messages.
     pub(crate) fn remove_copies(&self, queue: QueueId, id: LiveId) {
         let mut lists = self.write();
         let Some(there) = lists.copies.get_mut(&queue) else { return };
@@ -178,7 +178,7 @@ impl Router {
         self.counters.raise_all();
     }
 
-    /// The next subscriptions behind one, at most `max`.
+    /// Returns up to `max` subscriptions that follow `after`.
     pub(crate) fn after(&self, after: Option<LiveId>, max: usize) -> Vec<ListedLive> {
         let first = after.map_or(Bound::Unbounded, Bound::Excluded);
         let lists = self.lists.read().unwrap_or_else(PoisonError::into_inner);
@@ -199,7 +199,7 @@ impl Router {
         }
     }
 
-    /// Removes what a session is subscribed to and may not be any more; gives it, to be told.
+    /// Removes and returns a session's subscriptions that are no longer permitted.
     pub(crate) fn revoke(
         &self,
         outbox: &Arc<Outbox>,
@@ -210,7 +210,7 @@ impl Router {
         })
     }
 
-    /// Removes an exchange that is gone; gives its subscribers, to be told.
+    /// Removes and returns the subscribers of a deleted exchange.
     pub(crate) fn remove_exchange(&self, exchange: ExchangeId) -> Vec<Arc<LiveTarget>> {
         let table = {
             let lists = self.lists.read().unwrap_or_else(PoisonError::into_inner);

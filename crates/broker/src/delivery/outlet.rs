@@ -26,13 +26,13 @@ pub struct Message<'a> {
     pub exchange: &'a [u8],
     /// The routing key.
     pub key: &'a [u8],
-    /// The properties as they are kept; see [`Message::properties`].
+    /// The encoded properties. See [`Message::properties`].
     pub(crate) properties: &'a [u8],
     /// The payload.
     pub payload: &'a [u8],
     /// Whether the publisher marked the message as not durable.
     pub is_transient: bool,
-    /// Who published it; see [`Message::publisher`].
+    /// The encoded publisher. See [`Message::publisher`].
     publisher: &'a [u8],
 }
 

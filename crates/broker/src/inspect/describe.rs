@@ -8,7 +8,7 @@ use courant_engine::{
 use courant_storage::{Frame, Seen};
 use std::fmt::Write;
 
-/// A frame as a record for people.
+/// Decodes a frame into a human-readable record.
 pub(super) fn decoded(seen: &Seen<'_>, scratch: &mut Scratch) -> RecordSeen {
     let Frame { kind, version, lane, seq, term, head, body_len, .. } = seen.frame;
     let mut fields = Vec::new();
@@ -232,7 +232,7 @@ fn describe_messages(
     }
 }
 
-/// A message, how often it was handed over, and how many attempts at it failed, if any did.
+/// Formats a message's number, its delivery count, and its failed attempts if there are any.
 fn returned(Back { seq, attempts: Attempts { deliveries, failed }, .. }: &Back) -> String {
     match failed {
         0 => format!("{seq}:{deliveries}"),

@@ -31,7 +31,7 @@ pub use courant_storage::{Checked, SegmentSeen, SetAside, Span};
 const SHARD: u16 = 0;
 /// Memory for the entries of long queues.
 const CHUNK_BYTES_MAX: u64 = 64 << 20;
-/// More damaged messages of one queue than this are only counted.
+/// The most corrupt messages that are listed per queue. Further ones are only counted.
 const LOST_MAX: usize = 100;
 
 /// An inspection of a data directory that no broker is using.
@@ -115,7 +115,7 @@ pub struct RecordSeen {
     pub body_is_intact: bool,
 }
 
-/// Numbers, densely.
+/// A bitmap of sequence numbers.
 #[derive(Debug, Default)]
 struct Seqs(BTreeMap<u64, Box<[u64; 64]>>);
 
@@ -140,7 +140,7 @@ impl Seqs {
     }
 }
 
-/// What is remembered of a walk.
+/// The data collected during a scan of the WAL.
 struct Memo<'p> {
     progress: &'p mut dyn FnMut(u64),
     records: u64,
@@ -152,10 +152,11 @@ struct Memo<'p> {
     roots: Roots,
 }
 
-/// Roots of snapshots that were met: where the log would begin if nobody said so.
+/// The snapshot roots found by a scan. They give the WAL's origins if the recorded ones are
+/// missing.
 #[derive(Debug, Default)]
 struct Roots {
-    /// First seq of the one being met, and which of its parts are intact, in whichever copy.
+    /// The first seq of the root being scanned, and its parts that are intact in either copy.
     open: Option<(u64, BTreeSet<u32>)>,
     /// First seq and covered seq of the newest that is complete.
     newest: Option<(u64, u64)>,
@@ -355,7 +356,7 @@ impl Report {
     }
 }
 
-/// Builds the pages of a queue again that cannot be read, as a broker would.
+/// Rebuilds the unreadable pages of a queue, as a broker would.
 fn mend(engine: &mut Engine, check: &Check, id: QueueId) -> Result<(), String> {
     let mut before = None;
     loop {
@@ -374,7 +375,7 @@ fn mend(engine: &mut Engine, check: &Check, id: QueueId) -> Result<(), String> {
     }
 }
 
-/// What is still needed, by segment.
+/// The live bytes of each segment.
 struct Living {
     bytes: Vec<u64>,
     /// By lane and first seq: the last seq, and which segment.
@@ -393,7 +394,7 @@ impl Living {
         Self { bytes: vec![0; log.segments.len()], places, seqs: Seqs::default() }
     }
 
-    /// Looks at every message of a queue.
+    /// Checks every message of a queue.
     fn count_out(
         &mut self,
         engine: &Engine,
@@ -421,7 +422,7 @@ impl Living {
         queue.unread = queue.unread.take().or(unread);
     }
 
-    /// A frame is needed: its segment has so many living bytes more.
+    /// Adds a live frame's bytes to its segment.
     fn note(&mut self, LaneId(lane): LaneId, seq: u64, bytes: u32) {
         let below = self.places.range((lane, 0)..=(lane, seq)).next_back();
         if let Some((_, (_, at))) = below.filter(|(_, (last, _))| seq <= *last)

@@ -20,11 +20,11 @@ use courant_engine::{
 use courant_storage::{Purpose, ReadError, Urgency};
 use std::time::{Duration, Instant};
 
-/// When it is tried again to move what found no room.
+/// The delay before retrying a move whose destination had no capacity.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The longest sleep while there is nothing to move.
 const IDLE: Duration = Duration::from_millis(500);
-/// More than these do not wait here, but in their queues.
+/// The most messages that this job holds for retries. Further ones wait in their queues.
 const WAITING_MAX: usize = 65_536;
 
 /// Moves dead letters until the shutdown.
@@ -50,8 +50,8 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
 }
 
 impl Shard {
-    /// Finds dead letters that were not moved before the last stop. Returns true if there are more:
-    /// a part of a queue has to be read first.
+    /// Finds the dead letters that were not moved before the last shutdown. Returns true if there
+    /// may be more, because a queue chunk has to be loaded first.
     fn find_dead(&self) -> bool {
         self.update(|state| state.engine.find_dead(&mut state.effects)).unwrap_or(false)
     }
@@ -110,8 +110,8 @@ impl Shard {
         )
     }
 
-    /// What is known of a dead letter; `None` if its queue is gone, or does not want any more that
-    /// it goes anywhere.
+    /// Returns the details for moving a dead letter, or `None` if its queue has been deleted or no
+    /// longer has a dead-letter destination.
     fn death_of(&self, leaving: &Leaving) -> Option<Death> {
         let death = {
             let state = self.lock();
@@ -205,13 +205,13 @@ impl Shard {
         }
     }
 
-    /// What a consumer said last of a message; empty if none did.
+    /// Returns the last reason that a consumer gave for a message, which may be empty.
     fn said_of(&self, leaving: &Leaving) -> String {
         let text = leaving.text.as_ref();
         text.map_or_else(|| self.text_of(leaving.note), ToString::to_string)
     }
 
-    /// What a consumer said, by the number of its record. Without it a message says less.
+    /// Reads a consumer's reason from the record `note`. Returns an empty text if that fails.
     pub(crate) fn text_of(&self, note: u64) -> String {
         let mut text = Vec::new();
         if note > 0 {
@@ -220,8 +220,7 @@ impl Shard {
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    /// Makes the queue for the dead letters of the one that a message is in, and waits until it is
-    /// there.
+    /// Creates the dead-letter queue for a message's queue, and waits until it exists.
     fn declare_dead_letter_queue(&self, leaving: &Leaving) -> Result<(), Refusal> {
         let mut declared = Ok(());
         let ticket = {
@@ -250,7 +249,7 @@ impl Shard {
     }
 }
 
-/// Returns true if something may be tried again.
+/// Returns true if the error is temporary, so the move can be retried.
 fn may_pass(refusal: Refusal) -> bool {
     matches!(
         refusal,

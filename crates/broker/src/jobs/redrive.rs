@@ -6,16 +6,16 @@ use courant_engine::Refusal;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Deaths that are remembered.
+/// The most deaths that are cached.
 const KNOWN_MAX: usize = 20_000;
 
-/// Tasks that send back at a time.
+/// The most redrives that run concurrently.
 const TASKS_MAX: usize = 16;
 
-/// Their numbers are above those of the engine's workers.
+/// The first redrive ID, which is above the IDs of the engine's workers.
 const FIRST_ID: u32 = 3 << 30;
 
-/// What messages died of, by their numbers.
+/// The last death of each message, by sequence number.
 #[derive(Debug, Default)]
 pub(crate) struct Deaths(Mutex<HashMap<u64, Arc<LastDeath>>>);
 
@@ -33,7 +33,7 @@ impl Deaths {
     }
 }
 
-/// Tasks that send dead letters back.
+/// The running redrives.
 #[derive(Debug, Default)]
 pub(crate) struct Redrives(Mutex<Tasks>);
 
@@ -48,7 +48,7 @@ impl Redrives {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Those behind a number, in order.
+    /// Returns the redrives whose IDs follow `after`, in order.
     pub(crate) fn after(&self, after: Option<u32>) -> Vec<WorkerReport> {
         let first = after.map_or(0, |after| after.saturating_add(1));
         self.lock().running.range(first..).map(|(_, report)| report.clone()).collect()

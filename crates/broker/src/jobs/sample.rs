@@ -15,19 +15,19 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// From one round to the next.
+/// The interval between rounds.
 pub(crate) const PAUSE: Duration = Duration::from_secs(10);
-/// What is kept of the whole broker: an hour.
+/// The number of points in the broker's history, which covers an hour.
 pub(crate) const POINTS: usize = 360;
-/// Rounds from one point of a queue's history to the next: a minute.
+/// The number of rounds per point of a queue's history, which is a minute.
 const ROUNDS_A_POINT: u32 = 6;
 pub(crate) const STEP_OF_QUEUE: Duration = PAUSE.saturating_mul(ROUNDS_A_POINT);
-/// What is kept of each queue: an hour.
+/// The number of points in a queue's history, which covers an hour.
 pub(crate) const POINTS_OF_QUEUE: usize = 60;
-/// So many queues are kept whether something is in them or not.
+/// The number of queues that are sampled even if they are idle.
 const IDLE_MAX: usize = 100_000;
 
-/// Messages of before the opening that are looked up in a round.
+/// The most WAL lookups per round for messages from before startup.
 const LOOKUPS_MAX: usize = 32;
 
 /// Message rates, in messages per second.
@@ -42,7 +42,7 @@ pub struct Rates {
 }
 
 impl Rates {
-    /// What was done between two moments.
+    /// Returns the rates between two samples.
     fn between(before: &Totals, now: &Totals, passed_ms: u64) -> Self {
         let rate = |before: u64, now: u64| {
             let count = u32::try_from(now.saturating_sub(before)).unwrap_or(u32::MAX);
@@ -68,9 +68,9 @@ impl Rates {
 pub(crate) struct Row {
     pub(crate) queue: SampledQueue,
     pub(crate) rates: Rates,
-    /// Since when its oldest message waits, in milliseconds since 1970.
+    /// The arrival time of the oldest message, in milliseconds since 1970.
     pub(crate) since_ms: Option<u64>,
-    /// Whether it holds dead letters of others.
+    /// Whether it holds dead letters of other queues.
     pub(crate) is_dead: bool,
 }
 
@@ -85,14 +85,14 @@ impl Row {
     }
 }
 
-/// What one round found.
+/// The result of one round.
 #[derive(Debug, Default)]
 pub(crate) struct Sample {
-    /// When it was; 0 before the first.
+    /// The time of the round, or 0 before the first one.
     pub(crate) time_ms: u64,
     /// In order of namespaces and names.
     pub(crate) rows: Vec<Row>,
-    /// Of the whole broker, also what reached live subscribers.
+    /// The rates of the whole broker, including live deliveries.
     pub(crate) rates: Rates,
     totals: Totals,
     /// The next sequence number at this round, and at the one before it.
@@ -116,7 +116,7 @@ impl Sample {
     }
 }
 
-/// The last minutes of a queue.
+/// The recent history of a queue.
 #[derive(Debug, Default)]
 struct QueueHistory {
     points: History,
@@ -134,7 +134,7 @@ struct Kept {
     minute_ms: u64,
 }
 
-/// What all rounds left.
+/// The latest sample and the histories.
 #[derive(Debug, Default)]
 pub(crate) struct Samples(Mutex<Kept>);
 
@@ -148,7 +148,7 @@ impl Samples {
         Arc::clone(&self.lock().last)
     }
 
-    /// When the first round was.
+    /// Returns the time of the first round.
     pub(crate) fn started_ms(&self) -> u64 {
         self.lock().started_ms
     }
@@ -159,8 +159,8 @@ impl Samples {
         (kept.all.points(), kept.last.time_ms)
     }
 
-    /// The points of a queue, and when the last one was: that is the minute that has begun, as if
-    /// it went on like this.
+    /// Returns a queue's points and the time of the last one, which extrapolates the current
+    /// minute.
     pub(crate) fn history_of(&self, id: QueueId, row: Option<&Row>) -> (Vec<Point>, u64) {
         let kept = self.lock();
         let there = kept.queues.get(&id);
@@ -188,13 +188,13 @@ impl Samples {
     }
 }
 
-/// Who goes through the queues.
+/// The job that samples the queues.
 pub(crate) struct Sampler {
     shard: Arc<Shard>,
     samples: Arc<Samples>,
     rounds: u32,
 
-    /// The first message of this opening.
+    /// The first sequence number of this run.
     first_seq: u64,
 }
 
@@ -233,7 +233,7 @@ impl Sampler {
         self.note(&before, sample);
     }
 
-    /// Looks at every queue. Gives those that hold dead letters of others.
+    /// Samples every queue. Returns those that hold dead letters of other queues.
     fn see_queues(&mut self, before: &Sample, sample: &mut Sample) -> HashSet<QueueId> {
         let passed_ms = sample.time_ms.saturating_sub(before.time_ms);
         let (mut round, mut found, mut dead) = (Round::default(), Vec::new(), HashSet::new());
@@ -269,7 +269,7 @@ impl Sampler {
         dead
     }
 
-    /// When a message came: from the timeline, or from the log if that was before the start.
+    /// Returns a message's arrival time from the timeline, or from the WAL if it predates startup.
     fn time_of(&self, seq: u64, lookups: &mut usize) -> Option<u64> {
         if seq >= self.first_seq {
             return Some(self.shard.lock().timeline.time_of(seq));
@@ -288,7 +288,7 @@ impl Sampler {
         time_ms
     }
 
-    /// Keeps what was found.
+    /// Stores a sample and updates the histories.
     fn note(&mut self, before: &Sample, sample: Sample) {
         let mut kept = self.samples.lock();
         let sum = |of: fn(&Row) -> u64| sample.rows.iter().map(of).sum();
@@ -327,7 +327,7 @@ impl Sampler {
     }
 }
 
-/// What was done between two moments.
+/// Returns the difference between two totals.
 fn done(before: &Totals, now: &Totals) -> Point {
     Point {
         published: now.published.saturating_sub(before.published),

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// What one namespace holds.
+/// The memory that one namespace holds.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     held: AtomicUsize,
@@ -64,7 +64,7 @@ impl MemoryBounds {
         self.connection_max_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns true if nothing more may be kept in memory for a namespace.
+    /// Returns true if a namespace has exhausted its memory quota.
     pub(crate) fn is_used_up(&self, account: &Account) -> bool {
         account.held() as u64 > self.namespace_max_bytes.load(Ordering::Relaxed)
     }

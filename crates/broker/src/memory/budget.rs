@@ -11,7 +11,7 @@ use crate::memory::account::Account;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// What all outboxes may hold, and do.
+/// The memory limit and current usage of all outboxes.
 #[derive(Debug)]
 pub(crate) struct Budget {
     held: AtomicUsize,
@@ -33,7 +33,7 @@ impl Budget {
 #[derive(Debug)]
 pub(crate) struct Share {
     budget: Arc<Budget>,
-    /// Of the namespace.
+    /// The namespace's account.
     account: Arc<Account>,
     counted: AtomicUsize,
 }
@@ -43,12 +43,12 @@ impl Share {
         Self { budget: Arc::clone(budget), account, counted: AtomicUsize::new(0) }
     }
 
-    /// What all outboxes hold together.
+    /// Returns the bytes that all outboxes hold together.
     pub(crate) fn held_by_all(&self) -> usize {
         self.budget.held()
     }
 
-    /// How much this outbox may hold now.
+    /// Returns the current limit of this outbox.
     pub(crate) fn allowance(&self) -> usize {
         if self.is_crowded() { OUTBOX_BYTES_MIN } else { OUTBOX_BYTES_MAX }
     }
@@ -58,20 +58,20 @@ impl Share {
         self.budget.held() > self.budget.bytes_max
     }
 
-    /// Returns true if that is more than this outbox may hold now.
+    /// Returns true if `pressure` exceeds the current limit of this outbox.
     pub(crate) fn is_above(&self, pressure: usize) -> bool {
         pressure > OUTBOX_BYTES_MIN && pressure > self.allowance()
     }
 
-    /// Returns true if so little waits that an outbox that was full may be filled again.
+    /// Returns true if a full outbox has drained enough to be filled again.
     pub(crate) fn is_low(&self, pressure: usize) -> bool {
         pressure <= OUTBOX_BYTES_MIN / 2
             || pressure <= OUTBOX_BYTES_MAX / 2
                 && self.budget.held() <= self.budget.bytes_max / 4 * 3
     }
 
-    /// Counts what the outbox holds. Whoever comes last has counted the last state: it is looked
-    /// at again after it was counted.
+    /// Updates the counted size of the outbox. The size is read again after each update, so
+    /// concurrent calls end with the latest value.
     pub(crate) fn count(&self, pressure: impl Fn() -> usize) {
         loop {
             let now = Some(pressure()).filter(|bytes| *bytes > OUTBOX_BYTES_MIN).unwrap_or(0);

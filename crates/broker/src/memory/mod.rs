@@ -9,7 +9,7 @@ use std::path::Path;
 /// is left for the page cache and for work that is already in progress.
 pub const SHARE_PERCENT: u8 = 60;
 
-/// Where control groups are.
+/// The mount point of the cgroup file system.
 const GROUPS: &str = "/sys/fs/cgroup";
 
 /// Returns the memory available to this process, in bytes.
@@ -45,14 +45,14 @@ fn machine_bytes() -> u64 {
     text.and_then(|text| kib(&text, "MemTotal:")).unwrap_or(u64::MAX)
 }
 
-/// The number behind a word at the beginning of a line, which counts KiB.
+/// Parses the KiB value that follows `word` at the start of a line, and returns it in bytes.
 fn kib(text: &str, word: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(word))?;
     line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1 << 10)
 }
 
-/// The least that a group around this process may take. `groups` are the lines of
-/// `/proc/self/cgroup`.
+/// Returns the lowest memory limit of this process's cgroups and their ancestors. `groups` is the
+/// content of `/proc/self/cgroup`.
 fn group_bytes(groups: &str, root: &Path) -> u64 {
     let bounds = groups.lines().flat_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);
@@ -75,7 +75,7 @@ fn group_bytes(groups: &str, root: &Path) -> u64 {
     bounds.min().unwrap_or(u64::MAX)
 }
 
-/// `max` is none.
+/// Reads a limit from a file. Returns `None` for `max`.
 fn bound(file: &Path) -> Option<u64> {
     std::fs::read_to_string(file).ok()?.trim().parse().ok()
 }

@@ -3,7 +3,8 @@
 use courant_engine::limits::TTL_MS_MAX;
 use courant_engine::{Conditions, NEVER, Properties, Refusal};
 
-/// What a message says of when it is handed over, and in which order. Refused if it never would be.
+/// Returns the conditions that control when and in which order a message is delivered. Fails if it
+/// could never be delivered.
 pub(crate) fn conditions_of(
     now_ms: u64,
     properties: &Properties<'_>,

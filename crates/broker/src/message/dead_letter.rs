@@ -20,33 +20,33 @@ pub const DEAD_LETTER_HEADERS: [&str; 8] =
 /// The most entries of a dead letter's history. The first death is always among them.
 const HOPS_MAX: usize = 64;
 
-/// What is known of a death beside the message.
+/// The details of a dead-lettering that are not in the message itself.
 pub(crate) struct Death {
-    /// The queue that it died in.
+    /// The queue that dead-letters the message.
     pub(crate) queue: Name,
-    /// Where it goes.
+    /// The destination of the dead letter.
     pub(crate) to: Target,
-    /// Whether that is the queue that is made for it.
+    /// Whether the destination is the queue's automatic dead-letter queue.
     pub(crate) is_own: bool,
     /// Whether it goes to the destinations that have capacity, instead of waiting for all.
     pub(crate) skips_full: bool,
     pub(crate) time_ms: u64,
 }
 
-/// What a dead letter says of its last death.
+/// The most recent entry of a dead letter's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LastDeath {
-    /// The queue that it died in.
+    /// The queue that dead-lettered the message.
     pub(crate) queue: String,
-    /// The word for the cause.
+    /// The name of the cause.
     pub(crate) cause: String,
-    /// What the last consumer said; may be empty.
+    /// The reason that the last consumer gave, which may be empty.
     pub(crate) error: String,
     pub(crate) time_ms: u64,
 }
 
 impl LastDeath {
-    /// `None` if these bytes are no dead letter.
+    /// Returns `None` if the body is not a dead letter.
     pub(crate) fn read(body: &[u8]) -> Option<Self> {
         let mut headers = Vec::new();
         let letter = Letter::read(body, &mut headers)?;
@@ -61,13 +61,13 @@ impl LastDeath {
     }
 }
 
-/// Deaths in one queue for one cause.
+/// An entry of the history: all deaths in one queue with one cause.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Hop {
     queue: String,
     cause: String,
     count: u64,
-    /// When the first was, in milliseconds since 1970.
+    /// The time of the first of them, in milliseconds since 1970.
     time: u64,
     /// Where the message had been published to.
     exchange: String,
@@ -81,20 +81,20 @@ struct Hop {
 }
 
 impl Hop {
-    /// Returns true if a consumer brought it about.
+    /// Returns true if a consumer caused this death.
     fn is_judged(&self) -> bool {
         [Cause::Rejected, Cause::MaxAttempts].iter().any(|cause| cause.as_str() == self.cause)
     }
 }
 
-/// A message that is to be moved, taken apart.
+/// A decoded message that is about to be moved.
 pub(crate) struct Letter<'a> {
     pub(crate) envelope: Envelope<'a>,
     pub(crate) properties: Properties<'a>,
 }
 
 impl<'a> Letter<'a> {
-    /// `headers` is room for them. `None` if these bytes are no message.
+    /// Decodes a body, using `headers` as a buffer. Returns `None` if it is not a valid message.
     pub(crate) fn read(body: &'a [u8], headers: &'a mut Vec<Header<'a>>) -> Option<Self> {
         let envelope = envelope::decode(body)?;
         let mut properties = envelope::decode_properties(envelope.properties, headers);
@@ -111,19 +111,19 @@ impl<'a> Letter<'a> {
         if let Value::Text(text) = header.value { Some(text) } else { None }
     }
 
-    /// Its headers but for those about its past.
+    /// Returns the headers, except for the dead-letter history.
     pub(crate) fn own_headers(&self) -> impl Iterator<Item = Header<'a>> {
         let headers = self.properties.headers.iter().copied();
         headers.filter(|header| !DEAD_LETTER_HEADERS.contains(&header.name))
     }
 
-    /// The queue that it died in last, and where it was published to first.
+    /// Returns the last queue that dead-lettered it, and its original exchange and key.
     pub(crate) fn past(&self) -> Option<(&'a str, &'a str, &'a str)> {
         let text = |name| self.text(name).unwrap_or_default();
         Some((self.text(QUEUE)?, text(EXCHANGE), text(KEY)))
     }
 
-    /// What it says of its past after this death too.
+    /// Returns the history with this death added.
     pub(crate) fn note(&self, leaving: &Leaving, death: &Death, error: &str) -> Note {
         let mut hops: Vec<Hop> =
             self.text(HOPS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
@@ -154,12 +154,12 @@ impl<'a> Letter<'a> {
     }
 }
 
-/// What a dead letter says of its past.
+/// The history of a dead letter.
 pub(crate) struct Note {
-    /// The last one first.
+    /// The entries, newest first.
     hops: Vec<Hop>,
     all: String,
-    /// Exchange and key that it was published with first.
+    /// The original exchange and routing key.
     origin: (String, String),
     attempts: i64,
     error: String,
@@ -205,8 +205,8 @@ impl Note {
         }
     }
 
-    /// Queues that it does not go to: it has been there since a consumer had it last, and would go
-    /// round for ever.
+    /// Returns the queues that the dead letter must not enter, to prevent a cycle. These are the
+    /// queues that it has passed through since a consumer last handled it.
     pub(crate) fn barred(&self) -> Vec<&str> {
         self.hops.iter().take_while(|hop| !hop.is_judged()).map(|hop| &*hop.queue).collect()
     }

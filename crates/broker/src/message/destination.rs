@@ -13,11 +13,11 @@ pub enum Destination<'a> {
     Exchange(&'a str, &'a [u8]),
 }
 
-/// Where messages go.
+/// An owned destination.
 pub(crate) enum Target {
     Queue(String),
     Topic(String),
-    /// With another key than their own, if there is one.
+    /// An exchange, and optionally a routing key that replaces the message's own.
     Exchange(String, Option<Vec<u8>>),
 }
 
@@ -34,7 +34,7 @@ impl From<Destination<'_>> for Target {
 }
 
 impl Target {
-    /// The place that the policy `dead_letter` names, which was looked at when it was set.
+    /// Parses the `dead_letter` setting, which was validated when it was set.
     pub(crate) fn parse(place: &str, key: Option<&str>) -> Self {
         match place.split_once(':') {
             Some(("topic", name)) => Self::Topic(name.to_owned()),
@@ -46,7 +46,7 @@ impl Target {
         }
     }
 
-    /// The same for the engine, of a message with that key.
+    /// Returns the destination in the engine's form, for a message whose key is `own_key`.
     pub(crate) fn publish<'a>(&'a self, own_key: &'a [u8]) -> Publish<'a> {
         match self {
             Self::Queue(name) => Publish::Queue(name),
@@ -63,7 +63,7 @@ impl Target {
     }
 }
 
-/// Exchange and key of what is published there.
+/// Returns the exchange and routing key of a message published to `to`.
 pub(crate) fn name_of(to: Publish<'_>) -> (&[u8], &[u8]) {
     match to {
         Publish::Queue(name) => (b"", name.as_bytes()),

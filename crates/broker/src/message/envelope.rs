@@ -17,14 +17,15 @@
 use courant_engine::{Header, Properties, Value};
 
 const HAS_PROPERTIES: u8 = 1;
-/// Its publisher said that it may be lost.
+/// The publisher marked the message as not durable.
 const IS_TRANSIENT: u8 = 2;
-/// Length of all properties, and tag, length and up to eight bytes of the fourteen that occur once.
+/// The properties' total length, plus a tag, a length and up to 8 bytes for each of the 14 single
+/// ones.
 const FIXED_BYTES_MAX: usize = 4 + 14 * (1 + 4 + 8);
-/// Tag, length, length of the name and type.
+/// The size of a header's tag, length, name length and type.
 const HEADER_FIXED_BYTES: usize = 1 + 4 + 2 + 1;
 
-/// Tags of properties. A number is never given another meaning.
+/// The tags of properties. A tag is never reused with another meaning.
 mod tag {
     pub(super) const CONTENT_TYPE: u8 = 1;
     pub(super) const CONTENT_ENCODING: u8 = 2;
@@ -50,11 +51,11 @@ mod tag {
 pub(crate) struct Envelope<'a> {
     pub(crate) exchange: &'a [u8],
     pub(crate) key: &'a [u8],
-    /// Who published it; see [`publisher`].
+    /// The encoded publisher. See [`publisher`].
     pub(crate) publisher: &'a [u8],
     pub(crate) properties: &'a [u8],
     pub(crate) payload: &'a [u8],
-    /// Whether its publisher said that it may be lost.
+    /// Whether the publisher marked the message as not durable.
     pub(crate) is_transient: bool,
 }
 
@@ -66,7 +67,7 @@ pub(crate) fn put_envelope(out: &mut Vec<u8>, envelope: &[u8], is_transient: boo
     out.extend_from_slice(rest);
 }
 
-/// Who publishes, as it stands in an envelope: nothing, if that one said neither name.
+/// Encodes a publisher for an envelope. The result is empty if both names are.
 pub(crate) fn publisher(user: &str, client_id: &str) -> Vec<u8> {
     if user.is_empty() && client_id.is_empty() {
         return Vec::new();
@@ -76,7 +77,7 @@ pub(crate) fn publisher(user: &str, client_id: &str) -> Vec<u8> {
     [&[length], user, client_id.as_bytes()].concat()
 }
 
-/// The user's name and the client's id; empty where nobody said one.
+/// Decodes the user name and client ID. Either may be empty.
 pub(crate) fn names_of(publisher: &[u8]) -> (&str, &str) {
     let (user, client_id) = short(publisher).unwrap_or_default();
     let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
@@ -170,7 +171,7 @@ fn encode_properties(out: &mut Vec<u8>, properties: &Properties<'_>) {
     }
 }
 
-/// The most that properties take in an envelope.
+/// Returns an upper bound on the encoded size of the properties.
 pub(crate) fn properties_bytes_max(properties: &Properties<'_>) -> usize {
     if properties.is_empty() {
         return 0;
@@ -216,7 +217,7 @@ fn encode_header(out: &mut Vec<u8>, header: &Header<'_>) {
     }
 }
 
-/// Takes a body apart. `None` if it was not written by [`encode`].
+/// Decodes a body. Returns `None` if it was not written by [`encode`].
 pub(crate) fn decode(body: &[u8]) -> Option<Envelope<'_>> {
     let (&flags, rest) = body.split_first()?;
     let is_transient = flags & IS_TRANSIENT != 0;
@@ -245,7 +246,7 @@ fn short(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::from(length))
 }
 
-/// Takes the properties apart; headers go into `headers`, which is cleared first.
+/// Decodes the properties. The headers are stored in `headers`, which is cleared first.
 pub(crate) fn decode_properties<'a>(
     mut bytes: &'a [u8],
     headers: &'a mut Vec<Header<'a>>,

@@ -51,7 +51,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// What the engine looks at.
+    /// Returns the limits that the engine enforces.
     pub(crate) fn quotas(&self) -> Quotas {
         Quotas {
             sessions_per_namespace_max: self.sessions_per_namespace_max,

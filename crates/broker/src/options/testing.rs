@@ -33,7 +33,7 @@ pub struct Testing {
 }
 
 impl Testing {
-    /// The options of the log with these choices.
+    /// Applies these options to those of the WAL.
     pub(crate) fn choose(self, mut wal: WalOptions) -> WalOptions {
         if let Some(Defect::Log(defect)) = self.defect {
             wal.defect = Some(defect);
@@ -43,7 +43,7 @@ impl Testing {
         wal
     }
 
-    /// The record that begins an opening and its number, as they are with the defect.
+    /// Returns the first record of a run and its number, as modified by the injected bug.
     pub(crate) fn opening(self, engine: &mut Engine) -> Option<(Record<'static>, u64)> {
         let Record::Opened { term, block } = engine.opening() else { return None };
         if self.defect != Some(Defect::ReusedBlock) || block == 1 {
@@ -55,7 +55,7 @@ impl Testing {
     }
 }
 
-/// Settles the first living message of every queue without a word.
+/// Silently acknowledges the first live message in every queue that has it.
 pub(crate) fn lose_bits(engine: &mut Engine) {
     let mut seqs = Vec::new();
     let _ = engine.living(&mut LiveCursor::default(), &mut |seq, _| seqs.push(seq));

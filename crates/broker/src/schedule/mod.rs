@@ -23,9 +23,9 @@ use std::sync::Arc;
 
 pub(crate) use thread::run;
 
-/// Who publishes, as consumers see it.
+/// The publisher name that consumers see.
 pub(crate) const PUBLISHER: &str = "schedule";
-/// Due times that are told in advance.
+/// The number of upcoming run times in a report.
 const UPCOMING: usize = 5;
 
 /// How to handle runs that were due while the broker was down. More variants may be added in later
@@ -123,7 +123,7 @@ pub struct ScheduleReport {
     pub owner: Option<String>,
 }
 
-/// What stands in the log.
+/// The definition of a schedule, as stored in the WAL.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Definition {
     cron: String,
@@ -238,7 +238,7 @@ impl Session {
         matches!(principal.origin, Origin::Credential(_)).then_some(owner)
     }
 
-    /// Refused if nothing can be published there, or this session may not.
+    /// Fails if the destination does not exist or this session may not publish to it.
     fn look_at(&self, to: Destination<'_>) -> Result<(), Refused> {
         let (Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _)) =
             to;
@@ -259,7 +259,7 @@ impl Session {
         Ok(state.engine.schedule(namespace, name).map(|there| (namespace, there.clone())))
     }
 
-    /// Admits it and writes its record, or neither.
+    /// Atomically admits a schedule and writes its record.
     fn write_schedule(
         &mut self,
         name: &str,
@@ -374,7 +374,7 @@ impl Session {
     }
 }
 
-/// The message of a schedule, as it stands in the log.
+/// Encodes the message of a schedule for the WAL.
 fn template(definition: &Definition, said: &Properties<'_>, payload: &[u8]) -> Vec<u8> {
     let target = Target::from(definition.to());
     let (mut envelope, mut body) = (Vec::new(), Vec::new());
@@ -385,7 +385,7 @@ fn template(definition: &Definition, said: &Properties<'_>, payload: &[u8]) -> V
     body
 }
 
-/// What a schedule is like after a change, and up to when its due times are over.
+/// Applies a change. Returns the new definition and the time up to which due times are covered.
 fn merge(
     there: Option<&(NamespaceId, Schedule)>,
     change: &ScheduleChange<'_>,
@@ -436,7 +436,7 @@ fn merge(
     Ok((definition, done_ms))
 }
 
-/// What is published, as the template and the time say: its timestamp is when it was due.
+/// Builds the message of one run from the template. Its timestamp defaults to the due time.
 fn message_of<'a>(
     body: &'a [u8],
     definition: &Definition,

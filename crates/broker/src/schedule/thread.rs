@@ -16,21 +16,21 @@ use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// When it is looked again whether something is due, at the latest: the clock may be set.
+/// The longest sleep between checks, because the clock may be set.
 const PAUSE: Duration = Duration::from_secs(1);
 const SHORT_PAUSE: Duration = Duration::from_millis(10);
-/// When a message that was refused is tried again.
+/// The delay before a rejected message is retried.
 const AGAIN_MS: u64 = 1_000;
-/// A run that is late by more than this was missed.
+/// The delay after which a run counts as missed.
 const LATE_MS: u64 = 60_000;
-/// Missed runs that are made up for, at most.
+/// The most missed runs that are made up.
 const MADE_UP_MAX: usize = 1_000;
 /// A schedule as its thread knows it.
 struct Known {
     template: u64,
     definition: Definition,
     calendar: Calendar,
-    /// Due times up to this one are over.
+    /// The time up to which all due times have been covered.
     done_ms: u64,
     /// When it is due next; `None` for never.
     next_ms: Option<u64>,
@@ -45,7 +45,7 @@ impl Known {
         Some(Self { template, definition, calendar, done_ms, next_ms })
     }
 
-    /// Up to when due times are over with the next run, if there is one now.
+    /// Returns the due time that the next run covers, if a run is due now.
     fn due(&mut self, now_ms: u64) -> Option<u64> {
         let next_ms = self.next_ms.filter(|next_ms| *next_ms <= now_ms)?;
 
@@ -67,7 +67,7 @@ impl Known {
         }
     }
 
-    /// The first of so many due times as are made up for, if more were missed.
+    /// Returns the earliest missed due time that is still within the limit of runs to make up.
     fn earliest_made_up(&self, now_ms: u64) -> Option<u64> {
         // Mostly there is one: that is found out without a look at all.
         let second = self.next_ms.and_then(|next_ms| self.calendar.next(next_ms))?;

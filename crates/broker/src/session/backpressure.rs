@@ -10,20 +10,20 @@ use crate::shard::Shard;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long a message waits for room in a queue.
+/// The longest time that a message waits for capacity in a queue.
 const HOLD_MS: u64 = 30_000;
 
-/// One wait.
+/// The state of a publisher that waits for capacity.
 #[derive(Debug)]
 pub(crate) struct Hold {
     until_ms: u64,
-    /// How often queues had got room when it was looked last.
+    /// The value of the shard's capacity counter at the last attempt.
     seen: u64,
 }
 
 impl Hold {
-    /// What a session waits for after a batch: a message that found no room again waits no longer
-    /// than before. Called with the shard's lock held.
+    /// Returns the session's wait after a batch, if any. A message that is blocked again keeps its
+    /// original deadline. Called with the shard's lock held.
     pub(crate) fn after(
         before: Option<Self>,
         (shard, now_ms): (&Shard, u64),
@@ -43,7 +43,7 @@ impl Hold {
         now_ms >= self.until_ms
     }
 
-    /// Is ready when a queue got room, or the wait is over.
+    /// Waits until a queue gains capacity or the deadline passes.
     pub(crate) async fn wait(&self, shard: &Shard) {
         let room = shard.queue_room.notified();
         if Self::count(shard) != self.seen {
@@ -59,7 +59,7 @@ impl Hold {
 }
 
 impl Shard {
-    /// Wakes everybody who waits for room in a queue.
+    /// Wakes all publishers that wait for capacity in a queue.
     pub(crate) fn tell_room(&self) {
         self.rooms.fetch_add(1, Ordering::AcqRel);
         self.queue_room.notify_waiters();

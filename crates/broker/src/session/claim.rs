@@ -10,7 +10,7 @@ use courant_storage::{Batch, Offset, ReadError, Seq};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a claim waits for a part of its queue that is on disk.
+/// The longest time that a claim waits for a queue chunk to be loaded.
 const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A message that was claimed without a subscription.
@@ -33,8 +33,8 @@ impl Claimed {
 /// A delivery, its queue, and its body if that is in memory.
 type Found = (Delivery, QueueId, Option<(Arc<Batch>, Offset)>);
 
-/// A claim whose body is being read, and is so long needed on disk. Ended by being dropped, also
-/// with the caller's future; never with the shard's lock held.
+/// Keeps the body of a claimed message on disk while it is being read. It is dropped along with the
+/// caller's future, and must not be dropped while the shard's lock is held.
 struct Reading<'a> {
     shard: &'a Shard,
     seq: u64,
@@ -90,7 +90,7 @@ impl Session {
         }
     }
 
-    /// Takes a message, or nothing if a part of the queue has to be read first.
+    /// Claims a message, or returns `None` if a queue chunk has to be loaded first.
     fn begin_claim(
         &mut self,
         queue: &str,

@@ -30,16 +30,16 @@ impl Session {
     }
 }
 
-/// What is known of a message with a deduplication key.
+/// The result of looking up a deduplication key.
 pub(crate) enum Sent {
-    /// None with this key is known; it has no number yet.
+    /// The key is new. The message has no sequence number yet.
     First(UsedKey),
-    /// That one was there already.
+    /// The message with this sequence number has already used the key.
     Again(u64),
 }
 
-/// Looks for the first message with the same key. `None` if there is no key, or nobody remembers
-/// it.
+/// Looks for an earlier message with the same key. Returns `None` if the message has no key or its
+/// destinations do not deduplicate.
 pub(crate) fn look_up(
     engine: &Engine,
     destination: &RouteKey,
@@ -53,8 +53,8 @@ pub(crate) fn look_up(
     Some(first.map_or(Sent::First(key), Sent::Again))
 }
 
-/// What stands for a key: that of another queue, topic or exchange is another one. A cryptographic
-/// hash: nobody finds another key for the same.
+/// Hashes a key together with its destination, so that each queue, topic and exchange has its own
+/// keys. The hash is cryptographic, so clients cannot construct collisions.
 #[cold]
 fn used_key(
     engine: &Engine,
@@ -89,7 +89,7 @@ fn used_key(
     Some(UsedKey { hash, seq: 0, until_ms: now_ms.saturating_add(window_ms) })
 }
 
-/// Remembers the first message with a key, in the log too if it is there.
+/// Records the first use of a key, and writes it to the WAL if the message is there too.
 pub(crate) fn note(
     shard: &Shard,
     state: &mut State,

@@ -5,7 +5,7 @@
 use courant_storage::Ticket;
 use std::collections::VecDeque;
 
-/// Batches that are not committed, and at most how large they are.
+/// The uncommitted batches, with an upper bound on the size of each.
 #[derive(Debug, Default)]
 pub(crate) struct Flight {
     list: VecDeque<(Ticket, usize)>,
@@ -13,13 +13,13 @@ pub(crate) struct Flight {
 }
 
 impl Flight {
-    /// Notes a batch behind all before it.
+    /// Appends a batch.
     pub(crate) fn push(&mut self, ticket: Ticket, bytes: usize) {
         self.bytes += bytes;
         self.list.push_back((ticket, bytes));
     }
 
-    /// Forgets what is committed.
+    /// Removes the batches that have been committed.
     pub(crate) fn land(&mut self, up_to: Ticket) {
         while let Some((_, bytes)) = self.list.pop_front_if(|(ticket, _)| *ticket <= up_to) {
             self.bytes -= bytes;
@@ -30,7 +30,7 @@ impl Flight {
         self.bytes
     }
 
-    /// The oldest of them, if with so much more they were above a bound.
+    /// Returns the oldest ticket if `more` additional bytes would exceed the limit.
     pub(crate) fn has_to_land(&self, more: usize, bytes_max: u64) -> Option<Ticket> {
         let is_over = self.bytes.saturating_add(more) as u64 > bytes_max;
         self.list.front().filter(|_| is_over).map(|(ticket, _)| *ticket)

@@ -30,8 +30,8 @@ thread_local! {
 }
 
 impl Session {
-    /// Finds the live subscribers of a batch whose routes are known. There is no room for it while
-    /// its publisher has to wait for one of them.
+    /// Finds the live subscribers of a batch whose routes are resolved. Fails if the publisher has
+    /// to wait for one of them.
     pub(crate) fn find_live(
         &mut self,
         batch: &[Outgoing<'_>],
@@ -55,7 +55,7 @@ impl Session {
         if buffers.lagging.is_some() { Err(Backpressure) } else { Ok(()) }
     }
 
-    /// Gives the admitted messages to live subscribers, and notes which of them reached nobody.
+    /// Sends the admitted messages to live subscribers and marks those that were unroutable.
     pub(crate) fn send_live(&mut self, batch: &[Outgoing<'_>], buffers: &mut PublishBuffers) {
         let mut routes = std::mem::take(&mut buffers.routes);
         let mut each = routes.drain(..);
@@ -117,7 +117,7 @@ impl Session {
     }
 }
 
-/// Finds the live subscribers of a destination again if some came or went.
+/// Refreshes the live subscribers of a destination if they have changed.
 fn refresh_live(known: &mut CachedRoute, shard: &Shard) {
     let Ok(route) = &known.route else {
         known.live = Arc::default();
@@ -130,7 +130,7 @@ fn refresh_live(known: &mut CachedRoute, shard: &Shard) {
     }
 }
 
-/// A topic that nobody declared is there for those who listen to it, and for nobody else.
+/// Rejects a message to an undeclared topic that has no subscribers.
 fn refuse_unheard(outcome: &mut Result<Published, Refusal>) {
     if outcome.is_ok_and(|published| published.is_unroutable) {
         *outcome = Err(Refusal::NoSuchTopic);

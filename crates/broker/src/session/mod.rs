@@ -60,21 +60,21 @@ pub struct Session {
     pub(crate) reporter: Reporter,
     pub(crate) known: Destinations,
     pub(crate) held: HashMap<Tag, Held>,
-    /// Subscriptions whose client has not heard yet that they are there.
+    /// The subscriptions that have not yet been confirmed to the client.
     pub(crate) begun: Vec<SubscriptionId>,
     pub(crate) last_ticket: Ticket,
     pub(crate) buffers: PublishBuffers,
     pub(crate) touched: Touched,
     pub(crate) in_flight_bytes_max: usize,
-    /// What it has in the log, not committed.
+    /// The session's uncommitted batches.
     pub(crate) flight: Flight,
-    /// What has to be committed before more may be.
+    /// The ticket that must be committed before the session can publish more.
     pub(crate) waits_for: Option<Ticket>,
-    /// The memory of its namespace.
+    /// The memory account of the session's namespace.
     pub(crate) account: Arc<Account>,
-    /// Whether it has published.
+    /// Whether the session has published anything.
     pub(crate) is_publisher: bool,
-    /// What a message of this session waits for.
+    /// The wait for queue capacity, if a message is blocked.
     pub(crate) hold: Option<Hold>,
     is_open: bool,
 }
@@ -172,7 +172,7 @@ impl Session {
         self.known.forget_some()
     }
 
-    /// Finds the route of a destination again if the topology changed.
+    /// Resolves a destination's route again if the topology has changed.
     pub(crate) fn refresh(&mut self, engine: &Engine, to: DestinationId) {
         if let Some(known) = self.known.get_mut(to.0 as usize) {
             known.refresh(engine, self.id);
@@ -204,7 +204,7 @@ impl Session {
         }
     }
 
-    /// Admits a change and writes its record, or neither. Gives the ticket to wait for.
+    /// Atomically admits a change and writes its record. Returns the ticket to wait for.
     fn begin_change(&mut self, request: Topology<'_>) -> Result<Option<Ticket>, Refusal> {
         let Self { shard, id, outbox, touched, .. } = self;
         shard.update_with(touched, |state| {

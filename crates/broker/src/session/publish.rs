@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long it takes until something is tried again that was refused for now.
+/// The delay before a temporarily rejected message is retried.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
 /// Identifies a destination within one session. See [`Session::destination`].
@@ -73,29 +73,29 @@ pub struct Published {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backpressure;
 
-/// Room that is reused from batch to batch.
+/// Buffers and state that are reused from batch to batch.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about a batch")]
 pub(crate) struct PublishBuffers {
-    /// What became of each message of the batch.
+    /// The outcome of each message of the batch.
     pub(crate) outcomes: Vec<Result<Published, Refusal>>,
-    /// How often transient queues got a message of the batch.
+    /// The number of copies that the batch added to transient queues.
     copies: u64,
     /// Envelope of a message with properties.
     envelope: Vec<u8>,
-    /// Where those messages of the batch go whose headers decide it, in order.
+    /// The routes of the messages that are routed by their headers, in order.
     pub(crate) routes: Vec<Result<Route, Refusal>>,
-    /// At most how many bytes of the batch are kept in memory.
+    /// An upper bound on the bytes of the batch that stay in memory.
     kept_bytes_max: usize,
-    /// Whether nothing more may be kept in memory for the namespace.
+    /// Whether the namespace has exhausted its memory quota.
     is_used_up: bool,
-    /// Whether a message may wait for room in a queue.
+    /// Whether a message may wait for capacity in a queue.
     may_hold: bool,
-    /// Whether the first message without an outcome waits for room in a queue.
+    /// Whether the first message without an outcome is waiting for capacity in a queue.
     pub(crate) is_held: bool,
-    /// What goes into the log together with the batch.
+    /// The operations that are written to the WAL atomically with the batch.
     pub(crate) with: Option<With>,
-    /// Why nothing of all that was done.
+    /// The reason why the transaction was rejected.
     pub(crate) undone: Option<TransactionError>,
     /// Whether a batch ends at the first message that lacks memory or disk space.
     pub(crate) blocks_when_full: bool,
@@ -173,8 +173,8 @@ impl Session {
         if is_held { Err(Backpressure) } else { done }
     }
 
-    /// Tells the client of alarms that came on or went off, ahead of the replies to its batch. The
-    /// thread that changed them may not have come to this client yet.
+    /// Notifies the client of alarm changes ahead of the replies to its batch. The thread that
+    /// changed the alarms may not have reached this client yet.
     fn tell_alarms(&mut self, waits_for_memory: bool) {
         if waits_for_memory || !self.shard.alarms.on().is_empty() || self.outbox.is_blocked() {
             self.outbox.set_waiting_for_memory(waits_for_memory);
@@ -212,7 +212,7 @@ impl Session {
         }
     }
 
-    /// Is ready when the log may have room again.
+    /// Waits until the WAL may have capacity again.
     pub(crate) async fn log_room(&self) {
         let room = self.shard.room.notified();
         if self.shard.store.in_flight_bytes() > self.in_flight_bytes_max / 2 {
@@ -221,7 +221,7 @@ impl Session {
         }
     }
 
-    /// Returns true if no message of the batch goes into a queue, by routes that still hold.
+    /// Returns true if all routes of the batch are still valid and none of them leads to a queue.
     fn is_all_live(&self, batch: &[Outgoing<'_>]) -> bool {
         let mut last = None;
         batch.iter().all(|message| {
@@ -321,7 +321,7 @@ impl Session {
         Ok(())
     }
 
-    /// Finds the routes of a batch, and how much of it goes into the log at most, if anything does.
+    /// Resolves the routes of a batch. Returns an upper bound on its bytes in the WAL, if any.
     fn find_routes(
         &mut self,
         engine: &Engine,
@@ -567,7 +567,7 @@ fn check_place(shard: &Shard, is_over_quota: bool, has_no_log: bool) -> Result<(
     }
 }
 
-/// What its publisher hears of a message that went this way.
+/// Returns the outcome of a message that took this route.
 fn published(shard: &Shard, route: &Route, seq: u64, level: ConfirmLevel) -> Published {
     let queues = u32::try_from(route.reach()).unwrap_or(u32::MAX);
     let id = Some(MessageId { shard: shard.number, seq });
@@ -582,12 +582,12 @@ impl Published {
 }
 
 impl CachedRoute {
-    /// Returns true if the route has to be found for each message.
+    /// Returns true if the route has to be resolved for each message.
     pub(crate) fn needs_headers(&self) -> bool {
         self.route.as_ref().is_ok_and(|route| route.needs_headers)
     }
 
-    /// The most that a message adds to the log, beside its targets.
+    /// Returns an upper bound on the bytes that a message adds to the WAL, excluding its targets.
     fn bytes_max(&self, message: &Outgoing<'_>) -> usize {
         let properties = envelope::properties_bytes_max(message.properties);
         let envelope = self.text.envelope_bytes() + properties;
@@ -617,7 +617,7 @@ impl Shard {
     }
 }
 
-/// A session's outbox, for doors that reply.
+/// Access to the outbox, for adapters that send replies.
 impl Session {
     /// Returns the outbox, which buffers the data for this session's client.
     pub fn outbox(&self) -> &Arc<Outbox> {

@@ -21,7 +21,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A destination that a session looked up, and where its messages go.
+/// A destination and its cached route.
 pub(crate) struct CachedRoute {
     kind: Kind,
     pub(crate) text: RouteKey,
@@ -31,9 +31,9 @@ pub(crate) struct CachedRoute {
     also_queue: Option<Box<str>>,
     /// The queues that its messages enter, if they were chosen earlier.
     pinned: Option<Arc<[QueueId]>>,
-    /// What the route hangs on.
+    /// The version counters that the route depends on.
     pub(crate) slots: Slots,
-    /// What stood there when it was found.
+    /// The combined value of those counters when the route was resolved.
     pub(crate) version: u64,
     pub(crate) route: Result<Route, Refusal>,
     /// The missing permission, if the route is denied.
@@ -42,12 +42,12 @@ pub(crate) struct CachedRoute {
     pub(crate) live_version: u64,
 }
 
-/// Exchange, key, and the envelope of a message without properties. They stand together: who
-/// publishes to thousands of destinations waits for the memory of each.
+/// The exchange, the key, and the envelope of a message without properties. They share one
+/// allocation, because a publisher with thousands of destinations pays a cache miss for each.
 #[derive(Clone)]
 pub(crate) struct RouteKey {
     bytes: Arc<[u8]>,
-    /// Where the key begins, and where it ends.
+    /// The start and end offsets of the key.
     key: (usize, usize),
 }
 
@@ -71,7 +71,7 @@ impl RouteKey {
         self.bytes.len() - self.key.1
     }
 
-    /// Who publishes there.
+    /// Returns the encoded publisher.
     pub(crate) fn publisher(&self) -> &[u8] {
         envelope::decode(self.envelope()).map_or(&[], |envelope| envelope.publisher)
     }
@@ -112,7 +112,7 @@ impl CachedRoute {
         (self.kind, self.text.exchange(), self.text.key())
     }
 
-    /// The name of the queue, topic or exchange that it is.
+    /// Returns the name of the queue, topic or exchange.
     pub(crate) fn name(&self) -> &str {
         let (_, exchange, key) = self.named();
         let name = if self.kind == Kind::Queue { key } else { exchange };
@@ -130,7 +130,7 @@ impl CachedRoute {
         std::str::from_utf8(self.text.key()).ok().filter(|_| is_topic).unwrap_or(self.name())
     }
 
-    /// The destination as the engine takes it.
+    /// Returns the destination in the engine's form.
     pub(crate) fn publish(&self) -> Publish<'_> {
         let key = self.text.key();
         match self.kind {
@@ -140,7 +140,7 @@ impl CachedRoute {
         }
     }
 
-    /// Finds the route again, if something that it hangs on changed.
+    /// Resolves the route again if anything that it depends on has changed.
     pub(crate) fn refresh(&mut self, engine: &Engine, session: SessionId) {
         if self.version == engine.generations().at(self.slots) {
             return;
@@ -184,18 +184,18 @@ impl CachedRoute {
     }
 }
 
-/// All that a session remembers, by their numbers.
+/// The cached routes of a session, indexed by destination ID.
 pub(crate) struct Destinations {
     all: Vec<CachedRoute>,
-    /// Who publishes there; see [`envelope::publisher`].
+    /// The encoded publisher. See [`envelope::publisher`].
     publisher: Vec<u8>,
     names: HashTable<u32>,
     hasher: RandomState,
-    /// How many are remembered beyond the minimum of each session.
+    /// The number of routes that all sessions cache beyond their minimum.
     shared: Arc<AtomicUsize>,
-    /// How many of them are counted there.
+    /// This session's part of `shared`.
     counted: usize,
-    /// Chooses who leaves.
+    /// The state of the random generator that selects entries to evict.
     dice: u64,
 }
 
@@ -212,7 +212,7 @@ impl Destinations {
         }
     }
 
-    /// The number of a destination, which holds until some are forgotten.
+    /// Returns the ID of a destination, which is valid until the next eviction.
     pub(crate) fn number(&mut self, to: Destination<'_>) -> DestinationId {
         let named = match to {
             Destination::Queue(name) => (Kind::Queue, &b""[..], name.as_bytes()),
@@ -233,7 +233,7 @@ impl Destinations {
         DestinationId(number)
     }
 
-    /// The number of an exchange with several keys; with an empty name, of several queues.
+    /// Returns an ID for an exchange with several keys, or for several queues if the name is empty.
     pub(crate) fn several(&mut self, exchange: &str, keys: &[&[u8]]) -> DestinationId {
         let first = keys.first().copied().unwrap_or_default();
         let others = keys.get(1..).unwrap_or_default();
@@ -243,7 +243,7 @@ impl Destinations {
         self.push(known)
     }
 
-    /// The number of an exchange with a key, and a queue beside it.
+    /// Returns an ID for an exchange and key, plus an additional queue.
     pub(crate) fn beside(&mut self, (exchange, key): (&str, &[u8]), queue: &str) -> DestinationId {
         let mut known =
             CachedRoute::new((Kind::Exchange, exchange.as_bytes(), key), &self.publisher);
@@ -264,7 +264,7 @@ impl Destinations {
         DestinationId(u32::try_from(self.all.len() - 1).unwrap_or(u32::MAX))
     }
 
-    /// Forgets some if there are too many. Then numbers mean others.
+    /// Evicts routes if there are too many, which invalidates the IDs.
     pub(crate) fn forget_some(&mut self) -> bool {
         if self.all.len() <= ROUTES_MIN {
             return false;
@@ -282,7 +282,7 @@ impl Destinations {
         too_many > 0
     }
 
-    /// The last one takes the place of the one that leaves.
+    /// Evicts a random route and moves the last one into its place.
     fn forget_one(&mut self) {
         let Self { all, names, hasher, dice, .. } = self;
         *dice =

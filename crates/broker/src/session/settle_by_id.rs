@@ -8,7 +8,7 @@ use courant_engine::{Lease, MessageId, Operation, Refusal, Verdict};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long it waits for a part of the queue that is on disk.
+/// The longest wait for a queue chunk to be loaded.
 const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 
 impl Session {

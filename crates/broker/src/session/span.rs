@@ -6,7 +6,7 @@ use crate::span::{Span, Step, TraceContext};
 use courant_engine::Refusal;
 
 impl Session {
-    /// Makes the spans of a batch whose admission began at `start_ns`.
+    /// Creates the spans of a batch whose admission started at `start_ns`.
     #[cold]
     pub(crate) fn trace_publishes(
         &self,

@@ -9,7 +9,7 @@ use courant_engine::{
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// What stands behind a tag.
+/// The subscription that a tag refers to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Held {
     Queue(SubscriptionId, Option<QueueId>),
@@ -17,7 +17,7 @@ pub(crate) enum Held {
     Copies(QueueId, LiveId),
 }
 
-/// How a subscription to a queue begins.
+/// The engine function that starts a queue subscription.
 type Begin =
     fn(&mut Engine, SessionId, QueueId, SubscribeOptions) -> Result<SubscriptionId, Refusal>;
 

@@ -1,7 +1,7 @@
-//! Where subscribers of topics listen, and the durable ones: the queue `topic/name`, bound there.
+//! Resolves topic subscriptions to exchanges, and manages durable subscribers.
 //!
-//! A subscriber may be made before anybody receives, with policies of its queue, or by the first
-//! session that joins it.
+//! A durable subscriber is the queue `topic/name`, bound to its topic. It can be declared in
+//! advance with queue settings, or is created by the first session that joins it.
 
 use crate::session::Session;
 use courant_engine::exchange::{ALL_TOPICS, has_wildcard, provided};
@@ -11,13 +11,13 @@ use courant_engine::{
 use std::sync::Arc;
 
 impl Session {
-    /// Returns true if the name of a topic is a pattern, and not that of an exchange which has it
-    /// for a name: who subscribes to it listens at `amq.topic`, for all topics that match.
+    /// Returns true if `topic` is a wildcard pattern and no exchange has that name. Subscribing to
+    /// such a pattern binds to `amq.topic` and receives all matching topics.
     pub fn is_topic_pattern(&self, topic: &str) -> bool {
         has_wildcard(topic.as_bytes()) && !self.shard.lock().engine.has_exchange(self.id, topic)
     }
 
-    /// The exchange and the key by which a topic or exchange is listened to.
+    /// Returns the exchange and binding key for a subscription to a topic or exchange.
     pub(crate) async fn listen_at<'a>(
         &mut self,
         name: &'a str,
@@ -29,15 +29,15 @@ impl Session {
         Ok(place)
     }
 
-    /// Makes the exchange if it is one that is there without being declared.
+    /// Creates `exchange` if it is a built-in exchange, which clients do not have to declare.
     pub async fn provide(&mut self, exchange: &str) -> Result<(), Refusal> {
         let Some(kind) = provided(exchange) else { return Ok(()) };
         let options = ExchangeOptions::of(kind);
         self.change_one(Topology::DeclareExchange(exchange, options)).await
     }
 
-    /// Makes a durable subscriber of a topic or exchange, or sees that it is there like this: its
-    /// messages, of that binding key, wait from now on.
+    /// Creates a durable subscriber of a topic or exchange, or verifies that it exists with the
+    /// same settings. From then on, its queue keeps the messages that match `key`.
     pub async fn declare_subscriber(
         &mut self,
         topic: &str,
@@ -48,7 +48,7 @@ impl Session {
         self.declare_subscriber_with(topic, key, name, &options.into()).await
     }
 
-    /// The same with any policies of its queue.
+    /// Like `declare_subscriber`, but accepts all queue settings.
     pub async fn declare_subscriber_with(
         &mut self,
         topic: &str,
@@ -72,7 +72,7 @@ impl Session {
         self.change(Topology::Bind { exchange, to, key }).await
     }
 
-    /// Removes a durable subscriber and what waits for it.
+    /// Deletes a durable subscriber and its messages.
     pub async fn delete_subscriber(
         &mut self,
         topic: &str,
@@ -88,8 +88,7 @@ impl Session {
         }
     }
 
-    /// Sees that a durable subscriber is there, whatever the policies of its queue are. Gives that
-    /// queue.
+    /// Creates a durable subscriber unless it exists with any settings. Returns its queue's name.
     pub(crate) async fn join_subscriber(
         &mut self,
         topic: &str,
@@ -113,9 +112,11 @@ impl Session {
         Ok(queue)
     }
 
-    /// Joins a group that shares the messages of all topics that a pattern finds, as the durable
-    /// subscriber of that name. Gives its queue; a new one has these policies. Who may hear those
-    /// topics may join, whatever else that one may do.
+    /// Joins the group `name`, a durable subscriber whose members share the messages of all topics
+    /// that match `pattern`.
+    ///
+    /// Returns the name of its queue, which is created with `policies` if it is new. Joining
+    /// requires only the permission to consume from those topics.
     pub async fn join_group(
         &mut self,
         pattern: &str,
@@ -159,7 +160,7 @@ impl Session {
     }
 }
 
-/// The queue of a durable subscriber.
+/// Returns the name of a durable subscriber's queue.
 pub fn subscriber_queue(topic: &str, name: &str) -> String {
     format!("{topic}/{name}")
 }

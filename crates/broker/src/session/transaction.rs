@@ -17,17 +17,17 @@ use courant_engine::{
 use courant_storage::OpenBatch;
 use std::time::Duration;
 
-/// How long a commit waits for room.
+/// The longest time that a commit waits for capacity.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What goes with a batch of messages.
+/// The operations that are committed atomically with a batch of messages.
 #[derive(Debug, Clone)]
 pub(crate) enum With {
-    /// Verdicts on open deliveries of the session.
+    /// Verdicts on the session's unacked deliveries.
     Settles(Vec<(Selector, Verdict)>),
-    /// Verdicts on open deliveries of a queue, whoever has them.
+    /// Verdicts on a queue's unacked deliveries, whichever session holds them.
     SettlesIn(QueueId, Vec<(Handle, Verdict)>),
-    /// That a schedule ran.
+    /// The run of a schedule.
     Run(Run),
 }
 
@@ -114,7 +114,7 @@ impl Session {
         committed.map_err(|refusal| TransactionError { place: 0, refusal })
     }
 
-    /// Publishes a batch and writes what goes with it, or does nothing of that.
+    /// Atomically publishes a batch and writes the accompanying operations.
     pub(crate) async fn publish_with(
         &mut self,
         batch: &[Outgoing<'_>],
@@ -129,7 +129,7 @@ impl Session {
         }
     }
 
-    /// The same, unless there is no room now.
+    /// Like `publish_with`, but fails instead of waiting for capacity.
     pub(crate) fn publish_at_once(
         &mut self,
         batch: &[Outgoing<'_>],
@@ -151,8 +151,8 @@ impl Session {
         })
     }
 
-    /// Returns true if all of a batch can be done, and what goes with it. Called with the lock
-    /// held, just before.
+    /// Returns true if every message and accompanying operation would succeed. Called with the lock
+    /// held, immediately before they are admitted.
     pub(crate) fn may_go_together(
         &self,
         state: &mut State,
@@ -240,7 +240,7 @@ impl Session {
 }
 
 impl Shard {
-    /// Writes what goes with a batch behind it.
+    /// Writes the accompanying operations after the messages of a batch.
     pub(crate) fn put_with(
         &self,
         state: &mut State,
@@ -283,7 +283,7 @@ impl Shard {
     }
 }
 
-/// That a schedule ran, and what is over with it.
+/// A run of a schedule, and the time up to which it covers the due times.
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
     pub(crate) namespace: NamespaceId,

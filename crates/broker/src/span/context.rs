@@ -6,7 +6,7 @@ use courant_engine::{Properties, Value};
 pub const TRACEPARENT: &str = "traceparent";
 /// The header that carries vendor-specific trace data.
 pub const TRACESTATE: &str = "tracestate";
-/// The standard asks that so much is passed on.
+/// The length of `tracestate` that the standard requires to be propagated.
 const STATE_BYTES_MAX: usize = 512;
 
 /// The trace context in which a message was published.
@@ -22,7 +22,7 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
-    /// That of a message, if it has a valid one whose publisher sampled it.
+    /// Returns the trace context of a message, if it is valid and sampled.
     pub(crate) fn sampled(properties: &Properties<'_>) -> Option<Self> {
         let parent = properties.trace.or_else(|| header(properties, TRACEPARENT))?;
         let mut fields = parent.trim().split('-');

@@ -11,7 +11,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 pub struct Gate {
     is_shut: Mutex<bool>,
     is_reader_shut: Mutex<bool>,
-    /// So many reads of bodies fail.
+    /// The number of upcoming body reads that will fail.
     failing_reads: AtomicU32,
     /// The number of syncs that have reached the gate and not yet passed it.
     waiting_syncs: AtomicU32,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// A client that takes nothing for so long is closed.
+/// The time after which a client that accepts no data is disconnected.
 const WRITE_PATIENCE: Duration = Duration::from_secs(30);
 
 impl Outbox {
@@ -92,13 +92,13 @@ impl Outbox {
         self.hold(pipe);
     }
 
-    /// Notes what the pipe holds.
+    /// Updates the number of bytes that the pipe holds.
     fn hold(&self, pipe: &Pipe) {
         self.held.store(pipe.outlet.held_bytes() + pipe.waiting_bytes, Ordering::SeqCst);
         self.share.count(|| self.pressure());
     }
 
-    /// Notes that nobody is there any more.
+    /// Marks the client as disconnected.
     fn lose(&self, pipe: &mut Pipe) {
         pipe.is_gone = true;
         pipe.waiting = Queue::default();
@@ -164,7 +164,7 @@ impl Outbox {
         }
     }
 
-    /// Counts a client that was closed because it did not read, and says who it was.
+    /// Counts and logs a client that was disconnected because it stopped reading.
     fn tell_slow(&self) {
         let Some(session) = self.session() else { return };
         if let Some(owner) = self.owner() {
@@ -179,9 +179,9 @@ impl Outbox {
         );
     }
 
-    /// Tells the engine that this client caught up, once it has; says whether there is more to
-    /// flush. That may fill this outbox again and flush it: whoever does so finds `is_resuming`
-    /// and leaves the rest to this loop, so that a long backlog needs no deep stack.
+    /// Resumes deliveries if the client has caught up, and returns true if there may be more to
+    /// flush. Resuming can refill and flush this outbox. That nested flush sees `is_resuming` and
+    /// leaves the rest to the outer loop, so a long backlog does not need a deep stack.
     fn wake_owner(&self) -> bool {
         if !self.share.is_low(self.pressure())
             || self.is_closed()
@@ -200,7 +200,7 @@ impl Outbox {
         true
     }
 
-    /// Notes that the engine holds deliveries back. Called with the shard's lock held.
+    /// Records that the engine has paused deliveries. Called with the shard's lock held.
     pub(crate) fn stall(&self) {
         self.is_stalled.store(true, Ordering::SeqCst);
     }
@@ -212,8 +212,8 @@ impl Outbox {
         pipe.wanted((max, self.share.allowance()), wanted);
     }
 
-    /// Sends the deliveries that [`Self::wanted`] named, with the bodies that were read; one that
-    /// could not be read is left out. Says whether the reader should come back.
+    /// Sends the deliveries from [`Self::wanted`] with their bodies, skipping those that could not
+    /// be read. Returns true if the reader should continue with this outbox.
     pub(crate) fn supply(self: &Arc<Self>, bodies: &Batch, count: usize) -> bool {
         let mut pipe = lock(&self.pipe);
         pipe.supply(self.shard_number, bodies, count);
@@ -227,7 +227,7 @@ impl Outbox {
         again
     }
 
-    /// Shows the durable messages that wait here: their bodies are still needed.
+    /// Passes the pending durable messages to `see`, because their bodies are still needed.
     pub(crate) fn needed(self: &Arc<Self>, see: &mut dyn FnMut(u64, u32)) {
         let pipe = lock(&self.pipe);
         let inbox = lock(&self.inbox);
@@ -240,7 +240,7 @@ impl Outbox {
         self.flush();
     }
 
-    /// Nothing is read any more: sends what needs no reading, such as the reason why.
+    /// Called when the reader has stopped. Sends what needs no disk read, such as the final error.
     pub(crate) fn abandon(self: &Arc<Self>) {
         let mut pipe = lock(&self.pipe);
         pipe.has_reader = false;

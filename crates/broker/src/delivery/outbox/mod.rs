@@ -67,55 +67,57 @@ pub struct Outbox {
     shard_number: u16,
     inbox: Mutex<Inbox>,
     pipe: Mutex<Pipe>,
-    /// Bytes in the inbox, of bodies where it holds deliveries.
+    /// The bytes in the inbox. A delivery counts with the size of its body.
     queued: AtomicUsize,
     /// Bytes that the outlet holds.
     held: AtomicUsize,
     share: Share,
-    /// Something was pushed since the pipe's holder looked last.
+    /// Whether anything has been pushed since the inbox was last drained.
     is_dirty: AtomicBool,
     is_stalled: AtomicBool,
-    /// Since when the client lags; 0: it does not.
+    /// The time when the client started to lag, or 0 if it is not lagging.
     lags_since_ms: AtomicU64,
-    /// Somebody tells the engine that the client caught up.
+    /// Whether a thread is currently resuming deliveries.
     is_resuming: AtomicBool,
     is_closed: AtomicBool,
     is_gone: AtomicBool,
-    /// Its client is told of alarms.
+    /// Whether the client is notified of alarms.
     is_publisher: AtomicBool,
-    /// Its client was told of an alarm, and not yet of its end. Changed with the inbox held.
+    /// Whether the client has been notified of an alarm but not of its end. Changed under the
+    /// inbox's lock.
     is_blocked: AtomicBool,
     /// Its client waits for a non-durable queue that has used up its share of memory.
     is_waiting_for_memory: AtomicBool,
     pub(crate) reporter: std::sync::OnceLock<Reporter>,
     alarms: Arc<Alarms>,
     news: Notify,
-    /// The client is gone or was closed. Apart from the news, which come with every commit.
+    /// Notified when the client disconnects or is closed. Separate from `news`, which fires on
+    /// every commit.
     ended: Notify,
-    /// Somebody waits for the client to take what there is.
+    /// Whether a task is waiting for the outbox to drain.
     has_waiters: AtomicBool,
     runtime: tokio::runtime::Handle,
     owner: OnceLock<(Weak<dyn Owner>, SessionId)>,
     pub(crate) client: Client,
-    /// When it came, in milliseconds since 1970.
+    /// The session's start time, in milliseconds since 1970.
     pub(crate) since_ms: u64,
-    /// How many live subscriptions lead here.
+    /// The number of live subscriptions.
     lives: AtomicU32,
-    /// Live messages that did not get here.
+    /// The number of live messages that were dropped.
     dropped: AtomicU64,
     /// Messages that its client published, and that it settled.
     published: AtomicU64,
     settled: AtomicU64,
 }
 
-/// Why a live subscriber does not get a message.
+/// The reason why a live message was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dropped {
     /// It reads too slowly.
     Slow,
-    /// All connections together hold too much, and it more than its part.
+    /// The shared budget is exhausted, and this outbox exceeds its reduced limit.
     Crowded,
-    /// Its connection ends.
+    /// Its connection is closing.
     Closed,
 }
 
@@ -190,12 +192,12 @@ impl Outbox {
         self.owner.get()?.0.upgrade()
     }
 
-    /// Whose it is, once that is known.
+    /// Returns the session's ID, once it has been assigned.
     pub(crate) fn session(&self) -> Option<SessionId> {
         self.owner.get().map(|(_, session)| *session)
     }
 
-    /// Counts a live subscription that came or went.
+    /// Counts a live subscription that was added or removed.
     pub(crate) fn count_live(&self, comes: bool) {
         if comes {
             self.lives.fetch_add(1, Ordering::Relaxed);
@@ -204,12 +206,12 @@ impl Outbox {
         }
     }
 
-    /// How many live subscriptions lead here.
+    /// Returns the number of live subscriptions.
     pub(crate) fn lives(&self) -> u32 {
         self.lives.load(Ordering::Relaxed)
     }
 
-    /// Counts what its client did.
+    /// Counts the messages that the client has published and settled.
     pub(crate) fn note_done(&self, published: u64, settled: u64) {
         self.published.fetch_add(published, Ordering::Relaxed);
         self.settled.fetch_add(settled, Ordering::Relaxed);
@@ -239,7 +241,7 @@ impl Outbox {
         self.queued.load(Ordering::SeqCst) + self.held.load(Ordering::SeqCst)
     }
 
-    /// Bytes on their way to all clients that are behind.
+    /// Returns the bytes buffered for all lagging clients.
     pub(crate) fn held_by_all(&self) -> usize {
         self.share.held_by_all()
     }
@@ -343,7 +345,7 @@ impl Outbox {
         if is_crowded { Dropped::Crowded } else { Dropped::Slow }
     }
 
-    /// Returns true if more waited for the client than may, and it has not caught up since.
+    /// Returns true if the client has exceeded its limit and has not caught up since.
     fn is_lagging(&self) -> bool {
         if self.lags_since_ms.load(Ordering::Relaxed) == 0 {
             return self.is_congested();
@@ -360,7 +362,7 @@ impl Outbox {
         self.is_lagging() && self.wait_left_ms(wait) > 0
     }
 
-    /// How long publishers go on waiting for a client that lags.
+    /// Returns how much longer publishers wait for a lagging client.
     #[cold]
     fn wait_left_ms(&self, wait: LiveWait<'_>) -> u64 {
         let now_ms = wait.clock.now_ms();
@@ -371,7 +373,7 @@ impl Outbox {
         if self.is_closed() { 0 } else { until_ms.saturating_sub(now_ms) }
     }
 
-    /// Is ready when a publisher of live messages need not wait for the client any more.
+    /// Waits until publishers of live messages no longer have to wait for the client.
     pub(crate) async fn caught_up(&self, wait: LiveWait<'_>) {
         loop {
             let news = self.news.notified();
@@ -384,8 +386,8 @@ impl Outbox {
         }
     }
 
-    /// Adds deliveries, unless the session ends: then they stay open and go back with it. Called
-    /// with the shard's lock held.
+    /// Adds deliveries. If the session is ending, they stay unacked and are requeued with its
+    /// others. Called with the shard's lock held.
     pub(crate) fn deliver(&self, tag: Tag, source: Source, run: &[Placed]) {
         let bytes: usize = run.iter().map(|placed| placed.delivery.size as usize).sum();
         let mut inbox = lock(&self.inbox);
@@ -410,7 +412,7 @@ impl Outbox {
         self.is_waiting_for_memory.store(is_waiting, Ordering::SeqCst);
     }
 
-    /// From here on the client is told of alarms.
+    /// Enables alarm notifications for the client.
     pub(crate) fn begin_publishing(&self) {
         self.is_publisher.store(true, Ordering::SeqCst);
     }
@@ -420,8 +422,8 @@ impl Outbox {
         self.is_blocked.load(Ordering::SeqCst)
     }
 
-    /// Tells a client that publishes of alarms that came on since, or that all are off. Says
-    /// whether there was anything to tell.
+    /// Notifies a publishing client of new alarms, or that all have cleared. Returns true if it
+    /// added a notification.
     pub(crate) fn tell_alarms(&self) -> bool {
         if !self.is_publisher.load(Ordering::SeqCst) {
             return false;
