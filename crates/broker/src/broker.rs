@@ -593,7 +593,7 @@ impl Broker {
         shard.lock().is_closing = true;
         let pause = || tokio::time::sleep(std::time::Duration::from_millis(1));
         let drained = async {
-            // Where there is no room for even this, there will be once what waits is written.
+            // If even an empty append does not fit, it will once pending data has been written.
             let ticket = loop {
                 match shard.append(Urgency::Now, Purpose::Upkeep, &mut |_| {}) {
                     Ok(ticket) => break ticket,
@@ -634,7 +634,7 @@ impl Broker {
     pub async fn failed(&self) {
         loop {
             let mut told = pin!(self.inner.shard.room.notified());
-            // From here on no notice is missed.
+            // From here on, no notification is missed.
             told.as_mut().enable();
             if self.is_poisoned() {
                 return;

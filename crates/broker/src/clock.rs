@@ -106,7 +106,7 @@ impl Clock {
             let passed_ms = now.caller_ms.saturating_sub(kept.caller_ms);
             now.wall_ms.abs_diff(kept.wall_ms.saturating_add(passed_ms)) <= SET_MS
         });
-        // On a full disk it is tried again with the next call.
+        // On a full disk, the next call retries the write.
         if !is_as_kept && now.write(&**disk).is_ok() {
             *kept = Some(now);
         }
@@ -118,7 +118,7 @@ fn go_on(kept: Option<ClockReading>, last_ms: u64, now: &ClockReading) -> u64 {
     if kept.is_none() && last_ms == 0 {
         return now.wall_ms;
     }
-    // A folder that keeps no reading has at least a message that says when it came.
+    // Without a stored reading, fall back to the timestamp of the last message.
     let at_stamp = ClockReading { caller_ms: last_ms, wall_ms: last_ms, ..ClockReading::default() };
     let kept = kept.unwrap_or(at_stamp);
     let is_same_boot = kept.boot_id == now.boot_id && now.boot_id != 0;

@@ -73,7 +73,7 @@ impl Authenticator {
             _ if access.is_empty() => Err(Refusal::BadCredentials),
             Credentials::Token(token) => {
                 let shown = Digest::of(token.as_bytes());
-                // All are looked at, whichever it is.
+                // Compare with every token, so that the time does not depend on the match.
                 let mut found = None;
                 for (digest, principal) in &access.tokens {
                     if *digest == shown {
@@ -118,7 +118,7 @@ impl Authenticator {
         // The semaphore is never closed.
         let permit = Arc::clone(&self.hashing).acquire_owned().await;
         let permit = permit.map_err(|_| Refusal::Closing)?;
-        // While this one waited, others may have come with the same password, or guessed.
+        // During the wait, other logins may have verified this password or caused a lockout.
         if let Some(decided) = without_hashing() {
             return decided;
         }

@@ -89,7 +89,7 @@ impl Backoff {
         let password = self.keys.hash_one(password);
         let own = self.entry(self.key(source, Some(user)));
         if own.refused.contains(&password) {
-            // Two came with it at the same time.
+            // Two logins tried this password concurrently.
             return;
         }
         if own.refused.len() >= REFUSED_MAX {
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn what_is_remembered_is_bounded() {
         let mut backoff = Backoff::default();
-        // Each is two entries.
+        // Each source adds two entries.
         for nth in 0..u32::try_from(REMEMBERED_MAX / 2).unwrap() + 10 {
             backoff.failed(source(nth), ("alice", "guess"), u64::from(nth));
         }

@@ -220,7 +220,7 @@ impl Access {
         for user in options.users {
             self.add(user, &roles)?;
         }
-        // Nobody costs as much as somebody.
+        // Make a login for an unknown user as slow as one for a real user.
         let first = self.users.values().find_map(|user| user.password.as_ref());
         if let Some((check, _)) = first {
             self.nobody = check.clone();

@@ -114,7 +114,7 @@ impl Session {
         let has_more = has_more || some < seen.len();
         let shard = Arc::clone(&self.shard);
         let show = move || {
-            // One that was settled meanwhile may be gone.
+            // A message that was acknowledged in the meantime may be gone.
             let shown = seen[..some].iter().filter_map(|seen| shard.show(seen, is_durable));
             shown.collect()
         };

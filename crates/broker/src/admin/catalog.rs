@@ -65,7 +65,7 @@ impl Session {
         if more.is_some() {
             return Ok((found, more.map(|id| id.0)));
         }
-        // Their numbers are above all of the engine's.
+        // Redrive IDs are above all IDs of the engine's workers.
         let redrives = self.jobs.redrives.after(after).into_iter();
         found.extend(redrives.filter(|it| view.sees_in(&it.namespace, &it.queue)));
         let is_cut = found.len() > count.max(1);

@@ -268,7 +268,7 @@ impl Session {
         let colon = if names.is_empty() { "" } else { ": " };
         findings.push(Finding::new(format!("It goes into {count}{colon}{some}."), ""));
         for name in names.iter().take(LOOKED_AT_MAX) {
-            // Those that it may not look at are left out.
+            // Queues that the session may not inspect are omitted.
             findings
                 .extend(self.queue(name).ok().and_then(|queue| self.explain_full(name, &queue)));
         }

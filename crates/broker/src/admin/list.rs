@@ -139,7 +139,7 @@ impl Session {
                 let items = all.into_iter().map(|one| Item::Schedule(Box::new(one))).collect();
                 Page { items, next }
             }),
-            // They are shown by [`Self::list_messages`].
+            // Messages are listed by [`Self::list_messages`].
             Collection::Messages => Err(Refusal::BadOption),
         };
         page.map_err(|refusal| match (refusal, wanted.of) {
@@ -211,7 +211,7 @@ impl Session {
     ) -> Result<Page, Refusal> {
         let after = read(wanted.after, read_subscription_place)?;
         let (mut found, mut next) = self.subscriptions(of, after, wanted.count)?;
-        // Those to queues are over: the live ones begin on the same page.
+        // After the last queue subscription, live ones continue on the same page.
         if found.len() < wanted.count && matches!(next, Some(SubscriptionPlace::Lives)) {
             let (lives, behind) = self.subscriptions(of, next, wanted.count - found.len())?;
             found.extend(lives);

@@ -459,7 +459,7 @@ impl Session {
                     _ => self.queue_refused(refusal, &subscriber_queue(topic, name), &policies),
                 })?;
             }
-            // The others are no declarations.
+            // The other requests are not declarations.
             _ => {}
         }
         Ok(AdminAnswer::Done)
@@ -562,7 +562,7 @@ impl Session {
     fn policies_refused(refusal: Refusal, name: &str, policies: &QueuePolicies) -> Refused {
         match policies.contradiction() {
             Some(sentence) if refusal == Refusal::BadPolicy => {
-                // That one was out of range from the beginning.
+                // This combination has always been reported as out of range.
                 let is_old = policies.exclusive && policies.durable;
                 let refusal = if is_old { refusal } else { Refusal::PolicyConflict };
                 Refused { refusal, sentence: format!("{name}: {sentence}") }

@@ -205,7 +205,7 @@ impl Session {
     ) {
         let running = Running { jobs: Arc::clone(&self.jobs), id };
         let outbox: Arc<Outbox> = Arc::clone(&self.outbox);
-        // Some times a second, or one by one.
+        // Move a batch several times per second, or single messages at low rates.
         let together = rate
             .map_or(STEP, |rate| usize::try_from((rate / STEPS_A_SECOND).max(1)).unwrap_or(STEP));
         let pause = rate.map(|rate| {

@@ -18,7 +18,7 @@ impl Session {
     ///
     /// Returns their number once the rewind is on disk. Requires the consume permission.
     pub async fn rewind(&mut self, queue: &str, since: Since) -> Result<u64, Refusal> {
-        // What was acknowledged before is among them.
+        // Include the messages that were acknowledged before this call.
         self.sync_settles().await?;
         let mut messages = 0;
         let ticket = self.decide(|engine, session, effects| {

@@ -88,7 +88,7 @@ impl<'a> NewFolder<'a> {
         let made = fs::DirBuilder::new().recursive(true).mode(0o750).create(path);
         made.map_err(failed("making", path))?;
         let mut entries = fs::read_dir(path).map_err(failed("reading", path))?;
-        // A fresh volume has that.
+        // A new volume contains `lost+found`.
         if !entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")) {
             return Err(BackupError::NotEmpty { folder: path.display().to_string() });
         }
@@ -115,7 +115,7 @@ impl<'a> NewFolder<'a> {
         let file = fs::File::options().write(true).create_new(true).mode(0o640).open(&path);
         let mut file = file.map_err(failed("making", &path))?;
         self.files.push(path.clone());
-        // Only root may, and only root has to: the broker runs as the owner of its folder.
+        // Only root can do this, and only root needs to. The broker runs as the directory's owner.
         let _ = fchown(&file, Some(self.owner.0), Some(self.owner.1));
         let (mut step, mut left) = (vec![0; STEP_BYTES], bytes);
         while left > 0 {
@@ -142,11 +142,11 @@ impl<'a> NewFolder<'a> {
             config.verify(&fs::read(&path).map_err(failed("reading", &path))?)?;
             restored.config = Some(path);
         }
-        // Otherwise the first check, by root, would make one that the broker may not take.
+        // Otherwise a check run by root would create a lock file that the broker cannot open.
         self.put("lock", 0, io::empty())?;
         let sync = |folder: &Path| fs::File::open(folder)?.sync_all();
         sync(self.path).map_err(failed("syncing", self.path))?;
-        // For the name of a new folder. The parent of one that was there may be closed to us.
+        // Persist the name of a new directory. The parent of an existing one may be inaccessible.
         let _ = sync(&self.path.join(".."));
         self.files.clear();
         Ok(restored)

@@ -178,7 +178,7 @@ impl Copy<'_> {
         header.set_size(bytes);
         header.set_uid(0);
         header.set_gid(0);
-        // A configuration has secrets, and messages may be some.
+        // The configuration contains secrets, and messages may too.
         header.set_mode(0o600);
         header.set_mtime(self.created_s);
         header

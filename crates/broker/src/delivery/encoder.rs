@@ -51,7 +51,7 @@ impl Pipe {
 
     /// Encodes the items in `queue` whose bodies are in memory, and moves the rest to `waiting`.
     pub(crate) fn encode(&mut self, shard: u16) {
-        // The common case: nothing but bytes; the vector itself changes hands.
+        // Fast path: there are only bytes, so pass the whole vector to the outlet.
         if self.queue.deliveries.is_empty()
             && self.queue.items.len() == 1
             && let Some(Item::Bytes(_)) = self.queue.items.front()

@@ -16,19 +16,19 @@ use std::collections::VecDeque;
 pub(crate) enum Item {
     /// That many bytes of [`Queue::bytes`].
     Bytes(usize),
-    /// That many of [`Queue::deliveries`], whose bodies are there.
+    /// That many of [`Queue::deliveries`], with the location of their bodies.
     Run(Tag, Source, usize),
     /// A subscription ended.
     Cancelled(Tag, Cause),
-    /// An alarm came on.
+    /// An alarm was raised.
     Blocked(Alarm),
-    /// All alarms are off.
+    /// All alarms have cleared.
     Unblocked,
     /// The session ends.
     Refused(Refusal),
 }
 
-/// Items and what they count.
+/// The items, and the deliveries and bytes that they refer to.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     pub(crate) items: VecDeque<Item>,
@@ -36,11 +36,11 @@ pub(crate) struct Queue {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Room beyond this is given back once it is empty.
+/// The capacity above which an empty buffer is freed.
 const KEEP_BYTES: usize = 64 << 10;
 
 impl Queue {
-    /// Gives back the room that only a burst needed. Called when everything was taken out.
+    /// Frees the capacity that only a burst needed. Called when the queue is empty.
     pub(crate) fn shrink(&mut self) {
         if self.items.capacity() * size_of::<Item>() > KEEP_BYTES {
             self.items = VecDeque::new();
@@ -71,7 +71,7 @@ pub(crate) struct Inbox {
     pub(crate) committed: Ticket,
     pub(crate) written: Ticket,
     pub(crate) failed: Option<Refusal>,
-    /// Alarms that the client was told of since the last time that none was on.
+    /// The alarms that the client has been notified of since all were last clear.
     pub(crate) told: AlarmSet,
 }
 

@@ -16,24 +16,24 @@ impl Default for Counters {
 }
 
 impl Counters {
-    /// What routes at these slots are compared by.
+    /// Returns the version of the routes that depend on these slots.
     pub(crate) fn at(&self, slots: Slots) -> u64 {
         let [a, b, c] = slots.0.map(|slot| self.each[usize::from(slot)].load(Ordering::Acquire));
         a.wrapping_add(b).wrapping_add(c)
     }
 
-    /// Rises with any of them.
+    /// Returns a counter that increases with every change.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// What hangs on one of them may have changed.
+    /// Invalidates the routes that depend on one slot.
     pub(crate) fn raise(&self, slot: u8) {
         self.each[usize::from(slot)].fetch_add(1, Ordering::AcqRel);
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Anything may have changed.
+    /// Invalidates all routes.
     pub(crate) fn raise_all(&self) {
         for each in &self.each {
             each.fetch_add(1, Ordering::AcqRel);
@@ -41,13 +41,13 @@ impl Counters {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Shows what the engine counts. Called with the shard's lock held, by one at a time.
+    /// Copies the engine's counters. Called with the shard's lock held, so there is one writer.
     pub(crate) fn follow(&self, engine: &Generations) {
         if self.changes.load(Ordering::Relaxed) == engine.changes() {
             return;
         }
         for (shown, counted) in self.each.iter().zip(engine.each()) {
-            // Who reads the others is left alone.
+            // Store only changed counters, to avoid disturbing the readers of the others.
             if shown.load(Ordering::Relaxed) != *counted {
                 shown.store(*counted, Ordering::Release);
             }

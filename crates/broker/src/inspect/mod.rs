@@ -329,7 +329,7 @@ impl Report {
             self.queues.push(queue);
         }
         if unread.is_empty() {
-            // The other copy of the root is there, and pages can be built again.
+            // The other copy of the root is intact, and pages can be rebuilt.
             for fault in &mut self.log.faults {
                 if matches!(fault.at.what, Damage::Body { lane, .. } if lane == state_lane(SHARD)) {
                     fault.outcome = Outcome::Mended;

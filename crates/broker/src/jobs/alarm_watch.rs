@@ -12,34 +12,34 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often it is looked.
+/// The interval between checks.
 pub(crate) const LOOK: Duration = Duration::from_secs(1);
 
-/// What one look found.
+/// The result of one check.
 #[derive(Debug, Clone, Copy, Default)]
 struct Found {
     used_bytes: u64,
-    /// `None` where nobody knows.
+    /// `None` if the free space is unknown.
     free_bytes: Option<u64>,
     is_full: bool,
 }
 
-/// Returns true if so much is too much, now that it was or was not.
+/// Returns true if `used` is too high, with hysteresis based on the previous result `was`.
 pub(crate) fn is_above(was: bool, used: u64, max: u64) -> bool {
     if was { used >= max - max / 10 } else { used > max }
 }
 
-/// Returns true if so little is too little, now that it was or was not.
+/// Returns true if `free` is too low, with hysteresis based on the previous result `was`.
 pub(crate) fn is_below(was: bool, free: Option<u64>, least: u64) -> bool {
     let least = if was { least.saturating_add(least / 10) } else { least };
     free.is_some_and(|free| free < least)
 }
 
-/// Who looks.
+/// The job that checks memory and disk space.
 pub(crate) struct Watch {
     shard: Arc<Shard>,
     budget: Arc<Budget>,
-    /// The alarms that were on after the last look.
+    /// The alarms that were active after the last check.
     known: AlarmSet,
     /// The non-durable queues that were at their share at the last look, with their namespaces.
     full_queues: BTreeSet<(Name, Name)>,
@@ -50,7 +50,7 @@ impl Watch {
         Self { shard, budget, known: AlarmSet::default(), full_queues: BTreeSet::new() }
     }
 
-    /// Looks, and tells whoever has to know.
+    /// Updates the alarms and notifies publishers of changes.
     pub(crate) fn look(&mut self) {
         self.check_transient_queues();
         let found = self.find();
@@ -59,7 +59,8 @@ impl Watch {
         Stats::set(&stats.disk_free_bytes, found.free_bytes.unwrap_or(0));
         let before = alarms.on();
         let now = self.judge(before, found);
-        // One that a publisher raised may be off again: that publisher was told.
+        // An alarm that a publisher raised may have cleared already, and that publisher must be
+        // notified.
         if now == before && now == self.known {
             return;
         }

@@ -27,60 +27,60 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 pub(crate) const PASS: Duration = Duration::from_millis(250);
-/// How soon it is looked again whether something is committed, or has room.
+/// The polling interval while waiting for a commit or for capacity.
 const LOOK: Duration = Duration::from_millis(2);
 /// Appended bytes after which a snapshot is due at once.
 const DUE_BYTES: u64 = 256 << 20;
-/// The same in segments, where those are small.
+/// The same threshold in segments, which applies if segments are small.
 const DUE_SEGMENTS: u64 = 4;
 /// Appended bytes and time after which one is due.
 const DUE_SLOW_BYTES: u64 = 16 << 20;
 const DUE_SLOW_MS: u64 = 20_000;
-/// A pause between two looks for free space is so many times as long as the look.
+/// The pause after reclaiming space, as a multiple of the time that it took.
 const PAUSE_FACTOR: u64 = 50;
 const PAUSE_MS: u64 = 1_000;
-/// After a look that wrote gigabytes again, or on a busy machine, space that became free meanwhile
-/// would else be kept for minutes.
+/// The longest pause. Without it, a pass that rewrote gigabytes or ran on a busy machine would
+/// delay the next one for minutes.
 const PAUSE_MS_MAX: u64 = 20_000;
-/// What a page of a snapshot counts for: the entries of a chunk.
+/// The size that a snapshot page counts as, which is that of a chunk's entries.
 const PAGE_BYTES: u32 = 32 << 10;
-/// Bytes that are looked through for damage in a second in which nothing else happens.
+/// The bytes that are scrubbed per idle second.
 const SCRUB_BYTES: u64 = 8 << 20;
 const SCRUB_MS: u64 = 1_000;
-/// After all was looked through, it begins again so much later.
+/// The pause after a complete scrub.
 const SCRUB_REST_MS: u64 = 24 * 3_600_000;
-/// When pages that could not be read are asked for again.
+/// The delay before unreadable pages are requested again.
 const MISSED_MS: u64 = 10_000;
 
-/// Why something was not finished.
+/// The error of an operation that was abandoned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct GivenUp;
 
-/// How large things may get.
+/// The size limits that compaction works with.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
     pub(crate) segment_bytes: u64,
     pub(crate) chunk_bytes_max: u64,
 }
 
-/// What the thread knows.
+/// The state of the compaction thread.
 pub(crate) struct Upkeep {
     shard: Arc<Shard>,
     shutdown: Arc<Shutdown>,
     bounds: Bounds,
     /// The next free seq of the state lane.
     next_page: u64,
-    /// What had been appended, and freed, at the last snapshot of this opening.
+    /// The counts of appended bytes and freeing records at this run's last snapshot.
     appended: u64,
     freeing: Option<u64>,
     since_snapshot: Stopwatch,
-    /// What had been freed when space was given back last; `None`: it has to be looked.
+    /// The count of freeing records when space was last reclaimed. `None` forces a new attempt.
     reclaimed_at: Option<u64>,
     since_reclaim: Stopwatch,
     reclaim_pause_ms: u64,
     since_scrub: Stopwatch,
     scrub_pause_ms: u64,
-    /// What had happened when it was last looked whether something does.
+    /// The activity counter at the last idle check.
     activity: u64,
     since_missed: Stopwatch,
 }
@@ -111,7 +111,7 @@ impl Upkeep {
         }
     }
 
-    /// Counts deduplication keys that had to go before their time. The first are told.
+    /// Counts deduplication keys that were evicted early, and logs the first occurrence.
     fn note_forgotten_keys(&self, count: u64) {
         let before = &self.shard.stats.dedup_keys_forgotten;
         if count > 0 && before.load(Ordering::Relaxed) == 0 {
@@ -140,7 +140,7 @@ impl Upkeep {
         }
         self.note_forgotten_keys(forgotten);
         if self.is_snapshot_due() {
-            // What was given up is tried again with the next pass.
+            // An abandoned snapshot is retried in the next pass.
             let _ = self.snapshot();
         }
         if self.is_reclaim_due() {
@@ -156,7 +156,7 @@ impl Upkeep {
         self.shard.lock().freeing
     }
 
-    /// Returns true if a snapshot would let space be given back.
+    /// Returns true if a snapshot would allow space to be reclaimed.
     fn would_free(&self) -> bool {
         self.freeing != Some(self.freeing_now())
     }
@@ -174,7 +174,7 @@ impl Upkeep {
         if usage.is_full && passed_ms < PAUSE_MS {
             return false;
         }
-        // On a small volume segments are smaller than what was asked for.
+        // On a small volume, segments are smaller than configured.
         let segment_bytes = match usage.segment_bytes {
             0 => self.bounds.segment_bytes,
             bytes => bytes,
@@ -190,7 +190,7 @@ impl Upkeep {
             || usage.disk_bytes > 2 * segment_bytes && passed_ms >= DUE_SLOW_MS && self.would_free()
     }
 
-    /// Makes a snapshot and lets it count.
+    /// Writes a snapshot and activates it.
     fn snapshot(&mut self) -> Result<(), GivenUp> {
         let watch = Stopwatch::start();
         let shard = Arc::clone(&self.shard);
@@ -219,9 +219,9 @@ impl Upkeep {
         Ok(())
     }
 
-    /// Appends all of a snapshot, piece by piece, and waits until it is committed. On a full disk
-    /// it takes no more than half of what is left: the rest is for settling, which makes the next
-    /// snapshot smaller, until it fits.
+    /// Appends a snapshot piece by piece and waits until it is committed. On a full disk, it uses
+    /// at most half of the remaining space. The rest is for acks, which shrink the next snapshot
+    /// until it fits.
     fn write(&self, writing: &mut Writing) -> Result<(), GivenUp> {
         let store = &self.shard.store;
         while !writing.is_done() {
@@ -257,7 +257,7 @@ impl Upkeep {
         Ok(())
     }
 
-    /// From here on the snapshot counts.
+    /// Activates a snapshot by advancing the origins of both lanes.
     fn raise(&self, writing: &Writing) -> Result<(), GivenUp> {
         let shard = &self.shard;
         let origins = [
@@ -275,7 +275,7 @@ impl Upkeep {
         self.since_reclaim.passed_ms() >= pause_ms && self.reclaimed_at != Some(self.freeing_now())
     }
 
-    /// Gives back the space of what is not needed any more.
+    /// Reclaims the space of frames that are no longer needed.
     fn reclaim(&mut self) {
         let watch = Stopwatch::start();
         let freeing = self.freeing_now();
@@ -317,8 +317,8 @@ impl Upkeep {
         }
     }
 
-    /// Shows everything that is needed. First what is in queues, then what is on its way to
-    /// clients: a message goes from there to here, never back.
+    /// Reports all live frames: first those in queues, then those in outboxes. Messages move only
+    /// in that direction, so none is missed.
     fn show_living(&self, see: &mut dyn FnMut(LaneId, Seq, u32)) -> bool {
         let shard = &*self.shard;
         let (data, state_lane) = (shard.lane(), state_lane(shard.number));
@@ -360,7 +360,8 @@ impl Upkeep {
         true
     }
 
-    /// Shows what a chunk has that is not in memory; without its page, all that may be alive.
+    /// Reports the messages of an evicted chunk. If its page is corrupt, it reports all that may be
+    /// live.
     fn show_cold(
         &self,
         cold: &Cold,
@@ -389,7 +390,7 @@ impl Upkeep {
         Stats::set(&self.shard.stats.chunk_bytes, left);
     }
 
-    /// Looks through a part of the log for damage, if nothing else happens.
+    /// Checks part of the WAL for corruption if the broker is idle.
     fn scrub(&mut self) {
         if self.since_scrub.passed_ms() < self.scrub_pause_ms {
             return;
@@ -417,7 +418,7 @@ impl Upkeep {
         }
     }
 
-    /// Asks again for pages that could not be read.
+    /// Requests the unreadable pages again.
     fn ask_again(&mut self) {
         if self.since_missed.passed_ms() < MISSED_MS {
             return;
@@ -437,7 +438,7 @@ impl Upkeep {
 
 #[cfg(feature = "testing")]
 impl Upkeep {
-    /// Makes a snapshot now, and gives back all space that can be.
+    /// Writes a snapshot now and reclaims all possible space.
     pub(crate) fn force(&mut self) -> bool {
         let is_done = self.snapshot().is_ok();
         self.reclaim();

@@ -196,7 +196,7 @@ impl Shard {
         }
         match fetch(&*self.store, self.lane(), seq, &mut body) {
             Ok(()) => Ok(body),
-            // It may pass.
+            // An I/O error may be temporary.
             Err(ReadError::Io { .. }) => Err(Refusal::DiskFull),
             Err(error) => {
                 tracing::error!(seq, %error, "a message cannot be read");

@@ -277,7 +277,7 @@ impl Sampler {
         *lookups = lookups.checked_sub(1)?;
         let (mut time_ms, mut scratch) = (None, Scratch::default());
         let lane = LaneId(self.shard.number);
-        // What cannot be read is found by others, who say so.
+        // Read errors are detected and reported elsewhere.
         let _ = self.shard.store.heads(lane, (Seq(seq), Seq(seq)), &mut |frame| {
             let (kind, size) = ((frame.kind, frame.version), (frame.seq.0, frame.body_len));
             let record = codec::decode(kind, size, frame.head, &mut scratch);

@@ -17,7 +17,7 @@ use courant_storage::{LaneId, ReadError, Seq, Store};
 /// Number, size and conditions of a message.
 pub(crate) type Found = (u64, u32, Conditions);
 
-/// What the log has of a chunk.
+/// Returns the messages of a chunk that are still in the WAL.
 pub(crate) fn found(store: &dyn Store, shard: u16, cold: &Cold) -> Result<Vec<Found>, ReadError> {
     let mut found = Vec::new();
     let mut scratch = Scratch::default();
@@ -56,7 +56,7 @@ pub(crate) fn take_in(
     }
 }
 
-/// Builds a page again for an engine that nobody else uses.
+/// Rebuilds a page for an engine that is not shared with other threads.
 pub(crate) fn rebuild(
     engine: &mut Engine,
     (store, shard): (&dyn Store, u16),

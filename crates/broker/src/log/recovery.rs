@@ -13,18 +13,18 @@ use courant_engine::{Effects, Engine, Record};
 use courant_storage::{Frame, LaneId, ReadError, Store};
 use std::ops::ControlFlow;
 
-/// Pages that are taken in before chunks leave memory again.
+/// The number of pages that are loaded before chunks are evicted again.
 const INSTALLS_MAX: u32 = 256;
-/// Records between two looks at the clock.
+/// The number of records between clock checks.
 const RECORDS_PER_LOOK: u64 = 1 << 14;
 const PROGRESS_MS: u64 = 1_000;
 
-/// What an opening found.
+/// The result of replaying the WAL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Replayed {
     pub(crate) records: u64,
     pub(crate) messages: u64,
-    /// Bytes of what was applied.
+    /// The total size of the replayed records.
     pub(crate) bytes: u64,
     pub(crate) last_stamp_ms: u64,
     /// The last record of the data lane.
@@ -33,12 +33,11 @@ pub(crate) struct Replayed {
     pub(crate) next_page: u64,
     /// Whether there was a snapshot.
     pub(crate) has_snapshot: bool,
-    /// Parts of it were damaged.
+    /// Whether parts of the snapshot were corrupt.
     pub(crate) is_mended: bool,
 }
 
-/// Rebuilds the engine of a shard from what its lanes hold. Entries of chunks take no more than
-/// `entries_bytes_max`.
+/// Rebuilds a shard's engine from its lanes. Chunk entries use at most `entries_bytes_max`.
 pub(crate) fn replay(
     store: &dyn Store,
     shard: u16,
@@ -60,8 +59,8 @@ pub(crate) fn replay(
     Ok((replay.engine, replay.replayed))
 }
 
-/// Reads the deduplication keys of a snapshot. Returns false if some cannot be read: messages with
-/// these may come twice.
+/// Reads the deduplication keys of a snapshot. Returns false if some are unreadable, in which case
+/// messages with those keys may be duplicated.
 fn read_keys(engine: &mut Engine, store: &dyn Store, shard: u16) -> bool {
     let (mut bytes, mut missing) = (Vec::new(), 0);
     for page in engine.key_pages() {
@@ -138,7 +137,7 @@ impl<'s> Replay<'s> {
         let mut scratch = std::mem::take(&mut self.scratch);
         let record = match codec::decode(kind, seq, frame.head, &mut scratch) {
             Ok(record) => record,
-            // A kind that readers may skip says so itself.
+            // A frame's flag indicates whether readers may skip an unknown type.
             Err(CodecError::Kind) if !frame.critical => return Ok(()),
             Err(cause) => {
                 return Err(OpenError::Record { seq: frame.seq.0, kind: frame.kind, cause });
@@ -166,7 +165,7 @@ impl<'s> Replay<'s> {
         Ok(())
     }
 
-    /// Brings a page, or what it had.
+    /// Loads a page, or rebuilds it if it is corrupt.
     fn install(&mut self, page: u64) -> Result<(), OpenError> {
         self.installs += 1;
         self.page.clear();

@@ -24,15 +24,15 @@ use crate::log::codec;
 use courant_engine::{Engine, Page, Snapshot};
 use courant_storage::{FrameMeta, LaneId, OpenBatch, ReadError, Seq, Store};
 
-/// Bytes of a root in one frame, and of a piece that is appended at once.
+/// The size of one part of a root, and of one append.
 const PIECE_BYTES: usize = 1 << 20;
-/// Bytes before the root in one of its parts.
+/// The size of the fields that precede the root data in each part.
 const PART_FIXED: usize = 4 + 8;
-/// How often a root is written.
+/// The number of copies of a root.
 const COPIES: usize = 2;
-/// Set in `left` of a part: its root was written twice, as those of very old folders were not.
+/// The bit in `left` that indicates two copies. Very old data directories have only one.
 const TWICE: u32 = 1 << 31;
-/// So many parts in a row may be damaged where nobody knows how many there are.
+/// The most consecutive corrupt parts that are skipped while the number of parts is unknown.
 const SEARCH_MAX: u64 = 64;
 
 /// The lane of a shard's pages and roots.
@@ -45,7 +45,7 @@ fn meta(shard: u16, kind: u8, seq: u64, term: u64) -> FrameMeta {
     FrameMeta { kind, version, critical: true, lane, seq: Seq(seq), term }
 }
 
-/// A snapshot on its way into the log.
+/// A snapshot that is being written to the WAL.
 pub(crate) struct Writing {
     shard: u16,
     term: u64,
@@ -63,7 +63,7 @@ pub(crate) struct Writing {
 }
 
 impl Writing {
-    /// `next_seq` is the next free seq of the state lane, behind the pages; it is moved behind the
+    /// `next_seq` is the next free seq of the state lane, after the pages. It is advanced past the
     /// root.
     pub(crate) fn new(
         (shard, term, stamp_ms): (u16, u64, u64),
@@ -89,12 +89,12 @@ impl Writing {
         writing
     }
 
-    /// Of one copy.
+    /// Returns the number of parts in one copy of the root.
     fn parts(&self) -> usize {
         self.snapshot.root.len().div_ceil(PIECE_BYTES).max(1)
     }
 
-    /// Pages and bytes of the root.
+    /// Returns the number of pages and the size of the root.
     pub(crate) fn size(&self) -> (usize, usize) {
         (self.snapshot.pages.len(), self.snapshot.root.len())
     }
@@ -157,8 +157,8 @@ impl Writing {
     }
 }
 
-/// What the head of a part of a root says: its number, of how many, and the last record that the
-/// snapshot covers. The second copy counts on.
+/// Decodes the head of a root part: its index, the number of parts, and the last record that the
+/// snapshot covers. The indexes continue through the second copy.
 pub(crate) fn part(head: &[u8]) -> Option<(u32, u32, u64)> {
     let (part, rest) = head.split_first_chunk()?;
     let (parts, rest) = rest.split_first_chunk()?;
@@ -171,13 +171,13 @@ pub(crate) fn part(head: &[u8]) -> Option<(u32, u32, u64)> {
 pub(crate) struct Root {
     pub(crate) bytes: Vec<u8>,
     pub(crate) stamp_ms: u64,
-    /// The seq behind its last part.
+    /// The seq after its last part.
     pub(crate) next_seq: u64,
-    /// A part could not be read, and its copy could.
+    /// Whether a part was unreadable and had to be taken from the other copy.
     pub(crate) is_damaged: bool,
 }
 
-/// How many parts a copy has, as the part says that stands `nth` from the first.
+/// Returns the number of parts per copy, given the `left` field of the `nth` part.
 fn parts_told_by(nth: u64, left: u32) -> Result<u64, OpenError> {
     if left & TWICE == 0 {
         return Err(OpenError::Outdated);
@@ -185,7 +185,7 @@ fn parts_told_by(nth: u64, left: u32) -> Result<u64, OpenError> {
     Ok((nth + 1 + u64::from(left & !TWICE)) / COPIES as u64)
 }
 
-/// Reads the root that counts, if there is one.
+/// Reads the current root, if there is one.
 pub(crate) fn read_root(store: &dyn Store, shard: u16) -> Result<Option<Root>, OpenError> {
     let lane = state_lane(shard);
     let origins = store.origins();
@@ -220,7 +220,7 @@ pub(crate) fn read_root(store: &dyn Store, shard: u16) -> Result<Option<Root>, O
     Ok(Some(root))
 }
 
-/// How many parts a copy of the root has: asks the first part that can be read.
+/// Returns the number of parts per copy, according to the first readable part.
 fn find_parts(
     store: &dyn Store,
     lane: LaneId,
@@ -247,7 +247,7 @@ fn fixed(part: &[u8]) -> Option<(u32, u64)> {
     Some((u32::from_le_bytes([a, b, c, d]), u64::from_le_bytes(stamp)))
 }
 
-/// The hash of what records said, whose cold parts are read. Zero if one cannot be read.
+/// Returns the hash of the durable state, reading evicted chunks. Returns 0 if one is unreadable.
 pub(crate) fn hash(engine: &Engine, store: &dyn Store, shard: u16) -> u64 {
     let load = |page, into: &mut Vec<u8>| fetch(store, state_lane(shard), page, into);
     engine.hash_with(load).unwrap_or(0)

@@ -58,7 +58,7 @@ fn group_bytes(groups: &str, root: &Path) -> u64 {
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, path) = (parts.next().unwrap_or(""), parts.next().unwrap_or(""));
         let (roots, files): (&[&str], &[&str]) = match controllers {
-            // Version 2, which stands aside where version 1 is there too.
+            // cgroup v2, which is mounted at `unified` if v1 is also present.
             "" => (&["", "unified"], &["memory.max", "memory.high"]),
             _ if controllers.split(',').any(|controller| controller == "memory") => {
                 (&["memory"], &["memory.limit_in_bytes"])
@@ -67,7 +67,7 @@ fn group_bytes(groups: &str, root: &Path) -> u64 {
         };
         let path = Path::new(path.trim_start_matches('/'));
         let folders = roots.iter().flat_map(move |top| {
-            // Within a container the path may be one of the outside: then the root counts.
+            // In a container, the path may be the host's. The root's limit applies then.
             path.ancestors().map(move |group| root.join(top).join(group))
         });
         folders.flat_map(|folder| files.iter().filter_map(move |file| bound(&folder.join(file))))

@@ -16,7 +16,7 @@ pub(crate) fn conditions_of(
     }
     let key = properties.ordering_key.filter(|key| !key.is_empty());
     let key = key.map_or(0, Conditions::key_of);
-    // What keeps its order has no priority.
+    // Messages with an ordering key have no priority.
     let priority = properties.priority.filter(|_| key == 0).unwrap_or(0);
     Ok(Conditions { admitted_ms: now_ms, deadline_ms, not_before_ms, key, priority, head_bytes: 0 })
 }

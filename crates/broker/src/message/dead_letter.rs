@@ -98,7 +98,7 @@ impl<'a> Letter<'a> {
     pub(crate) fn read(body: &'a [u8], headers: &'a mut Vec<Header<'a>>) -> Option<Self> {
         let envelope = envelope::decode(body)?;
         let mut properties = envelope::decode_properties(envelope.properties, headers);
-        // Its times were about where it has been.
+        // The deadline and delay applied only to the old queue.
         properties.deadline_ms = None;
         // A time in the past tells the AMQP adapter that `x-delay` has been applied.
         let has_delay = properties.headers.iter().any(|it| it.name == AmqpExtension::DELAY_HEADER);

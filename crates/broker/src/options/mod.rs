@@ -33,7 +33,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        // Together they are less than all that a broker may take.
+        // The sum of these sizes is less than the broker's share of memory.
         let size = |default: usize, part| {
             usize::try_from(default_or_part(default as u64, part)).unwrap_or(default)
         };

@@ -47,7 +47,7 @@ impl Calendar {
         })?;
         let zone = find_zone(zone.trim())?;
         let calendar = Self { cron: found, zone };
-        // Any moment will do: the calendar repeats itself.
+        // Any start time works, because the calendar repeats.
         if calendar.next(0).is_none() {
             return Err(format!("`{cron}` is never due: no month has such a day"));
         }
@@ -133,8 +133,7 @@ mod tests {
 
     #[test]
     fn a_fixed_time_runs_once_on_the_days_when_the_clocks_change() {
-        // In spring, 02:30 is not there in Berlin, nor 02:30 in New York; in Lord Howe half an hour
-        // is skipped.
+        // In spring, 02:30 does not exist in Berlin or New York, and Lord Howe skips half an hour.
         for (zone, after, days) in [
             (
                 "Europe/Berlin",

@@ -428,7 +428,7 @@ fn merge(
     definition.ttl_ms = change.ttl_ms.or(definition.ttl_ms).filter(|ttl_ms| *ttl_ms > 0);
     let calendar = Calendar::new(&definition.cron, &definition.zone).map_err(refused)?;
     calendar.zone().clone_into(&mut definition.zone);
-    // What was due by another calendar, or while it was paused, was not missed.
+    // Times that were due under another calendar, or while paused, do not count as missed.
     let is_as_before = |(old, _): &&(Definition, u64)| {
         old.cron == definition.cron && old.zone == definition.zone && !old.paused
     };

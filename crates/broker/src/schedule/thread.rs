@@ -69,7 +69,7 @@ impl Known {
 
     /// Returns the earliest missed due time that is still within the limit of runs to make up.
     fn earliest_made_up(&self, now_ms: u64) -> Option<u64> {
-        // Mostly there is one: that is found out without a look at all.
+        // Usually only one run is due, which this detects without enumerating them all.
         let second = self.next_ms.and_then(|next_ms| self.calendar.next(next_ms))?;
         if second > now_ms {
             return None;

@@ -77,7 +77,7 @@ fn used_key(
     };
     hasher.update(exchange.0.to_le_bytes());
     if route.through.is_empty() {
-        // Queues are told apart by their numbers.
+        // Queues are distinguished by their IDs.
         hasher.update(&route.durable);
         route.transient.iter().for_each(|queue| hasher.update(queue.0.to_le_bytes()));
     }

@@ -40,12 +40,11 @@ impl Session {
         for run in batch.chunk_by(|one, next| one.to == next.to) {
             let known = run.first().and_then(|first| self.known.get_mut(first.to.0 as usize));
             let Some(known) = known else { continue };
-            // Behind a headers exchange the subscribers of the last message stand for those of
-            // the next ones.
+            // For a headers exchange, assume the same subscribers as for the last message.
             if !known.needs_headers() {
                 refresh_live(known, &self.shard);
             }
-            // All are looked at: the time for each that lags begins now.
+            // Check every subscriber, so that the waits for all lagging ones start now.
             for target in known.live.iter() {
                 if target.outbox.is_awaited(self.shard.live_wait()) {
                     buffers.lagging = Some(Arc::clone(&target.outbox));
@@ -148,7 +147,7 @@ fn fan_out<'a>(
     touched: &mut Touched,
 ) {
     let mut format: Option<(u8, &[u8])> = None;
-    // What was dropped, by cause.
+    // Drops are counted by cause.
     let (mut delivered, mut dropped) = (0, [0; 3]);
     for target in targets.iter() {
         let wanted = (target.format.door(), target.format.prefix());

@@ -380,7 +380,7 @@ impl Session {
                 let (engine, effects) = (&mut state.engine, &mut state.effects);
                 let mut result =
                     engine.settle_with_reason(self.id, selector, said, now_ms, effects);
-                // All up to one go in steps, between which others get the shard.
+                // A cumulative verdict is applied in steps, releasing the lock in between.
                 while let (Selector::UpTo(handle), Ok(count)) = (selector, result)
                     && !matches!(verdict, Verdict::Extend(_))
                     && guard.engine.is_open(handle)
@@ -564,7 +564,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // Its consumer crashed.
+            // Treat a panic as a consumer crash.
             self.close_lost();
         } else {
             self.close();

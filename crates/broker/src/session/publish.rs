@@ -202,9 +202,9 @@ impl Session {
         }
         match (&self.hold, self.waits_for) {
             (Some(hold), _) => hold.wait(&self.shard).await,
-            // If it fails, so does what comes next.
+            // If the commit fails, the next publish reports the error.
             (None, Some(ticket)) => drop(self.outbox.committed(ticket).await),
-            // It was refused because of an alarm: that may be over soon.
+            // An alarm rejected the message, and it may clear soon.
             (None, None) if self.buffers.outcomes.last().is_some_and(Result::is_err) => {
                 tokio::time::sleep(REFUSED_PAUSE).await;
             }
@@ -216,7 +216,7 @@ impl Session {
     pub(crate) async fn log_room(&self) {
         let room = self.shard.room.notified();
         if self.shard.store.in_flight_bytes() > self.in_flight_bytes_max / 2 {
-            // The log says when it has room; the clock covers the moment before we listened.
+            // The timeout covers a notification that was sent before this wait began.
             let _ = tokio::time::timeout(std::time::Duration::from_millis(20), room).await;
         }
     }
@@ -298,7 +298,7 @@ impl Session {
                     self.hold = None;
                     return Err(Backpressure);
                 }
-                // What needs no log goes on.
+                // Messages that do not need the WAL are still accepted.
                 Err(Refusal::DiskFull) if !is_together => {
                     admit(None);
                     None
@@ -499,7 +499,7 @@ impl Session {
         }
         if !route.transient.is_empty() {
             push_transient(shard, (transient, &mut buffers.kept_bytes_max), seq, write_body);
-            // Nothing is handed over before the batch is kept.
+            // Nothing is delivered before the batch has been stored.
             let within_share = is_scarce.then(|| state.skip_full_clients(shard, route));
             let targets = within_share.as_deref().unwrap_or(&route.transient);
             buffers.copies += u64::from(state.engine.place(seq, size, conditions, targets));

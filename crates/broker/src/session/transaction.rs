@@ -143,7 +143,7 @@ impl Session {
         Ok(match self.buffers.undone.take() {
             Some(undone) => Err(undone),
             None if is_undone => {
-                // It was refused as a whole.
+                // The whole batch was rejected.
                 let refusal = self.outcomes().iter().find_map(|outcome| outcome.err());
                 Err(TransactionError { place: 0, refusal: refusal.unwrap_or(Refusal::Closing) })
             }
@@ -166,7 +166,7 @@ impl Session {
         } else {
             self.check_messages(state, now_ms, (batch, buffers), &mut noted)
         };
-        // What was noted makes room for nobody else: it only told the later ones of the earlier.
+        // Undo the reservations. They only let later messages account for earlier ones.
         for (size, targets) in noted {
             state.engine.forget_in_flight(size, &targets);
         }
@@ -254,7 +254,7 @@ impl Shard {
                 for (Handle { seq, lease }, verdict) in verdicts {
                     let (said, effects) = (((verdict, ""), now_ms), &mut state.effects);
                     let message = [(seq, Some(lease))];
-                    // It was looked at: it is open.
+                    // The delivery has been verified to be unacked.
                     let _ = state.engine.settle_in((session, queue), &message, said, effects);
                     Stats::add(&self.stats.settled, 1);
                 }
@@ -271,7 +271,7 @@ impl Shard {
             let mut settled = 0;
             while let Ok(count) = engine.settle(session, selector, verdict, now_ms, effects) {
                 settled += u64::from(count);
-                // All up to one go in steps.
+                // A cumulative verdict is applied in steps.
                 let is_done = !matches!(selector, Selector::UpTo(handle) if engine.is_open(handle));
                 if is_done || count == 0 {
                     break;

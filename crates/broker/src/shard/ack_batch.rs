@@ -9,15 +9,15 @@ use courant_storage::limits::SECTOR_BYTES;
 use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};
 use std::time::Duration;
 
-/// Most messages of one record: it is applied in one go.
+/// The most messages in one record, which is applied in a single step.
 const TOGETHER_MAX: usize = 64;
 
-/// How long settles are gathered on a full disk.
+/// How long acks are batched on a full disk.
 const FULL_DISK_PAUSE_MS: u64 = 250;
 
-/// When settles that nobody waits for are written: at once, unless the disk is full. Then they are
-/// gathered, so that neighbours become one range. A record for each would use up the log's reserve
-/// before a snapshot fits, and without a snapshot no space is given back.
+/// Decides when to write acks that nobody waits for. That is immediately, unless the disk is full.
+/// They are then batched, so that adjacent ones merge into ranges. A record per ack would use up
+/// the WAL's reserve before a snapshot fits, and no space is reclaimed without a snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
     pub(crate) is_disk_full: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Pace {
 pub(crate) const KEPT_BYTES: u64 = 32 << 10;
 
 impl Pace {
-    /// Returns true if they are to be written now, and then begins the next pause.
+    /// Returns true if acks should be written now, and if so starts the next pause.
     pub(crate) fn is_due(&mut self, now_ms: u64) -> bool {
         let is_due = !self.is_disk_full || now_ms >= self.next_ms && !self.is_exhausted;
         if is_due {
@@ -62,17 +62,17 @@ impl Pace {
     }
 }
 
-/// Acked messages, one of each queue, that wait for others.
+/// Acked messages, one per queue, that are collected into one record.
 #[derive(Debug, Default)]
 pub(crate) struct AckedBatch {
-    /// As they lie in the record.
+    /// The entries in their encoded form.
     bytes: Vec<u8>,
-    /// The first of them, and the number of its record.
+    /// The first entry, and the sequence number of its record.
     first: Option<(QueueId, u64, u64)>,
 }
 
 impl AckedBatch {
-    /// Takes a record if it is about one acked message.
+    /// Adds a record if it acks exactly one message.
     fn take(&mut self, number: u64, record: &Record<'_>) -> bool {
         let Record::Settled { queue, cause: Cause::Acked, ranges: &[(seq, last)] } = *record else {
             return false;
@@ -88,7 +88,7 @@ impl AckedBatch {
         self.bytes.len() >= TOGETHER_MAX * Acked::EACH_BYTES
     }
 
-    /// Writes them. One alone is an ordinary settle.
+    /// Writes the batch. A single ack is written as an ordinary record.
     fn write(&mut self, write: &mut impl FnMut(u64, &Record<'_>)) {
         let Some((queue, seq, number)) = self.first.take() else { return };
         let ranges = [(seq, seq)];
@@ -102,16 +102,16 @@ impl AckedBatch {
 }
 
 impl Shard {
-    /// Writes what was settled, whatever the [`Pace`]. What is refused stays in the engine and goes
-    /// with the next ones.
+    /// Writes pending acks regardless of the [`Pace`]. If the WAL rejects them, they stay in the
+    /// engine and are written with the next ones.
     pub(crate) fn flush_settles(&self, state: &mut State) {
         if state.engine.has_settles() {
             let _ = self.log_settles(state, Urgency::Soon);
         }
     }
 
-    /// Writes the records for what was settled. If the log has no room they stay where they are
-    /// and are written with the next ones.
+    /// Writes the records for pending acks. If the WAL has no capacity, they stay in the engine and
+    /// are written with the next ones.
     pub(crate) fn log_settles(
         &self,
         state: &mut State,
@@ -120,7 +120,7 @@ impl Shard {
         self.append(urgency, Purpose::Upkeep, &mut |open| self.put_settles(state, open))
     }
 
-    /// Writes them into an open batch.
+    /// Writes pending acks into an open batch.
     pub(crate) fn put_settles(&self, state: &mut State, open: &mut OpenBatch) {
         #[cfg(feature = "testing")]
         let forgets = state.defect == Some(crate::options::testing::Defect::AttemptLost);
@@ -138,7 +138,7 @@ impl Shard {
                     acked.write(&mut write);
                 }
             } else {
-                // Numbers rise.
+                // Write the batch first, because sequence numbers must increase.
                 acked.write(&mut write);
                 write(number, record);
             }

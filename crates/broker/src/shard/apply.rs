@@ -12,19 +12,19 @@ use courant_storage::kind::CALLERS_FIRST;
 use courant_storage::{Batch, Frame};
 use std::sync::Arc;
 
-/// Records that are applied before the lock is let go for others.
+/// The number of records that are applied before the lock is released.
 const APPLY_STEP: usize = 1024;
 
-/// What a record of one message has at most: larger ones count for more.
+/// The maximum size of a record about one message. Larger records count as several.
 const RECORD_BYTES: usize = 64;
 
-/// Queues that have something to hand over before they do: few enough to be still in the
-/// processor's caches.
+/// The number of queues with ready messages at which a dispatch runs. It is small enough that they
+/// are still in the CPU cache.
 const DIRTY_STEP: usize = 64;
 
 impl Shard {
-    /// Applies a committed batch, in steps, up to a record that is not understood: the state would
-    /// not be that of the log any more.
+    /// Applies a committed batch in steps. Stops at a record that cannot be decoded, because the
+    /// state would otherwise diverge from the WAL.
     pub(crate) fn apply(
         &self,
         batch: &Arc<Batch>,
@@ -66,8 +66,8 @@ impl Shard {
     ) -> Result<(), CodecError> {
         state.applied_seq = frame.seq.0;
         let (kind, seq) = ((frame.kind, frame.version), (frame.seq.0, frame.body_len));
-        // Taken by reference: a copy would be read in wider pieces than it was written, for which
-        // the processor waits until all that was written before is in its cache.
+        // Match by reference. A copy would load wider pieces than were just stored, which stalls
+        // the CPU until those stores have reached the cache.
         match &codec::decode(kind, seq, frame.head, &mut state.scratch) {
             Ok(record) => {
                 state.engine.apply(record, &mut state.effects);
@@ -104,7 +104,7 @@ impl Shard {
 }
 
 impl State {
-    /// Reads what the next frames need, if they bring messages for several queues.
+    /// Prefetches the queues of the next frames, if they carry messages for several queues.
     fn read_ahead(&self, frames: &[Option<Frame<'_>>; AHEAD]) {
         let (mut ids, mut count) = ([QueueId(0); AHEAD], 0);
         for frame in frames.iter().flatten() {

@@ -13,11 +13,11 @@ use courant_storage::store::{Damage, Damaged};
 use courant_storage::{ReadError, RottenBody};
 use std::sync::atomic::Ordering;
 
-/// When a delivery that could not be read goes back.
+/// The delay before an unreadable delivery is requeued.
 const GO_BACK_MS: u64 = 1_000;
 
 impl Shard {
-    /// Deals with deliveries whose bodies could not be read. None of them was handed over.
+    /// Handles deliveries whose bodies could not be read. None of them reached the client.
     pub(crate) fn unreadable(&self, session: Option<SessionId>, failed: &[Failed]) {
         for (deliveries, error) in failed {
             let Some(seq) = deliveries.first().map(|delivery| delivery.seq) else { continue };
@@ -39,7 +39,7 @@ impl Shard {
         }
     }
 
-    /// Takes a message out of its queues, and says so.
+    /// Removes a corrupt message from its queues and logs that.
     fn park(&self, seq: u64, place: &str) {
         let before = Stats::get(&self.stats.corrupt);
         let parked = self.update(|state| {
@@ -63,7 +63,7 @@ impl Shard {
         }
     }
 
-    /// Lets a delivery go back to its queue soon.
+    /// Requeues a delivery after a short delay.
     fn go_back(&self, session: Option<SessionId>, delivery: &Delivery, error: &ReadError) {
         let Delivery { seq, lease, .. } = *delivery;
         if lease == Lease::NONE {
@@ -76,12 +76,12 @@ impl Shard {
             let selector = Selector::One(Handle { seq, lease });
             let (now_ms, effects) = (self.clock.now_ms(), &mut state.effects);
             let soon = Verdict::Extend(Some(GO_BACK_MS));
-            // Refused if it was given back meanwhile.
+            // This fails if the delivery has been requeued in the meantime.
             let _ = state.engine.settle(session, selector, soon, now_ms, effects);
         }
     }
 
-    /// Parks the messages that an opening found damaged.
+    /// Removes the corrupt messages that recovery found.
     pub(crate) fn park_rotten(&self, bodies: &[RottenBody]) {
         for RottenBody { file, offset, lane, seq } in bodies {
             if *lane == self.lane() {
@@ -90,7 +90,7 @@ impl Shard {
         }
     }
 
-    /// Deals with what a look through the log found.
+    /// Handles the corruption that a scrub found.
     pub(crate) fn found_damaged(&self, damaged: &[Damaged]) {
         for Damaged { file, offset, what, .. } in damaged {
             Stats::add(&self.stats.damaged, 1);

@@ -8,7 +8,7 @@ use courant_storage::{Batch, Listener, Poison, Ticket};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-/// Tells one shard what its log says.
+/// Passes the events of the WAL to its shard.
 pub(crate) struct LocalLog {
     shard: Weak<Shard>,
 }
@@ -65,7 +65,7 @@ impl Listener for LocalLog {
     }
 }
 
-/// A panic while records are applied ends the log thread: whoever waits for it is told.
+/// Notifies waiting clients if a panic ends the WAL thread while it applies records.
 struct PanicGuard<'a>(&'a Shard);
 
 impl Drop for PanicGuard<'_> {

@@ -44,10 +44,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
-/// Steps of what is due in one tick: the rest comes with the next one.
+/// The most expiry steps in one tick. The rest wait for the next tick.
 const STEPS_MAX: usize = 64;
 
-/// Outboxes that got something and are to be flushed once no lock is held.
+/// The outboxes with new data, which are flushed once no lock is held.
 pub(crate) type Touched = Vec<Arc<Outbox>>;
 
 /// One shard.
@@ -63,23 +63,24 @@ pub(crate) struct Shard {
     pub(crate) memory_bounds: MemoryBounds,
     /// How long publishers wait for a live subscriber that lags.
     pub(crate) live_wait_ms: AtomicU64,
-    /// What kept routes hang on, as the engine counts it.
+    /// A copy of the engine's version counters, which validate cached routes.
     pub(crate) routes: Counters,
-    /// How many of them sessions keep beyond their minimum.
+    /// The number of routes that sessions cache beyond their minimum.
     pub(crate) routes_shared: Arc<AtomicUsize>,
     pub(crate) term: AtomicU64,
     pub(crate) is_poisoned: AtomicBool,
     /// The shard has been stopped because of a panic under its lock.
     is_stopped: AtomicBool,
-    /// There is a tracer: for who does not hold the lock.
+    /// Whether a tracer exists. This can be read without the lock.
     pub(crate) is_tracing: AtomicBool,
-    /// A part of the snapshot was damaged: the next one is due.
+    /// Whether part of the snapshot was corrupt, which makes a new snapshot due.
     pub(crate) is_mended: AtomicBool,
-    /// The log has room again.
+    /// Notified when the WAL has capacity again.
     pub(crate) room: Notify,
-    /// A queue for which a publisher waits has room again, or is gone; and how often that was so.
+    /// Notified when a queue with blocked publishers gains capacity or is deleted. `rooms` counts
+    /// these events.
     pub(crate) queue_room: Notify,
-    /// Held while a group of subscribers is made.
+    /// Held while a subscriber group is created.
     pub(crate) joining: tokio::sync::Mutex<()>,
     pub(crate) rooms: AtomicU64,
     /// Wakes the job that checks deadlines and purges queues.
@@ -146,14 +147,14 @@ impl Shard {
         LaneId(self.number)
     }
 
-    /// What a frame needs beside its contents.
+    /// Returns the metadata of a frame.
     #[inline]
     pub(crate) fn meta(&self, Form { kind, version, .. }: Form, seq: u64) -> FrameMeta {
         let term = self.term.load(Ordering::Relaxed);
         FrameMeta { kind, version, critical: true, lane: self.lane(), seq: Seq(seq), term }
     }
 
-    /// Writes a record that is no message into an open batch.
+    /// Writes a record other than a message into an open batch.
     pub(crate) fn put(&self, open: &mut OpenBatch, seq: u64, record: &Record<'_>) {
         let text = match record {
             Record::Returned { text, .. } => text.as_bytes(),
@@ -162,7 +163,7 @@ impl Shard {
         self.put_with_body(open, seq, record, text);
     }
 
-    /// The same with a body.
+    /// Like `put`, with a body.
     pub(crate) fn put_with_body(
         &self,
         open: &mut OpenBatch,
@@ -176,7 +177,7 @@ impl Shard {
         open.push_with(self.meta(form, seq), head, |out| out.extend_from_slice(body));
     }
 
-    /// Appends to the log, with refusals as clients read them.
+    /// Appends to the WAL, and converts its errors to those that clients see.
     pub(crate) fn append(
         &self,
         urgency: Urgency,
@@ -194,14 +195,14 @@ impl Shard {
         })
     }
 
-    /// The number of the record that begins an opening: the first of its block. `None` if there is
-    /// no such block.
+    /// Returns the number of a run's first record, which is the first of its block, or `None` if
+    /// the block is out of range.
     pub(crate) fn first_seq(opening: &Record<'_>) -> Option<u64> {
         let Record::Opened { block, .. } = *opening else { return None };
         block.checked_add(1)?.checked_mul(SEQ_BLOCK).map(|end| end - SEQ_BLOCK)
     }
 
-    /// Writes the record that begins an opening.
+    /// Writes the first record of a run.
     pub(crate) fn begin_term(&self, opening: &Record<'_>, seq: u64) -> Result<Ticket, Refusal> {
         let Record::Opened { term, .. } = *opening else { return Err(Refusal::Closing) };
         self.term.store(term, Ordering::Relaxed);
@@ -210,7 +211,7 @@ impl Shard {
         })
     }
 
-    /// Waits until a ticket is applied, on a thread that may.
+    /// Blocks the calling thread until a ticket has been applied.
     pub(crate) fn await_applied(&self, ticket: Ticket) -> Result<(), Refusal> {
         while self.lock().applied < ticket {
             if self.is_poisoned.load(Ordering::Acquire) {
@@ -221,14 +222,14 @@ impl Shard {
         Ok(())
     }
 
-    /// Writes one record that is no message.
+    /// Appends one record other than a message.
     pub(crate) fn log(&self, state: &mut State, record: &Record<'_>) -> Result<Ticket, Refusal> {
         self.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
             self.put(open, state.engine.number(), record);
         })
     }
 
-    /// Notes that everything up to the ticket is applied: confirms go out.
+    /// Marks all tickets up to `up_to` as applied, which releases their confirms.
     pub(crate) fn commit(&self, up_to: Ticket, touched: &mut Touched) {
         let Ok(mut guard) = self.lock_intact() else { return };
         let state = &mut *guard;
@@ -249,7 +250,7 @@ impl Shard {
         self.dispatch(state, touched);
     }
 
-    /// Notes that everything up to the ticket was written.
+    /// Marks all tickets up to `up_to` as written.
     pub(crate) fn written(&self, up_to: Ticket, touched: &mut Touched) {
         let mut state = self.lock();
         while let Some((ticket, _)) = state.waiting_written.front()
@@ -294,7 +295,7 @@ impl Shard {
         self.routes.follow(state.engine.generations());
     }
 
-    /// Puts other bounds for memory and disk in the place of those there are.
+    /// Replaces the memory and disk limits.
     pub(crate) fn set_limits(&self, limits: &Limits) {
         self.memory_bounds
             .set(limits.memory_per_connection_max_bytes, limits.memory_per_namespace_max_bytes);
@@ -307,8 +308,8 @@ impl Shard {
         (held as u64).saturating_add(Stats::get(&self.stats.chunk_bytes))
     }
 
-    /// Closes a connection for which more is held than may be; `more` is what its outbox does not
-    /// know of. Says whether it was.
+    /// Closes a connection that exceeds its memory limit, and returns true if it does. `more` is
+    /// the memory held outside its outbox.
     pub(crate) fn enforce_memory_limit(&self, outbox: &Outbox, more: usize) -> bool {
         let held = outbox.pressure().saturating_add(more);
         let is_over = held as u64 > self.memory_bounds.connection_max_bytes();
@@ -318,7 +319,7 @@ impl Shard {
         is_over
     }
 
-    /// What has to be done from time to time: deadlines, settles that found no room.
+    /// Runs periodic work: checks deadlines and retries acks that did not fit into the WAL.
     pub(crate) fn tick(&self) {
         let mut touched = Touched::new();
         for _ in 0..STEPS_MAX {
@@ -330,7 +331,8 @@ impl Shard {
             if more {
                 self.flush_settles(state);
             }
-            // What the log has no room for waits in the engine, and not ever more of it.
+            // If the WAL is full, the records stay in the engine. Stop, so that they do not pile
+            // up.
             if !more || state.engine.has_settles() {
                 break;
             }
@@ -344,7 +346,7 @@ impl Shard {
         });
     }
 
-    /// Does a step of what workers have to do. Says whether there is more to do at once.
+    /// Runs one step of the background operations. Returns true if more work is ready.
     pub(crate) fn work_step(&self) -> bool {
         let mut touched = Touched::new();
         let more = {
@@ -362,7 +364,7 @@ impl Shard {
         more
     }
 
-    /// The log failed: whoever waits for a commit will not get it.
+    /// Marks the WAL as failed and closes the sessions that wait for a commit.
     pub(crate) fn poison(&self) {
         self.is_poisoned.store(true, Ordering::Release);
         let waiting: Vec<_> = {
@@ -380,7 +382,7 @@ impl Shard {
         self.tell_room();
     }
 
-    /// Ends every session, because the broker ends.
+    /// Closes every session for the broker's shutdown.
     pub(crate) fn close_sessions(&self, refusal: Refusal) {
         let all: Vec<_> = {
             let Ok(mut state) = self.lock_intact() else { return };
@@ -410,14 +412,14 @@ impl Owner for Shard {
     }
 }
 
-/// Notes an outbox to be flushed. Twice in a row is noted once; more often does no harm.
+/// Schedules an outbox for flushing. Consecutive duplicates are skipped, and others are harmless.
 pub(crate) fn touch(touched: &mut Touched, outbox: &Arc<Outbox>) {
     if !touched.last().is_some_and(|last| Arc::ptr_eq(last, outbox)) {
         touched.push(Arc::clone(outbox));
     }
 }
 
-/// Flushes what was noted. Called with no lock held.
+/// Flushes the scheduled outboxes. Called with no lock held.
 pub(crate) fn flush(touched: &[Arc<Outbox>]) {
     for outbox in touched {
         outbox.flush();

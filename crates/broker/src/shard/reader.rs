@@ -16,7 +16,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const RUN_MAX: usize = 256;
-/// An error of the operating system may pass: how often and how soon it is tried again.
+/// The number of attempts after an I/O error, which may be temporary, and the pause between them.
 const TRIES: u32 = 3;
 const TRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -32,11 +32,11 @@ struct List {
 enum Work {
     Page(u64),
     Bodies(Arc<Outbox>),
-    /// Nothing is read any more.
+    /// An outbox whose reads are abandoned because the reader has stopped.
     Abandon(Arc<Outbox>),
 }
 
-/// The list of what is to be read.
+/// The work list of the reader thread.
 #[derive(Default)]
 pub(crate) struct Reader {
     list: Mutex<List>,
@@ -48,8 +48,8 @@ impl Reader {
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts a session on the list; `false` if nothing is read any more. The caller sees to it
-    /// that it is there once.
+    /// Adds a session to the list, or returns false if the reader has stopped. The caller must not
+    /// add it twice.
     pub(crate) fn want(&self, outbox: &Arc<Outbox>) -> bool {
         let mut list = self.list();
         if !list.is_closed {
@@ -59,7 +59,7 @@ impl Reader {
         !list.is_closed
     }
 
-    /// Has a page of a long queue read. May be called with the shard's lock held.
+    /// Requests a page of a long queue. May be called with the shard's lock held.
     pub(crate) fn want_page(&self, page: u64) {
         let mut list = self.list();
         if !list.is_closed && !list.pages.contains(&page) {
@@ -86,7 +86,7 @@ impl Reader {
             if list.is_closed {
                 return list.outboxes.pop_front().map(Work::Abandon);
             }
-            // Pages first: whole queues wait for them.
+            // Pages have priority, because whole queues wait for them.
             if let Some(page) = list.pages.pop_front() {
                 return Some(Work::Page(page));
             }
@@ -118,7 +118,7 @@ impl Reader {
         }
     }
 
-    /// Reads a page and gives it to the engine; one that is damaged is built again.
+    /// Reads a page and passes it to the engine. A corrupt page is rebuilt.
     fn load(&self, shard: &Shard, page: u64) {
         match Self::bring(shard, page) {
             Ok(()) => Stats::add(&shard.stats.pages_loaded, 1),
@@ -156,7 +156,7 @@ impl Reader {
     }
 }
 
-/// Tries again what the operating system refused.
+/// Retries a read after I/O errors.
 fn patiently(mut read: impl FnMut() -> Result<(), ReadError>) -> Result<(), ReadError> {
     let mut tried = 1;
     loop {
@@ -171,8 +171,8 @@ fn patiently(mut read: impl FnMut() -> Result<(), ReadError>) -> Result<(), Read
 /// Deliveries of one message that could not be read, and why.
 pub(crate) type Failed = (Vec<Delivery>, ReadError);
 
-/// Reads bodies into a batch of their own, each once. Those that cannot be read are left out, and
-/// all their deliveries given with the reason: nothing wrong is ever handed over.
+/// Reads each body once into a new batch. Unreadable bodies are omitted, and their deliveries are
+/// returned with the error, so corrupt data is never delivered.
 pub(crate) fn read(
     store: &dyn Store,
     shard: u16,

@@ -7,8 +7,8 @@ use courant_storage::ReadError;
 use std::sync::atomic::Ordering;
 
 impl Shard {
-    /// Builds the page of a chunk again, with the lock held only for the last step. Gives all that
-    /// may be alive.
+    /// Rebuilds a chunk's page, holding the lock only for the last step. Returns all messages that
+    /// may be live.
     pub(crate) fn rebuild(&self, cold: &Cold, why: &str) -> Result<Vec<Found>, ReadError> {
         let found = found(&*self.store, self.number, cold)?;
         let _ = self.update(|state| {

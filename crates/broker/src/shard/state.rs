@@ -26,26 +26,26 @@ use courant_storage::{Batch, Seq, Ticket};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
-/// What is behind the lock.
+/// The data that the shard's lock protects.
 pub(crate) struct State {
     pub(crate) engine: Engine,
     pub(crate) effects: Effects,
     pub(crate) transient: Transient,
     pub(crate) accounts: Accounts,
-    /// No message is admitted any more.
+    /// Whether new messages are rejected because of a shutdown.
     pub(crate) is_closing: bool,
-    /// Up to here records are applied.
+    /// The last ticket whose records have been applied.
     pub(crate) applied: Ticket,
-    /// The number of the last one of them.
+    /// The sequence number of the last applied record.
     pub(crate) applied_seq: u64,
-    /// Records by which space may have become free.
+    /// The number of applied records that may have freed space.
     pub(crate) freeing: u64,
     pub(crate) settle_pace: Pace,
-    /// Messages that were claimed and whose bodies are being read, and how often.
+    /// The claimed messages whose bodies are being read, each with a reference count.
     pub(crate) claimed: BTreeMap<u64, u32>,
     /// Subscriptions whose deliveries go to a waiting call instead of the outbox.
     pub(crate) receivers: HashMap<SubscriptionId, Receiver>,
-    /// Who waits for which ticket, in order.
+    /// The outboxes that wait for a commit, in ticket order.
     pub(crate) waiting: VecDeque<(Ticket, Arc<Outbox>)>,
     pub(crate) waiting_written: VecDeque<(Ticket, Arc<Outbox>)>,
     outboxes: Vec<Option<Arc<Outbox>>>,
@@ -104,7 +104,7 @@ impl State {
         }
     }
 
-    /// Registers who gets what a session is sent.
+    /// Registers the outbox of a session.
     pub(crate) fn join(&mut self, session: SessionId, outbox: Arc<Outbox>) {
         let index = session.0.index as usize;
         if self.outboxes.len() <= index {
@@ -113,14 +113,14 @@ impl State {
         self.outboxes[index] = Some(outbox);
     }
 
-    /// Sees to it that nothing more is handed over to sessions that end.
+    /// Stops deliveries to sessions that are closing.
     pub(crate) fn stall(&mut self, outboxes: &[Arc<Outbox>]) {
         for session in outboxes.iter().filter_map(|outbox| outbox.session()) {
             self.engine.set_stalled(session, true);
         }
     }
 
-    /// The body of a message that was claimed is not needed any more.
+    /// Releases the body of a claimed message.
     pub(crate) fn end_claim(&mut self, seq: u64) {
         if let Some(count) = self.claimed.get_mut(&seq) {
             *count -= 1;
@@ -130,12 +130,12 @@ impl State {
         }
     }
 
-    /// Everybody who is sent something.
+    /// Returns all outboxes.
     pub(crate) fn outboxes(&self) -> Vec<Arc<Outbox>> {
         self.outboxes.iter().flatten().cloned().collect()
     }
 
-    /// What a session is sent.
+    /// Returns the outbox of a session.
     pub(crate) fn outbox_of(&self, session: SessionId) -> Option<Arc<Outbox>> {
         let outbox = self.outboxes.get(session.0.index as usize)?.as_ref()?;
         (outbox.session() == Some(session)).then(|| Arc::clone(outbox))
@@ -147,7 +147,7 @@ impl State {
         }
     }
 
-    /// Registers a door's number for a subscription.
+    /// Registers an adapter's tag for a subscription.
     pub(crate) fn tag(&mut self, subscription: SubscriptionId, tag: Tag) {
         let index = subscription.0.index as usize;
         if self.tags.len() <= index {
@@ -156,7 +156,7 @@ impl State {
         self.tags[index] = tag;
     }
 
-    /// A door's number for a subscription.
+    /// Returns the adapter's tag for a subscription.
     pub(crate) fn tag_of(&self, subscription: SubscriptionId) -> Tag {
         self.tags.get(subscription.0.index as usize).copied().unwrap_or_default()
     }
@@ -181,7 +181,7 @@ impl State {
         self.waiting_written.push_back((ticket, Arc::clone(outbox)));
     }
 
-    /// Moves what the engine asked for into outboxes, with the bodies that are in memory.
+    /// Moves the engine's deliveries into outboxes, together with the bodies that are in memory.
     pub(crate) fn move_effects(&mut self, shard: &Shard, touched: &mut Touched) {
         let Self { effects, outboxes, tags, transient, recent, placed, .. } = self;
         for run in &effects.runs {
@@ -256,7 +256,7 @@ impl State {
         }
     }
 
-    /// Does what the engine asked for beside deliveries, and forgets all of it.
+    /// Applies the engine's effects other than deliveries, and clears them all.
     #[inline]
     fn finish_effects(&mut self, shard: &Shard) {
         if !self.effects.dropped.is_empty() {
@@ -296,7 +296,7 @@ impl State {
     }
 }
 
-/// Returns true if a body is in the log's files only.
+/// Returns true if a body is only in the WAL's files.
 fn is_cold(shard: &Shard, delivery: &Delivery) -> bool {
     delivery.durable && shard.store.cached(shard.lane(), Seq(delivery.seq)).is_none()
 }

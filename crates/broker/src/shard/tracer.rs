@@ -32,7 +32,7 @@ impl Tracer {
         Self { ended, publishes: BTreeMap::new(), deliveries: HashMap::new(), ids }
     }
 
-    /// A span that begins now, if there is room for one.
+    /// Starts a span, unless the limit has been reached.
     pub(crate) fn begin(
         &mut self,
         (step, parent): (Step, TraceContext),
@@ -71,8 +71,8 @@ impl Tracer {
         }
     }
 
-    /// Begins the spans of deliveries, before their client can have them. `queue` is needed for
-    /// those without a lease only.
+    /// Starts the spans of deliveries before the client can receive them. `queue` is needed only
+    /// for deliveries without a lease.
     #[cold]
     pub(crate) fn delivered<'a>(
         &mut self,
@@ -121,7 +121,7 @@ impl Tracer {
 }
 
 impl Shard {
-    /// [`Tracer::delivered`] for who does not hold the lock.
+    /// Calls [`Tracer::delivered`] for a caller that does not hold the lock.
     pub(crate) fn trace_deliveries(
         &self,
         to: (&Client, Option<QueueId>),

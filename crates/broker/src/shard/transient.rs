@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Fewer places than this are not worth looking at.
+/// The number of empty slots above which the list may be compacted.
 const UNNEEDED_MAX: usize = 256;
 
-/// What one queue needs to remember one message.
+/// The memory that a queue needs for one entry.
 const COPY_BYTES: usize = 16;
 
 /// An estimate of the memory that a message takes in addition to its own bytes.
@@ -28,11 +28,11 @@ fn cost(copies: u64) -> usize {
 struct Kept {
     first: u64,
     last: u64,
-    /// `None` once nobody needs it.
+    /// `None` once no queue needs the batch.
     batch: Option<Arc<Batch>>,
-    /// Messages times queues that still need them.
+    /// The number of queue entries that still refer to the batch's messages.
     copies: u64,
-    /// Whose memory it is, and how much of it was counted there.
+    /// The account that the batch is charged to, and the charged amount.
     account: Arc<Account>,
     counted: usize,
 }
@@ -41,9 +41,9 @@ struct Kept {
 #[derive(Debug, Default)]
 pub(crate) struct Transient {
     kept: VecDeque<Kept>,
-    /// Of `kept`, so many that nobody needs any more.
+    /// The number of slots in `kept` whose batch has been freed.
     unneeded: usize,
-    /// Of the batches, and what the queues need to remember them.
+    /// The size of the batches and of the queue entries that refer to them.
     bytes: usize,
     pub(crate) bytes_max: usize,
     /// The queues whose publishers have been rejected or blocked, until they have capacity again.
@@ -51,7 +51,7 @@ pub(crate) struct Transient {
 }
 
 impl Transient {
-    /// Keeps a batch until that many copies were freed.
+    /// Keeps a batch until `copies` references have been released.
     pub(crate) fn keep(
         &mut self,
         shard: u16,
@@ -69,7 +69,7 @@ impl Transient {
         }
     }
 
-    /// What all of them take.
+    /// Returns the total memory in use.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -84,12 +84,12 @@ impl Transient {
         self.kept.get(self.index(seq)?)?.batch.as_ref()
     }
 
-    /// One queue less needs the message.
+    /// Releases one queue's reference to a message.
     pub(crate) fn free(&mut self, seq: u64) {
         self.release(seq, 1);
     }
 
-    /// That many queues less need the message.
+    /// Releases `copies` references to a message.
     pub(crate) fn release(&mut self, seq: u64, copies: u64) {
         let Some(at) = self.index(seq) else { return };
         let Some(kept) = self.kept.get_mut(at) else { return };
@@ -106,7 +106,7 @@ impl Transient {
         while self.kept.pop_front_if(|kept| kept.batch.is_none()).is_some() {
             self.unneeded -= 1;
         }
-        // One that nobody consumes does not keep the places of all behind it.
+        // An unconsumed batch must not pin the empty slots of all later ones.
         if self.unneeded > UNNEEDED_MAX && self.unneeded > self.kept.len() / 2 {
             self.kept.retain(|kept| kept.batch.is_some());
             self.unneeded = 0;

@@ -45,7 +45,7 @@ impl TraceContext {
 fn header<'a>(properties: &Properties<'a>, name: &str) -> Option<&'a str> {
     match properties.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?.value {
         Value::Text(text) => Some(text),
-        // Some clients of AMQP send all texts so.
+        // Some AMQP clients send all strings as bytes.
         Value::Bytes(bytes) => std::str::from_utf8(bytes).ok(),
         _ => None,
     }

@@ -146,7 +146,7 @@ impl Stats {
             Cause::QueueDeleted | Cause::Unused | Cause::SessionEnded => {
                 Self::add(&self.queue_deleted, count);
             }
-            // These are counted where they are decided, and what is kept when it was handled.
+            // These are counted where they are decided. Retained messages were counted when acked.
             Cause::Acked
             | Cause::Rejected
             | Cause::NotAllowed

@@ -42,7 +42,7 @@ pub fn restore_root(root: &[u8]) {
     let Ok(mut engine) = Engine::restore(root) else { return };
     let hash = engine.hash_with(|page, _| Err(page));
     let again = engine.snapshot(&mut (1 << 40));
-    // Chunks that are on no page stand in new ones, so only a root without new pages is complete.
+    // Chunks without a page get new ones, so only a root without new pages is complete.
     if again.pages.is_empty() {
         let again = Engine::restore(&again.root).expect("a root that was just written");
         let same = again.hash_with(|page, _| Err(page));

@@ -236,7 +236,7 @@ impl Outbox {
             see(placed.delivery.seq, placed.delivery.size);
         }
         drop((pipe, inbox));
-        // Whoever found the pipe taken left it to us.
+        // Another thread may have found the pipe locked and left the flush to this one.
         self.flush();
     }
 

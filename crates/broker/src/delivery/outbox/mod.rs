@@ -329,7 +329,7 @@ impl Outbox {
         if self.is_closed() {
             return Err(Dropped::Closed);
         }
-        // A publisher that did not wait saw room, as others did at the same time.
+        // Several publishers may have found free capacity at the same time, and did not wait.
         if self.is_lagging() && (!self.is_awaited(wait) || self.pressure() > LAGGING_BYTES_MAX) {
             return Err(self.why_dropped());
         }

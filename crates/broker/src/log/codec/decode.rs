@@ -17,7 +17,7 @@ use courant_engine::{
 };
 use std::sync::Arc;
 
-/// Room for the parts of a record that are decoded and not borrowed.
+/// Reusable buffers for the parts of a record that cannot be borrowed.
 #[derive(Debug, Default)]
 pub(crate) struct Scratch {
     ranges: Vec<SeqRange>,
@@ -42,7 +42,7 @@ impl<'a> Fields<'a> {
         self.take().map(u64::from_le_bytes)
     }
 
-    /// A name behind its length.
+    /// Reads a length-prefixed name.
     fn name(&mut self) -> Result<&'a str, CodecError> {
         let len = usize::from(u16::from_le_bytes(self.take()?));
         let (name, rest) = self.0.split_at_checked(len).ok_or(CodecError::Length)?;
@@ -50,7 +50,7 @@ impl<'a> Fields<'a> {
         std::str::from_utf8(name).map_err(|_| CodecError::Value)
     }
 
-    /// Tags and their values, to the end.
+    /// Reads pairs of tag and value up to the end.
     fn tags(self) -> Result<impl Iterator<Item = (u8, u64)> + 'a, CodecError> {
         let (whole, rest) = self.0.as_chunks::<9>();
         if !rest.is_empty() {
@@ -65,7 +65,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Reads a record. `seq` and `size` are what the log says of its frame.
+/// Decodes a record. `seq` and `size` come from its frame in the WAL.
 pub(crate) fn decode<'a>(
     (kind, version): (u8, u8),
     (seq, size): (u64, u32),
@@ -125,7 +125,7 @@ pub(crate) fn decode<'a>(
     }
 }
 
-/// What queues remember.
+/// Decodes the records for forks, rewinds and deduplication keys.
 fn decode_memory(kind: u8, fields: &mut Fields<'_>) -> Result<Record<'static>, CodecError> {
     Ok(match kind {
         FORKED => Record::Forked {
@@ -165,7 +165,7 @@ fn decode_schedule(
     if fields.0.is_empty() { Ok(record) } else { Err(CodecError::Length) }
 }
 
-/// What few messages have.
+/// Decodes the fields that few messages have.
 #[cold]
 fn take_rare(
     flags: u16,
@@ -194,7 +194,7 @@ fn take_rare(
     Ok(origin)
 }
 
-/// Version 1 counts deliveries only: which of them failed is not known, so none did.
+/// Version 1 counts only deliveries, so its failed attempts are decoded as 0.
 fn decode_returned<'a>(
     version: u8,
     note: u64,
@@ -222,7 +222,7 @@ fn decode_returned<'a>(
     Ok(Record::Returned { queue, cause, time_ms, messages, text: "", note })
 }
 
-/// The first queue that a message went to, without a look at the rest of its record.
+/// Returns the first queue of a published record without decoding the rest.
 pub(crate) fn first_target(kind: u8, head: &[u8]) -> Option<QueueId> {
     if kind != PUBLISHED {
         return None;

@@ -15,7 +15,7 @@ use courant_storage::limits;
 
 pub(crate) use crate::log::codec::decode::{Scratch, decode, first_target};
 
-/// A message went into queues.
+/// A message was published to queues.
 pub(crate) const PUBLISHED: u8 = 0x10;
 const SETTLED: u8 = 0x11;
 const RETURNED: u8 = 0x12;
@@ -44,15 +44,15 @@ const WORKER_ENDED: u8 = 0x2d;
 const QUEUE_CHANGED: u8 = 0x2e;
 const QUEUE_RENAMED: u8 = 0x2f;
 
-/// A part of the root of a snapshot, in the state lane. Pages have a kind of the engine's.
+/// A part of a snapshot's root, in the state lane. The engine defines the types of pages.
 pub(crate) const SNAPSHOT_ROOT: u8 = 0x32;
 
-/// Version of every kind above, but of those in [`version`].
+/// The version of every record type above, except for those in [`version`].
 pub(crate) const VERSION: u8 = 1;
 
 /// Bytes before the targets of a published record: flags, exchange, stamp.
 const PUBLISHED_FIXED: usize = 2 + 4 + 8;
-/// Flags of a published record: what stands between stamp and targets, in this order.
+/// The flags of a published record. They indicate the fields between stamp and targets, in order.
 const HAS_DEADLINE: u16 = 1;
 const HAS_NOT_BEFORE: u16 = 2;
 const HAS_KEY: u16 = 4;
@@ -62,7 +62,7 @@ const HAS_HEAD_BYTES: u16 = 32;
 /// The origin: queue, number and cause.
 const ORIGIN_BYTES: usize = 4 + 8 + 1;
 
-/// What a published record takes beside its targets and its body, with its frame.
+/// The maximum size of a published record and its frame, excluding targets and body.
 pub(crate) const PUBLISHED_BYTES_MAX: usize = PUBLISHED_FIXED
     + 3 * 8
     + 1
@@ -71,11 +71,11 @@ pub(crate) const PUBLISHED_BYTES_MAX: usize = PUBLISHED_FIXED
     + limits::FRAME_HEADER_BYTES
     + limits::FRAME_ALIGN_BYTES;
 
-/// The same for a record about a deduplication key.
+/// The maximum size of a deduplication key's record and its frame.
 pub(crate) const KEY_USED_BYTES_MAX: usize =
     16 + 3 * 8 + limits::FRAME_HEADER_BYTES + limits::FRAME_ALIGN_BYTES;
 
-/// The kind of a record.
+/// Returns the type of a record.
 pub(crate) fn kind(record: &Record<'_>) -> u8 {
     match record {
         Record::Published { .. } => PUBLISHED,
@@ -108,20 +108,21 @@ pub(crate) fn kind(record: &Record<'_>) -> u8 {
     }
 }
 
-/// How a record is written.
+/// The type and version with which a record is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Form {
     pub(crate) kind: u8,
     pub(crate) version: u8,
-    /// The version that the folder must have before: older programs do not know this one.
+    /// The format version that the data directory needs first, because older releases cannot read
+    /// this record.
     pub(crate) folder: u32,
 }
 
 impl Form {
-    /// That of a message which says nothing that few do.
+    /// The form of a message without rare fields.
     pub(crate) const PLAIN: Self = Self { kind: PUBLISHED, version: VERSION, folder: 2 };
 
-    /// That of a published record.
+    /// Returns the form of a published record.
     pub(crate) fn of_published(conditions: &Conditions, origin: Option<Origin>) -> Self {
         if conditions.is_special() || origin.is_some() {
             let is_new = conditions.head_bytes > 0 || conditions.priority > PRIORITY_DEFAULT_MAX;
@@ -168,7 +169,7 @@ impl Form {
     }
 }
 
-/// The newest version of a kind.
+/// Returns the newest version of a record type.
 fn newest_version(kind: u8) -> u8 {
     match kind {
         QUEUE_DECLARED => 3,
@@ -177,7 +178,8 @@ fn newest_version(kind: u8) -> u8 {
     }
 }
 
-/// The oldest version of a kind that is read: that of commit 2a4f856.
+/// Returns the oldest supported version of a record type, which is the one that commit 2a4f856
+/// wrote.
 fn oldest_version(kind: u8) -> u8 {
     match kind {
         QUEUE_DECLARED | EXCHANGE_DECLARED => 2,
@@ -185,7 +187,7 @@ fn oldest_version(kind: u8) -> u8 {
     }
 }
 
-/// The name of a kind, for people.
+/// Returns the human-readable name of a record type.
 pub(crate) fn name(kind: u8) -> Option<&'static str> {
     Some(match kind {
         PUBLISHED => "published",
@@ -232,7 +234,7 @@ pub(crate) fn encode_published(
     if is_rare {
         flags |= rare_flags(conditions, origin);
     }
-    // Each where it belongs: to copy at once what was written in pieces makes the processor wait.
+    // Write each field directly. Copying a buffer that was just written in pieces stalls the CPU.
     out.extend_from_slice(&flags.to_le_bytes());
     out.extend_from_slice(&exchange.0.to_le_bytes());
     out.extend_from_slice(&admitted_ms.to_le_bytes());
@@ -332,7 +334,7 @@ pub(crate) fn encode(record: &Record<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// What a record says of a schedule beside its name.
+/// Encodes the fields of a schedule record that follow the name.
 fn put_schedule(record: &Record<'_>, out: &mut Vec<u8>) {
     match *record {
         Record::ScheduleSet { definition, done_ms, .. } => {
@@ -347,7 +349,7 @@ fn put_schedule(record: &Record<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// The same of what is about namespaces, exchanges, queues and workers.
+/// Encodes the records about namespaces, exchanges, queues and workers.
 fn encode_topology(record: &Record<'_>, out: &mut Vec<u8>) {
     match *record {
         Record::NamespaceDeclared { id, name } => {
@@ -399,7 +401,7 @@ fn encode_topology(record: &Record<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(&to.0.to_le_bytes());
             out.extend_from_slice(key);
         }
-        // The others are messages, and the numbers of openings.
+        // The other records are about messages and sequence number blocks.
         _ => {}
     }
 }

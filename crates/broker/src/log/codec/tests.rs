@@ -19,7 +19,7 @@ fn what_commit_2a4f856_read_and_did_not_write_is_refused() {
     }
 }
 
-/// Version 1 has no cause, and of all attempts only how many there were.
+/// Version 1 has no cause and stores only the number of deliveries.
 #[test]
 fn what_returned_before_failed_attempts_were_counted_has_none() {
     let head = [&7_u32.to_le_bytes()[..], &5_u64.to_le_bytes(), &[2, 0]].concat();
