@@ -1,4 +1,5 @@
-//! What stands before the payload in a message's body: exchange, routing key and properties.
+//! The envelope that precedes the payload in a message's body: exchange, routing key and
+//! properties.
 //!
 //! ```text
 //!  ┌───────┬────────────┬──────────┬─────────┬─────┬──────────────────────────┬─────────┐
@@ -7,12 +8,13 @@
 //!  └───────┴────────────┴──────────┴─────────┴─────┴──────────────────────────┴─────────┘
 //! ```
 //!
-//! A property is a tag (u8), a length (u32) and that many bytes; an unknown tag is kept and
-//! skipped. A header's bytes are: length of its name (u16), name, type (u8), value. Who published
-//! the message comes first: length of the user's name (u8), that name, and the client's id.
+//! A property consists of a tag (u8), a length (u32) and that many bytes. Unknown tags are
+//! preserved and skipped. A header consists of the length of its name (u16), the name, a type (u8)
+//! and the value. The publisher is the first property, and consists of the length of the user name
+//! (u8), the user name and the client ID.
 //!
-//! A key of more than 255 bytes is cut at a character boundary, and the next property has all of
-//! it.
+//! A key of more than 255 bytes is truncated at a character boundary, and the next property holds
+//! the full key.
 
 use courant_engine::{Header, Properties, Value};
 

@@ -60,7 +60,7 @@ impl Session {
         let (exchange, key) = self.listen_at(topic, key).await?;
         self.allow_hearing(exchange, key)?;
         {
-            // A queue without its binding would wait for nothing: both are made, or neither.
+            // A queue without its binding would receive nothing, so create both or neither.
             let engine = &self.shard.lock().engine;
             let found = engine.queue_of(self.id, Operation::Consume, &queue);
             if found == Err(Refusal::NoSuchQueue) {
@@ -139,7 +139,7 @@ impl Session {
         }
         let shard = Arc::clone(&self.shard);
         let is_there = shard.lock().engine.is_group(self.id, &queue, pattern);
-        // Before its queue is bound, nobody can tell it from another of that name.
+        // Until it is bound, the group's queue looks like any other queue of that name.
         let _alone = if is_there { None } else { Some(shard.joining.lock().await) };
         {
             let engine = &mut shard.lock().engine;
