@@ -1,5 +1,7 @@
-//! How the broker is doing at a glance, and its queues, searched and sorted: from the last round
-//! ([`crate::jobs::sample`]), and only what the session may look at.
+//! A summary of the broker's state, and a searchable, sortable list of its queues.
+//!
+//! The data comes from the latest sample ([`crate::jobs::sample`]) and is limited to what the
+//! session may inspect.
 
 use crate::admin::explain::Finding;
 use crate::alarm::Alarm;
@@ -15,98 +17,100 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Queues that are said to be stuck.
+/// The most stuck queues that an overview lists.
 const STUCK_MAX: usize = 10;
 
-/// The disk.
+/// The disk usage of the data directory's volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Volume {
-    /// Bytes that the log takes.
+    /// The size of the write-ahead log, in bytes.
     pub log_bytes: u64,
-    /// Bytes that are free; 0 where nobody knows.
+    /// The free space in bytes, or 0 if it is unknown.
     pub free_bytes: u64,
-    /// Bytes of the volume that can be taken.
+    /// The usable capacity of the volume, in bytes.
     pub capacity_bytes: u64,
 }
 
-/// The memory.
+/// The broker's memory usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Memory {
-    /// Bytes that the broker takes.
+    /// The memory in use, in bytes.
     pub used_bytes: u64,
-    /// Above that publishers have to wait.
+    /// The usage above which publishers are blocked, in bytes.
     pub max_bytes: u64,
 }
 
-/// A queue that does not move, and why.
+/// A queue that makes no progress, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stuck {
-    /// Its name.
+    /// The queue's name.
     pub queue: String,
-    /// What it waits for.
+    /// The reason why the queue is stuck.
     pub finding: Finding,
 }
 
-/// How the broker is doing. What is said of queues is about those that the session may look at.
+/// A summary of the broker's state. Queue figures cover only the queues that the session may
+/// inspect.
 #[derive(Debug, Clone, Default)]
 pub struct Overview {
-    /// When the broker was opened, in milliseconds since 1970.
+    /// The broker's start time, in milliseconds since 1970.
     pub started_ms: u64,
-    /// What time it is there.
+    /// The broker's current time, in milliseconds since 1970.
     pub now_ms: u64,
-    /// What is wrong, and what to do about it.
+    /// The current problems, each with a suggested fix.
     pub problems: Vec<&'static str>,
-    /// Queues.
+    /// The number of queues.
     pub queues: u64,
-    /// Connections; `None` for who may not look at everything in its namespace.
+    /// The number of connections, or `None` without the inspect permission for the whole namespace.
     pub connections: Option<u64>,
-    /// Consumers of queues.
+    /// The number of queue consumers.
     pub consumers: u64,
-    /// Messages that wait for a consumer.
+    /// The number of ready messages.
     pub ready: u64,
-    /// Messages that wait for their time.
+    /// The number of delayed messages.
     pub delayed: u64,
-    /// Messages that are delivered and not settled.
+    /// The number of unacked messages.
     pub open: u64,
-    /// Bytes of all messages.
+    /// The total size of all messages, in bytes.
     pub bytes: u64,
-    /// The queue with the message that has waited longest for a consumer, and since when. Queues
-    /// of dead letters do not count.
+    /// The queue with the oldest ready message, and that message's arrival time. Dead-letter queues
+    /// are excluded.
     pub oldest: Option<(String, u64)>,
-    /// Of the whole broker for who may look at everything in its namespace, else of these queues.
+    /// The rates of the whole broker if the session may inspect the whole namespace, and otherwise
+    /// those of the visible queues.
     pub rates: Rates,
-    /// Messages in queues of dead letters.
+    /// The number of messages in dead-letter queues.
     pub dead_letters: u64,
-    /// `None` for who may not look at everything in its namespace.
+    /// The disk usage, or `None` without the inspect permission for the whole namespace.
     pub disk: Option<Volume>,
-    /// As `disk`.
+    /// The memory usage, or `None` without the inspect permission for the whole namespace.
     pub memory: Option<Memory>,
-    /// The fullest of the queues that do not move.
+    /// The stuck queues with the most ready messages.
     pub stuck: Vec<Stuck>,
 }
 
-/// By what queues are sorted.
+/// The sort key for a list of queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SortBy {
-    /// Their names.
+    /// The queue's name.
     #[default]
     Name,
-    /// Messages that wait for a consumer.
+    /// The number of ready messages.
     Ready,
-    /// Messages that are delivered and not settled.
+    /// The number of unacked messages.
     Open,
-    /// Bytes.
+    /// The total size of the messages.
     Bytes,
-    /// How long a message has waited.
+    /// The age of the oldest ready message.
     Oldest,
-    /// Messages published a second.
+    /// The publish rate.
     Published,
-    /// Messages delivered a second.
+    /// The delivery rate.
     Delivered,
 }
 
 impl SortBy {
-    /// All of them, with their words.
+    /// All sort keys with their names.
     pub const ALL: [(&'static str, Self); 7] = [
         ("name", Self::Name),
         ("ready", Self::Ready),
@@ -118,31 +122,31 @@ impl SortBy {
     ];
 }
 
-/// Which queues are wanted.
+/// A query for queues.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Find<'a> {
-    /// Those with this text in their names, in large or small letters.
+    /// The text that the queue's name must contain, ignoring case.
     pub search: &'a str,
-    /// In which order.
+    /// The sort key.
     pub sort: SortBy,
-    /// The highest first.
+    /// Whether to sort in descending order.
     pub descending: bool,
-    /// So many are passed over.
+    /// The number of matches to skip.
     pub skip: usize,
-    /// At most so many.
+    /// The maximum number of queues to return.
     pub count: usize,
 }
 
-/// A queue as the last round saw it.
+/// The state of a queue in the latest sample.
 #[derive(Debug, Clone)]
 pub struct FoundQueue {
-    /// Its name.
+    /// The queue's name.
     pub name: Name,
-    /// How it was doing.
+    /// The queue's counts.
     pub counts: QueueCounts,
-    /// What it did.
+    /// The queue's message rates.
     pub rates: Rates,
-    /// Since when a message waits, in milliseconds since 1970.
+    /// The arrival time of the oldest ready message, in milliseconds since 1970.
     pub oldest_ms: Option<u64>,
 }
 
@@ -154,7 +158,7 @@ impl From<&Row> for FoundQueue {
 }
 
 impl Shard {
-    /// What is wrong, and what to do about it.
+    /// Returns the current problems, each with a suggested fix.
     pub(crate) fn problems(&self) -> Vec<&'static str> {
         let mut problems = Vec::new();
         if self.is_poisoned.load(Ordering::Acquire) {
@@ -181,7 +185,7 @@ impl Shard {
     }
 }
 
-/// A look at the last round, by somebody who sees what they may inspect.
+/// The latest sample of the queues, filtered by a user's inspect permission.
 #[derive(Debug)]
 pub struct View {
     principal: Arc<Principal>,
@@ -196,12 +200,12 @@ impl View {
         self.principal.may(Operation::Inspect, &self.namespace_name, name)
     }
 
-    /// The same of a queue in that namespace.
+    /// Returns true if a queue is in this view's namespace and may be inspected.
     pub(crate) fn sees_in(&self, namespace: &str, name: &str) -> bool {
         self.namespace_name.as_str() == namespace && self.sees(name)
     }
 
-    /// Queues with dead letters of others.
+    /// Returns the queues that hold dead letters of other queues.
     pub(crate) fn dead_letter_queues(&self) -> Vec<String> {
         let dead = self.rows().filter(|row| row.is_dead && row.queue.counts.bytes > 0);
         dead.map(|row| row.queue.name.to_string()).collect()
@@ -215,13 +219,13 @@ impl View {
         self.sample.of(self.namespace).iter().filter(|row| self.sees(row.queue.name.as_str()))
     }
 
-    /// What somebody may do with what has that name.
+    /// Returns the operations that the user may perform on the resource `name`.
     pub fn operations(&self, name: &str) -> Operations {
         let may = |of: &Operation| self.principal.may(*of, &self.namespace_name, name);
         Operation::ALL.into_iter().filter(may).fold(Operations::NONE, Operations::with)
     }
 
-    /// Refused to who may not look at everything in all namespaces.
+    /// Checks that the user may inspect everything in all namespaces.
     pub fn allow_everywhere(&self) -> Result<(), Refusal> {
         let may = self.principal.may_everywhere(Operation::Inspect);
         if may {
@@ -236,12 +240,12 @@ impl View {
         Err(Refusal::NotAllowed)
     }
 
-    /// What somebody may do with at least something in the namespace.
+    /// Returns the operations that the user may perform on at least one name in the namespace.
     pub fn operations_on_any(&self) -> Operations {
         self.principal.may_with_any(self.namespace_name.as_str())
     }
 
-    /// A queue; `None` if it is newer than the round.
+    /// Returns a queue, or `None` if it is not visible or was created after the latest sample.
     pub fn queue(&self, name: &str) -> Option<FoundQueue> {
         let row = self.sample.find(self.namespace, name).filter(|_| self.sees(name));
         row.map(FoundQueue::from)
@@ -256,7 +260,7 @@ impl View {
         Some(([totals.published, totals.delivered, totals.acked], row.rates))
     }
 
-    /// Queues that fit, and how many do in all.
+    /// Returns the requested page of matching queues, and the total number of matches.
     pub fn find(&self, find: &Find<'_>) -> (Vec<FoundQueue>, usize) {
         let search = find.search.to_lowercase();
         let fits = |row: &&Row| {
@@ -288,14 +292,14 @@ impl View {
     }
 }
 
-/// What was noted of the broker or of a queue during the last hour.
+/// The history of the broker or a queue over the last hour.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct History {
-    /// From one point to the next, in milliseconds.
+    /// The interval between points, in milliseconds.
     pub step_ms: u64,
-    /// When the last point was, in milliseconds since 1970; 0 if there is none.
+    /// The time of the last point in milliseconds since 1970, or 0 if there is none.
     pub end_ms: u64,
-    /// The oldest first; `None` where nothing was noted yet.
+    /// The points, oldest first. `None` marks a time for which there is no data.
     pub points: Vec<Option<Point>>,
 }
 
@@ -308,8 +312,7 @@ impl History {
 }
 
 impl Row {
-    /// Returns true if messages were there a round ago and none of them went, or if publishers find
-    /// no room.
+    /// Returns true if the queue is full, or had messages in the previous round and delivered none.
     fn is_stuck(&self, sample: &Sample) -> bool {
         let has_waited = self.queue.oldest.is_some_and(|seq| seq < sample.next_seq_before);
         !self.is_dead
@@ -339,7 +342,7 @@ impl Overview {
 }
 
 impl Session {
-    /// Looks at what the last round found.
+    /// Returns a view of the latest sample.
     pub fn view(&self) -> Result<View, Refusal> {
         let who = self.shard.lock().engine.principal_of(self.id);
         let (principal, namespace, namespace_name) = who.ok_or(Refusal::Closing)?;
@@ -352,13 +355,14 @@ impl Session {
         })
     }
 
-    /// The last hour of the whole broker, for who may look at everything in its namespace.
+    /// Returns the broker's history for the last hour. Requires the inspect permission for the
+    /// whole namespace.
     pub fn history(&self) -> Result<History, Refusal> {
         self.shard.lock().engine.allow_all(self.id, Operation::Inspect)?;
         Ok(History::new(sample::PAUSE, self.jobs.samples.history(), sample::POINTS))
     }
 
-    /// The last hour of a queue.
+    /// Returns a queue's history for the last hour.
     pub fn history_of(&self, queue: &str) -> Result<History, Refusal> {
         let id = self.shard.lock().engine.queue_of(self.id, Operation::Inspect, queue)?;
         let view = self.view()?;
@@ -366,7 +370,7 @@ impl Session {
         Ok(History::new(sample::STEP_OF_QUEUE, points, sample::POINTS_OF_QUEUE))
     }
 
-    /// How the broker is doing, some seconds ago.
+    /// Returns a summary of the broker's state, based on a sample that may be a few seconds old.
     pub async fn overview(&mut self) -> Result<Overview, Refusal> {
         let view = self.view()?;
         let mut overview = Overview {
@@ -397,7 +401,7 @@ impl Session {
         Ok(overview)
     }
 
-    /// Says of queues that do not move why that is, the fullest first.
+    /// Explains why each stuck queue is stuck, starting with the fullest.
     async fn stuck(&mut self, view: &View) -> Vec<Stuck> {
         let mut rows: Vec<_> = view.rows().filter(|row| row.is_stuck(&view.sample)).collect();
         rows.sort_by_key(|row| Reverse(row.queue.counts.ready));
