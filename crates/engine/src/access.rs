@@ -1,7 +1,8 @@
-//! Who may do what: one pure question that every operation below every door asks.
+//! Permission checks, which every operation of every protocol goes through.
 //!
-//! A [`Principal`] holds grants: operations on the names that a [`Pattern`] matches, in one
-//! namespace or in all. What no grant names is refused. Nothing is allocated by asking.
+//! A [`Principal`] holds grants. Each grant allows operations on the names that a [`Pattern`]
+//! matches, in one namespace or in all of them. Anything that no grant allows is denied. Checking
+//! an operation on a name does not allocate.
 
 use crate::exchange::ALL_TOPICS;
 use crate::exchange::{Step, steps};
@@ -10,16 +11,16 @@ use crate::name::{Name, NameError};
 use std::fmt;
 use std::sync::Arc;
 
-/// What somebody wants to do with a queue, topic or exchange.
+/// An operation on a queue, topic or exchange that requires a permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// Declare, delete, bind, change.
+    /// Declare, delete, bind or change settings.
     Configure = 1,
     /// Publish.
     Publish = 2,
-    /// Subscribe, claim, settle.
+    /// Subscribe, claim and acknowledge.
     Consume = 4,
-    /// Look at counts and options.
+    /// Read counts and settings.
     Inspect = 8,
 }
 
@@ -27,7 +28,7 @@ impl Operation {
     /// All operations.
     pub const ALL: [Self; 4] = [Self::Publish, Self::Consume, Self::Configure, Self::Inspect];
 
-    /// A word for it.
+    /// Returns the name of the operation.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Configure => "configure",
@@ -51,10 +52,10 @@ pub struct Operations(u8);
 impl Operations {
     /// All operations.
     pub const ALL: Self = Self(0xf);
-    /// No operation.
+    /// The empty set.
     pub const NONE: Self = Self(0);
 
-    /// The set with one operation more.
+    /// Returns this set with `operation` added.
     #[must_use]
     pub fn with(self, operation: Operation) -> Self {
         Self(self.0 | operation as u8)
@@ -66,23 +67,24 @@ impl Operations {
     }
 }
 
-/// A segment of a [`Pattern`] that is any text, and a part of one; no name has this character.
+/// The wildcard for any text within a segment of a [`Pattern`]. No name contains this character.
 const TEXT: &str = "\0";
-/// A segment of a [`Pattern`] that is zero or more segments.
+/// The segment of a [`Pattern`] that matches zero or more segments.
 const SEGMENTS: &str = "\u{1}";
 
-/// Which names a grant is about, made ready for matching. Segments are split by `.`; a segment
-/// `#` is zero or more segments; within a segment `*` is any text without a dot. A pattern that
-/// begins with a wildcard does not match names that begin with `$`, but for `#` alone, which is
-/// every name. `%u` stands for the name of the user and `%c` for the id of the client, once
-/// [`Principal::of_client`] knows both.
+/// A compiled pattern that selects the names to which a grant applies.
+///
+/// Segments are separated by `.`. The segment `#` matches zero or more segments, and within a
+/// segment `*` matches any text without a dot. A pattern that starts with a wildcard does not match
+/// names that start with `$`, except for `#` alone, which matches every name.
+/// [`Principal::of_client`] replaces `%u` with the user name and `%c` with the client ID.
 ///
 /// The prefix `$queue:` or `$exchange:` limits a publish permission to queues, or to exchanges and
 /// topics. Only a pattern that begins with `$mqtt/` permits more than inspecting the broker's
 /// [internal queues](crate::internal).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
-    /// In a run of wildcards those for one segment come first, and one for zero or more is last.
+    /// In a run of wildcards, the single-segment ones come first, followed by at most one `#`.
     segments: Box<[Box<str>]>,
     /// The only type of destination that the pattern applies to.
     scope: Option<Scope>,
@@ -106,12 +108,12 @@ impl Scope {
 }
 
 impl Pattern {
-    /// Every name.
+    /// Returns the pattern that matches every name.
     pub fn every() -> Self {
         Self { segments: Box::from([Box::from(SEGMENTS)]), scope: None }
     }
 
-    /// Checks a pattern as somebody wrote it: as long as a name, and of the same characters.
+    /// Parses a pattern. It has the same length limit and allowed characters as a name.
     pub fn new(text: &str) -> Result<Self, NameError> {
         let scope =
             [Scope::Queue, Scope::Exchange].into_iter().find(|it| text.starts_with(it.prefix()));
@@ -131,13 +133,13 @@ impl Pattern {
         Ok(Self { segments: segments.into(), scope })
     }
 
-    /// Returns true if `%u` or `%c` is in it.
+    /// Returns true if the pattern contains `%u` or `%c`.
     fn has_blank(&self) -> bool {
         self.segments.iter().any(|segment| segment.contains("%u") || segment.contains("%c"))
     }
 
-    /// Puts names in the place of `%u` and `%c`: each is one level, whatever characters it has.
-    /// `None` if one of them cannot be that, so that nothing can match.
+    /// Substitutes `%u` and `%c`. Each value stays within one segment, whatever it contains.
+    /// Returns `None` if a value cannot be used that way, in which case nothing matches.
     fn fill(&self, user: &str, client_id: &str) -> Option<Self> {
         let mut segments = Vec::with_capacity(self.segments.len());
         for segment in &self.segments {
@@ -193,7 +195,7 @@ impl Pattern {
         self.matches(name)
     }
 
-    /// Returns true if a name matches. Takes at most the product of the two lengths.
+    /// Returns true if `name` matches. The cost is at most the product of the two lengths.
     pub fn matches(&self, name: &str) -> bool {
         if self.has_every_name() {
             return true;
@@ -235,11 +237,11 @@ impl Pattern {
             .is_some_and(|first| first.starts_with(TEXT) || first.starts_with(SEGMENTS))
     }
 
-    /// Returns true if every name matches that a topic exchange finds by a binding key. Takes at
-    /// most the product of the two lengths.
+    /// Returns true if the pattern matches every name that a topic binding key matches. The cost is
+    /// at most the product of the two lengths.
     ///
-    /// For each rest of the pattern, the last first, `covered` says which rests of the key it
-    /// covers.
+    /// For each suffix of the pattern, shortest first, `covered` records which suffixes of the key
+    /// it covers.
     fn covers(&self, key: &[Step<'_>]) -> bool {
         if self.scope.is_some() {
             return false;
@@ -326,9 +328,9 @@ impl fmt::Display for Pattern {
 pub struct Grant {
     /// The namespace; `None` means every one.
     pub namespace: Option<Name>,
-    /// Which names.
+    /// The names to which the grant applies.
     pub pattern: Pattern,
-    /// What is permitted.
+    /// The permitted operations.
     pub operations: Operations,
 }
 
@@ -338,31 +340,31 @@ impl Grant {
     }
 }
 
-/// How somebody came to be trusted.
+/// How a principal was authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// It is this process.
+    /// It belongs to this process.
     Process,
-    /// By coming while no credential existed.
+    /// It connected while no credentials were configured.
     Anonymous,
-    /// By a credential, of which this is a digest.
+    /// It presented a credential with this digest.
     Credential([u8; 32]),
 }
 
-/// Somebody who was authenticated, and what that one may do.
+/// An authenticated user and that user's permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {
     /// The user's name.
     pub name: String,
-    /// Everything that is permitted; what no grant names is refused.
+    /// The user's permissions. Anything that no grant allows is denied.
     pub grants: Arc<[Grant]>,
-    /// How that one came to be trusted.
+    /// How the user was authenticated.
     pub origin: Origin,
 }
 
 impl Principal {
-    /// Somebody who may do everything, everywhere: the embedded user, and every client as long
-    /// as no credential exists.
+    /// Returns a principal with all permissions in all namespaces. It is used for the embedded
+    /// user, and for every client while no credentials are configured.
     pub fn unrestricted(name: &str) -> Self {
         let all = Grant { namespace: None, pattern: Pattern::every(), operations: Operations::ALL };
         let segments = Box::from([format!("{}{TEXT}", internal::PREFIX).into(), SEGMENTS.into()]);
@@ -370,14 +372,14 @@ impl Principal {
         Self { name: name.to_owned(), grants: Arc::from([all, internal]), origin: Origin::Process }
     }
 
-    /// The same one, who may do nothing any more.
+    /// Returns a copy of this principal without any permissions.
     #[must_use]
     pub fn stripped(&self) -> Self {
         Self { grants: Arc::from([]), ..self.clone() }
     }
 
-    /// The same one as a client with that id (empty for none): `%u` and `%c` in patterns are names
-    /// from now on.
+    /// Returns this principal with `%u` and `%c` in its patterns replaced by the user name and
+    /// `client_id`. Pass an empty string if the client has no ID.
     #[must_use]
     pub fn of_client(self: &Arc<Self>, client_id: &str) -> Arc<Self> {
         if !self.grants.iter().any(|grant| grant.pattern.has_blank()) {
@@ -390,7 +392,7 @@ impl Principal {
         Arc::new(Self { grants: grants.collect(), ..(**self).clone() })
     }
 
-    /// Returns true if one pattern permits to consume all topics that a binding key finds.
+    /// Returns true if a single grant permits consuming from all topics that a binding key matches.
     pub fn may_hear(&self, namespace: &Name, key: &[u8]) -> bool {
         let key = steps(key);
         self.grants.iter().any(|grant| {
@@ -400,7 +402,7 @@ impl Principal {
         })
     }
 
-    /// Returns true if the operation on that name is permitted.
+    /// Returns true if the operation is permitted on `name`.
     pub fn may(&self, operation: Operation, namespace: &Name, name: &str) -> bool {
         self.grants.iter().any(|grant| {
             grant.operations.has(operation)
@@ -421,12 +423,13 @@ impl Principal {
         })
     }
 
-    /// Returns true if a session may begin in a namespace: something in it is permitted.
+    /// Returns true if the user may open a session in a namespace, which requires any grant in it.
     pub fn may_enter(&self, namespace: &str) -> bool {
         self.grants.iter().any(|grant| grant.covers(namespace))
     }
 
-    /// Returns true if a namespace of that name may be made: everything in it may be configured.
+    /// Returns true if the user may create this namespace, which requires the configure permission
+    /// on every name in it.
     pub fn may_make(&self, namespace: &str) -> bool {
         self.may_with_all(Operation::Configure, namespace)
     }
@@ -438,7 +441,7 @@ impl Principal {
         })
     }
 
-    /// What is permitted on at least some names of a namespace.
+    /// Returns the operations that are permitted on at least some names in a namespace.
     pub fn may_with_any(&self, namespace: &str) -> Operations {
         let grants = self.grants.iter().filter(|grant| grant.covers(namespace));
         grants.fold(Operations::NONE, |all, grant| Operations(all.0 | grant.operations.0))

@@ -1,4 +1,4 @@
-//! Little-endian numbers, written to a buffer and read from bytes that nobody vouches for.
+//! Writes little-endian numbers to a buffer and reads them from untrusted bytes.
 
 /// Why bytes are no snapshot root or page, and where.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

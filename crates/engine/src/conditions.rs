@@ -1,7 +1,8 @@
-//! When a message may be handed over, and in which order.
+//! The conditions that determine when and in which order a message may be delivered.
 //!
-//! Times are absolute, in the engine's time. A message has the earlier of its own deadline and that
-//! of its queue: the numbers stand in its record, so that every replay comes to the same.
+//! Times are absolute, in the engine's time. A message expires at its own deadline or at its
+//! queue's, whichever is earlier. The values are stored in its record, so every replay gives the
+//! same result.
 
 use crate::exchange::hash::hash;
 pub use crate::limits::PRIORITY_MAX;

@@ -1,4 +1,4 @@
-//! The life of one delivery.
+//! The state machine of a delivery.
 //!
 //! ```text
 //!            ┌─────────── nack, deadline, release ───────────┐
@@ -8,53 +8,54 @@
 //!                   └── ack, reject, queue deleted ──► gone
 //! ```
 //!
-//! [`outcome`] is that picture as a table: what each verdict on a leased delivery does.
+//! [`outcome`] implements this diagram: it maps each verdict on a leased delivery to its result.
 //!
-//! Each return counts a delivery, and only some a *failed attempt* ([`ReturnCause::is_failure`]),
-//! which is what a queue has a limit for. A consumer gets messages ahead of its work; what lay in
-//! its buffer when it left, crashed or got stuck was not tried, and is not to be lost for that.
+//! A requeue counts as a delivery unless it is a snooze, but only some requeues count as a *failed
+//! attempt* ([`ReturnCause::is_failure`]). Queues limit failed attempts, not deliveries. A consumer
+//! prefetches messages, and those still in its buffer when it disconnects, crashes or hangs were
+//! never attempted, so they must not be dropped for that reason.
 
-/// What becomes of a message when a verdict on its delivery arrives.
+/// The effect that a verdict has on a delivered message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It leaves the queue for good.
+    /// The message is removed from the queue.
     Gone(Cause),
-    /// It is ready again, and counts one delivery more.
+    /// The message is requeued.
     Ready(ReturnCause),
-    /// It stays leased, with a later deadline.
+    /// The message stays leased, with a later deadline.
     Leased,
 }
 
-/// Why a message went back into its queue. The numbers are part of the log's format.
+/// The reason why a message was requeued. The numbers are part of the storage format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum ReturnCause {
     /// Its consumer nacked it.
     Nacked = 1,
-    /// Its consumer did not settle it in time.
+    /// Its consumer did not acknowledge it in time.
     TimedOut = 2,
-    /// The connection of its consumer was lost while it was the oldest that this one had.
+    /// Its consumer's connection was lost while it was that consumer's oldest unacked message.
     ConsumerLost = 3,
-    /// Nobody tried it: its consumer left, or had not come to it yet.
+    /// It was not attempted: its consumer left, or had not reached it yet.
     Released = 4,
-    /// Its consumer wants it later; that counts for nothing.
+    /// Its consumer postponed it. This counts as neither a delivery nor a failed attempt.
     Snoozed = 5,
 }
 
 impl ReturnCause {
-    /// The cause with that number.
+    /// Returns the cause with this number.
     pub fn from_number(number: u8) -> Option<Self> {
         [Self::Nacked, Self::TimedOut, Self::ConsumerLost, Self::Released, Self::Snoozed]
             .into_iter()
             .find(|cause| *cause as u8 == number)
     }
 
-    /// Returns true if somebody tried to handle the message and did not.
+    /// Returns true if the requeue counts as a failed attempt.
     pub fn is_failure(self) -> bool {
         !matches!(self, Self::Released | Self::Snoozed)
     }
 
-    /// A word for people and logs.
+    /// Returns the name that is shown to users and in logs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Nacked => "nacked",
@@ -72,12 +73,12 @@ impl ReturnCause {
     }
 }
 
-/// What became of a message so far.
+/// The delivery history of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Attempts {
-    /// How often it was handed over.
+    /// The number of times it was delivered.
     pub deliveries: u16,
-    /// How often a consumer tried to handle it and failed.
+    /// The number of failed attempts to process it.
     pub failed: u16,
 }
 
@@ -104,29 +105,30 @@ impl Attempts {
     }
 }
 
-/// What a client says of its delivery.
+/// A consumer's response to a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It was handled.
+    /// The message was processed.
     Ack,
-    /// It was not handled and goes back to its place in the queue, for as long as the queue says
-    /// that failed messages wait.
+    /// Processing failed. The message returns to its position in the queue and is redelivered after
+    /// the queue's retry delay.
     Nack,
-    /// The same, and it comes again after so many milliseconds.
+    /// Like `Nack`, but the message is redelivered after this many milliseconds.
     NackFor(u64),
-    /// It comes again after so many milliseconds, as if this one had not been handed over.
+    /// The message is redelivered after this many milliseconds, and this delivery is not counted.
     Snooze(u64),
-    /// It cannot be handled by anybody.
+    /// The message cannot be processed and must not be retried.
     Reject,
-    /// It needs that many milliseconds more, from now; `None`: as many as its queue says.
+    /// Extends the lease to this many milliseconds from now. `None` uses the visibility timeout.
     Extend(Option<u64>),
 }
 
-/// Why a message left a queue, or a subscription ended. The numbers are part of the log's format.
+/// The reason why a message left a queue or a subscription ended. The numbers are part of the
+/// storage format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Cause {
-    /// A consumer handled it.
+    /// A consumer acknowledged it.
     Acked = 1,
     /// A consumer rejected it.
     Rejected = 2,
@@ -134,33 +136,33 @@ pub enum Cause {
     QueueDeleted = 3,
     /// It was purged.
     Purged = 4,
-    /// Its time to live passed.
+    /// Its TTL expired.
     Expired = 5,
     /// Its session ended.
     SessionEnded = 6,
-    /// Its body in the log is damaged.
+    /// Its body in the WAL is corrupt.
     Corrupt = 7,
     /// Its queue was full.
     Overflow = 8,
-    /// As many attempts to handle it failed as its queue allows.
+    /// It reached the queue's limit of failed attempts.
     MaxAttempts = 9,
     /// The permission to consume was revoked.
     NotAllowed = 10,
-    /// Its queue was deleted because nobody used it.
+    /// Its queue was deleted because it was unused.
     Unused = 11,
     /// It was moved to another queue.
     Moved = 12,
-    /// A consumer handled it, and its queue keeps it.
+    /// A consumer acknowledged it, and its queue retains it.
     Retained = 13,
-    /// Its queue kept it, and does not any longer.
+    /// It was retained, and the retention ended.
     Forgotten = 14,
 }
 
 impl Cause {
-    /// How many there are; their numbers begin with 1.
+    /// The number of causes. They are numbered from 1.
     pub const COUNT: usize = 14;
 
-    /// The cause with that number.
+    /// Returns the cause with this number.
     pub fn from_number(number: u8) -> Option<Self> {
         Some(match number {
             1 => Self::Acked,
@@ -181,7 +183,7 @@ impl Cause {
         })
     }
 
-    /// A word for people and logs.
+    /// Returns the name that is shown to users and in logs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Acked => "acked",
@@ -208,7 +210,7 @@ impl Cause {
     }
 }
 
-/// What each verdict does to a leased delivery.
+/// Returns the effect of a verdict on a leased delivery.
 pub fn outcome(verdict: Verdict) -> Outcome {
     match verdict {
         Verdict::Ack => Outcome::Gone(Cause::Acked),
@@ -219,13 +221,15 @@ pub fn outcome(verdict: Verdict) -> Outcome {
     }
 }
 
-/// The number of one handing-over: the opening's term (16 bits), the generation of the slot (24)
-/// and the slot (24). Together with the message's number it never names two deliveries.
+/// The number of one delivery.
+///
+/// It consists of the term of the current run (16 bits), the slot's generation (24 bits) and the
+/// slot (24 bits). Together with the message's sequence number, it identifies a delivery uniquely.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lease(pub u64);
 
 impl Lease {
-    /// Stands where nothing has to be settled.
+    /// The lease of a delivery that needs no acknowledgment.
     pub const NONE: Self = Self(0);
     const SLOT_BITS: u32 = 24;
     const MASK: u64 = (1 << Self::SLOT_BITS) - 1;
@@ -249,22 +253,22 @@ impl Lease {
     }
 }
 
-/// What a client settles a delivery by.
+/// The handle with which a client acks, nacks or rejects a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Handle {
-    /// The message's number in its shard.
+    /// The message's sequence number in its shard.
     pub seq: u64,
     /// The delivery's number.
     pub lease: Lease,
 }
 
-/// Which open deliveries of a session a verdict is about.
+/// Selects the unacked deliveries of a session to which a verdict applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Selector {
-    /// Exactly this one.
+    /// Only this delivery.
     One(Handle),
-    /// This one and all of its subscription that were handed over before it.
+    /// This delivery and all earlier ones of the same subscription.
     UpTo(Handle),
-    /// The only open delivery of that message in this session.
+    /// The session's only unacked delivery of the message with this sequence number.
     Message(u64),
 }

@@ -1,4 +1,5 @@
-//! What the outside is asked to do. Buffers are reused; deliveries come in runs.
+//! The actions that the engine asks its caller to perform. Buffers are reused, and deliveries are
+//! grouped into runs.
 
 use crate::delivery::{Cause, Lease};
 use crate::id::SubscriptionId;

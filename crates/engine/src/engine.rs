@@ -1,9 +1,12 @@
-//! Where requests are admitted and records applied.
+//! The engine, which admits requests and applies records.
 //!
-//! A message goes: [`Engine::resolve`] → [`Engine::admit`] gives a number → the shell writes
-//! [`Record::Published`] → committed → [`Engine::apply`] → [`Engine::dispatch`]. Transient queues
-//! get it at once, by [`Engine::place`]. What is appended to the log together is there as a whole
-//! after a crash, or not at all: records that belong together stand one behind the other.
+//! A message passes through [`Engine::resolve`] and then [`Engine::admit`], which assigns its
+//! sequence number. The broker writes a [`Record::Published`] and, after the commit, calls
+//! [`Engine::apply`] and [`Engine::dispatch`]. Transient queues receive the message immediately,
+//! through [`Engine::place`].
+//!
+//! One append to the WAL survives a crash entirely or not at all, so related records are appended
+//! together.
 
 use crate::access::{Operation, Principal};
 use crate::conditions::Conditions;

@@ -2,15 +2,15 @@
 
 use crate::slab::Key;
 
-/// Names a session within its shard.
+/// Identifies a session within its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub Key);
 
-/// Names a subscription within its shard.
+/// Identifies a subscription within its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionId(pub Key);
 
-/// Names a worker. The top bit says that it is about a transient queue.
+/// Identifies a worker. The top bit is set if it works on a transient queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkerId(pub u32);
 

@@ -1,4 +1,4 @@
-//! Every bound of the domain, in one place, with the relations between them asserted.
+//! All limits of the engine, with assertions for the relations between them.
 
 /// Longest name of a namespace, exchange, queue, topic or routing key, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;

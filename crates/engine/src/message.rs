@@ -1,34 +1,35 @@
-//! What a message is, apart from its body and the place where that is kept.
+//! The ID, headers and properties of a message. Its body and storage location are not defined here.
 
-/// Names one message for ever: the shard it was admitted in and its number there.
+/// The permanent ID of a message: the shard that admitted it and its sequence number there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId {
     /// The shard that admitted it.
     pub shard: u16,
-    /// Given at admission, increasing, from one counter for durable and transient messages.
+    /// The sequence number, assigned on admission. Durable and transient messages share one
+    /// increasing counter.
     pub seq: u64,
 }
 
 /// A typed header value.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Value<'a> {
-    /// Present without a value.
+    /// A header that is present but has no value.
     Null,
-    /// A truth value.
+    /// A Boolean.
     Bool(bool),
-    /// A signed whole number.
+    /// A signed integer.
     Int(i64),
-    /// A floating point number.
+    /// A floating-point number.
     Float(f64),
-    /// Text.
+    /// A UTF-8 string.
     Text(&'a str),
-    /// Bytes.
+    /// A byte string.
     Bytes(&'a [u8]),
-    /// Milliseconds since 1970.
+    /// A timestamp, in milliseconds since the Unix epoch.
     Time(u64),
 }
 
-/// One header; a name may occur more than once, and the order is kept.
+/// A message header. A name may occur more than once, and the order of headers is preserved.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Header<'a> {
     /// The header's name.
@@ -37,7 +38,7 @@ pub struct Header<'a> {
     pub value: Value<'a>,
 }
 
-/// What a publisher says about a message beside its body. Everything is optional.
+/// The metadata that a publisher sends with a message's body. All fields are optional.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Properties<'a> {
     /// MIME type of the body.
@@ -48,19 +49,19 @@ pub struct Properties<'a> {
     pub headers: &'a [Header<'a>],
     /// Matches a reply to its request.
     pub correlation_id: Option<&'a [u8]>,
-    /// Where a reply should go.
+    /// The destination for replies.
     pub reply_to: Option<&'a str>,
-    /// 0 is the lowest; most protocols stop at 9.
+    /// The priority, where 0 is the lowest. Most protocols use at most 9.
     pub priority: Option<u8>,
-    /// Milliseconds since 1970 after which the message is not delivered any more.
+    /// The time after which the message is no longer delivered, in Unix milliseconds.
     pub deadline_ms: Option<u64>,
-    /// Milliseconds since 1970 before which the message is not delivered.
+    /// The earliest time at which the message is delivered, in Unix milliseconds.
     pub deliver_at_ms: Option<u64>,
-    /// Messages with the same key within the window are one message.
+    /// Messages with the same key within the deduplication window are duplicates of the first.
     pub dedup_key: Option<&'a [u8]>,
-    /// Messages with the same key are handled one after the other.
+    /// Messages with the same key are processed one at a time, in order.
     pub ordering_key: Option<&'a [u8]>,
-    /// The publisher's own time, milliseconds since 1970.
+    /// The publisher's timestamp, in Unix milliseconds.
     pub timestamp_ms: Option<u64>,
     /// The publishing application.
     pub app_id: Option<&'a str>,
@@ -68,12 +69,13 @@ pub struct Properties<'a> {
     pub user_id: Option<&'a str>,
     /// W3C `traceparent`.
     pub trace: Option<&'a str>,
-    /// What one protocol must carry and no other understands: its number and its bytes.
+    /// Data that is specific to one protocol and opaque to the others: the protocol's number and
+    /// the bytes.
     pub extension: Option<(u8, &'a [u8])>,
 }
 
 impl Properties<'static> {
-    /// Nothing said beside the payload, as for most messages.
+    /// No properties, which is the common case.
     pub const NONE: Self = Self {
         content_type: None,
         content_encoding: None,
@@ -94,7 +96,7 @@ impl Properties<'static> {
 }
 
 impl Properties<'_> {
-    /// Returns true if nothing at all was said.
+    /// Returns true if no property is set.
     pub fn is_empty(&self) -> bool {
         *self == Properties::NONE
     }

@@ -1,6 +1,6 @@
-//! Validated names, and the numbers that stand for them in records.
+//! Validated names, and the numeric IDs that represent them in records.
 //!
-//! A name is 1 to 255 bytes of UTF-8 without control characters. It never becomes a path.
+//! A name is 1 to 255 bytes of UTF-8 without control characters. It is never used as a file path.
 
 use crate::limits::NAME_BYTES_MAX;
 use std::fmt;
@@ -11,10 +11,10 @@ use thiserror::Error;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(Arc<str>);
 
-/// Why bytes are not a name.
+/// The reason why a name is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum NameError {
-    /// It has no bytes.
+    /// It is empty.
     #[error("a name has at least one byte")]
     Empty,
     /// It has more than [`NAME_BYTES_MAX`] bytes.
@@ -23,18 +23,18 @@ pub enum NameError {
     /// It is not UTF-8.
     #[error("a name is UTF-8")]
     NotUtf8,
-    /// It holds a control character.
+    /// It contains a control character.
     #[error("a name has no control characters")]
     Control,
 }
 
 impl Name {
-    /// Checks the bytes and takes them as a name.
+    /// Validates the bytes and copies them into a name.
     pub fn new(bytes: &[u8]) -> Result<Self, NameError> {
         Self::check(bytes).map(|text| Self(Arc::from(text)))
     }
 
-    /// Checks that the bytes are a name, without keeping them.
+    /// Validates the bytes as a name without copying them.
     pub fn check(bytes: &[u8]) -> Result<&str, NameError> {
         if bytes.is_empty() {
             return Err(NameError::Empty);
@@ -49,7 +49,7 @@ impl Name {
         Ok(text)
     }
 
-    /// The text of the name.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -73,16 +73,18 @@ impl fmt::Debug for Name {
     }
 }
 
-/// The number of a namespace; never reused.
+/// The ID of a namespace. IDs are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NamespaceId(pub u32);
 
-/// The number of an exchange; never reused. 0 is the default exchange.
+/// The ID of an exchange. IDs are never reused, and 0 is the default exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ExchangeId(pub u32);
 
-/// The number of a queue. Below 2³¹: a durable queue, never reused. From 2³¹: a transient queue
-/// of this opening, never written to a record.
+/// The ID of a queue.
+///
+/// IDs below 2³¹ belong to durable queues and are never reused. The others belong to the transient
+/// queues of the current run and are never written to a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueId(pub u32);
 
@@ -92,14 +94,14 @@ impl NamespaceId {
 }
 
 impl ExchangeId {
-    /// The exchange without a name: its routing key is the name of a queue.
+    /// The nameless default exchange, which treats the routing key as a queue name.
     pub const DEFAULT: Self = Self(0);
 }
 
 impl QueueId {
     pub(crate) const TRANSIENT: u32 = 1 << 31;
 
-    /// Returns true if the queue lives in the ledger and outlives the process.
+    /// Returns true if the queue is part of the durable state and survives a restart.
     pub fn is_durable(self) -> bool {
         self.0 < Self::TRANSIENT
     }

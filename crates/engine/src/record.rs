@@ -1,4 +1,5 @@
-//! The facts that go into the log. A record states an outcome; applying it decides nothing.
+//! The records that are written to the WAL. Each states an outcome, so applying it needs no
+//! decision.
 
 use crate::conditions::Conditions;
 use crate::delivery::{Attempts, Cause, ReturnCause};

@@ -1,68 +1,68 @@
-//! The one catalogue of refusals: every reason why Courant says no.
+//! The error catalog: every reason why Courant rejects a request.
 //!
-//! A number, once given, keeps its meaning for ever and is never given again. Doors map all of
-//! them in one exhaustive place. `docs/reference/errors.md` is generated from this table.
+//! An error number never changes its meaning and is never reused. Each protocol adapter maps all
+//! errors in one exhaustive match. `docs/reference/errors.md` is generated from this table.
 
 use std::fmt::{self, Write as _};
 
-/// What a refusal puts an end to.
+/// What an error closes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Closes {
-    /// Only the request.
+    /// Nothing. Only the request fails.
     Nothing,
-    /// The session (a channel, where a protocol has those).
+    /// The session, or the channel in protocols that have channels.
     Session,
     /// The connection.
     Connection,
 }
 
-/// Whether asking again can help.
+/// Whether retrying a failed request can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
-    /// The same request will always be refused.
+    /// The request will always be rejected.
     Never,
-    /// After the request was changed.
+    /// The request can succeed if it is changed.
     Changed,
-    /// The same request, later.
+    /// The same request can succeed later.
     Later,
 }
 
 macro_rules! catalogue {
     ($($number:literal $variant:ident $name:literal $closes:ident $retry:ident $sentence:literal $todo:literal;)*) => {
-        /// Why something was not done.
+        /// The reason why a request was rejected.
         #[allow(clippy::doc_markdown, reason = "the sentences are for clients")]
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         #[repr(u16)]
         pub enum Refusal { $(#[doc = $sentence] $variant = $number,)* }
 
         impl Refusal {
-            /// The whole catalogue, in the order of the numbers.
+            /// All errors, in numerical order.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// The stable number.
+            /// Returns the stable error number.
             pub fn number(self) -> u16 { self as u16 }
 
-            /// The stable name.
+            /// Returns the stable error name.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// What it puts an end to.
+            /// Returns what the error closes.
             pub fn closes(self) -> Closes {
                 match self { $(Self::$variant => Closes::$closes,)* }
             }
 
-            /// Returns true if asking again can help.
+            /// Returns whether a retry can succeed.
             pub fn retry(self) -> Retry {
                 match self { $(Self::$variant => Retry::$retry,)* }
             }
 
-            /// One sentence for people; `{}` stands for what the request was about.
+            /// Returns the error message. `{}` is a placeholder for the subject of the request.
             pub fn sentence(self) -> &'static str {
                 match self { $(Self::$variant => $sentence,)* }
             }
 
-            /// What to do about it; `{}` stands for what the request was about.
+            /// Returns the suggested fix. `{}` is a placeholder for the subject of the request.
             pub fn remedy(self) -> &'static str {
                 match self { $(Self::$variant => $todo,)* }
             }
@@ -154,7 +154,7 @@ catalogue! {
 }
 
 impl Refusal {
-    /// Sentence and remedy with the subject filled in.
+    /// Returns the error message and the suggested fix, with `subject` filled in.
     pub fn explain(self, subject: &str) -> String {
         let whole = format!("{}; {}", self.sentence(), self.remedy());
         whole.replace("{}", subject)
@@ -169,7 +169,7 @@ impl fmt::Display for Refusal {
 
 impl std::error::Error for Refusal {}
 
-/// The page `docs/reference/errors.md`, made from the catalogue.
+/// Generates `docs/reference/errors.md` from the catalog.
 pub fn page() -> String {
     let mut page = String::from(
         "# Refusals\n\nEvery reason why Courant says no. Generated from \

@@ -1,4 +1,4 @@
-//! Slots with generations: a key of something that is gone never finds what came after it.
+//! A slab with generational keys. The key of a removed value never finds a later value in its slot.
 
 /// Where a value lives in a [`Slab`], and which of the values that lived there it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

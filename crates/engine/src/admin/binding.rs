@@ -1,8 +1,8 @@
-//! Admission of changes to exchanges and bindings, and the end of exchanges that nobody uses.
+//! Admits changes to exchanges and bindings, and deletes unused auto-delete exchanges.
 //!
-//! A binding of a durable queue or of an exchange is a record; one of a transient queue is on the
-//! floor. An exchange that goes with its last binding is looked at whenever a binding from it went,
-//! and leaves by a record like any other.
+//! A binding to a durable queue or to an exchange is a record, and a binding to a transient queue
+//! is volatile state. An auto-delete exchange is checked whenever one of its outgoing bindings is
+//! removed, and is deleted by an ordinary record.
 
 use crate::access::Operation;
 use crate::admin::topology::valid;

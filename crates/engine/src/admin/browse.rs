@@ -1,4 +1,4 @@
-//! Looking at the messages of a queue without taking them.
+//! Lists the messages of a queue without consuming them.
 
 use crate::access::Operation;
 use crate::conditions::Conditions;
@@ -12,27 +12,27 @@ use crate::queue::chunks::{Entry, Next, Position};
 use crate::refusal::Refusal;
 use std::collections::BTreeMap;
 
-/// What a message of a queue waits for. More may be added in later releases.
+/// The state of a message in a queue. Future releases may add states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MessageState {
-    /// For a consumer.
+    /// It is waiting for a consumer.
     Ready,
-    /// For its time, in milliseconds since 1970: it was published with a delay, or is to be tried
-    /// again.
+    /// It is delayed until this time, in Unix milliseconds, because it was published with a delay
+    /// or is waiting for a retry.
     Delayed(u64),
-    /// For an earlier message with the same ordering key.
+    /// It is waiting for an earlier message with the same ordering key.
     Blocked,
-    /// To be settled by a consumer of this session.
+    /// It was delivered to a consumer of this session and is unacked.
     Delivered(SessionId),
-    /// To leave the queue: it was settled, or is a dead letter on its way.
+    /// It is about to leave the queue, because it was acknowledged or is being dead-lettered.
     Leaving,
-    /// For nothing: it was handled, and the queue keeps it.
+    /// It was acknowledged, and the queue retains it.
     Retained,
 }
 
 impl MessageState {
-    /// The word for it in the protocols.
+    /// Returns the keyword that the protocols use.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "ready",

@@ -1,8 +1,8 @@
-//! Who is there: lists of the sessions and subscriptions of a namespace, a page at a time.
+//! Paginated lists of the sessions and subscriptions of a namespace.
 //!
-//! They stand in slots, and a page begins behind a slot: what stays while somebody pages through
-//! is seen once, whatever comes and goes around it. A page looks at no more than
-//! [`LOOKED_AT_MAX`] of them, give or take the subscriptions of one session.
+//! Both are stored in slots, and a page starts after a given slot. An item that exists throughout
+//! the listing therefore appears exactly once, even if others are added or removed. A page examines
+//! at most [`LOOKED_AT_MAX`] items, plus the subscriptions of one session.
 
 use crate::access::Operation;
 use crate::engine::Engine;
@@ -16,47 +16,48 @@ use crate::slab;
 use crate::state::session::Session;
 use crate::state::subscription::{Settling, Subscription};
 
-/// A session as a list shows it.
+/// An entry in the list of sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedSession {
-    /// Which.
+    /// The session's ID.
     pub id: SessionId,
-    /// Whose.
+    /// The name of its user.
     pub user: String,
-    /// Its subscriptions to queues.
+    /// The number of its queue subscriptions.
     pub subscriptions: u32,
-    /// Its open deliveries, those that it claimed without a subscription among them.
+    /// The number of its unacked deliveries, including those claimed without a subscription.
     pub open: u64,
-    /// Their bytes.
+    /// The total size of its unacked deliveries, in bytes.
     pub open_bytes: u64,
-    /// Whether nothing is handed over to it because it reads too slowly.
+    /// Whether deliveries are suspended because the client reads too slowly.
     pub is_stalled: bool,
 }
 
-/// A subscription to a queue as a list shows it.
+/// An entry in the list of queue subscriptions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedSubscription {
-    /// Which.
+    /// The subscription's ID.
     pub id: SubscriptionId,
-    /// Whose.
+    /// The session that owns it.
     pub session: SessionId,
-    /// The queue.
+    /// The name of the queue.
     pub queue: Name,
-    /// The exchange, and the key, whose messages its session gets through a queue of its own.
+    /// The exchange and binding key, if the session consumes from an exchange through a private
+    /// queue.
     pub source: Option<(Name, Key)>,
-    /// Who settles.
+    /// The acknowledgment mode.
     pub settling: Settling,
-    /// Most open deliveries at a time.
+    /// The prefetch limit: the maximum number of unacked deliveries.
     pub credit: u32,
-    /// Most bytes of them.
+    /// The prefetch limit in bytes.
     pub credit_bytes: Option<u64>,
-    /// Open deliveries.
+    /// The number of unacked deliveries.
     pub open: u32,
-    /// Their bytes.
+    /// The total size of the unacked deliveries, in bytes.
     pub open_bytes: u64,
-    /// Since when the oldest of them is open, or was extended last, in milliseconds since 1970.
+    /// When the oldest unacked delivery was made or last extended, in Unix milliseconds.
     pub open_since_ms: Option<u64>,
-    /// Deliveries that are over.
+    /// The number of deliveries that have ended.
     pub settled: u64,
 }
 

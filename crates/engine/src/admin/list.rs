@@ -1,8 +1,9 @@
-//! Lists of what there is in a session's namespace, in order of names, a page at a time; and one
-//! of it alone. Who is there is listed by `connections.rs`.
+//! Paginated lists of the objects in a session's namespace, sorted by name, and lookups of single
+//! objects. `connections.rs` lists sessions and subscriptions.
 //!
-//! A page begins behind a name and looks at no more than [`LOOKED_AT_MAX`] names or bindings,
-//! whatever the session may see of them: a list costs a step its share, however much there is.
+//! A page starts after a given name and examines at most [`LOOKED_AT_MAX`] names or bindings,
+//! whether or not the session may see them. This limits the cost of one step, however many objects
+//! exist.
 
 use crate::access::Operation;
 use crate::engine::Engine;
@@ -16,51 +17,51 @@ use crate::refusal::Refusal;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// A queue as a list shows it.
+/// An entry in the list of queues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedQueue {
-    /// Its policies.
+    /// The queue's own basic settings, before policies are applied.
     pub options: QueueOptions,
-    /// All its policies.
+    /// All of the queue's own settings, before policies are applied.
     pub policies: QueuePolicies,
-    /// How it is doing.
+    /// Its message and subscription counts.
     pub counts: QueueCounts,
-    /// The session that alone may use it.
+    /// The session that has exclusive use of it.
     pub owner: Option<SessionId>,
 }
 
-/// An exchange as a list shows it.
+/// An entry in the list of exchanges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedExchange {
     /// Its options.
     pub spec: ExchangeSpec,
-    /// The name of its alternate, if that is still there.
+    /// The name of its alternate exchange, if that still exists.
     pub alternate: Option<Name>,
-    /// How many bindings lead from it.
+    /// The number of its outgoing bindings.
     pub bindings: u64,
 }
 
-/// A binding as a list shows it.
+/// An entry in the list of bindings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedBinding {
-    /// From.
+    /// The source exchange.
     pub exchange: Name,
-    /// How that routes.
+    /// The type of the source exchange.
     pub kind: ExchangeKind,
-    /// The key, whose meaning is the exchange's.
+    /// The binding key, whose meaning depends on the exchange type.
     pub key: Key,
-    /// To a queue, or to an exchange.
+    /// The destination queue or exchange.
     pub target: Target,
-    /// Its name.
+    /// The name of the destination.
     pub to: Name,
 }
 
-/// A place in the list of bindings.
+/// A cursor in the list of bindings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BindingPlace {
-    /// The exchange.
+    /// The source exchange.
     pub exchange: Name,
-    /// Its last binding that was seen; behind all of them if there is none.
+    /// The last binding of that exchange that was visited. `None` means after all of its bindings.
     pub at: Option<(Key, Target)>,
 }
 

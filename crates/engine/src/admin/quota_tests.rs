@@ -1,4 +1,4 @@
-//! Counts that must never drift, under random changes.
+//! Tests that usage counts do not drift under random changes.
 
 use crate::exchange::{BindTo, ExchangeKind, ExchangeOptions};
 use crate::state::quota::*;

@@ -1,4 +1,4 @@
-//! Going back in time: messages that a queue keeps are delivered again, in it or in a fork of it.
+//! Rewinds and forks, which redeliver a queue's retained messages in that queue or in a new one.
 
 use crate::access::Operation;
 use crate::effect::Effects;
@@ -10,18 +10,18 @@ use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::state::topology::Admission;
 
-/// Where somebody wants to go back to.
+/// The point from which a rewind or fork starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Since {
-    /// To all that is kept.
+    /// The oldest retained message.
     Beginning,
-    /// To what came at that time or later, in milliseconds since 1970.
+    /// The first message that arrived at or after this time, in Unix milliseconds.
     Time(u64),
-    /// To that message, and what came behind it.
+    /// The message with this sequence number, followed by all later ones.
     Message(u64),
 }
 
-/// What was decided, unless a part of the queue has to be loaded first.
+/// The result of an admission, or `None` if a page of the queue must be loaded first.
 pub type Decided<T> = Result<Option<T>, Refusal>;
 
 impl Engine {

@@ -1,4 +1,4 @@
-//! Which way a message goes, for people who look: the bindings that lead it on.
+//! Previews the route of a message by listing the bindings that it would follow.
 
 use crate::access::Operation;
 use crate::admin::list::ListedBinding;

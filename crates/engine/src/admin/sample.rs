@@ -1,4 +1,4 @@
-//! Looking at all queues from time to time, a part of them in each step.
+//! Samples all queues periodically, a batch of them in each step.
 
 use crate::access::Principal;
 use crate::consume::moving::dead_letter_queue;

@@ -1,8 +1,8 @@
-//! Admission of changes to namespaces, exchanges, queues and bindings.
+//! Admits changes to namespaces, exchanges, queues and bindings.
 //!
-//! A durable change becomes a record; until that is applied, it is *pending*: the same request
-//! again waits for it, a different one for the same name is refused. What is transient changes
-//! the floor at once.
+//! A durable change becomes a record and is *pending* until that record is applied. Meanwhile, an
+//! identical request waits for it, and a different request for the same name is rejected. A
+//! transient change updates the volatile state immediately.
 
 use crate::delivery::{Cause, Outcome};
 use crate::effect::{Cancelled, Effects};

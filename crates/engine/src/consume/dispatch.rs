@@ -1,8 +1,8 @@
-//! Handing over: ready messages to subscriptions with credit, in fair turns.
+//! Delivers ready messages, round robin, to the subscriptions that have prefetch capacity.
 //!
-//! A queue with something ready and somebody to take it is *dirty*. A step takes dirty queues in
-//! turn; within a queue each subscription gets up to [`TURN_MESSAGES_MAX`] messages, then goes to
-//! the end of the line, so that shares differ by at most one turn.
+//! A queue that has both a ready message and an available consumer is *dirty*. A step visits the
+//! dirty queues in turn. Within a queue, each subscription gets up to [`TURN_MESSAGES_MAX`]
+//! messages and then moves to the back of the line, so shares differ by at most one turn.
 
 use crate::delivery::{Cause, Lease};
 use crate::effect::{Delivery, DeliveryRun, Effects};

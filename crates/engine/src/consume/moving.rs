@@ -1,9 +1,10 @@
-//! Messages on their way from one queue into another: dead letters, and what somebody moves.
+//! Moves messages between queues, both for dead-lettering and on request.
 //!
-//! Such a message stays in its old queue, and nobody gets it, until a record says where it is now:
-//! [`Record::Published`](crate::Record::Published) with an origin takes it out of the old queue and
-//! puts it into the new ones, or does nothing. If the process ends before that is committed, it is
-//! in its old queue, and what made it a dead letter does so again.
+//! The message stays in its old queue, where it is not delivered, until one record moves it. A
+//! [`Record::Published`](crate::Record::Published) with an origin either removes it from the old
+//! queue and adds it to the new ones, or does nothing. If the process stops before that record is
+//! committed, the message is still in its old queue, and a dead letter is dead-lettered again for
+//! the same reason.
 
 use crate::access::Operation;
 use crate::delivery::Cause;
@@ -21,12 +22,12 @@ use crate::refusal::Refusal;
 use crate::state::route::{Publish, Route, RouteBy};
 use crate::state::topology::Admission;
 
-/// Messages that a queue of dead letters holds if nobody declared it.
+/// The length limit of a dead-letter queue that was created automatically.
 pub const DEAD_LETTERS_MAX: u64 = 100_000;
-/// What its name ends with.
+/// The suffix of such a queue's name.
 const DEAD: &str = "/dead";
 
-/// The name of the queue for the dead letters of another one.
+/// Returns the name of a queue's default dead-letter queue.
 pub fn dead_letter_queue(name: &str) -> String {
     // With the `$`, this would be the name of another MQTT client's queue.
     let name = if internal::is_internal(name) { name.trim_start_matches('$') } else { name };

@@ -1,4 +1,4 @@
-//! Settling, deadlines, and the records that follow from them.
+//! Acks, nacks, rejects and lease timeouts, and the records that they produce.
 
 use crate::delivery::{Cause, Handle, Lease, Outcome, ReturnCause, Selector, Verdict, outcome};
 use crate::effect::Effects;

@@ -1,6 +1,8 @@
-//! Settling messages of a queue by their numbers, for whoever may consume there: open deliveries,
-//! whoever holds them, and messages that wait. So a message can be settled over another connection
-//! than the one that it came by, and after a restart.
+//! Acks, nacks or rejects the messages of a queue by sequence number.
+//!
+//! Any session with the consume permission can do this, both to ready messages and to the unacked
+//! deliveries of any consumer. A message can therefore be acknowledged on a different connection
+//! than the one that received it, or after a restart.
 
 use crate::access::Operation;
 use crate::consume::settle::check_verdict;

@@ -1,4 +1,4 @@
-//! Consumers: their subscriptions, their credit, and claims without a subscription.
+//! Consumers: subscriptions, their prefetch limits, and claims without a subscription.
 
 use crate::access::Operation;
 use crate::consume::dispatch::delivery;

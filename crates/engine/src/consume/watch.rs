@@ -1,4 +1,4 @@
-//! Watched deliveries: each is reported once when it ends, in whichever way.
+//! Watched deliveries. Each is reported once when it ends, whatever the reason.
 
 use crate::delivery::{Cause, Handle, Lease, Outcome};
 use crate::engine::Engine;

@@ -1,5 +1,5 @@
-//! The bindings of all exchanges, found from either end: a queue that goes takes its own with it
-//! without a look at anybody else's.
+//! The bindings of all exchanges, indexed by source and by destination, so that deleting a queue
+//! removes its bindings without scanning the others.
 
 use crate::exchange::tally::Tally;
 use crate::exchange::{ExchangeKind, Key, Table, Target};

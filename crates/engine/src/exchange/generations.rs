@@ -1,12 +1,14 @@
-//! What tells a kept route that it may not hold any more.
+//! Version counters that invalidate cached routes.
 //!
-//! 256 counters. A route hangs on two of them: the one of its exchange, and the one of its
-//! exchange and what its key begins with; it holds as long as neither rises. A change raises the
-//! one that all routes it may alter hang on: of a binding with a plain key or a pattern that
-//! begins with a plain segment the second, of any other the first. Where exchanges feed each other
-//! all rise. So a storm of changes at one place leaves the routes of other places alone, but for
-//! one in 256 by chance. A topic's route hangs on three: that of its own exchange, and the two of
-//! its name as a key on the exchange of all topics.
+//! There are 256 counters. A route depends on two: one for its exchange, and one for its exchange
+//! together with the first segment of its key. The route is valid until either increases. A topic's
+//! route depends on three: the counter of its own exchange, and the two for its name as a key on
+//! `amq.topic`.
+//!
+//! A change increments the counter that all affected routes share. That is the second one for a
+//! binding whose key is literal or starts with a literal segment, and the first one for any other
+//! binding. With exchange-to-exchange bindings, all counters increase. A burst of changes in one
+//! place thus leaves unrelated routes valid, except for the 1 in 256 that collide by chance.
 
 use crate::exchange::ExchangeKind;
 use crate::exchange::hash::{hash, mix};

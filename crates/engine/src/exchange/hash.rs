@@ -1,9 +1,10 @@
-//! Which one endpoint of a hash exchange a key goes to: weighted rendezvous.
+//! Selects the destination of a key in a hash exchange, by weighted rendezvous hashing.
 //!
-//! Every endpoint draws a number from the key and from itself, and the highest wins; so when one
-//! goes, only its keys move, and when one comes, it takes its share of all. The number is
-//! weight / −log₂(u), u being a hash taken as a fraction of 1: endpoints win in proportion to their
-//! weights. All in integers, so that it is the same everywhere and for ever.
+//! Each endpoint gets a score from the key and its own ID, and the highest score wins. Removing an
+//! endpoint moves only its own keys, and a new endpoint takes its share from all the others. The
+//! score is weight / −log₂(u), where u is a hash scaled to a fraction of 1, so endpoints win in
+//! proportion to their weights. Integer arithmetic keeps the result the same on every platform and
+//! in every version.
 
 use crate::exchange::headers::put_value;
 use crate::exchange::{Endpoint, ExchangeExtras};

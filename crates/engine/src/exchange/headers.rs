@@ -1,16 +1,16 @@
-//! Filters of a headers exchange, found by the headers of a message.
+//! The index of a headers exchange, which finds the filters that match a message's headers.
 //!
-//! A binding's key is a filter in writing: a mode (u8), then the headers it wants in rising order,
-//! each as the length of its name (u16), name, type (u8), length of its value (u16), value. Equal
-//! filters are equal bytes.
+//! A binding key is an encoded filter: a mode (u8), then the required headers in ascending order.
+//! Each has a name length (u16), name, type (u8), value length (u16) and value. Equal filters have
+//! equal encodings.
 //!
-//! Two values are equal if type and value are, but whole numbers and floats are compared by value;
-//! a wanted `Null` is satisfied by any header of that name. Names that begin with `x-` are looked
-//! at by the modes *with x* only.
+//! Two values are equal if their types and values are, except that integers and floats are compared
+//! numerically and UTF-8 bytes are compared as text. A required `Null` matches any header with that
+//! name. Only the `with-x` modes consider names that start with `x-`.
 //!
-//! A filter that wants any of its headers is filed under each of them; one that wants all, under
-//! the first that has a value, and is looked at as a whole when that one occurs. So a message costs
-//! what its own headers find, not what is bound.
+//! An "any" filter is indexed under each of its headers. An "all" filter is indexed under its first
+//! header that has a value, and is evaluated in full when that header occurs. The cost of routing
+//! therefore depends on the filters that a message's headers hit, not on the number of bindings.
 
 use crate::exchange::{Endpoint, Key};
 use crate::message::{Header, Value};
@@ -18,25 +18,25 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use std::collections::BTreeSet;
 
-/// Longest filter in writing.
+/// The maximum size of an encoded filter.
 pub const FILTER_BYTES_MAX: usize = 8192;
 
-/// How much of a filter has to be satisfied.
+/// Selects which headers of a filter must match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum HeaderMode {
-    /// Every header but those that begin with `x-`.
+    /// All headers must match, ignoring those that start with `x-`.
     All = 1,
-    /// One of them.
+    /// At least one header must match, ignoring those that start with `x-`.
     Any = 2,
-    /// Every header.
+    /// All headers must match, including those that start with `x-`.
     AllWithX = 3,
-    /// One of all.
+    /// At least one header must match, including those that start with `x-`.
     AnyWithX = 4,
 }
 
 impl HeaderMode {
-    /// The word for it.
+    /// Returns the name of the mode.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::All => "all",
@@ -52,7 +52,7 @@ impl HeaderMode {
         self.as_str()
     }
 
-    /// The mode that a word stands for.
+    /// Returns the mode with this name.
     pub fn from_word(word: &str) -> Option<Self> {
         (1..=4).filter_map(Self::from_number).find(|mode| mode.as_str() == word)
     }
@@ -72,18 +72,18 @@ impl HeaderMode {
     }
 }
 
-/// What a binding of a headers exchange wants.
+/// The filter of a binding on a headers exchange.
 #[derive(Debug, Clone, PartialEq)]
 pub struct HeaderFilter<'a> {
-    /// How much of it has to be satisfied.
+    /// Whether all headers or only one must match.
     pub mode: HeaderMode,
     /// The headers, in any order.
     pub headers: Vec<Header<'a>>,
 }
 
 impl<'a> HeaderFilter<'a> {
-    /// The filter in writing: the key of a binding. `None` if it is longer than
-    /// [`FILTER_BYTES_MAX`], or a header is not a number.
+    /// Encodes the filter as a binding key. Returns `None` if the result is longer than
+    /// [`FILTER_BYTES_MAX`] or a value is NaN.
     pub fn encode(&self) -> Option<Vec<u8>> {
         let mut each = Vec::new();
         for header in &self.headers {
@@ -103,7 +103,7 @@ impl<'a> HeaderFilter<'a> {
         (bytes.len() <= FILTER_BYTES_MAX).then_some(bytes)
     }
 
-    /// Reads what [`Self::encode`] wrote; `None` if the bytes are something else.
+    /// Decodes the output of [`Self::encode`]. Returns `None` if the bytes are invalid.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         let (mode, mut rest) = bytes.split_first()?;
         if bytes.len() > FILTER_BYTES_MAX {
@@ -127,7 +127,7 @@ impl<'a> HeaderFilter<'a> {
         Some(Self { mode, headers })
     }
 
-    /// Returns true if a message with these headers satisfies it.
+    /// Returns true if a message with these headers matches the filter.
     pub fn matches(&self, given: &[Header<'_>]) -> bool {
         let mut wanted = self.headers.iter().filter(|header| self.mode.looks_at(header.name));
         let is_given = |wanted: &Header<'_>| {

@@ -1,10 +1,10 @@
-//! Exchanges: they route and hold nothing.
+//! Exchanges, which route messages and do not store them.
 //!
-//! A binding leads from an exchange to a queue or to another exchange, and has a key, whose
-//! meaning is that of the exchange's kind ([`bindable`]). `table.rs` has the bindings of one
-//! exchange, and an index for each kind (`trie.rs`, `headers.rs`, `hash.rs`); `bindings.rs` has
-//! all of them, from both ends; `generations.rs` says how long a route that was found holds. The
-//! walk from exchange to exchange is in `route.rs`.
+//! A binding connects an exchange to a queue or to another exchange. The meaning of its key depends
+//! on the exchange type ([`bindable`]). `table.rs` holds the bindings of one exchange, with an
+//! index for each type (`trie.rs`, `headers.rs`, `hash.rs`). `bindings.rs` indexes all bindings by
+//! source and by destination, and `generations.rs` invalidates cached routes. Routing across
+//! exchanges is in `publish/route.rs`.
 
 pub(crate) mod bindings;
 pub mod generations;
@@ -21,12 +21,12 @@ pub use table::Table;
 pub use trie::has_wildcard;
 pub(crate) use trie::{Step, steps};
 
-/// The exchange of each namespace that all topics stand on: a topic's name is its key there. It is
-/// made when somebody first needs it, and anybody may do that.
+/// The exchange that carries all topics of a namespace, with the topic's name as the routing key.
+/// It is created on first use, which needs no permission.
 pub const ALL_TOPICS: &str = "amq.topic";
 
-/// The kind of an exchange that is there in each namespace without being declared, by its name.
-/// Like [`ALL_TOPICS`] it is made when somebody first needs it, and anybody may do that.
+/// Returns the type of a predeclared exchange, which exists in every namespace. Like
+/// [`ALL_TOPICS`], it is created on first use, which needs no permission.
 pub fn provided(name: &str) -> Option<ExchangeKind> {
     match name {
         ALL_TOPICS => Some(ExchangeKind::Topic),
@@ -37,29 +37,30 @@ pub fn provided(name: &str) -> Option<ExchangeKind> {
     }
 }
 
-/// Tags of options in records. A number is never given another meaning.
+/// The tags of options in records. A tag is never reassigned.
 const INTERNAL: u8 = 1;
 const AUTO_DELETE: u8 = 2;
 const ALTERNATE: u8 = 3;
 
-/// How an exchange routes. The numbers are part of the log's format.
+/// The type of an exchange, which determines how it routes. The numbers are part of the storage
+/// format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum ExchangeKind {
-    /// To the queues bound with exactly the message's key.
+    /// Routes to the bindings whose key equals the routing key.
     Direct = 1,
-    /// To every bound queue. A topic is one of these.
+    /// Routes to every binding. A Courant topic is an exchange of this type.
     Fanout = 2,
-    /// To those bound with a pattern that the message's key matches.
+    /// Routes to the bindings whose pattern matches the routing key.
     Topic = 3,
-    /// To those bound with a filter that the message's headers match.
+    /// Routes to the bindings whose filter matches the message's headers.
     Headers = 4,
-    /// To one of those bound, chosen by the message's key in proportion to their weights.
+    /// Routes to one binding, chosen by a hash of the routing key in proportion to the weights.
     Hash = 5,
 }
 
 impl ExchangeKind {
-    /// The kind with that number.
+    /// Returns the type with this number.
     pub fn from_number(number: u8) -> Option<Self> {
         match number {
             1 => Some(Self::Direct),
@@ -71,7 +72,7 @@ impl ExchangeKind {
         }
     }
 
-    /// The word for it.
+    /// Returns the name of the type.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Direct => "direct",
@@ -88,52 +89,52 @@ impl ExchangeKind {
         self.as_str()
     }
 
-    /// The kind that a word stands for.
+    /// Returns the type with this name.
     pub fn from_word(word: &str) -> Option<Self> {
         (1..=5).filter_map(Self::from_number).find(|kind| kind.as_str() == word)
     }
 }
 
-/// What a client says of an exchange that it declares.
+/// The options with which a client declares an exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExchangeOptions<'a> {
-    /// How it routes.
+    /// The exchange type.
     pub kind: ExchangeKind,
-    /// Whether messages come from other exchanges only.
+    /// Whether it accepts messages only from other exchanges.
     pub is_internal: bool,
-    /// Whether it goes with the last binding from it.
+    /// Whether it is deleted when its last outgoing binding is removed.
     pub auto_delete: bool,
-    /// The exchange that gets what finds no target here; it exists when this one is declared.
+    /// The exchange that receives the messages that match no binding. It must already exist.
     pub alternate: Option<&'a str>,
 }
 
 impl ExchangeOptions<'_> {
-    /// Only a kind.
+    /// Returns the default options for an exchange type.
     pub fn of(kind: ExchangeKind) -> Self {
         Self { kind, is_internal: false, auto_delete: false, alternate: None }
     }
 }
 
-/// The same as records say it: names are numbers.
+/// The options of an exchange as records store them, with IDs instead of names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ExchangeSpec {
-    /// How it routes.
+    /// The exchange type.
     pub kind: ExchangeKind,
-    /// Whether messages come from other exchanges only.
+    /// Whether it accepts messages only from other exchanges.
     pub is_internal: bool,
-    /// Whether it goes with the last binding from it.
+    /// Whether it is deleted when its last outgoing binding is removed.
     pub auto_delete: bool,
-    /// The exchange that gets what finds no target here. It may be gone by now.
+    /// The exchange that receives the messages that match no binding. It may have been deleted.
     pub alternate: Option<ExchangeId>,
 }
 
 impl ExchangeSpec {
-    /// Only a kind.
+    /// Returns the default options for an exchange type.
     pub fn of(kind: ExchangeKind) -> Self {
         Self { kind, is_internal: false, auto_delete: false, alternate: None }
     }
 
-    /// The options as they stand in a record: tags that rise, and their values.
+    /// Returns the options as records store them: tags and values, in ascending order of tag.
     pub fn tags(&self) -> impl Iterator<Item = (u8, u64)> {
         [
             (INTERNAL, self.is_internal.then_some(1)),
@@ -144,8 +145,8 @@ impl ExchangeSpec {
         .filter_map(|(tag, value)| Some((tag, value?)))
     }
 
-    /// The options that such tags stand for; `None` if one is not known, does not rise, or has a
-    /// value that is none.
+    /// Builds options from tags and values. Returns `None` if a tag is unknown or out of order, or
+    /// a value is invalid.
     pub fn from_tags(
         kind: ExchangeKind,
         tags: impl IntoIterator<Item = (u8, u64)>,
@@ -167,7 +168,7 @@ impl ExchangeSpec {
         Some(spec)
     }
 
-    /// The wire key of the first difference.
+    /// Returns the protocol name of the first option that differs.
     pub fn differing(&self, other: &Self) -> Option<&'static str> {
         if self.kind != other.kind {
             Some("kind")
@@ -183,16 +184,16 @@ impl ExchangeSpec {
     }
 }
 
-/// Where a binding leads.
+/// The destination of a binding, by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BindTo<'a> {
-    /// To a queue.
+    /// A queue.
     Queue(&'a str),
-    /// To an exchange.
+    /// An exchange.
     Exchange(&'a str),
 }
 
-/// What a binding leads to.
+/// The destination of a binding, by ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Target {
     /// A queue.
@@ -204,9 +205,9 @@ pub enum Target {
 /// The key of a binding.
 pub type Key = Arc<[u8]>;
 
-/// What a binding can lead to.
+/// A type that can be the destination of a binding.
 pub trait Endpoint: Copy + Ord {
-    /// A number of its own.
+    /// Returns a number that is unique to this destination.
     fn number(self) -> u64;
 }
 
@@ -225,10 +226,11 @@ impl Endpoint for u32 {
     }
 }
 
-/// Returns true if a key says something as the key of a binding: of a direct exchange the routing
-/// key, of a fanout exchange anything, of a topic exchange a pattern, of a hash exchange a weight
-/// from 1 to [`hash::WEIGHT_MAX`] in decimal (empty for 1), of a headers exchange a
-/// [`HeaderFilter`](headers::HeaderFilter) in writing.
+/// Returns true if `key` is a valid binding key for an exchange type.
+///
+/// A direct exchange takes a routing key, a fanout exchange any key, and a topic exchange a
+/// pattern. A hash exchange takes a decimal weight from 1 to [`hash::WEIGHT_MAX`] (empty means 1),
+/// and a headers exchange takes an encoded [`HeaderFilter`](headers::HeaderFilter).
 pub fn bindable(kind: ExchangeKind, key: &[u8]) -> bool {
     match kind {
         ExchangeKind::Direct | ExchangeKind::Fanout => key.len() <= NAME_BYTES_MAX,

@@ -1,4 +1,4 @@
-//! What one exchange routes to: its bindings as they were given, and what finds them by a message.
+//! The routing table of one exchange: its bindings as declared, and the index that matches them.
 
 use crate::exchange::hash::{Draw, Weights};
 use crate::exchange::headers::Filters;

@@ -1,13 +1,13 @@
-//! Patterns of a topic exchange, found by the key of a message.
+//! The index of a topic exchange: a trie that finds the patterns that match a routing key.
 //!
-//! A pattern is segments split by `.`: `*` stands for any one, `#` for zero or more, `>` at the end
-//! for one or more (it is `*.#`). A pattern that begins with one of them never matches a key that
-//! begins with `$`. An empty key has no segments.
+//! A pattern consists of segments separated by `.`. `*` matches one segment, `#` zero or more, and
+//! a final `>` one or more (like `*.#`). A pattern that starts with a wildcard never matches a key
+//! that starts with `$`. An empty key has no segments.
 //!
-//! Patterns that mean the same stand in the same place: in a run of wildcards the stars come first
-//! and one `#` stands for all, so a node behind `#` has literal children only. A change costs the
-//! length of its pattern. A match walks the key once and keeps the nodes it may be in; a node
-//! behind a `#` stays among them from there on, and no node is there twice.
+//! Equivalent patterns share a node. A run of wildcards is normalized to its stars followed by at
+//! most one `#`, so the node after a `#` has only literal children. Adding or removing a pattern is
+//! linear in its length. Matching scans the key once and tracks the set of active nodes, without
+//! duplicates. A node after a `#` stays active once it is reached.
 
 use crate::exchange::Endpoint;
 use foldhash::fast::FixedState;
@@ -92,7 +92,7 @@ pub(crate) fn steps(pattern: &[u8]) -> Vec<Step<'_>> {
     steps
 }
 
-/// Returns true if a pattern has a wildcard: it may match more keys than one.
+/// Returns true if a pattern contains a wildcard, so that it can match more than one key.
 pub fn has_wildcard(pattern: &[u8]) -> bool {
     steps(pattern).iter().any(|step| !matches!(step, Step::Literal(_)))
 }

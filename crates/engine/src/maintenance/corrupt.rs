@@ -1,7 +1,8 @@
-//! Messages whose body cannot be read any more: they leave their queues, and nobody gets them.
+//! Removes messages with unreadable bodies from their queues, so that they are not delivered.
 //!
-//! A delivery of one is closed (settling it later is refused); where nobody holds it, it is taken
-//! out where it stands. In a chunk that is not in memory it is found when the page comes.
+//! An unacked delivery of such a message is closed, and a later acknowledgment is rejected. An
+//! undelivered message is removed in place. If its chunk is not in memory, that happens when the
+//! page is loaded.
 
 use crate::delivery::{Cause, Outcome};
 use crate::effect::Effects;

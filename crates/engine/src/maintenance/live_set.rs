@@ -1,5 +1,5 @@
-//! Which messages live, and those of schedules: what reclaiming space has to keep. Shown in steps,
-//! so that the shard's lock is held briefly.
+//! Enumerates the live messages, including those of schedules, which compaction must keep. It works
+//! in steps so that the shard's lock is held only briefly.
 
 use crate::conditions::Conditions;
 use crate::engine::Engine;

@@ -1,8 +1,8 @@
-//! Chunks whose entries are not in memory: what needs them, how they come back, how they leave.
+//! Evicts the entries of chunks from memory and loads them again when they are needed.
 //!
-//! Handing over asks for the page of a chunk one chunk ahead ([`Effects::wanted`]). Settling never
-//! needs one: a chunk stays in memory while a message of it is leased, and until the record of its
-//! outcome is applied. Replaying has no cursor yet, and asks [`Engine::pages_for`] first.
+//! Dispatch requests pages one chunk ahead ([`Effects::wanted`]). An acknowledgment never needs a
+//! page, because a chunk stays in memory while one of its messages is leased and until the record
+//! of the outcome is applied. Replay has no cursor yet, so it calls [`Engine::pages_for`] first.
 
 use crate::conditions::Conditions;
 use crate::effect::Effects;

@@ -1,8 +1,9 @@
-//! Reading ahead. Who has thousands of queues finds none of them in the processor's caches, and
-//! waits for memory at each step of each message. What the next few messages will need is read here
-//! for all of their queues at once, so that the processor waits for it together: with 10,000 queues
-//! that saves a quarter of the engine's time. Nothing else changes. Where all messages go to one
-//! queue it only costs: callers leave it out there.
+//! Warms the CPU caches for the queues of the next few messages.
+//!
+//! With thousands of queues, every step of every message misses the cache. This module reads the
+//! data of several queues at once, so that the misses overlap. With 10,000 queues, that saves a
+//! quarter of the engine's time. It has no other effect. If all messages go to one queue it only
+//! adds cost, so callers skip it in that case.
 
 use crate::engine::Engine;
 use crate::name::QueueId;

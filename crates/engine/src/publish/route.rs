@@ -1,16 +1,16 @@
-//! Where messages go: from the exchange of a destination to queues, over other exchanges.
+//! Resolves a destination to queues, following exchange-to-exchange bindings.
 //!
-//! The walk is breadth first and enters every exchange once, so circles end; a queue gets a
-//! message once, by however many ways it is reached. An exchange at which a message finds no
-//! target hands it on to its alternate, which is entered once like any other.
+//! The walk is breadth first and visits each exchange once, so cycles terminate. A queue receives a
+//! message once, however many paths lead to it. An exchange with no matching binding passes the
+//! message to its alternate exchange, which is also visited only once.
 //!
-//! Topics and the exchange [`ALL_TOPICS`] are one space: a message for a topic comes through the
-//! exchange of that name, without a key, and through `ALL_TOPICS` with the name as its key; that
-//! one leads to every topic by its name.
+//! Topics and the exchange [`ALL_TOPICS`] share one space. A message for a topic passes through the
+//! exchange of that name without a key, and through `ALL_TOPICS` with the name as its key.
+//! `ALL_TOPICS` in turn routes to the topic that the key names.
 //!
-//! A route is found once for a destination and kept by whoever publishes there, until one of the
-//! counters that it hangs on rises ([`generations`](crate::exchange::generations)). If the walk
-//! comes to a headers exchange, it has to be found for each message again.
+//! A publisher resolves a destination once and caches the route until one of its version counters
+//! increases ([`generations`](crate::exchange::generations)). A route that reaches a headers
+//! exchange must be resolved for each message.
 
 use crate::access::Operation;
 use crate::access::Scope;

@@ -1,11 +1,11 @@
-//! One chunk of a queue: up to 4,096 entries in order of arrival.
+//! One chunk of a queue: up to 4,096 entries in arrival order.
 //!
-//! An entry is a number (as a distance from the chunk's first), a size, one bit that says whether
-//! the message is alive, and one that says whether it is *held*: somebody has it, or it was settled
-//! and the record about it is to come. What few messages have (a deadline, a first moment, an
-//! ordering key, a priority) has a column only where one of the entries has it. Where a queue keeps
-//! what was handled, such an entry goes on living, held by nobody's hand, and has a third bit. The
-//! entries stand in one of four forms:
+//! An entry has a sequence number (as an offset from the chunk's first), a size, an *alive* bit and
+//! a *held* bit. A message is held while it is unacked, and after its acknowledgment until the
+//! record is applied. Rare attributes (deadline, earliest delivery time, ordering key and priority)
+//! get a column only if an entry of the chunk has them. In a queue with retention, an acknowledged
+//! entry stays alive and held, without a consumer, and has a third bit set. The entries have one of
+//! four forms:
 //!
 //! ```text
 //!   growing ── full, or its numbers end ──► whole ── few alive ──► sparse
@@ -15,11 +15,12 @@
 //!                                           cold
 //! ```
 //!
-//! Whole entries never change, so that a snapshot shares them. A cold chunk keeps its bits and
-//! sums; what needs an entry has to bring the page first. Invariants: `alive` and `bytes` are the
-//! sums over the bits; a cold chunk has a page that holds all its entries, and nobody holds any of
-//! them but those that are kept; `earliest` and `priorities` are about all entries, dead ones
-//! included.
+//! The entries of a whole chunk are immutable, so a snapshot can share them. A cold chunk keeps its
+//! bits and sums, and its page must be loaded before an entry is accessed.
+//!
+//! Invariants: `alive` and `bytes` are the sums over the bits. A cold chunk has a page with all its
+//! entries, and only its retained entries are held. `earliest` and `priorities` cover all entries,
+//! including dead ones.
 
 use crate::conditions::{Conditions, NEVER};
 use crate::limits::CHUNK_ENTRIES;

@@ -1,12 +1,11 @@
-//! Messages of one queue in arrival order, as a list of chunks.
+//! The messages of one queue in arrival order, as a list of chunks.
 //!
-//! A chunk without a living entry leaves the list; numbers of chunks are never reused. A
-//! [`Position`] counts entries as if every chunk had been filled, and stays valid while other
-//! chunks go.
+//! A chunk without live entries is removed, and chunk numbers are never reused. A [`Position`]
+//! counts entries as if every chunk were full, so it stays valid when other chunks are removed.
 //!
-//! Invariants: `alive` and `bytes` are the sums over the chunks, `retained` those of what was
-//! handled and is kept; only the last chunk grows; numbers rise strictly. Chunks of a transient
-//! queue are never cold.
+//! Invariants: `alive` and `bytes` are the sums over the chunks, and `retained` has the sums for
+//! retained messages. Only the last chunk grows. Sequence numbers increase strictly. The chunks of
+//! a transient queue are never cold.
 
 use crate::conditions::Conditions;
 use crate::limits::CHUNK_ENTRIES;

@@ -1,8 +1,8 @@
-//! The consumers of a queue, and whose turn it is.
+//! The consumers of a queue, and the order in which they are served.
 //!
-//! Those with credit stand in line. One with a higher priority stands before all with a lower one,
-//! so these get something only while it cannot take more. Where one consumer is to get everything,
-//! nobody else stands in line until it is gone and all that it had open is closed.
+//! Consumers with prefetch capacity wait in line, ordered by priority. A consumer receives messages
+//! only while those with a higher priority cannot take more. With a single active consumer, no
+//! other consumer joins the line until that one has left and all its unacked deliveries have ended.
 
 use crate::id::SubscriptionId;
 use std::collections::VecDeque;

@@ -1,9 +1,9 @@
-//! Queues that go when nobody uses them for so long: no subscription, no claim, no declaration.
+//! Deletes queues that have had no subscription, claim or declaration for their `expires` period.
 //!
-//! A queue that is made so stands in the timers of the shard ([`crate::state::queues`]). When its
-//! time is up it is seen whether it was used meanwhile, and from when on the time counts again; so
-//! using a queue costs a note of the time and no more. What is noted is the time of the last step
-//! that was told one. An opening knows of no use: the time counts from its first step.
+//! Such a queue has an entry in the shard's timers ([`crate::state::queues`]). When the timer
+//! fires, it is reset if the queue was used in the meantime, so using a queue costs only a
+//! timestamp. That timestamp is the last time that was passed to the engine. Uses are not stored,
+//! so after a restart the period starts at the first step.
 
 use crate::conditions::NEVER;
 use crate::queue::Queue;

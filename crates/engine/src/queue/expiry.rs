@@ -1,5 +1,5 @@
-//! Deadlines: a message that nobody holds leaves its queue when its time is over, wherever it
-//! stands.
+//! Message expiry. A message that is not held leaves its queue at its deadline, whatever its
+//! position.
 //!
 //! ```text
 //!   timers of the shard    (when, queue)           one for each queue that has any dues
@@ -7,18 +7,19 @@
 //!   a chunk                a deadline for each entry     looked through when it is due
 //! ```
 //!
-//! A step takes the first queue that is due, of it the first chunk, and looks through that for
-//! messages whose time is over and that nobody holds: they are settled with [`Cause::Expired`]
-//! where they stand. Then the chunk is due at its next deadline. A chunk that is not in memory is
-//! asked for, a few at a time, and is due again once it is there ([`Loads`]).
+//! A step takes the first due chunk of the first due queue and scans it. Expired messages that are
+//! not held are removed in place with [`Cause::Expired`], and the chunk is rescheduled for its next
+//! deadline. Chunks that are not in memory are requested a few at a time, and become due again once
+//! they are loaded ([`Loads`]).
 //!
-//! Who holds a message keeps it; if it comes back after its deadline, its chunk is due at once.
-//! Nothing is handed over after its deadline, however far behind the steps are: taking looks too.
+//! An unacked message does not expire. If it is requeued after its deadline, its chunk is due
+//! immediately. Dispatch also checks deadlines, so an expired message is not delivered even if the
+//! steps fall behind.
 //!
-//! Invariants: a chunk with a living deadline is due no later than that, or a message with it is
-//! held, or the chunk is in the loads. A chunk stands in the dues of its queue under its `due`,
-//! unless that is [`NEVER`]. Dues of chunks that are gone are dropped when they come up, or when
-//! they are half of all.
+//! Invariants: a chunk is due no later than each live deadline in it, unless that message is held
+//! or the chunk is being loaded. A chunk is listed in its queue's dues under its `due`, unless that
+//! is [`NEVER`]. Dues of removed chunks are dropped when they fire, or when they make up half of
+//! all.
 
 use crate::conditions::NEVER;
 use crate::delivery::Cause;

@@ -1,10 +1,10 @@
-//! Fair share: ordering keys take turns, so that one with a million messages does not hold up the
+//! Fair share: ordering keys take turns, so that a key with a large backlog does not delay the
 //! others.
 //!
-//! The cursor of the queue runs ahead of the deliveries and sorts what it finds by key, up to
-//! [`SORTED_MAX`] messages. Keys with something to hand over stand in a ring: the first one gives
-//! as many messages as its weight says, then it is the next one's turn. A key that has as many open
-//! as it may, or that was given too many lately, leaves the ring until that is over.
+//! The queue's cursor runs ahead of the deliveries and groups up to [`SORTED_MAX`] messages by key.
+//! Keys with deliverable messages form a ring. The first key delivers as many messages as its
+//! weight, and then the next key has its turn. A key that reaches its concurrency limit or its rate
+//! limit leaves the ring until it is below the limit again.
 
 use super::chunks::{Next, Position};
 use super::{Need, Queue, Taken};

@@ -1,5 +1,7 @@
-//! Open deliveries: slots that are reused, linked into one list per subscription in the order of
-//! handing over, so that "all up to this one" and "give back everything" walk a list.
+//! Unacked deliveries, stored in reusable slots.
+//!
+//! The slots of each subscription form a linked list in delivery order, so a cumulative ack or a
+//! requeue of all deliveries only walks that list.
 
 use crate::delivery::Lease;
 use crate::id::SubscriptionId;

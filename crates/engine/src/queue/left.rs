@@ -1,9 +1,9 @@
-//! How many messages left for which reason: nothing goes without being counted.
+//! Counts the messages that leave a queue, by cause, so that none is dropped silently.
 
 use crate::delivery::Cause;
 use std::fmt;
 
-/// Counters by cause, since the opening. What consumers acked is not among them.
+/// Message counts by cause, since the broker started. Acknowledged messages are not included.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct Left([u64; Cause::COUNT]);
 
@@ -26,12 +26,12 @@ impl Left {
         self.0[cause as usize - 1] += count;
     }
 
-    /// How many left for that reason.
+    /// Returns the number of messages that left for this cause.
     pub fn of(&self, cause: Cause) -> u64 {
         self.0[cause as usize - 1]
     }
 
-    /// Every cause for which something left, with how much.
+    /// Returns each cause that has a nonzero count, with that count.
     pub fn iter(&self) -> impl Iterator<Item = (Cause, u64)> + '_ {
         let with_cause = |(index, count): (usize, &u64)| {
             let cause = Cause::from_number(u8::try_from(index + 1).ok()?)?;

@@ -1,4 +1,4 @@
-//! A queue: one list of messages, and who gets which of them next.
+//! A queue: a list of messages, and the logic that assigns them to consumers.
 //!
 //! ```text
 //!   stored      the list, and the past of what came back     follows from records alone
@@ -7,11 +7,11 @@
 //!   outcomes    what left or came back without a record yet  this process
 //! ```
 //!
-//! A message that was settled stays in the list, held, until the record about it is applied. A
-//! durable queue holds messages of the log, a transient one those of this process.
+//! An acknowledged message stays in the list, marked as held, until its record is applied. The
+//! messages of a durable queue are in the WAL, and those of a transient queue exist only in memory.
 //!
-//! Whoever changes a queue does it through `Queues::edit`, which
-//! sees to it that the shard knows what the queue needs now.
+//! All changes to a queue go through `Queues::edit`, which tells the shard what work the queue
+//! needs next.
 
 pub(crate) mod chunk;
 pub mod chunks;
@@ -53,25 +53,25 @@ use std::collections::{BTreeMap, VecDeque};
 use stored::{Appended, Past, Stored};
 use totals::Totals;
 
-/// Numbers that say how a queue is doing.
+/// The message and subscription counts of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct QueueCounts {
-    /// Messages that wait for a consumer.
+    /// The number of messages that are waiting for a consumer.
     pub ready: u64,
-    /// Messages that wait for their time: published with a delay, or about to be tried again.
+    /// The number of messages that were published with a delay or are waiting for a retry.
     pub delayed: u64,
-    /// Messages that are handed over and not settled.
+    /// The number of unacked messages.
     pub leased: u64,
-    /// Bytes of properties and bodies of all that is ready, leased, or settled without that being
-    /// committed yet.
+    /// The total size of the properties and bodies in the queue, in bytes. It includes unacked
+    /// messages and those whose acknowledgment is not committed yet.
     pub bytes: u64,
-    /// Messages that were handled and are kept.
+    /// The number of acknowledged messages that are retained.
     pub retained: u64,
-    /// Their bytes.
+    /// The total size of the retained messages, in bytes.
     pub retained_bytes: u64,
-    /// Subscriptions.
+    /// The number of subscriptions.
     pub subscriptions: u32,
-    /// What left it otherwise than by being handled.
+    /// The numbers of messages that were removed without an ack, by cause.
     pub left: Left,
 }
 

@@ -1,5 +1,5 @@
-//! What becomes of messages of a queue: they are settled, come back, or leave as dead letters; and
-//! the records that say so.
+//! The outcomes of a queue's messages (acknowledged, requeued or dead-lettered), and the records
+//! that store them.
 
 use super::chunks::Entry;
 use super::ready::Rank;

@@ -1,4 +1,4 @@
-//! Pages: the entries of one chunk, written once, read when they are needed again.
+//! Pages. A page stores the entries of one chunk, is written once, and is read back on demand.
 //!
 //! ```text
 //!   queue u32 │ count u32 │ base u64 │ count × distance u32 │ count × size u32 │ rare columns
@@ -6,11 +6,11 @@
 //!                    │ priority u8
 //! ```
 //!
-//! Little-endian. `base` is the number of the first message, distances from it rise strictly; a
-//! deadline of all ones is none. Who was alive, and which of the rare columns there are, stands in
-//! the root of the snapshot. The kind of the page's frame is the first if there are none, the
-//! second if there are deadlines only, and else the third. A page of the fourth kind has
-//! deduplication keys: hash u128 │ message u64 │ until u64 each.
+//! Numbers are little-endian. `base` is the sequence number of the first message, and the distances
+//! from it increase strictly. A deadline of all ones means no deadline. The snapshot's root records
+//! which entries are alive and which rare columns exist. The page's frame has the first kind if
+//! there are no rare columns, the second if there are only deadlines, and otherwise the third. A
+//! page of the fourth kind holds deduplication keys, each as hash u128 │ message u64 │ until u64.
 
 use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::conditions::Conditions;

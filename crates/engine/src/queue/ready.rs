@@ -1,14 +1,13 @@
-//! Which message of a queue is next.
+//! Selects the next message of a queue.
 //!
-//! **The rule:** a message may be handed over if nobody holds it, its first moment has come, its
-//! deadline has not, and no other message with its ordering key is being handled. Next is the one
-//! with the highest priority, and among these the oldest. A message that came back has its old
-//! place.
+//! A message is deliverable if it is not held, its delay has passed, it has not expired, and no
+//! other message with its ordering key is being processed. The next message is the oldest one with
+//! the highest priority. A requeued message keeps its original position.
 //!
-//! A cursor for each priority goes over the list once. What cannot go when the cursor comes by is
-//! left behind: in `delayed` until its time, or with its key until that is free. Then, and when it
-//! comes back, it is in `back`, which is looked at before the cursors. All that begins empty with
-//! the process: after a restart the cursors begin at the first message and sort again.
+//! One cursor per priority passes over the list once. It skips a message that is not deliverable,
+//! which then waits in `delayed` until it is due, or under its key until the key is free. After
+//! that wait, or after a requeue, the message is in `back`, which is checked before the cursors.
+//! This state is volatile: after a restart, the cursors start again at the first message.
 
 use crate::limits::PRIORITY_MAX;
 use crate::queue::chunks::{Chunks, Entry, Next, Position};

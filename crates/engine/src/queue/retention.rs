@@ -1,9 +1,8 @@
-//! Queue memory: messages that were handled and are kept, for as long as the policies `retain` and
-//! `retain_bytes` say.
+//! Retention of acknowledged messages, as controlled by the `retain` and `retain_bytes` settings.
 //!
-//! Such a message stays where it is in the list, with a bit that says that it was handled; its body
-//! stays in the log. Going back in time clears these bits, and the messages are delivered again in
-//! their old order. A fork is another queue with the same chunks: no body is copied.
+//! A retained message keeps its position in the list, with a bit that marks it as acknowledged, and
+//! its body stays in the WAL. A rewind clears these bits, so the messages are redelivered in their
+//! original order. A fork is another queue with the same chunks, so no body is copied.
 
 use super::chunk::{Bits, Chunk, Entries, Retained, next_bit};
 use super::chunks::{Chunks, Next, Place, Position, retained_in, split};

@@ -1,5 +1,5 @@
-//! The part of a queue that follows from records alone: it is hashed, and stands in snapshots. That
-//! of a transient queue has the same form and ends with the process.
+//! The part of a queue that is derived from records alone. It is hashed and included in snapshots.
+//! A transient queue uses the same structure, but only in memory.
 
 use crate::conditions::Conditions;
 use crate::delivery::Attempts;

@@ -1,23 +1,22 @@
-//! The policies of a queue as fields. What is known of each stands in `policy/table.rs`.
+//! The basic settings of a queue, as struct fields. `policy/table.rs` describes each setting.
 
 use crate::limits::VISIBILITY_MS_DEFAULT;
 
-/// What happens to a message that a full queue has no room for. The numbers are part of the log's
-/// format.
+/// What a full queue does with a new message. The numbers are part of the storage format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(u8)]
 pub enum Overflow {
-    /// It is refused.
+    /// The message is rejected.
     #[default]
     Reject = 1,
-    /// Its publisher is held for a while; then it is refused.
+    /// The publisher waits for a limited time. If the queue is still full, the message is rejected.
     Block = 2,
-    /// It is taken, and the oldest ready messages leave.
+    /// The message is accepted, and the oldest ready messages are dropped.
     DropOldest = 3,
 }
 
 impl Overflow {
-    /// The choice with that number.
+    /// Returns the behavior with this number.
     pub fn from_number(number: u8) -> Option<Self> {
         Some(match number {
             1 => Self::Reject,
@@ -27,7 +26,7 @@ impl Overflow {
         })
     }
 
-    /// Its word in the protocols.
+    /// Returns the keyword that the protocols use.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Reject => "reject",
@@ -43,32 +42,34 @@ impl Overflow {
     }
 }
 
-/// The policies of a queue. `None` means no limit, or that it is off.
+/// The basic settings of a queue. `None` means that a limit or feature is off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueOptions {
-    /// Whether queue and messages outlive the process.
+    /// Whether the queue and its messages survive a restart.
     pub durable: bool,
-    /// How long a delivery may stay unsettled before it goes back.
+    /// How long a delivery may stay unacked before the message is requeued.
     pub visibility_ms: u64,
-    /// Whether only the session that declares it may use it, and it goes with that session. Never
-    /// with `durable`.
+    /// Whether only the declaring session may use the queue, which is deleted when that session
+    /// ends. Cannot be combined with `durable`.
     pub exclusive: bool,
-    /// Whether it goes when its last subscription ends; not before there was one.
+    /// Whether the queue is deleted when its last subscription ends. A queue that never had a
+    /// subscription is kept.
     pub auto_delete: bool,
-    /// Most messages in it: ready, handed over, and on their way into it.
+    /// The maximum number of messages, counting ready, unacked and uncommitted ones.
     pub max_length: Option<u64>,
-    /// Most bytes of properties and bodies of the same.
+    /// The maximum total size of those messages' properties and bodies, in bytes.
     pub max_bytes: Option<u64>,
-    /// Most bytes of the body of one message.
+    /// The maximum size of one message's body, in bytes.
     pub max_message_bytes: Option<u32>,
     /// What happens when `max_length` or `max_bytes` is reached.
     pub overflow: Overflow,
-    /// How long a message may stay in it, in milliseconds; the earlier of this and the message's
-    /// own deadline counts.
+    /// How long a message may stay in the queue, in milliseconds. If the message's own deadline is
+    /// earlier, that applies.
     pub message_ttl_ms: Option<u64>,
-    /// After so many milliseconds without a subscription, claim or declaration it goes.
+    /// The queue is deleted after this many milliseconds without a subscription, claim or
+    /// declaration.
     pub expires_ms: Option<u64>,
-    /// After so many hand-overs a message leaves instead of going back.
+    /// After this many failed attempts, a message leaves the queue instead of being requeued.
     pub max_attempts: Option<u16>,
 }
 
@@ -91,7 +92,7 @@ impl Default for QueueOptions {
 }
 
 impl QueueOptions {
-    /// Returns true if a message may not find room in it, or may be too large for it.
+    /// Returns true if the queue limits its length, its total size or the size of a message.
     pub fn has_limits(&self) -> bool {
         self.max_length.is_some() || self.max_bytes.is_some() || self.max_message_bytes.is_some()
     }

@@ -1,18 +1,18 @@
-//! All policies of a queue.
+//! The complete settings of a queue.
 
 use crate::limits::PRIORITY_DEFAULT_MAX;
 use crate::setting::QueueOptions;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// How the delay before a retry grows. The numbers are part of the log's format.
+/// How the delay before a retry grows. The numbers are part of the storage format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(u8)]
 pub enum Backoff {
-    /// It does not.
+    /// The delay is constant.
     #[default]
     Fixed = 1,
-    /// It doubles with each failed attempt.
+    /// The delay doubles with each failed attempt.
     Exponential = 2,
 }
 
@@ -46,13 +46,14 @@ pub enum AmqpOverflow {
     RejectPublishDlx = 4,
 }
 
-/// The longest delay that [`Backoff::Exponential`] comes to, where the queue does not say: an hour.
+/// The default upper limit of a [`Backoff::Exponential`] delay: one hour.
 pub const RETRY_DELAY_MAX_MS: u64 = 3_600_000;
-/// For how long a deduplication key counts, where the queue does not say: five minutes.
+/// The default deduplication window: five minutes.
 pub const DEDUP_WINDOW_MS: u64 = 300_000;
 
-/// All policies of a queue: [`QueueOptions`], and what later releases added. There may be more in
-/// the next one, so it is made from options and then changed.
+/// All settings of a queue: [`QueueOptions`] and the settings that later releases added.
+///
+/// Future releases may add fields, so create a value from the options and then modify it.
 ///
 /// ```
 /// use courant_engine::{QueueOptions, QueuePolicies};
@@ -63,41 +64,43 @@ pub const DEDUP_WINDOW_MS: u64 = 300_000;
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "each is a policy")]
 pub struct QueuePolicies {
-    /// What every queue has had from the beginning.
+    /// The basic settings.
     pub options: QueueOptions,
-    /// How long a message waits after a failed attempt; `None`: it is ready at once.
+    /// How long a message is delayed after a failed attempt. With `None`, it is ready immediately.
     pub retry_delay_ms: Option<u64>,
-    /// How that grows.
+    /// How the retry delay grows.
     pub retry_backoff: Backoff,
-    /// How far it grows.
+    /// The upper limit of an exponential retry delay.
     pub retry_delay_max_ms: u64,
-    /// Whether each delay is shortened by up to a half, so that not all come at the same moment.
+    /// Whether each delay is shortened by up to half, to spread out retries.
     pub retry_jitter: bool,
-    /// Where messages go that were rejected, expired, failed too often or had no room:
-    /// `queue:NAME`, `topic:NAME` or `exchange:NAME`; `none` for nowhere. Where it is not said, a
-    /// queue with `max_attempts` has one of its own; see [`Self::dead_letters`].
+    /// The destination of messages that are rejected, expire, fail too often or overflow the queue.
+    ///
+    /// The value is `queue:NAME`, `topic:NAME`, `exchange:NAME`, or `none` to discard them. If it
+    /// is not set, a queue with `max_attempts` gets its own dead-letter queue. See
+    /// [`Self::dead_letters`].
     pub dead_letter: Option<Arc<str>>,
-    /// The routing key that they get there; `None`: the one that they had.
+    /// The routing key for dead letters. With `None`, they keep their original key.
     pub dead_letter_key: Option<Arc<str>>,
-    /// Whether one consumer gets all messages, and the next one only after it.
+    /// Whether one consumer receives all messages, and the next takes over only when it leaves.
     pub single_active: bool,
-    /// Whether nothing is handed over.
+    /// Whether delivery is paused.
     pub paused: bool,
-    /// What higher priorities of messages count as; 0 for first in, first out.
+    /// The highest effective priority. Higher ones are treated as this one, and 0 means FIFO order.
     pub max_priority: u8,
-    /// For how long a deduplication key counts; 0 for not at all.
+    /// How long a deduplication key is remembered. 0 disables deduplication.
     pub dedup_window_ms: u64,
-    /// How long messages are kept after they were admitted, also when they were handled.
+    /// How long messages are retained after they were admitted, even if they are acknowledged.
     pub retain_ms: Option<u64>,
-    /// How many bytes of messages that were handled are kept at most.
+    /// The maximum total size of retained acknowledged messages, in bytes.
     pub retain_bytes: Option<u64>,
     /// Whether ordering keys take turns.
     pub fair_share: bool,
-    /// How many messages of a key may be open; only where keys take turns.
+    /// The maximum number of unacked messages per ordering key. Requires `fair_share`.
     pub key_concurrency: Option<u32>,
-    /// How many messages of a key are handed over in a second; only where keys take turns.
+    /// The maximum number of deliveries per second per ordering key. Requires `fair_share`.
     pub key_rate: Option<u32>,
-    /// How many messages a key gets in its turn, as in `gold=5,silver=2`; 1 for all others.
+    /// The number of messages that a key gets per turn, as in `gold=5,silver=2`. Other keys get 1.
     pub key_weights: Option<Arc<str>>,
     /// The rules that the queue follows.
     pub queue_type: QueueType,
@@ -148,20 +151,20 @@ impl Deref for QueuePolicies {
     }
 }
 
-/// Where the dead letters of a queue go.
+/// The destination of a queue's dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeadLetters<'a> {
-    /// They leave, and are counted.
+    /// They are discarded and counted.
     None,
-    /// Into a queue of their own, `NAME/dead`, which is made for the first of them.
+    /// They go to the queue `NAME/dead`, which is created for the first dead letter.
     Own,
-    /// There.
+    /// They go to this destination.
     To(&'a str),
 }
 
-/// Stands for no place.
+/// The destination that discards dead letters.
 const NOWHERE: &str = "none";
-/// Stands for the queue that has the message's routing key as its name.
+/// The destination that routes a message to the queue named by its routing key.
 const DEFAULT_EXCHANGE: &str = "exchange:";
 
 impl QueuePolicies {
@@ -176,17 +179,17 @@ impl QueuePolicies {
         self.follows_rabbitmq() && self.max_bytes.is_some()
     }
 
-    /// Returns true if messages are kept that were handled.
+    /// Returns true if the queue retains acknowledged messages.
     pub fn retains(&self) -> bool {
         self.retain_ms.is_some() || self.retain_bytes.is_some()
     }
 
-    /// Returns true if more is noted of each message than what it says itself.
+    /// Returns true if the queue adds conditions of its own to each message.
     pub(crate) fn adds_conditions(&self) -> bool {
         self.message_ttl_ms.is_some() || self.retains()
     }
 
-    /// Where dead letters go.
+    /// Returns the effective destination of dead letters.
     pub fn dead_letters(&self) -> DeadLetters<'_> {
         match &self.dead_letter {
             Some(to) if **to == *NOWHERE => DeadLetters::None,
@@ -198,7 +201,7 @@ impl QueuePolicies {
         }
     }
 
-    /// Returns true if a text says where dead letters go.
+    /// Returns true if `text` is a valid dead-letter destination.
     pub(crate) fn is_destination(text: &str) -> bool {
         let place =
             ["queue:", "topic:", "exchange:"].iter().find_map(|kind| text.strip_prefix(kind));
@@ -207,7 +210,7 @@ impl QueuePolicies {
             || place.is_some_and(|name| crate::name::Name::check(name.as_bytes()).is_ok())
     }
 
-    /// How long a message waits that failed so often: `salt` is what its jitter is taken from.
+    /// Returns the delay after `failed` failed attempts. The jitter is derived from `salt`.
     pub(crate) fn retry_delay(&self, failed: u16, salt: u64) -> u64 {
         let Some(first_ms) = self.retry_delay_ms else { return 0 };
         let doubled = u32::from(failed.saturating_sub(1)).min(40);
@@ -225,7 +228,7 @@ impl QueuePolicies {
     }
 }
 
-/// The keys and weights that a text says: `gold=5,silver=2`; `None` if it says something else.
+/// Parses keys and weights, such as `gold=5,silver=2`. Returns `None` if the text is invalid.
 pub(crate) fn weights_in(text: &str) -> Option<Vec<(&[u8], u32)>> {
     text.split(',').map(weight_in).collect()
 }

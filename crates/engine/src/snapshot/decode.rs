@@ -1,4 +1,4 @@
-//! Reads a root, in every version, and refuses one that contradicts itself.
+//! Decodes a snapshot's root in any format version, and rejects an inconsistent one.
 
 use super::root::{
     ALL_ALIVE, INLINE, TO_EXCHANGE, TO_QUEUE, WITH_ALL, WITH_BITS, WITH_DEADLINES, WITH_FAILED,

@@ -1,13 +1,14 @@
-//! Snapshots of the ledger: a *root* and *pages*, made under the shard's lock, written without it.
+//! Snapshots of the durable state. A snapshot consists of a *root* and *pages*, which are built
+//! under the shard's lock and written outside it.
 //!
-//! A page holds the entries of one chunk ([`page`]), which never change once the chunk is whole;
-//! so a snapshot makes a page for each chunk that grew since its last one, and shares the entries
-//! of whole ones instead of copying them. All the rest, and who is alive, stands in the root
-//! (`root.rs`). It costs O(queues + chunks), not O(messages).
+//! A page holds the entries of one chunk ([`page`]), which are immutable once the chunk is whole. A
+//! snapshot therefore creates pages only for chunks that grew since their last page, and shares the
+//! entries of whole chunks instead of copying them. Everything else, including which entries are
+//! alive, is in the root (`root.rs`). The cost is O(queues + chunks), not O(messages).
 //!
-//! Steps: [`Engine::snapshot`] → the shell writes the pages, then the root → both are committed →
-//! [`Engine::snapshot_done`]. Only then do chunks know their pages, and may their entries leave
-//! memory. A snapshot that was not finished leaves no trace; the numbers it gave are void.
+//! After [`Engine::snapshot`], the broker writes the pages and then the root. Once both are
+//! committed, it calls [`Engine::snapshot_done`]. Only then do chunks learn their page numbers and
+//! become evictable. An unfinished snapshot has no effect, and its page numbers are void.
 
 mod decode;
 mod more;

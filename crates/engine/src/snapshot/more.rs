@@ -1,5 +1,4 @@
-//! What stands at the end of a root since version 5: deduplication keys, schedules and
-//! definitions.
+//! The final section of a root, from version 5 on: deduplication keys, schedules and definitions.
 //!
 //! ```text
 //!   parts of keys:  1 u8 │ page u64 │ until u64           a full part: its keys stand in a page

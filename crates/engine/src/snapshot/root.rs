@@ -1,5 +1,7 @@
-//! The root of a snapshot: everything the ledger holds but the entries of long chunks, for which
-//! it names pages. Little-endian, in this order, each list preceded by its length (u32):
+//! The root of a snapshot. It holds all durable state except the entries of long chunks, for which
+//! it refers to pages.
+//!
+//! Fields are little-endian and in this order, and each list is preceded by its length (u32):
 //!
 //! ```text
 //!   version u32 (2 to 5) │ term u64 │ block u64 │ suspect below u64 │ last seq u64
@@ -36,12 +38,12 @@
 //!   name:  length u8 │ UTF-8
 //! ```
 //!
-//! Each version is written only where the one before can't say all, so that commit 2a4f856 reads
-//! what it could have written.
+//! A root uses the lowest version that can represent the state, so that an older release can read
+//! any state that it could have written itself.
 //!
-//! Queues, exchanges, namespaces, chunks and what is in them stand in rising order. A chunk without
-//! a living message does not stand there. Reading trusts nothing: a count is held against the bytes
-//! that are left before anything is made of it.
+//! Queues, exchanges, namespaces, chunks and their contents are in ascending order. Chunks without
+//! live messages are omitted. The decoder does not trust its input: it checks each count against
+//! the remaining bytes before using it.
 
 use crate::bytes::{put_count, put_u16, put_u32, put_u64};
 use crate::exchange::{Exchange, Table, Target};

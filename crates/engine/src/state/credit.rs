@@ -1,14 +1,14 @@
-//! Credit: how much may be open at a time, by messages and by bytes.
+//! Prefetch limits: how many messages and bytes may be unacked at a time.
 //!
-//! A tree of two levels: what a subscription opens counts for its session too, and a message is
-//! handed over only if both have room for it. One that is larger than all the bytes there may be
-//! goes where nothing else is open, so that nothing is stuck. What settles itself when it is handed
-//! over opens nothing, and what is claimed without a subscription counts for no session. A session
-//! counts from when it is first given a bound: most never are.
+//! There are two levels. A subscription's deliveries also count toward its session, and a message
+//! is delivered only if both have capacity. A message that exceeds the byte limit by itself is
+//! delivered when nothing else is unacked, so it cannot get stuck. Auto-acknowledged deliveries are
+//! not counted, and claims without a subscription do not count toward a session. A session starts
+//! counting when it is first given a limit, and most never are.
 //!
-//! A subscription that its session has no room for is *starved*: it waits in the session, and gets
-//! its turn again when something of the session is settled. One that has no room itself gets it
-//! when something of its own is. Until then others may take the message that did not fit.
+//! A subscription whose session has no capacity is *starved*. It waits in the session and gets
+//! another turn when any delivery of the session ends. A subscription that is at its own limit gets
+//! one when one of its own deliveries ends. Meanwhile, other consumers may take the message.
 
 use crate::id::SubscriptionId;
 use crate::state::session::Session;

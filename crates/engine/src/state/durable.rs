@@ -1,11 +1,11 @@
-//! What depends on records alone, beside the messages of queues: replicated, hashed, kept in
-//! snapshots.
+//! The state that is derived from records alone, other than the messages in queues. It is
+//! replicated, hashed and included in snapshots.
 //!
-//! [`DurableState::apply`] is total. It never refuses, never routes, never looks at a clock. A
-//! record for something already gone is a counted no-op, so that the same records always lead to
-//! the same ledger, whatever happened on the floor. Numbers rise in the log and are never reused,
-//! so a declaration or message with a number that was seen before is such a record too: a prefix
-//! applied twice changes nothing.
+//! [`DurableState::apply`] never fails, routes or reads a clock. A record for an object that no
+//! longer exists is counted and ignored, so the same records always produce the same durable state,
+//! regardless of the volatile state. IDs increase along the WAL and are never reused, so a
+//! declaration or message with an ID that was already seen is ignored too. Applying a prefix of the
+//! WAL twice therefore changes nothing.
 
 use crate::exchange::bindings::Bindings;
 use crate::exchange::tally::Tally;

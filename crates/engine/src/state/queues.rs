@@ -1,4 +1,4 @@
-//! All queues of a shard, and which of them need something of it.
+//! All queues of a shard, and the lists of those that have pending work.
 
 use crate::conditions::NEVER;
 use crate::effect::Effects;

@@ -1,8 +1,8 @@
-//! How much of a shard namespaces and users take up, and how much they may.
+//! The quotas of namespaces and users, and their current usage of a shard.
 //!
-//! All of it follows from what exists: nothing here is a record's, and nothing of it is hashed.
-//! What is in flight counts as if it were there; what is being removed counts until it is gone.
-//! A quota that is lowered below what exists removes nothing: it refuses what comes next.
+//! Usage is derived from the existing objects, and nothing here is stored in records or hashed. An
+//! object counts from its admission until its deletion is complete. Lowering a quota below the
+//! current usage removes nothing, but further requests are rejected.
 
 use crate::exchange::tally::Tally;
 use crate::id::SessionId;

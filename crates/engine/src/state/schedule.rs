@@ -1,5 +1,7 @@
-//! Schedules: messages that are published again and again. When, and what, only the shell knows:
-//! here stands what records say, so that no due time is forgotten and none counts twice.
+//! Schedules, which publish a message repeatedly.
+//!
+//! Only the broker interprets the timing and the message. The engine keeps the recorded state, so
+//! that no due time is lost or counted twice.
 
 /// Schedules of one shard.
 pub const SCHEDULES_MAX: usize = 100_000;

@@ -1,4 +1,4 @@
-//! What one connection holds and must give back.
+//! The resources that a session holds and must release when it ends.
 
 use crate::access::Scope;
 use crate::queue::QueuePolicies;

@@ -1,4 +1,4 @@
-//! A consumer's claim on a queue, with credit.
+//! A consumer's subscription to a queue, and its prefetch limits.
 
 pub use crate::id::SubscriptionId;
 use crate::limits::{CREDIT_DEFAULT, CREDIT_MAX};
@@ -9,26 +9,27 @@ use crate::state::credit::Credit;
 use crate::state::session::Session;
 use std::collections::BTreeSet;
 
-/// How the messages of a subscription are settled.
+/// The acknowledgment mode of a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Settling {
-    /// The client settles each delivery.
+    /// The client acks, nacks or rejects each delivery.
     #[default]
     Manual,
-    /// Handing over settles.
+    /// A message is acknowledged as soon as it is delivered.
     Auto,
 }
 
-/// What a subscriber may choose.
+/// The options of a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SubscribeOptions {
-    /// Most open deliveries at a time.
+    /// The prefetch limit: the maximum number of unacked deliveries.
     pub credit: u32,
-    /// Most bytes of open deliveries at a time; one that is larger comes alone. `None`: no bound.
+    /// The maximum total size of unacked deliveries in bytes, or `None` for no limit. A larger
+    /// message is delivered only when nothing else is unacked.
     pub credit_bytes: Option<u64>,
-    /// Who settles.
+    /// The acknowledgment mode.
     pub settling: Settling,
-    /// How long a delivery may stay unsettled; `None` means what the queue says.
+    /// How long a delivery may stay unacked. `None` uses the queue's setting.
     pub visibility_ms: Option<u64>,
 }
 
@@ -44,7 +45,7 @@ impl Default for SubscribeOptions {
 }
 
 impl SubscribeOptions {
-    /// Returns true if every choice is within its range.
+    /// Returns true if every option is within its range.
     pub fn is_valid(&self) -> bool {
         use crate::limits::{VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
         self.credit <= CREDIT_MAX

@@ -1,12 +1,12 @@
-//! Long work in small steps: emptying a queue.
+//! Long-running tasks that proceed in small steps, such as purging a queue.
 //!
-//! A worker begins with a record and ends with one (`WorkerBegun`, `WorkerEnded`), so one
-//! that a crash cut short goes on at the next opening, with what is left. Between these it takes
-//! ready messages with a number below its own, oldest first, at most a step's worth at a time; what
-//! is handed over meanwhile stays. A worker for a transient queue has no records: it goes with it.
+//! A worker starts and ends with a record (`WorkerBegun`, `WorkerEnded`), so one that a crash
+//! interrupts resumes after the restart. In each step, it removes a limited number of the ready
+//! messages below its sequence number, oldest first. Messages that are delivered in the meantime
+//! are not removed. A worker for a transient queue has no records and ends with the queue.
 //!
-//! Transient messages of a long queue that was deleted have left it at once; their bodies are freed
-//! here, too, a step's worth at a time, after what the workers do.
+//! Deleting a long queue removes its transient messages immediately. Their bodies are also freed
+//! here in steps, after the workers have run.
 
 pub use crate::id::WorkerId;
 use crate::name::{Name, QueueId};

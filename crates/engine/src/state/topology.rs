@@ -4,67 +4,67 @@ use crate::exchange::{BindTo, ExchangeOptions};
 use crate::queue::{QueueOptions, QueuePolicies};
 use crate::record::Record;
 
-/// A request to change what exists.
+/// A request to create, change or delete a namespace, exchange, queue or binding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Topology<'a> {
-    /// Make a namespace.
+    /// Creates a namespace.
     DeclareNamespace(&'a str),
-    /// Make an exchange, or see that it exists like this.
+    /// Creates an exchange, or verifies that it exists with the same options.
     DeclareExchange(&'a str, ExchangeOptions<'a>),
-    /// Remove an exchange with its bindings.
+    /// Deletes an exchange and its bindings.
     DeleteExchange {
-        /// Which.
+        /// The name of the exchange.
         name: &'a str,
-        /// Only if there is no binding from it.
+        /// Delete it only if it has no outgoing bindings.
         if_unused: bool,
     },
-    /// Make a queue, or see that it exists like this.
+    /// Creates a queue, or verifies that it exists with the same settings.
     DeclareQueue(&'a str, QueueOptions),
-    /// The same with any of its policies.
+    /// Like `DeclareQueue`, but accepts all queue settings.
     DeclareQueueWith(&'a str, &'a QueuePolicies),
-    /// Give a queue other policies. `durable` and `exclusive` stay as they are.
+    /// Replaces the settings of a queue. `durable` and `exclusive` do not change.
     ChangeQueue(&'a str, &'a QueuePolicies),
-    /// Remove a queue with its messages.
+    /// Deletes a queue and its messages.
     DeleteQueue {
-        /// Which.
+        /// The name of the queue.
         name: &'a str,
-        /// Only if it holds no message.
+        /// Delete it only if it has no messages.
         if_empty: bool,
-        /// Only if it has no subscription.
+        /// Delete it only if it has no subscriptions.
         if_unused: bool,
     },
-    /// Make an exchange route to a queue or exchange.
+    /// Binds a queue or an exchange to an exchange.
     Bind {
-        /// From.
+        /// The source exchange.
         exchange: &'a str,
-        /// To.
+        /// The destination.
         to: BindTo<'a>,
-        /// With this key.
+        /// The binding key.
         key: &'a [u8],
     },
-    /// End that.
+    /// Removes a binding.
     Unbind {
-        /// From.
+        /// The source exchange.
         exchange: &'a str,
-        /// To.
+        /// The destination.
         to: BindTo<'a>,
-        /// With this key.
+        /// The binding key.
         key: &'a [u8],
     },
 }
 
-/// What has to happen for an admitted request.
+/// The action that an admitted request requires.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Admission<'a> {
-    /// Log this record, and apply it when it is committed.
+    /// Append this record to the WAL, and apply it once it is committed.
     Log(Record<'a>),
-    /// Nothing: it is so already.
+    /// None, because the request is already satisfied.
     Done,
-    /// The same is in flight: it is so once everything logged so far is committed.
+    /// An identical request is in flight. It takes effect once all appended records are committed.
     Pending,
 }
 
-/// What names begin with that the broker gives to queues.
+/// The prefix of the queue names that the broker generates.
 pub(crate) const GIVEN: &str = "$q.";
 
 /// Returns true for the name of a queue that a session may declare for itself without a permission.

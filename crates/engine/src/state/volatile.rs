@@ -1,6 +1,7 @@
-//! What belongs to this process, beside the queues: sessions, subscriptions, credit, leases, and
-//! what was admitted and is not in the ledger yet. It is rebuilt empty at every opening; what must
-//! survive becomes a record.
+//! The state of this process, other than the queues: sessions, subscriptions, prefetch counts,
+//! leases, and changes that are admitted but not yet applied.
+//!
+//! It is empty after every start. Anything that must survive a restart is written as a record.
 
 use crate::delivery::Lease;
 use crate::exchange::bindings::Bindings;

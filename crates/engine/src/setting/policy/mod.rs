@@ -1,5 +1,7 @@
-//! Queue policies by name. Parsing, listing, comparing, records, help and documentation follow from
-//! one table: a new policy is a field of [`QueuePolicies`] and a row in `policy/table.rs`.
+//! Access to queue settings by name.
+//!
+//! One table drives parsing, listing, comparison, records, help and documentation. To add a
+//! setting, add a field to [`QueuePolicies`] and a row to `policy/table.rs`.
 
 mod table;
 
@@ -10,8 +12,10 @@ use std::sync::Arc;
 
 pub use crate::setting::policy::table::POLICIES;
 
-/// What the values of a policy are. In records, and wherever a value is a number, `yes` is 1, and a
-/// word is its place in the list, from 1.
+/// The type of a setting's values.
+///
+/// In records, and wherever else a value is a number, `yes` is 1 and a keyword is its position in
+/// the list, starting at 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PolicyForm {
     /// Yes or no.
@@ -20,78 +24,77 @@ pub enum PolicyForm {
     Count,
     /// A number of bytes.
     Bytes,
-    /// A time in milliseconds.
+    /// A duration in milliseconds.
     Milliseconds,
-    /// One of these words; each with what it does.
+    /// One of these keywords, each paired with its description.
     Word(&'static [(&'static str, &'static str)]),
-    /// A text.
+    /// A string.
     Text,
 }
 
-/// One policy of a queue.
+/// The description of one queue setting.
 #[derive(Clone, Copy)]
 pub struct Policy {
-    /// What every protocol, file and command calls it.
+    /// The name that all protocols, files and commands use.
     pub name: &'static str,
-    /// What its values are.
+    /// The type of its values.
     pub form: PolicyForm,
     /// The smallest and the largest value.
     pub range: (u64, u64),
-    /// What it takes, in words.
+    /// A description of the accepted values.
     pub takes: &'static str,
-    /// What it does, in one sentence without a full stop.
+    /// A one-sentence description of the setting, without a final period.
     pub about: &'static str,
-    /// Its number in records, which never gets another meaning; 0 for what only transient queues
-    /// have.
+    /// Its tag in records, which is never reassigned. It is 0 for settings that records omit.
     tag: u8,
     access: Access,
 }
 
-/// How a policy is read and written.
+/// The getter and setter of a setting.
 #[derive(Clone, Copy)]
 enum Access {
     Number(fn(&QueuePolicies) -> Option<u64>, fn(&mut QueuePolicies, u64)),
     Text(fn(&QueuePolicies) -> Option<&Arc<str>>, fn(&mut QueuePolicies, Arc<str>)),
 }
 
-/// The value of a policy.
+/// The value of a queue setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PolicyValue {
-    /// A number; what it means says the policy's form.
+    /// A number, whose meaning depends on the setting's `form`.
     Number(u64),
-    /// A text, where the form is one.
+    /// A string, for a setting whose `form` is text.
     Text(Arc<str>),
 }
 
-/// Why a value is none of a policy's.
+/// The reason why a value is invalid for a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BadValue {
-    /// It is no such value at all.
+    /// The value has the wrong type or syntax.
     Form,
-    /// It is a number outside the range.
+    /// The value, or the length of a string, is out of range.
     Range,
 }
 
-/// The last tag that stands in records of commit 2a4f856, as a number.
+/// The last tag of the original record layout, in which every value is a number.
 const LAST_OLD: u8 = 9;
 
-/// The last tag that stands in folders of version 4.
+/// The last tag of format 4.
 const LAST_OF_VERSION_4: u8 = 17;
-/// The same of version 5.
+/// The last tag of format 5.
 const LAST_OF_VERSION_5: u8 = 18;
 /// The last tag of format 6.
 const LAST_OF_VERSION_6: u8 = 25;
 
-/// Its number is always in the record: what is usual may change.
+/// Records always contain this setting, because its default may change.
 const VISIBILITY: u8 = 1;
 
 impl Policy {
-    /// The policy of that name.
+    /// Returns the setting with this name.
     pub fn find(name: &str) -> Option<&'static Self> {
         POLICIES.iter().find(|policy| policy.name == name)
     }
 
-    /// Its value in these policies; `None` where there is no such limit.
+    /// Returns the setting's value in `policies`, or `None` if it is not set.
     pub fn get(&self, policies: &QueuePolicies) -> Option<PolicyValue> {
         match self.access {
             Access::Number(get, _) => get(policies).map(PolicyValue::Number),
@@ -99,12 +102,12 @@ impl Policy {
         }
     }
 
-    /// Its value where nobody chose one.
+    /// Returns the default value.
     pub fn usual(&self) -> Option<PolicyValue> {
         self.get(&QueuePolicies::default())
     }
 
-    /// Puts the usual value in the place of the one that a queue has.
+    /// Resets this setting to its default.
     pub fn reset(&self, policies: &mut QueuePolicies) {
         // The type comes first, because the ranges of other settings depend on it.
         let mut others = QueuePolicies::default();
@@ -120,7 +123,7 @@ impl Policy {
         *policies = others;
     }
 
-    /// Puts a value into the policies, which have to take it.
+    /// Validates a value and stores it in `policies`.
     pub fn set(&self, policies: &mut QueuePolicies, value: PolicyValue) -> Result<(), BadValue> {
         let min = match self.name {
             "max_length" | "max_bytes" | "message_ttl" if policies.follows_rabbitmq() => 0,
@@ -152,7 +155,7 @@ impl Policy {
         Ok(())
     }
 
-    /// The value that a text stands for: `yes`, a word, digits, or itself.
+    /// Parses a value: `yes` or `no`, a keyword, a decimal number or a string, depending on `form`.
     pub fn parse(&self, text: &str) -> Result<PolicyValue, BadValue> {
         let value = match self.form {
             PolicyForm::YesNo => ["no", "yes"].iter().position(|word| *word == text),
@@ -167,7 +170,7 @@ impl Policy {
         value.map(|value| PolicyValue::Number(value as u64)).ok_or(BadValue::Form)
     }
 
-    /// The text that stands for a value.
+    /// Formats a value as text.
     pub fn text(&self, value: &PolicyValue) -> String {
         let value = match value {
             PolicyValue::Number(number) => *number,
@@ -200,7 +203,7 @@ impl fmt::Debug for Policy {
 }
 
 impl QueuePolicies {
-    /// Returns true if every policy is within its range, and they go together.
+    /// Returns true if every setting is within its range and no settings conflict.
     pub fn is_valid(&self) -> bool {
         let is_taken = |policy: &Policy| {
             let value = policy.get(self);
@@ -209,7 +212,7 @@ impl QueuePolicies {
         POLICIES.iter().all(is_taken) && self.contradiction().is_none()
     }
 
-    /// What does not go together, and what to do, in a sentence.
+    /// Returns a sentence that describes the first conflict between settings and how to fix it.
     pub fn contradiction(&self) -> Option<&'static str> {
         let has_key = self.dead_letter_key.is_some();
         let is_exponential = self.retry_backoff == Backoff::Exponential;
@@ -243,7 +246,7 @@ impl QueuePolicies {
         .find_map(|(is_so, sentence)| is_so.then_some(sentence))
     }
 
-    /// The policies that are not the usual ones, with their values.
+    /// Returns the settings that differ from their defaults, with their values.
     pub fn chosen(&self) -> impl Iterator<Item = (&'static Policy, PolicyValue)> {
         let chosen = |policy: &'static Policy| {
             let value = policy.get(self).filter(|value| policy.usual().as_ref() != Some(value))?;
@@ -263,7 +266,8 @@ impl QueuePolicies {
         POLICIES.iter().find(differs).map(|policy| policy.name)
     }
 
-    /// The policies of a durable queue as they stand in a record: tags that rise, and their values.
+    /// Returns a durable queue's settings as records store them: tags and values, in ascending
+    /// order of tag.
     pub fn tags(&self) -> impl Iterator<Item = (u8, PolicyValue)> {
         POLICIES.iter().filter(|policy| policy.tag != 0).filter_map(|policy| {
             let value = policy.get(self)?;
@@ -272,12 +276,12 @@ impl QueuePolicies {
         })
     }
 
-    /// Returns true if commit 2a4f856 knows all of them.
+    /// Returns true if all settings fit the original record layout, which has tags 1 to 9.
     pub fn is_old(&self) -> bool {
         self.tags().all(|(tag, _)| tag <= LAST_OLD)
     }
 
-    /// The version of a folder whose readers know all of them.
+    /// Returns the lowest data directory format that can store these settings.
     pub fn folder_version(&self) -> u32 {
         match self.tags().last() {
             _ if self.max_priority > PRIORITY_DEFAULT_MAX => 7,
@@ -289,7 +293,7 @@ impl QueuePolicies {
         }
     }
 
-    /// The tags and numbers of policies that [are old](Self::is_old).
+    /// Returns the tags and numeric values of settings that [are old](Self::is_old).
     pub fn old_tags(&self) -> impl Iterator<Item = (u8, u64)> {
         self.tags().filter_map(|(tag, value)| match value {
             PolicyValue::Number(number) => Some((tag, number)),
@@ -297,12 +301,12 @@ impl QueuePolicies {
         })
     }
 
-    /// The policies that such tags and numbers stand for.
+    /// Builds settings from the tags and numeric values of the original record layout.
     pub fn from_old_tags(tags: impl IntoIterator<Item = (u8, u64)>) -> Option<Self> {
         Self::from_tags(tags.into_iter().map(|(tag, value)| (tag, PolicyValue::Number(value))))
     }
 
-    /// Writes them as later records have them: a tag, a length (u16) and so many bytes for each.
+    /// Encodes the settings for newer records. Each has a tag, a length (u16) and that many bytes.
     pub fn encode(&self, out: &mut Vec<u8>) {
         for (tag, value) in self.tags() {
             let number;
@@ -319,7 +323,7 @@ impl QueuePolicies {
         }
     }
 
-    /// Reads what [`Self::encode`] wrote; `None` if it is something else.
+    /// Decodes the output of [`Self::encode`]. Returns `None` if the bytes are invalid.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut tags = Vec::new();
         while let Some((tag, rest)) = bytes.split_first() {
@@ -339,9 +343,11 @@ impl QueuePolicies {
         Self::from_tags(tags)
     }
 
-    /// The policies that such tags stand for; `None` if one is not known, does not rise, or has a
-    /// value that is none. Ranges are for what is declared: a record may have been written when
-    /// they were others.
+    /// Builds settings from tags and values.
+    ///
+    /// Returns `None` if a tag is unknown or out of order, or a value is invalid. Ranges are
+    /// checked only for declarations, because a record may have been written when they were
+    /// different.
     pub fn from_tags(tags: impl IntoIterator<Item = (u8, PolicyValue)>) -> Option<Self> {
         let mut policies = Self::default();
         let mut last = 0;

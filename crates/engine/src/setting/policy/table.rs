@@ -1,4 +1,4 @@
-//! The one table of queue policies: a row for each.
+//! The table of queue settings, with one row per setting.
 
 use crate::limits::{
     CREDIT_MAX, MAX_ATTEMPTS_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX, PRIORITY_MAX, QUEUE_BYTES_MAX,
@@ -16,7 +16,7 @@ const OVERFLOWS: &[(&str, &str)] = &[
     ("drop-oldest", "Drop the oldest message, and count it"),
 ];
 
-/// All policies, in the order in which records have them.
+/// All queue settings, in the order in which records store them.
 pub const POLICIES: &[Policy] = &[
     Policy {
         name: "durable",
