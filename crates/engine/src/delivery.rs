@@ -119,7 +119,7 @@ pub enum Verdict {
     Snooze(u64),
     /// The message cannot be processed and must not be retried.
     Reject,
-    /// Extends the lease to this many milliseconds from now. `None` uses the visibility timeout.
+    /// Extends the lease to this many milliseconds from now. `None` uses the queue's setting.
     Extend(Option<u64>),
 }
 
