@@ -1,4 +1,4 @@
-//! Unsigned decimal numbers, without the machinery of `std::fmt`.
+//! Parses and formats unsigned decimal numbers without the overhead of `std::fmt`.
 
 const PAIRS: [[u8; 2]; 100] = pairs();
 

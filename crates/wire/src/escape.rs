@@ -1,9 +1,8 @@
-//! `%XX` escapes, and names.
+//! `%XX` escapes and name validation.
 //!
-//! On a line a space ends a word and a line end ends the line, so a name or value that has one of
-//! them, a control character, or a `%`, writes that byte as `%` and two hexadecimal digits. Bytes
-//! above 0x7f stay as they are where the whole is valid UTF-8, and are escaped where it is not. A
-//! lone `%` is an error, never taken literally.
+//! Spaces separate words and a line ending ends a command. In a name or value, these bytes, other
+//! control characters and `%` are therefore written as `%` and two hexadecimal digits. Bytes above
+//! 0x7f are escaped only if the value is not valid UTF-8. A lone `%` is an error, not a literal.
 
 use crate::limits::NAME_BYTES_MAX;
 

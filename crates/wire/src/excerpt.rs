@@ -1,6 +1,7 @@
-//! A few bytes of what a stranger sent, copied so that they may outlive the read buffer, and made
-//! safe to print: no control character, no invalid UTF-8, at most [`Excerpt::BYTES_MAX`] bytes and
-//! a mark where it was cut.
+//! A short excerpt of untrusted input that is safe to print.
+//!
+//! It is a copy, so it can outlive the read buffer. It has no control characters or invalid UTF-8,
+//! and at most [`Excerpt::BYTES_MAX`] bytes plus a truncation mark.
 
 use std::fmt;
 

@@ -1,12 +1,12 @@
-//! Message ids and delivery handles as text.
+//! The text form of message IDs and delivery handles.
 //!
-//! An id is the 80-bit number `shard << 64 | seq` in Crockford's base32 (`0-9a-z` without `i`, `l`,
-//! `o`, `u`), lower case, without leading zeros, so that ids of shard 0 are short. A lease is a
-//! 64-bit number in the same digits. A handle is `<id>.<lease>`; an id alone is a handle whose
-//! lease the session has to find.
+//! An ID is the 80-bit number `shard << 64 | seq` in Crockford's base32 (`0-9a-z` without `i`, `l`,
+//! `o`, `u`). It is lowercase and has no leading zeros, so the IDs of shard 0 are short. A lease is
+//! a 64-bit number in the same encoding. A handle is `<id>.<lease>`. An ID alone is also a handle,
+//! for which the session looks up the lease.
 //!
-//! Every value has exactly one lower-case form. Upper case is read as lower case; leading zeros,
-//! the letters left out, and numbers that are too large are refused.
+//! Every value has exactly one lowercase form. Uppercase is accepted. Leading zeros, the excluded
+//! letters and numbers that are too large are rejected.
 
 use std::fmt;
 

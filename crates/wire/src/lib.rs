@@ -1,13 +1,12 @@
-//! Codecs only: bytes to typed frames and back.
+//! The codecs of Courant's protocols, which convert between bytes and typed frames.
 //!
-//! No I/O, no clock, no domain types. Every decoder works on a slice that somebody else owns,
-//! borrows from it, allocates nothing, never reads past it, and never panics, whatever the bytes
-//! are. Every encoder appends to a `Vec<u8>` of the caller. Bounds are in [`limits`] and are
-//! checked before a size that a stranger wrote is believed.
+//! This crate has no I/O, clock or domain types. A decoder borrows from the caller's slice, does
+//! not allocate, never reads past the slice, and does not panic on any input. An encoder appends to
+//! the caller's `Vec<u8>`. Untrusted sizes are checked against [`limits`] before they are used.
 //!
-//! Reading order: [`limits`], [`id`], [`mod@escape`], then [`text`], then [`binary`]. They are
-//! specified in `docs/reference/protocols/text.md` and `docs/reference/protocols/binary.md`.
-//! [`amqp`] is `RabbitMQ`'s protocol, [`mqtt`] that of devices.
+//! Start with [`limits`], [`id`] and [`mod@escape`], then read [`text`] and [`binary`]. Those two
+//! protocols are specified in `docs/reference/protocols/text.md` and
+//! `docs/reference/protocols/binary.md`. [`amqp`] and [`mqtt`] implement AMQP 0-9-1 and MQTT.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation)]

@@ -1,6 +1,6 @@
-//! Every bound of the wire, with the relations between them asserted when this is compiled.
+//! The limits of the codecs, with compile-time assertions for the relations between them.
 //!
-//! A door passes a [`Limits`] to each decode; it may pass smaller ones before a client has
+//! An adapter passes [`Limits`] to each decode call. It may use smaller limits until the client has
 //! authenticated.
 
 /// Bytes of a name after unescaping.

@@ -1,4 +1,4 @@
-//! Single values: numbers, short and long strings.
+//! Reads and writes AMQP's primitive values: numbers, short strings and long strings.
 
 use super::WireError;
 

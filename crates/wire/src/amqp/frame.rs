@@ -1,4 +1,4 @@
-//! Frames: type, channel, size, payload, and a byte that says that the size was right.
+//! AMQP frames: a type, a channel, a size, a payload, and an end byte that validates the size.
 
 use super::WireError;
 use super::fields::put_sized;

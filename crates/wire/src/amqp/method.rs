@@ -1,4 +1,4 @@
-//! Methods: what clients ask, and what they are answered.
+//! AMQP methods: client requests and the broker's responses.
 
 use super::WireError;
 use super::fields::{Fields, put_long, put_short};

@@ -1,8 +1,8 @@
-//! AMQP 0-9-1, as `RabbitMQ`'s clients speak it.
+//! The codec for AMQP 0-9-1, in the dialect that `RabbitMQ` clients use.
 //!
-//! [`frame`] has the frames, [`method`] what stands in those of type 1, [`properties`] the header
-//! of a message, [`table`] the tables in both. `fields` reads and writes single values. Numbers
-//! are big-endian. A decoder borrows from the bytes that it is given and allocates nothing.
+//! [`frame`] handles frames, [`method`] the payload of method frames (type 1), [`properties`]
+//! content headers, and [`table`] the field tables in both. `fields` reads and writes primitive
+//! values. Numbers are big-endian. Decoders borrow from their input and do not allocate.
 
 mod fields;
 pub mod frame;

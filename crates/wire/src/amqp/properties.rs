@@ -1,4 +1,4 @@
-//! The header of a message: the size of its body, and what its publisher says of it.
+//! The content header of a message: its body size and its properties.
 
 use super::WireError;
 use super::fields::{Fields, put_long, put_short};

@@ -1,6 +1,6 @@
-//! Tables and lists of typed values, with the letters that `RabbitMQ` gives the types.
+//! Field tables and arrays, with the type codes that `RabbitMQ` uses.
 //!
-//! A [`Table`] was looked through when it was made: its fields can be read without errors.
+//! A [`Table`] is validated when it is created, so reading its fields cannot fail.
 
 use super::WireError;
 use super::fields::{Fields, put_long, put_short, put_sized};

@@ -1,4 +1,4 @@
-//! The fields of a body: taken from its front, or appended.
+//! Reads fields from the front of a frame body, and appends fields to one.
 
 use crate::id::{Handle, MessageId};
 

@@ -1,7 +1,6 @@
-//! The client's side: bytes that a server sent to replies.
+//! Decodes the server's replies for a client.
 //!
-//! A frame, a reason or a property that a client does not know is no error: a newer server may
-//! send more of them.
+//! An unknown frame, reason or property is not an error, because a newer server may add them.
 
 use super::body::{Body, HANDLE_BYTES, handle};
 use super::frame::{Taken, take};

@@ -1,4 +1,4 @@
-//! Commands as they were read: borrowed from the input, checked to their last byte.
+//! Decoded commands. They are fully validated and borrow from the input.
 
 use super::body::{Body, HANDLE_BYTES, handle};
 use super::error::WireError;

@@ -1,8 +1,8 @@
-//! Bytes to commands.
+//! Decodes binary commands.
 //!
-//! Take the frame; find the command; take its `req`; then its fields in their order, then what
-//! excludes what. Only a length above the limit loses the framing: behind everything else that can
-//! be wrong the next frame begins.
+//! The decoder takes a frame, identifies the command, reads its `req` and then its fields in order,
+//! and finally checks for fields that conflict. Only a length above the limit breaks the framing.
+//! After any other error, decoding continues with the next frame.
 
 use super::body::Body;
 use super::command::{

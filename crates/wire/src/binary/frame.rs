@@ -1,4 +1,4 @@
-//! The frame: a number, the length of the body, the body.
+//! The frame layout: a type number, the body length and the body.
 
 use super::body::{Body, length32};
 

@@ -1,4 +1,4 @@
-//! The numbers of frames, in two tables.
+//! The frame type numbers, in one table for commands and one for replies.
 
 use std::fmt;
 

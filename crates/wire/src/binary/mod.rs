@@ -1,10 +1,10 @@
 //! The binary protocol: frames of fixed fields, specified in `docs/reference/protocols/binary.md`.
 //!
-//! Reading order: [`CommandKind`] and [`ReplyKind`] are the numbers of frames, [`decode`] reads
-//! commands and [`reply`] answers them; [`request`] and [`decode_reply`] are the client's side.
-//! [`Property`] is what is said of a message beside its payload, both ways.
+//! [`CommandKind`] and [`ReplyKind`] list the frame types. A server uses [`decode`] for commands
+//! and [`reply`] for responses, and a client uses [`request`] and [`decode_reply`]. [`Property`]
+//! represents message properties in both directions.
 //!
-//! A frame is checked to its end when it is decoded, so what is in it is iterated without errors.
+//! A frame is fully validated when it is decoded, so iterating over its contents cannot fail.
 
 mod body;
 mod client;

@@ -1,8 +1,8 @@
-//! What is said of a message beside its payload: a row of tags, lengths and values.
+//! Message properties, encoded as a sequence of tags, lengths and values.
 //!
-//! A server checks each property of a client when it decodes the frame, and refuses what it does
-//! not know. A client checks that they fit into each other and passes over what it does not know,
-//! since a newer server may say more. Both iterate without errors afterwards.
+//! A server validates each property when it decodes the frame, and rejects unknown ones. A client
+//! checks that the lengths are consistent and skips unknown properties, because a newer server may
+//! add some. On both sides, iterating afterward cannot fail.
 
 use std::fmt;
 

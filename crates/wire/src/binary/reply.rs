@@ -1,7 +1,7 @@
-//! What a server sends. Everything is appended; nothing is flushed, and nothing fails.
+//! Encodes the server's replies. The functions append to a buffer, never flush, and cannot fail.
 //!
-//! CONFIRM and DELIVER are open-ended: one is begun, given its entries or deliveries, and ended.
-//! Whoever appends keeps a frame within [`Limits::reply_frame_bytes_max`].
+//! CONFIRM and DELIVER frames are built incrementally: begin the frame, add entries or deliveries,
+//! and end it. The caller must keep a frame within [`Limits::reply_frame_bytes_max`].
 //!
 //! [`Limits::reply_frame_bytes_max`]: crate::Limits::reply_frame_bytes_max
 

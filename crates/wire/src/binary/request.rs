@@ -1,8 +1,8 @@
-//! What a client sends. Everything is appended; what does not fit into its field is refused, and
-//! then nothing was appended.
+//! Encodes a client's commands by appending to a buffer. If a value does not fit its field, the
+//! function returns an error and appends nothing.
 //!
-//! PUBLISH and SETTLE are open-ended: one is begun, given its messages or handles, and ended.
-//! Whoever appends keeps a frame within [`Limits::frame_bytes_max`].
+//! PUBLISH and SETTLE frames are built incrementally: begin the frame, add messages or handles, and
+//! end it. The caller must keep a frame within [`Limits::frame_bytes_max`].
 //!
 //! [`Limits::frame_bytes_max`]: crate::Limits::frame_bytes_max
 

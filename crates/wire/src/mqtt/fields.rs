@@ -1,4 +1,4 @@
-//! Single values: numbers, bytes and text with their length before them.
+//! Reads and writes MQTT's primitive values: numbers, and length-prefixed bytes and strings.
 
 use super::WireError;
 

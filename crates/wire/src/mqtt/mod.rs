@@ -1,8 +1,8 @@
-//! MQTT 3.1, 3.1.1 and 5, as devices and phones speak it.
+//! The codec for MQTT 3.1, 3.1.1 and 5.
 //!
-//! [`packet`] finds packets in a stream, [`request`] says what stands in those of clients,
-//! [`property`] has what version 5 adds to most of them, [`reply`] writes those of a broker. A
-//! decoder borrows from the bytes that it is given and allocates nothing.
+//! [`packet`] splits a stream into packets, [`request`] decodes client packets, [`property`]
+//! handles MQTT 5 properties, and [`reply`] encodes the broker's packets. Decoders borrow from
+//! their input and do not allocate.
 
 mod fields;
 pub mod packet;

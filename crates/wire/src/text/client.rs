@@ -1,6 +1,6 @@
-//! The client's side: bytes that a server sent to replies.
+//! Decodes the server's replies for a client.
 //!
-//! A field that a client does not know is no error: a newer server may send more of them.
+//! An unknown field is not an error, because a newer server may add fields.
 
 use super::destination::Destination;
 use super::frame::{TakenBody, TakenLine, take_body, take_line};

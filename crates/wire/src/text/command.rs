@@ -1,4 +1,4 @@
-//! Commands as they were read: borrowed from the input, every option checked against the table.
+//! Decoded commands. They borrow from the input, and their options are validated against the table.
 
 use super::destination::Destination;
 use super::error::WireError;

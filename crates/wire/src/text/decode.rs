@@ -1,11 +1,11 @@
-//! Bytes to commands.
+//! Decodes text commands.
 //!
-//! Two shortcuts take the lines that a busy client sends (`PUB dest size`, `ACK msg_id:H`);
-//! whatever they do not know they leave to the general way, which gives the same answer for the
-//! lines that they do know. The general way: take the line; find the verb; for PUB read the size,
-//! because everything after it depends on where the body ends; then destinations, then options
-//! against the table, then what excludes what. Only a wrong line length, size, or end of a body
-//! loses the framing.
+//! Two fast paths handle the most frequent lines (`PUB dest size` and `ACK msg_id:H`). They return
+//! the same result as the general path, and fall back to it for anything else. The general path
+//! takes a line and identifies the verb. For PUB it reads the size first, because the rest depends
+//! on where the body ends. It then parses the destinations, validates the options against the
+//! table, and checks for options that conflict. Only an invalid line length, size or body
+//! terminator breaks the framing.
 
 use super::command::{Command, Decoded, Listed, Publish, Settle};
 use super::destination::{Destination, DestinationKind};

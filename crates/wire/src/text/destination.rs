@@ -1,5 +1,7 @@
-//! Where a command points: `queue:NAME`, `topic:NAME`, `exchange:NAME`; DECLARE knows
-//! `namespace:NAME` too, and `schedule:NAME`, as do DELETE and RUN.
+//! The destination of a command: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+//!
+//! DECLARE also accepts `namespace:NAME`. DECLARE and DELETE accept `policy:NAME` and
+//! `schedule:NAME`, and RUN accepts only the latter.
 
 use crate::escape::{NameError, Text};
 

@@ -1,4 +1,5 @@
-//! What can be wrong with a command: one variant for one fact. A door maps them to refusals.
+//! The errors of an invalid command, one variant per cause. The adapter maps them to catalog
+//! errors.
 
 use super::option::Key;
 use super::verb::Verb;

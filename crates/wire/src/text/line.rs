@@ -1,5 +1,5 @@
-//! Writes one line: the word it begins with, fields in any number, and its end, with or without a
-//! body. A line is whole only after one of the `end` methods.
+//! Builds one line: a keyword, any number of fields, and the line ending, with or without a body.
+//! The line is complete only after a call to one of the `end` methods.
 
 use super::destination::DestinationKind;
 use super::option::HeaderForm;

@@ -1,8 +1,8 @@
 //! The text protocol: lines a person can type, specified in `docs/reference/protocols/text.md`.
 //!
-//! Reading order: [`Verb`] and [`OPTIONS`] are the two tables that decide what may stand on a line,
-//! [`decode`] reads commands, [`Line`] writes any line, [`reply`] and [`request`] write the common
-//! ones fast, [`decode_reply`] is the client's side.
+//! The tables [`Verb`] and [`OPTIONS`] define the valid commands, and [`decode`] parses them.
+//! [`Line`] encodes any line, while [`reply`] and [`request`] have fast encoders for the common
+//! ones. A client parses responses with [`decode_reply`].
 
 mod client;
 mod command;

@@ -1,6 +1,8 @@
-//! The one table of options: which verbs take them, what form their values have, what the broker
-//! does with them, and the sentence that the specification says of them. DECLARE takes others too,
-//! the policies of queues: the broker has their table.
+//! The table of command options.
+//!
+//! Each row has the verbs that accept the option, the type of its value, how the broker supports
+//! it, and its description in the specification. DECLARE also accepts queue settings, whose table
+//! is in the broker.
 
 use super::verb::Verb;
 use crate::limits::MS_MAX;

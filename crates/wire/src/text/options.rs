@@ -1,5 +1,5 @@
-//! The options of one command: a slice of its line, checked once when the line was decoded and read
-//! again only where somebody asks. A command without options pays for nothing.
+//! The options of one command, as a slice of its line. They are validated during decoding and
+//! parsed again only on demand, so a command without options has no overhead.
 
 use super::command::{AckMode, Confirm, SubMode};
 use super::error::WireError;

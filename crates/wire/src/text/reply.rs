@@ -1,8 +1,7 @@
-//! What a server sends. Everything is appended; nothing is flushed, and nothing fails.
+//! Encodes the server's replies. The functions append to a buffer, never flush, and cannot fail.
 //!
-//! The frames of the hot path are written from a prefix that is made once per subscription:
-//! [`msg_prefix`] with [`msg`], [`live_prefix`] with [`live_msg`]. For anything more, a
-//! [`Line`] is begun, given its fields, and ended.
+//! Frames on the hot path use a prefix that is built once per subscription: [`msg_prefix`] for
+//! [`msg`], and [`live_prefix`] for [`live_msg`]. Other replies are built with a [`Line`].
 
 use super::command::Confirm;
 use super::line::Line;

@@ -1,5 +1,7 @@
-//! What a client sends: the common commands, appended. For any other, begin a [`Line`] with the
-//! verb, add the destination and the options, and end it; a PUB ends with its body.
+//! Encodes a client's common commands.
+//!
+//! For any other command, begin a [`Line`] with the verb, add the destination and options, and end
+//! it. A PUB ends with its body.
 
 use super::destination::DestinationKind;
 use super::line::Line;

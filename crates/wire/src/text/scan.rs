@@ -1,5 +1,5 @@
-//! Finds the end of a short word, eight bytes at a time. For the few bytes of a destination or a
-//! token this is quicker than a search that is made for long texts.
+//! Finds the end of a short word, eight bytes at a time. For a destination or a token, this is
+//! faster than a search that is optimized for long inputs.
 
 const ONES: u64 = 0x0101_0101_0101_0101;
 const HIGHS: u64 = ONES << 7;

@@ -1,4 +1,4 @@
-//! The verbs of commands, in one table.
+//! The table of command verbs.
 
 /// The first word of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
