@@ -1,4 +1,4 @@
-//! The only place of the doors that reads clocks.
+//! The only module of this crate that reads the clocks.
 
 use rustls::pki_types::UnixTime;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

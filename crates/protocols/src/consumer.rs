@@ -1,4 +1,4 @@
-//! What a connection consumes, whatever its protocol: subscriptions, GET, and settling.
+//! The protocol-independent consumer state of a connection: subscriptions, GET and acknowledgments.
 
 use crate::refusal::Refused;
 use crate::subscriptions::{Subscription, Subscriptions};

@@ -1,4 +1,4 @@
-//! Messages on their way to the broker, with what their publishers say of them.
+//! Passes published messages and their properties to the broker.
 
 use crate::net::connection::Batch;
 use courant::{

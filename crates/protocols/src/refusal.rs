@@ -1,4 +1,4 @@
-//! What can be wrong, in one exhaustive place: the errors of the wire as refusals of the broker.
+//! Maps the errors of the codecs to the broker's error catalog, exhaustively and in one place.
 
 use courant::access::Source;
 use courant::{Closes, Refusal};

@@ -1,5 +1,5 @@
-//! What a connection subscribed to: names for the client, tags for the broker, and the bytes that
-//! are the same for all deliveries of one subscription.
+//! The subscriptions of a connection: the client's IDs, the broker's tags, and the encoded prefix
+//! that all deliveries of a subscription share.
 
 use courant::{ALL_TOPICS, Message, SubscriptionNames, Tag, has_wildcard};
 use courant_wire::text::DestinationKind;

@@ -1,5 +1,5 @@
-//! The dashboard's files, which are part of the program. Whoever gets here may have them; what they
-//! show is asked under `/v1`, with a login.
+//! Serves the dashboard's files, which are embedded in the binary. They need no login, but the data
+//! that they display comes from `/v1`, which does.
 
 use axum::Router;
 use axum::http::header::{

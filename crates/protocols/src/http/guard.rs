@@ -1,9 +1,9 @@
-//! Who may call from where: what the pages of other sites make a browser send is refused.
+//! Host and origin checks, which reject the cross-site requests of browsers.
 //!
-//! A page can make a browser send requests to any address. Its origin comes with them, and has to
-//! be the broker's own, or allowed. A site can also give its own name the address of the broker
-//! (DNS rebinding); then the name that the broker is called by gives it away. That matters as long
-//! as everybody on this machine may do everything, or where names are listed.
+//! A web page can make a browser send requests to any address, so the `Origin` must be the broker's
+//! own or an allowed one. A site can also point its own host name at the broker (DNS rebinding),
+//! which the `Host` header reveals. The host check matters while local clients have full access
+//! without a login, or when allowed hosts are configured.
 
 use super::problem::Problem;
 use axum::http::header::{

@@ -1,4 +1,4 @@
-//! Whether the broker lives, and whether it takes messages: for orchestrators and load balancers.
+//! Liveness and readiness checks for orchestrators and load balancers.
 
 use super::caller::Connection;
 use axum::http::StatusCode;

@@ -1,8 +1,7 @@
-//! What is on its way to a client of HTTP: frames that a session hands over, until the task that
-//! answers takes them.
+//! Buffers the frames that a session delivers to an HTTP client until the response task takes them.
 //!
-//! A frame is four bytes of length and its text, so that live runs, which come as bytes, can be
-//! told apart too.
+//! Each frame is a four-byte length followed by its text, so that runs of live messages, which
+//! arrive as raw bytes, can also be split.
 
 use courant::MessageId;
 use courant::{

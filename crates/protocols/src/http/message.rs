@@ -1,4 +1,4 @@
-//! Messages as JSON, both ways, and what is said of one in the head of a request.
+//! Converts messages to and from JSON, and reads message properties from request headers.
 
 use super::caller::BASE64;
 use super::input::Time;

@@ -1,4 +1,4 @@
-//! `/metrics` for Prometheus, in its text format.
+//! Serves `/metrics` in the Prometheus text format.
 
 use super::caller::Caller;
 use super::problem::Problem;

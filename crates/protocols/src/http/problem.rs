@@ -1,4 +1,4 @@
-//! What is wrong, as `application/problem+json` (RFC 9457): every refusal has a status here.
+//! Error responses as `application/problem+json` (RFC 9457), and the HTTP status of every error.
 
 use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};

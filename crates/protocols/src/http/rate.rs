@@ -1,4 +1,4 @@
-//! How many requests a second may come from one source.
+//! Limits the requests per second from one source address.
 
 use courant::access::Source;
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! What names, ids and times look like, for the document that tools read.
+//! The `OpenAPI` schemas of names, IDs and times.
 
 use utoipa::openapi::schema::{AdditionalProperties, ArrayBuilder, OneOfBuilder, SchemaType};
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};

@@ -1,5 +1,5 @@
-//! Another protocol of the broker over a WebSocket, for clients in browsers: its bytes, in binary
-//! messages cut anywhere.
+//! Tunnels another protocol over a WebSocket, for clients in browsers. Binary messages carry the
+//! byte stream, which may be split at any point.
 //!
 //! The bytes pass through a [`Pipe`] to the listener of that protocol, which also handles the
 //! login.

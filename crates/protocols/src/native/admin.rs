@@ -1,6 +1,7 @@
-//! DECLARE, DELETE, BIND, UNBIND, PURGE, LIST, STATS and their like: what a line asks for as a
-//! request of the broker, and the answer in words. The text door says them in lines, the binary
-//! door in frames.
+//! Administrative commands, such as DECLARE, DELETE, BIND, UNBIND, PURGE, LIST and STATS.
+//!
+//! This module converts a command to a broker request, and the response to fields. The text
+//! protocol sends these fields as lines, and the binary protocol as frames.
 
 use crate::native::option::{OwnedHeader, not_text, text};
 use crate::native::{item, policy, schedule};

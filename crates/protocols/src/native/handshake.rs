@@ -1,7 +1,7 @@
-//! The beginning of a connection: CONNECT, and who it is.
+//! The handshake of a native connection: CONNECT and authentication.
 //!
-//! Nothing is kept for a stranger but what it sent: the session begins once the broker knows who it
-//! is for. All of it, from the first byte to the broker's answer, has one deadline.
+//! Until the client is authenticated, the broker keeps only the bytes that it sent and opens no
+//! session. One deadline covers the whole handshake, from the first byte to the broker's response.
 
 use crate::clock::ahead;
 use crate::native::{binary, text};

@@ -1,4 +1,4 @@
-//! What is said of a thing in words: the fields of its ITEM in a LIST, and of the OK of its STATS.
+//! The fields that describe an object, both in the ITEM of a LIST and in the OK of a STATS.
 
 use crate::native::admin::fields;
 use crate::native::{option, policy};

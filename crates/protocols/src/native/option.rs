@@ -1,4 +1,4 @@
-//! Text and headers as they stand in options, both ways.
+//! Converts strings and headers to and from command options.
 
 use crate::publish::trace_header;
 use crate::refusal::Refused;

@@ -1,4 +1,4 @@
-//! Schedules in the words of the text protocol.
+//! Declares and describes schedules in the text protocol.
 
 use crate::native::option::{not_text, text};
 use crate::publish::place;

@@ -1,4 +1,4 @@
-//! What a client wants done together, or not at all: messages and verdicts on its deliveries.
+//! Commits a client's publishes and acknowledgments atomically.
 
 use crate::native::admin::fields;
 use crate::refusal::Refused;

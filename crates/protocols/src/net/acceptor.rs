@@ -1,4 +1,4 @@
-//! What all doors have in common: a bounded number of connections, a certificate, and an end.
+//! The parts that all listeners share: the connection limit, the TLS certificate and shutdown.
 
 use crate::net::listener;
 use crate::net::log::ConnectionLog;

@@ -1,9 +1,9 @@
-//! Waiting for room to publish, without keeping room from being made.
+//! Waits for capacity to publish without blocking the acknowledgments that would free it.
 //!
-//! A message may wait for a full queue that this very connection consumes. So while it waits, what
-//! the client sends is still read, up to [`AHEAD_BYTES_MAX`] behind the command that waits, and
-//! settles that want no reply are done ahead of the messages before them, as PINGs are answered.
-//! Everything else keeps its turn.
+//! A publish may wait for a full queue that the same connection consumes from. The adapter
+//! therefore keeps reading, up to [`AHEAD_BYTES_MAX`] past the blocked command. It answers PINGs
+//! and processes acknowledgments that need no reply ahead of the blocked messages. All other
+//! commands stay in order.
 
 use crate::net::connection::{Protocol, read_more};
 use crate::net::socket::Reader;

@@ -1,4 +1,4 @@
-//! The accept loop: a bounded number of connections, a task each.
+//! The accept loop, which starts one task per connection, up to the connection limit.
 
 use crate::net::acceptor::Serve;
 use crate::net::acceptor::Work;

@@ -1,7 +1,7 @@
-//! Lines of the log about connections: who logged in, who left and why, who was refused.
+//! Logs connection events: logins, disconnects with their reasons, and rejected clients.
 //!
-//! Of each kind at most [`LINES_MAX`] are written in a [`PERIOD`]; the others are counted, and the
-//! count is a line of its own at the end of the period.
+//! At most [`LINES_MAX`] lines of each kind are written per [`PERIOD`]. The rest are counted, and
+//! the count is logged at the end of the period.
 
 use courant::{Client, Refusal};
 use std::fmt;

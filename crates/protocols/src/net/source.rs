@@ -1,8 +1,8 @@
-//! How many connections may come from one source.
+//! Limits the number of connections per source address.
 //!
-//! Each connection is a [`CountedConnection`] from the moment it is accepted, and is counted until
-//! that is dropped, whichever way the connection ends. A source without connections is forgotten:
-//! there are never more of them than connections.
+//! Each accepted connection has a [`CountedConnection`] and counts until that is dropped, however
+//! the connection ends. A source without connections is removed, so there are never more sources
+//! than connections.
 
 use courant::Refusal;
 use courant::access::Source;

@@ -1,9 +1,10 @@
-//! TLS: certificates of a door, read from files and replaced while it serves.
+//! The TLS certificates of a listener, which are loaded from files and can be replaced at run time.
 //!
-//! A [`Certificate`] is checked when it is loaded: what cannot be used is never put in place of
-//! what can. A connection keeps the certificate that it began with.
+//! A [`Certificate`] is validated when it is loaded, so an unusable one never replaces a working
+//! one. An open connection keeps the certificate that it started with.
 //!
-//! With [`Authorities`] clients are asked for certificates, too, and `name_in` says whose one is.
+//! With [`Authorities`], the listener also requests client certificates, and `name_in` returns the
+//! name in one.
 
 use crate::clock;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;

@@ -1,7 +1,7 @@
-//! The broker's metrics: one list for Prometheus and for OpenTelemetry.
+//! The broker's metrics, in one list for both Prometheus and OpenTelemetry.
 //!
-//! Labels are bounded: a queue has one sample a metric, and of more than [`QUEUES_MAX`] queues only
-//! those with the most messages have samples of their own.
+//! Label cardinality is limited. Each queue has one sample per metric, and if there are more than
+//! [`QUEUES_MAX`] queues, only those with the most messages get their own samples.
 
 use courant::{Alarm, Broker};
 use courant::{Histogram, QueueMetrics};

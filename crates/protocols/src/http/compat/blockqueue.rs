@@ -1,6 +1,8 @@
-//! The routes of the broker `BlockQueue`, for its clients: topics with subscribers, each with
-//! messages of its own. Answers are `{"message":"success"}`, perhaps with `data`; errors have
-//! a `message` and an `error`.
+//! Routes that are compatible with the `BlockQueue` broker, in which each subscriber of a topic has
+//! its own messages.
+//!
+//! A response is `{"message":"success"}`, optionally with `data`. An error has `message` and
+//! `error`.
 
 use crate::http::caller::Caller;
 use crate::http::input::{GoJson, Path, Query, duration};

@@ -1,5 +1,5 @@
-//! The routes of the broker `pub-sub`, for its clients: exchanges, queues, bindings, publishing,
-//! and a WebSocket that shows what comes into a queue. Answers are empty.
+//! Routes that are compatible with the `pub-sub` broker: exchanges, queues, bindings, publishing,
+//! and a WebSocket that streams a queue's messages. Responses have no body.
 
 use crate::http::caller::Caller;
 use crate::http::input::{self, GoJson};

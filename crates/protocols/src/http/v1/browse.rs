@@ -1,4 +1,4 @@
-//! Messages of a queue, looked at and moved by hand, and what they wait for.
+//! Routes that browse and move the messages of a queue, and explain why they are waiting.
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query};

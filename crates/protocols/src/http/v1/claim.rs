@@ -1,5 +1,5 @@
-//! Claiming messages and settling them. A claim outlives its connection, and a message can be
-//! settled after a restart: by its queue and its id.
+//! Routes that claim messages and ack, nack or reject them. A claim outlives its connection, and a
+//! message can be acknowledged by queue and ID even after a restart.
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query, Time};

@@ -1,4 +1,4 @@
-//! Dead letters: grouped by what they died of, and sent back.
+//! Routes that group dead letters by cause and redrive them.
 
 use crate::http::caller::Caller;
 use crate::http::input::Json;

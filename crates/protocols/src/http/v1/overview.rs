@@ -1,4 +1,4 @@
-//! What the dashboard shows first: who looks, how the broker is doing, and the last hour.
+//! The data of the dashboard's overview: the current user, the broker's status, and the last hour.
 
 use crate::http::caller::Caller;
 use crate::http::input::Path;

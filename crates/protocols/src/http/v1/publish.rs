@@ -1,4 +1,4 @@
-//! Publishing: one message as the body of a request, or many in JSON.
+//! Routes that publish one message as the request body, or a batch of messages as JSON.
 
 use crate::http::caller::Caller;
 use crate::http::input::{self, Json, Object, Path, Query};

@@ -1,4 +1,4 @@
-//! What a queue keeps of acknowledged messages, once more.
+//! Routes that rewind or fork a queue to redeliver its retained messages.
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, some_whole};

@@ -1,4 +1,4 @@
-//! Schedules: messages that are published when a calendar says so.
+//! Routes for schedules, which publish messages at recurring times.
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query, Time};

@@ -1,9 +1,9 @@
-//! Server-Sent Events: messages as they come, for browsers' `EventSource` and for `curl -N`.
+//! Streams messages as server-sent events, for a browser's `EventSource` or `curl -N`.
 //!
-//! A live stream has no ids: what is missed is missed. That of a named subscriber has: a client
-//! that comes back says which event it had last, which acknowledges the events up to there, and
-//! continues after it. A browser does so by itself, so a stream that has sent as many messages as
-//! may be unacknowledged ends, and the next one begins.
+//! A live stream has no event IDs, so missed messages cannot be recovered. The stream of a named
+//! subscriber has IDs. A client that reconnects sends the last one, which acknowledges the events
+//! up to it, and the stream resumes after it. Browsers reconnect automatically, so a stream ends
+//! when it reaches its limit of unacked messages, and the next one continues from there.
 
 use super::sent::{Sent, SentEvents};
 use crate::http::caller::{Caller, Connection};

@@ -1,8 +1,7 @@
-//! WebSocket: publish, subscribe and settle over one socket, in JSON.
+//! A JSON protocol for publishing, subscribing and acknowledging over one WebSocket.
 //!
-//! Each message of the client is an object with a `type`; `req`, if it has one, comes back with the
-//! answer. Answers and messages go through the session's outbox, in the order in which they
-//! happened.
+//! Each client message is an object with a `type`. Its optional `req` is echoed in the response.
+//! Responses and deliveries pass through the session's outbox, which preserves their order.
 
 use crate::http::caller::Caller;
 use crate::http::input;

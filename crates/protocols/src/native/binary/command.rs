@@ -1,4 +1,4 @@
-//! What each command but PUBLISH and SETTLE asks of the broker, waiting where it has to.
+//! Runs every command except PUBLISH and SETTLE, waiting for the broker where necessary.
 
 use crate::consumer;
 use crate::native::binary::handler::Handler;

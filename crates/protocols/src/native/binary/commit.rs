@@ -1,4 +1,4 @@
-//! COMMIT: frames of PUBLISH and SETTLE that are done together, or not at all.
+//! COMMIT, which applies a group of PUBLISH and SETTLE frames atomically.
 
 use crate::native::binary::handler::Handler;
 use crate::native::binary::message::{read_headers, read_properties};

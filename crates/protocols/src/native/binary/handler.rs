@@ -1,4 +1,4 @@
-//! A connection after CONNECT: what its commands share.
+//! The state that the commands of a connection share after CONNECT.
 
 use crate::consumer::Consumer;
 use crate::native::binary::publish::LastDestination;

@@ -1,5 +1,5 @@
-//! Bytes to commands: consecutive frames of PUBLISH in one read become one batch, those of SETTLE
-//! another.
+//! Decodes incoming commands. Consecutive PUBLISH frames of one read form a batch, and so do
+//! consecutive SETTLE frames.
 
 use crate::native::binary::handler::Handler;
 use crate::native::binary::publish::PublishBatch;

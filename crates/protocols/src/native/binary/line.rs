@@ -1,4 +1,4 @@
-//! LINE: a command of the text protocol, whose answer comes back as frames.
+//! LINE, which runs a text protocol command and returns the response as frames.
 
 use crate::native::admin;
 use crate::native::binary::handler::Handler;

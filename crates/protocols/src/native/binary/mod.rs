@@ -1,4 +1,4 @@
-//! The binary door, as specified in `docs/reference/protocols/binary.md`.
+//! The adapter for the binary protocol, which `docs/reference/protocols/binary.md` specifies.
 
 mod command;
 mod commit;

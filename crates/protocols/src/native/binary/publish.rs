@@ -1,7 +1,7 @@
-//! PUBLISH: consecutive frames of one read become one batch.
+//! PUBLISH. Consecutive frames of one read are published as one batch.
 //!
-//! Where the broker has no room for all of a batch, what it took is answered, and the frame of the
-//! first message that found none is read again later, as if it began with that message.
+//! If the broker has capacity for only part of a batch, the accepted messages are confirmed. The
+//! frame with the first remaining message is decoded again later, starting at that message.
 
 use crate::native::binary::handler::Handler;
 use crate::native::binary::message::{read_headers, read_properties, write_properties};

@@ -1,4 +1,4 @@
-//! Refusals as frames.
+//! Encodes errors as frames.
 
 use crate::refusal::Refused;
 use courant_wire::binary::{self, Closes, Retry, reply};

@@ -1,4 +1,4 @@
-//! SETTLE: the handles of one read go to the broker together.
+//! SETTLE. The handles of one read are passed to the broker as one batch.
 
 use crate::consumer::Verdicts;
 use crate::native::binary::handler::Handler;

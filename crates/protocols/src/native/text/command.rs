@@ -1,7 +1,8 @@
-//! What each command but PUB asks of the broker.
+//! Runs every command except PUB.
 //!
-//! Settles of one read are one batch ([`SettleBatch`]). What may have to wait (for a commit, for a
-//! disk) is done by [`Handler::run_one`], which is async; everything before it is not.
+//! The acknowledgments of one read form one batch ([`SettleBatch`]). Commands that may wait for a
+//! commit or for the disk run in the async [`Handler::run_one`]. Everything before it is
+//! synchronous.
 
 use crate::consumer::{self, Verdicts};
 use crate::native::admin;

@@ -1,4 +1,5 @@
-//! Bytes to commands: consecutive PUBs of one read become one batch, consecutive settles another.
+//! Decodes incoming commands. Consecutive PUBs of one read form a batch, and so do consecutive
+//! acknowledgments.
 
 use crate::native::text::command::SettleBatch;
 use crate::native::text::handler::Handler;

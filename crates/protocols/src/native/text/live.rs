@@ -1,4 +1,4 @@
-//! Messages of live subscriptions.
+//! Encodes messages for live subscriptions.
 
 use crate::native::option::properties;
 use crate::subscriptions::Subscription;

@@ -1,4 +1,4 @@
-//! A message as this door writes it: MSG, its fields, its body.
+//! Encodes a message as a MSG line with its fields, followed by its body.
 
 use crate::native::option::properties;
 use courant::{Lease, Message};

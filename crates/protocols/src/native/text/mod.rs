@@ -1,4 +1,4 @@
-//! The text door, as specified in `docs/reference/protocols/text.md`.
+//! The adapter for the text protocol, which `docs/reference/protocols/text.md` specifies.
 
 mod command;
 mod handler;

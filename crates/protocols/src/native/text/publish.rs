@@ -1,4 +1,4 @@
-//! PUB: consecutive ones of one read become one batch.
+//! PUB. Consecutive commands of one read are published as one batch.
 
 use crate::native::option::{OwnedHeader, not_text, text};
 use crate::native::text::handler::Handler;

@@ -1,4 +1,4 @@
-//! Refusals as lines.
+//! Encodes errors as lines.
 
 use crate::refusal::Refused;
 use courant::Refusal;

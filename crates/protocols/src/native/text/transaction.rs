@@ -1,6 +1,6 @@
-//! What is done together, or not at all: PUB, ACK, NACK and REJECT between BEGIN and COMMIT.
+//! Transactions: the PUB, ACK, NACK and REJECT commands between BEGIN and COMMIT apply atomically.
 //!
-//! They are kept as they came, each with its OK, and read again when they are done.
+//! Each command gets an OK and is buffered as it was received. COMMIT decodes the commands again.
 
 use crate::native::text::command::SettleBatch;
 use crate::native::text::handler::Handler;

@@ -1,4 +1,4 @@
-//! The collector: where it is, and one request to it.
+//! The collector's address, and the code that sends one request to it.
 
 use crate::clock;
 use axum::body::Bytes;

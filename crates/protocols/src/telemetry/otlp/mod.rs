@@ -1,7 +1,7 @@
-//! OpenTelemetry: spans and metrics go to a collector, as OTLP over HTTP in protobuf.
+//! Exports spans and metrics to an OpenTelemetry collector, as OTLP over HTTP with protobuf.
 //!
-//! A collector that is slow or away never holds up a message. Reading order: `collector.rs` (one
-//! request), `translate.rs` (what is in it), `worker.rs` (when it is sent).
+//! A slow or unreachable collector never delays a message. `collector.rs` sends a request,
+//! `translate.rs` builds its contents, and `worker.rs` decides when to send it.
 
 mod collector;
 mod translate;

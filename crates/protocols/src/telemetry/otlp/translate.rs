@@ -1,7 +1,7 @@
-//! Spans and metrics in the types of OTLP.
+//! Converts spans and metrics to OTLP types.
 //!
-//! Metrics have the names of `/metrics`. Spans have OpenTelemetry's attributes for messaging, and
-//! for the rest the names that the log and the labels of metrics use.
+//! Metrics have the same names as in `/metrics`. Spans use OpenTelemetry's messaging attributes,
+//! and otherwise the names that the log and the metric labels use.
 
 use crate::telemetry::metrics::Metric;
 use courant::span::{Span, Step};

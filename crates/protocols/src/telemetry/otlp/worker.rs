@@ -1,4 +1,5 @@
-//! The two tasks that export: spans in batches as they end, metrics by the clock.
+//! The two export tasks. One sends batches of finished spans, and the other sends metrics
+//! periodically.
 
 use crate::clock;
 use crate::telemetry::metrics;
