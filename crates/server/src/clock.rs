@@ -1,4 +1,4 @@
-//! The wall clock, for people's eyes: nothing is decided by it.
+//! The wall clock, for display only. No decision depends on it.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! Text as editors and shells of all systems save it: UTF-8, with or without a byte-order mark.
+//! Decodes text from editors and shells of any platform: UTF-8, with or without a byte-order mark.
 
 /// The byte-order mark that some editors put in front of UTF-8.
 pub(crate) const MARK: &[u8] = b"\xef\xbb\xbf";

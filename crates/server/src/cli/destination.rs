@@ -1,7 +1,7 @@
-//! DEST: what a command is about, as a person types it.
+//! Parses DEST, the destination argument of a command.
 //!
-//! The form is that of the text protocol (`queue:NAME`, `topic:NAME`, `exchange:NAME`), escapes
-//! included, so that what the broker prints can be typed back.
+//! The syntax is that of the text protocol (`queue:NAME`, `topic:NAME`, `exchange:NAME`), including
+//! its escapes, so any name that the broker prints is a valid argument.
 
 use std::fmt;
 

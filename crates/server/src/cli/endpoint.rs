@@ -1,4 +1,4 @@
-//! Which broker a command talks to, and as whom: the options that all such commands share.
+//! The connection options that all client commands share: the broker's address and the credentials.
 
 use std::path::PathBuf;
 use std::sync::Arc;

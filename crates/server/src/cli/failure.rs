@@ -1,4 +1,4 @@
-//! Why a command failed, as one sentence.
+//! Formats the failure of a command as one sentence.
 
 /// The error and its causes, each once: many errors have the sentence of their cause in their own.
 pub(crate) fn sentence(error: &anyhow::Error) -> String {

@@ -1,4 +1,4 @@
-//! What was found in a data folder, in words and as JSON.
+//! Formats the report about a data directory as text or JSON.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,4 @@
-//! The forms in which messages and confirms go to stdout, one a line.
+//! The output formats of messages and confirms, one per line.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

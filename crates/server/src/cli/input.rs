@@ -1,8 +1,7 @@
-//! Standard input in bounded pieces: as lines, or whole.
+//! Reads standard input with a size limit, either by line or all at once.
 //!
-//! A line ends with `\n` or `\r\n`, and the last one needs no end. A byte-order mark in front of
-//! the first is no part of it. The buffer never holds more than the longest line allowed and one
-//! read.
+//! A line ends with `\n` or `\r\n`, which is optional for the last line. A leading byte-order mark
+//! is removed. The buffer never holds more than the maximum line length plus one read.
 
 use anyhow::{Context, bail};
 use tokio::io::{AsyncRead, AsyncReadExt};

@@ -1,7 +1,7 @@
-//! What the broker says of one thing: the fields of an OK or of an ITEM, and how people and
-//! programs are shown them.
+//! The fields of an OK or ITEM response, and their display as text or JSON.
 //!
-//! What a field is follows from its key alone, never from its value: a queue named `17` stays text.
+//! A field's type depends only on its key, never on its value, so a queue named `17` stays a
+//! string.
 
 use courant::{Policy, PolicyForm};
 use courant_wire::text::Fields;

@@ -1,4 +1,4 @@
-//! Moments as people write and read them: `14:05`, `10m` ago, `2026-12-20 14:05`.
+//! Parses and formats points in time, such as `14:05`, `10m` (ago) and `2026-12-20 14:05`.
 
 use jiff::civil::{Date, Time};
 use jiff::{Timestamp, ZonedDateTime};

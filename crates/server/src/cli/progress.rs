@@ -1,4 +1,4 @@
-//! How far long work on files has come, on stderr, where somebody looks at it.
+//! Shows the progress of long file operations on stderr, if it is a terminal.
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 

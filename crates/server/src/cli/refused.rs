@@ -1,7 +1,7 @@
-//! A refusal by the broker, as a person reads it: number, name, sentence, and what to do.
+//! Formats a broker error for users: its number, name, message and suggested fix.
 //!
-//! The broker names what would help in the words of its text protocol; here they are commands of
-//! `courant`.
+//! The broker suggests fixes as text protocol commands, which this module translates to `courant`
+//! commands.
 
 use std::fmt;
 

@@ -1,8 +1,7 @@
-//! A command's session at a broker: the client library, and what people are told when something
-//! is wrong with it.
+//! A command's session with a broker. It wraps the client library and explains connection errors.
 //!
-//! Most commands do one thing and end, so they do not connect again: whoever reads the answer is to
-//! know that the broker was gone. `courant sub` goes on, and does.
+//! Most commands perform one operation and do not reconnect, because the user needs to know that
+//! the broker was unavailable. `courant sub` keeps running, so it reconnects.
 
 use std::io::ErrorKind;
 

@@ -1,4 +1,4 @@
-//! Tables for people: columns aligned, numbers to the right, one place for all commands.
+//! Formats the tables of all commands, with aligned columns and right-aligned numbers.
 
 use std::io;
 

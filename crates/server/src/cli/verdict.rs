@@ -1,5 +1,5 @@
-//! What a person or a program says of a delivery, one line each: how `sub --manual-ack` is told
-//! what became of the messages it printed.
+//! Parses the input lines with which a user or program acks, nacks or rejects the messages that
+//! `sub --manual-ack` has printed.
 
 use courant_client::Verdict;
 use courant_wire::Handle;

@@ -1,4 +1,5 @@
-//! The environment, read once at the start: a process must not look at it while threads run.
+//! A copy of the environment variables, taken when a command starts so that other threads do not
+//! need to read the process environment.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};

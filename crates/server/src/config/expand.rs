@@ -1,8 +1,8 @@
-//! `${VAR}`, `${VAR:-x}` and `${file:PATH}` in the text values of a file.
+//! Expands `${VAR}`, `${VAR:-x}` and `${file:PATH}` in the string values of a configuration file.
 //!
-//! It is done after parsing, so that no value can change what the rest of the file means, and once:
-//! what was put in is not looked at again. A variable that is empty counts as missing only where
-//! there is something to say instead. `$${` stands for `${`; any other `$` is itself.
+//! Expansion happens after parsing, so a value cannot change the meaning of the rest of the file.
+//! It is not recursive. An empty variable counts as unset only if there is a default. `$${`
+//! produces `${`, and any other `$` is literal.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration. Each sentence says where, what, and what is right.
+//! Configuration errors. Each message states the location, the problem and what is allowed.
 
 use std::fmt;
 use std::path::PathBuf;

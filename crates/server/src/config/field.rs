@@ -1,8 +1,8 @@
-//! The types that an option may have: how each is read from text, shown, and described.
+//! The value types of options, and how each is parsed, displayed and described.
 //!
-//! All values pass through here as text, from wherever they come: a number in a file and the same
-//! digits in a flag can't mean two things. [`Field::text`] is the one way a value is shown, so that
-//! two spellings of one value compare as equal.
+//! Values from every source are parsed as text, so the same digits mean the same in a file and in a
+//! flag. [`Field::text`] gives each value one canonical form, so that different spellings compare
+//! as equal.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A file of the configuration: its ending says how it is written.
+//! Reads a configuration file. Its extension determines the format.
 
 use std::io::Read;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The flags of `courant serve`, made from the table of options.
+//! The flags of `courant serve`, generated from the table of options.
 
 use std::path::PathBuf;
 

@@ -1,16 +1,16 @@
-//! The configuration: one table of options, four places to set them, one way to read them.
+//! The configuration: one table of options, whose values come from four sources.
 //!
-//! 1. `options.rs` is the table. Flags of `courant serve`, `COURANT_…` variables, the keys of a
-//!    file and `docs/reference/config.md` are all made from it.
-//! 2. [`load`] begins with the defaults, lays the file over them (`file.rs`, `expand.rs`), then the
-//!    environment, then the flags. The later wins.
-//! 3. Users and roles are two lists that only a file has (`people.rs`).
-//! 4. What is wrong is gathered, not stopped at: each fault names the place, the key, the value and
-//!    what is allowed (`fault.rs`). With one fault there is no configuration.
-//! 5. What a start needs beside values is made from it in one place, for `serve`, SIGHUP and
-//!    `config check` (`crates/server/src/serve/prepared.rs`).
+//! 1. `options.rs` has the table. The flags of `courant serve`, the `COURANT_…` variables, the file
+//!    keys and `docs/reference/config.md` are all generated from it.
+//! 2. [`load`] starts with the defaults and applies the file (`file.rs`, `expand.rs`), the
+//!    environment and the flags, in that order. A later source overrides an earlier one.
+//! 3. Users and roles are two lists that only a file can contain (`people.rs`).
+//! 4. All errors are collected, and each names the source, the key, the value and what is allowed
+//!    (`fault.rs`). Any error makes the whole configuration invalid.
+//! 5. `crates/server/src/serve/prepared.rs` derives everything else that startup needs, for
+//!    `serve`, SIGHUP and `config check` alike.
 //!
-//! A file is read only if it is named. It is at most [`FILE_BYTES_MAX`] long.
+//! A file is read only if it is named explicitly. Its size is limited to [`FILE_BYTES_MAX`].
 
 mod environment;
 mod expand;

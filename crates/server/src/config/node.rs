@@ -1,6 +1,6 @@
-//! A parsed file before anybody asks what its keys mean: the same for all formats.
+//! A parsed configuration file as a format-independent tree, before its keys are interpreted.
 //!
-//! A key that is there twice in one table is an error, in every format: nobody knows which counts.
+//! A duplicate key in a table is ambiguous, so it is an error in every format.
 
 use std::fmt;
 

@@ -1,7 +1,7 @@
-//! Users and roles: the two lists of a file that are no plain options.
+//! Users and roles, the two lists in a configuration file that are not plain options.
 //!
-//! They are in files only, because a command line is seen by everybody on the machine. Their
-//! columns are two tables, as options are. No credential is ever part of a fault or shown.
+//! Only a file can contain them, because a command line is visible to all local users. Two tables
+//! define their fields, as for options. Credentials never appear in errors or other output.
 
 use std::path::Path;
 

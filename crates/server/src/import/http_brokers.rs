@@ -1,5 +1,5 @@
-//! The configurations of `BlockQueue` (YAML) and pub-sub (`.env`), two brokers that speak HTTP, as
-//! files of ours. No key is dropped without a word.
+//! Converts the configurations of two HTTP brokers, `BlockQueue` (YAML) and pub-sub (`.env`), to a
+//! Courant configuration. No key is dropped silently.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

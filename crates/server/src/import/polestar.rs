@@ -1,9 +1,9 @@
-//! Polestar's JSON files as a file of ours.
+//! Converts Polestar's JSON files to a Courant configuration.
 //!
-//! A hub's file becomes options. Publishers and consumers are clients and have no options of a
-//! broker: what they need is written as commands, in comments. No key is dropped without a word:
-//! each is taken, or named with the reason why it is not. Names of keys are compared without case
-//! and underscores. `${VAR}` stays as it is, because our files know it too.
+//! A hub's file becomes options. Publishers and consumers are clients and have no broker options,
+//! so the commands that they need are written as comments. Every key is either imported or listed
+//! with the reason why it was not. Key names are compared ignoring case and underscores. `${VAR}`
+//! is left unchanged, because Courant's files support it too.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Open files: each connection takes one, and some are kept for the log and the rest of the broker.
+//! The file descriptor budget: one per connection, with a reserve for the WAL and other needs.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

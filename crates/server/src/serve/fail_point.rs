@@ -1,5 +1,5 @@
-//! Named steps on the way to the disk at which the process kills itself, or that it leaves out, for
-//! tests from outside. No release has it.
+//! Fault injection for end-to-end tests: kills the process at a named disk operation, or skips that
+//! operation. Releases do not include it.
 //!
 //! `COURANT_FAIL_POINT` is `ACTION STEP WHAT N`, such as `kill-after rename manifest 2`:
 //!
@@ -8,7 +8,7 @@
 //! | action | `kill-before`, `kill-within` (half of a write), `kill-after`, `skip` (a sync) |
 //! | step | `create`, `write`, `sync`, `set-len`, `rename`, `remove`, `sync-folder` |
 //! | what | `segment`, `manifest`, `checkpoint`, `index`, `reserve`, `folder`, `any` |
-//! | n | the how manieth of these steps, from 1; `skip` leaves out that one and all later ones |
+//! | n | which occurrence of the step, from 1; `skip` skips that one and all later ones |
 //!
 //! With `COURANT_FAIL_POINT=panic`, a thread panics under the shard lock after the first ack.
 

@@ -1,6 +1,7 @@
-//! Everything of a configuration that can fail before a broker opens its folder and its ports.
+//! The steps of applying a configuration that can fail before the broker opens its data directory
+//! and its ports.
 //!
-//! `courant serve` starts with it, SIGHUP takes it, and `courant config check` ends there.
+//! `courant serve` and SIGHUP run these steps first, and `courant config check` runs only these.
 
 use std::net::UdpSocket;
 use std::path::Path;

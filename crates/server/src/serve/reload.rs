@@ -1,11 +1,11 @@
-//! What SIGHUP does: the same places are read again, and what can be changed is changed.
+//! Reloads the configuration from the same sources on SIGHUP.
 //!
-//! 1. Everything is read and looked at. One fault, and nothing is changed. A file that has become
-//!    empty is one, and so is one that has lost all its users: without users everybody on this
-//!    machine may do everything, and a file that is being written must not lead there. Who means it
-//!    restarts the broker.
-//! 2. What can be changed while the broker runs is changed; nothing of that can fail any more.
-//! 3. What was changed is logged, and what needs a restart is named, now and at every later SIGHUP.
+//! 1. Everything is read and validated, and any error cancels the reload. A file that has become
+//!    empty or has lost all its users is an error. Without users, every local client has full
+//!    access, and a partly written file must not cause that. To remove all users, restart the
+//!    broker.
+//! 2. The options that can change at run time are applied. This step cannot fail.
+//! 3. The changes are logged. Those that need a restart are listed now and on every later SIGHUP.
 //!
 //! The TLS files are also reloaded without a signal when their content changes.
 

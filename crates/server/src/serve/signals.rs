@@ -1,5 +1,5 @@
-//! The two signals that end a process, SIGINT (Ctrl-C) and SIGTERM, and the one that has a broker
-//! read its configuration again, SIGHUP.
+//! Signal handling: SIGINT (Ctrl-C) and SIGTERM stop the process, and SIGHUP reloads the
+//! configuration.
 
 use anyhow::Context;
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -1,5 +1,5 @@
-//! A wall clock that tests set, from outside: `COURANT_CLOCK` names a file that says how many
-//! milliseconds it is since 1970. No release has it.
+//! A wall clock that end-to-end tests control. `COURANT_CLOCK` names a file that contains the Unix
+//! time in milliseconds. Releases do not include it.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;

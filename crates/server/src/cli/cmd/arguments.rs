@@ -1,10 +1,10 @@
-//! The command line and its environment, put into the one form that the parser reads.
+//! Normalizes the command line and the environment before they are parsed.
 //!
-//! - Where a command takes a destination, `queue orders` means `queue:orders`. Where the kind is a
+//! - If a command takes a destination, `queue orders` means `queue:orders`. If the type is a
 //!   subcommand, `declare queue:orders` means `declare queue orders`.
 //! - `delete subscriber events billing` means `delete topic:events --subscriber billing`.
-//! - A variable of the environment that is empty counts as unset: that is how Compose and Helm pass
-//!   on what nobody has set.
+//! - An empty environment variable counts as unset, because Compose and Helm pass unset values as
+//!   empty strings.
 
 use std::any::TypeId;
 use std::ffi::{OsStr, OsString};

@@ -1,4 +1,4 @@
-//! `courant bind` and `courant unbind`: where an exchange or topic leads.
+//! `courant bind` and `courant unbind`: add and remove the bindings of an exchange or topic.
 
 use clap::{Args, ValueEnum};
 use courant_wire::text::{HeaderForm, Line};

@@ -1,6 +1,7 @@
-//! `courant check`: whether a data folder or a backup is intact, and what a broker would do if not.
+//! `courant check`: verifies a data directory or a backup, and reports how a broker would handle
+//! any corruption.
 //!
-//! The answer is on stdout, the progress on stderr, and only on a terminal.
+//! The result goes to stdout. Progress goes to stderr, and only if that is a terminal.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

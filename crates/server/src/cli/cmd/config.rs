@@ -1,4 +1,4 @@
-//! `courant config`: the values that are in force and why, and whether a file is valid.
+//! `courant config`: shows the effective values and their sources, and validates a file.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

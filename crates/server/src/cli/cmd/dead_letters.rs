@@ -1,4 +1,4 @@
-//! `courant dlq`: dead letters, looked at, sent back, deleted.
+//! `courant dlq`: inspects, redrives and deletes dead letters.
 
 use std::time::Duration;
 

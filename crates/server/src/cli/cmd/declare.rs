@@ -1,4 +1,4 @@
-//! `courant declare`: queues, exchanges, topics, their durable subscribers, namespaces.
+//! `courant declare`: creates queues, exchanges, topics, durable subscribers and namespaces.
 
 use clap::{Args, Subcommand, ValueEnum};
 use courant_wire::text::{DestinationKind, Line, request};

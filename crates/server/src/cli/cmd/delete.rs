@@ -1,4 +1,4 @@
-//! `courant delete`: queues, exchanges, topics and their durable subscribers.
+//! `courant delete`: deletes queues, exchanges, topics and durable subscribers.
 
 use clap::Args;
 use courant_wire::text::{DestinationKind, request};

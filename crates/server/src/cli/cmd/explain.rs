@@ -1,4 +1,4 @@
-//! `courant explain`: what a queue, a message, a consumer or a publisher waits for.
+//! `courant explain`: shows why a queue, message, consumer or publisher is waiting.
 
 use clap::Args;
 use courant_wire::text::Line;

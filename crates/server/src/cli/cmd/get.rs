@@ -1,7 +1,7 @@
-//! `courant get`: takes messages that are ready now, without waiting for more.
+//! `courant get`: consumes the messages that are ready, without waiting for more.
 //!
-//! As with `sub`, a message is acked after it was written to stdout and flushed, never before; here
-//! the ack is on disk when the command ends. What is not acked goes back with the session.
+//! As with `sub`, a message is acked only after it has been written to stdout and flushed. The acks
+//! are on disk when the command exits. Unacked messages are requeued when the session ends.
 
 use std::io::{self, Write};
 

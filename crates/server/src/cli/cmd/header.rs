@@ -1,4 +1,4 @@
-//! A header as it is typed.
+//! Parses a message header from the command line.
 
 /// Parses `NAME=VALUE` or `NAME: VALUE`; the error is a sentence for its author.
 pub(super) fn parse_header(typed: &str) -> Result<(String, String), String> {

@@ -1,4 +1,4 @@
-//! `courant inspect`: what a data folder holds.
+//! `courant inspect`: shows the contents of a data directory.
 
 use std::fmt::Write as _;
 use std::io::{self, BufWriter, Write};

@@ -1,7 +1,7 @@
-//! `courant ls`: everything of one kind, page by page, in order of names.
+//! `courant ls`: lists all objects of one type, page by page and sorted by name.
 //!
-//! The columns of the table are all fields of the first page; what only things of later pages have
-//! stands behind them as `key:value`. A terminal that is too narrow gets the most important ones.
+//! The fields of the first page become the table's columns. Fields that appear only on later pages
+//! follow the columns as `key:value`. A narrow terminal shows only the most important columns.
 
 use clap::{Args, ValueEnum};
 use courant_wire::text::Line;

@@ -1,5 +1,5 @@
-//! `courant completions` and `courant man`: what a packager installs beside the binary, made from
-//! the same table of commands that the parser reads.
+//! `courant completions` and `courant man`: generate shell completions and manual pages for
+//! packagers, from the command definitions that the parser uses.
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The commands: what may be typed, and which file carries it out. This is the only list of them.
+//! The list of all commands, and the dispatch to the modules that implement them.
 
 use std::ffi::OsString;
 use std::future::Future;

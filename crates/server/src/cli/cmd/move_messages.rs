@@ -1,5 +1,5 @@
-//! `courant mv`: messages that wait, into another queue. Whatever is done to single messages goes
-//! over [`Messages`].
+//! `courant mv`: moves waiting messages to another queue. All operations on individual messages use
+//! [`Messages`].
 
 use clap::Args;
 use courant_wire::Handle;

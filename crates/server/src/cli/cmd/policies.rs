@@ -1,4 +1,4 @@
-//! The policies of a queue as flags: one for each row of the broker's table.
+//! The flags for queue settings, one per row of the broker's table.
 
 use std::time::Duration;
 

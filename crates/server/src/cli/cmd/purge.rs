@@ -1,4 +1,4 @@
-//! `courant purge`: deletes what waits in a queue.
+//! `courant purge`: deletes the waiting messages of a queue.
 
 use clap::Args;
 use courant_wire::text::Line;

@@ -1,4 +1,4 @@
-//! `courant restore`: a data folder from a backup.
+//! `courant restore`: creates a data directory from a backup.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

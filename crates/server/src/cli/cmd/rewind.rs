@@ -1,4 +1,4 @@
-//! `courant rewind` and `fork`: acknowledged messages once more.
+//! `courant rewind` and `courant fork`: redeliver retained messages.
 
 use clap::Args;
 use courant_wire::text::{DestinationKind, Line};

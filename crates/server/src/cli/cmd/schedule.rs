@@ -1,4 +1,4 @@
-//! `courant schedule`: messages that are published when a calendar says so.
+//! `courant schedule`: publishes messages on a schedule.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,7 +1,7 @@
-//! `courant serve`: the broker, until a signal ends it.
+//! `courant serve`: runs the broker until a signal stops it.
 //!
-//! Stdout gets one line for each door once it is ready, and one that shows what to type next; all
-//! else is log, on stderr.
+//! Once the broker is ready, stdout shows one line per listener and a command to try next.
+//! Everything else is logged to stderr.
 
 use std::ffi::OsString;
 use std::path::Path;

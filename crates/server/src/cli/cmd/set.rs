@@ -1,4 +1,4 @@
-//! `courant set`, `pause` and `resume`: other policies for a queue that is there.
+//! `courant set`, `pause` and `resume`: change the settings of an existing queue.
 
 use clap::Args;
 use courant::{Policy, PolicyForm, QueuePolicies};

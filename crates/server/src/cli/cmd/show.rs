@@ -1,4 +1,4 @@
-//! `courant show`: what the broker says of one queue, topic or exchange, and what belongs to it.
+//! `courant show`: shows the details of one queue, topic or exchange, and its related objects.
 
 use std::fmt::Write as _;
 

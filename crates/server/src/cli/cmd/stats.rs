@@ -1,4 +1,4 @@
-//! `courant stats`: the broker's counters, once or again and again.
+//! `courant stats`: prints the broker's counters, once or repeatedly.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! `courant user`: makes the credentials that a configuration needs. Nothing is stored here.
+//! `courant user`: generates credentials for a configuration file. It stores nothing.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 

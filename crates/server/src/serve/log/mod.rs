@@ -1,6 +1,7 @@
-//! The log, on stderr. Its level can be changed while the broker runs.
+//! Logging to stderr. The level can be changed while the broker runs.
 //!
-//! Nobody who logs waits: a thread writes (`worker.rs`). At the end it has [`FLUSHED_WITHIN`].
+//! Logging never blocks, because a separate thread writes the lines (`worker.rs`). At shutdown,
+//! that thread has [`FLUSHED_WITHIN`] to finish.
 
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal, Write};

@@ -1,8 +1,8 @@
-//! The thread that writes the log, so that nobody who logs waits for whoever reads it.
+//! The thread that writes the log, so that a slow reader does not block the code that logs.
 //!
-//! Lines wait in one buffer of bounded length. The thread takes all of it at once and writes it.
-//! While the buffer is full, lines are left out and counted; the count is written where they would
-//! have stood, as soon as there is room again.
+//! Lines wait in one buffer of limited size, which the thread takes and writes all at once. While
+//! the buffer is full, new lines are dropped and counted. The count is written in their place as
+//! soon as there is space again.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! `courant backup`: a data folder as one file, while its broker runs.
+//! `courant backup`: writes a data directory to one file, even while its broker is running.
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};

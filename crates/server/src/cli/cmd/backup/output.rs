@@ -1,4 +1,5 @@
-//! Where a backup goes: stdout, or a file that gets its name only when it is whole and on disk.
+//! The output of a backup: stdout, or a file that gets its final name once it is complete and
+//! synced.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, IsTerminal, Write};

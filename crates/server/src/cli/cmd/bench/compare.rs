@@ -1,4 +1,4 @@
-//! `courant bench compare`: saved reports side by side.
+//! `courant bench compare`: shows saved reports side by side.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `courant bench`: how fast a broker is, here and now. The loads are in `crates/load`.
+//! `courant bench`: measures a broker's performance. The workloads are in `crates/load`.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,7 +1,7 @@
-//! A broker for one measurement: this same binary, on a free port of loopback, with its data in a
-//! folder that goes with it.
+//! A temporary broker for one benchmark. It runs this binary on a free loopback port, with a data
+//! directory that is deleted afterward.
 //!
-//! It ends when its stdin does, so it never outlives this process, whatever becomes of it.
+//! The broker exits when its stdin closes, so it does not outlive this process even after a crash.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};

@@ -1,4 +1,4 @@
-//! The way to the broker under load: blocking sockets, plain or behind TLS.
+//! Connects to the broker under test with blocking sockets, in plaintext or with TLS.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::TcpStream;

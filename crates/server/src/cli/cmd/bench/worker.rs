@@ -1,4 +1,4 @@
-//! The thread that runs the loads, and the bar that is shown meanwhile.
+//! The thread that runs the workloads, and its progress bar.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What became of published messages, counted and put into words.
+//! Counts and summarizes the outcomes of published messages.
 
 use courant_client::Confirm;
 use courant_wire::text::{DestinationKind, Line};

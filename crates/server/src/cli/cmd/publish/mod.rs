@@ -1,11 +1,11 @@
-//! `courant pub`: messages in, confirms counted.
+//! `courant pub`: publishes messages and counts their confirms.
 //!
-//! At most [`IN_FLIGHT_MAX`] messages are unanswered; answers come in the order of the messages, so
-//! their count says which message one is about. The first refusal stops the sending; what is in
-//! flight is still waited for, so that the count of confirms is exact.
+//! At most [`IN_FLIGHT_MAX`] messages are unconfirmed. Responses arrive in publish order, so
+//! counting them identifies the message. The first error stops the publishing, but the command
+//! waits for the messages in flight so that the confirm count is exact.
 //!
-//! While the broker is short of memory or disk it takes no messages: the client holds them back,
-//! and this says why it waits.
+//! While the broker is low on memory or disk space, it accepts no messages. The client holds them,
+//! and the command prints why it is waiting.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;

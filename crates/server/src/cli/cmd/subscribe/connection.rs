@@ -1,5 +1,5 @@
-//! The events of the connection of `courant sub`, and what it prints about them on stderr: the
-//! connection was lost, it is there again, something was refused.
+//! Handles the connection events of `courant sub`, and reports disconnects, reconnects and errors
+//! on stderr.
 
 use std::future::Future;
 use std::io::{self, Write};

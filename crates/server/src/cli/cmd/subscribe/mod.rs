@@ -1,13 +1,13 @@
-//! `courant sub`: messages out, one a line, acknowledged once they are written.
+//! `courant sub`: prints one message per line, and acknowledges each after it is written.
 //!
-//! 1. What has come is formatted into a page; one page is written and flushed at a time, while the
-//!    next one fills, however slow the reader of stdout is.
-//! 2. A delivery is acked after the flush of its page and never before, so that a message is either
-//!    out or still in the queue.
-//! 3. When the connection is lost, the client makes it again, and what was not acked comes again.
-//! 4. At the end (`--count`, `--timeout`, SIGINT, SIGTERM) the subscription is ended first, then
-//!    the last page is acked, then the client is closed, which says that the broker has heard of
-//!    all acks; a delivery that was not written goes back to its queue.
+//! 1. Received messages are formatted into a page. One page is written and flushed while the next
+//!    one fills, however slowly stdout is read.
+//! 2. A delivery is acked only after its page is flushed, so a message is either printed or still
+//!    in the queue.
+//! 3. If the connection is lost, the client reconnects and unacked messages are redelivered.
+//! 4. On exit (`--count`, `--timeout`, SIGINT, SIGTERM), the command unsubscribes, acks the last
+//!    page, and closes the client, which confirms that the broker has received all acks. Deliveries
+//!    that were not written are requeued.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Pages of messages on their way to stdout, one at a time, however slow its reader is.
+//! Writes pages of messages to stdout, one at a time, however slowly it is read.
 
 use std::future::Future;
 use std::io;

@@ -1,4 +1,4 @@
-//! `courant top`: how everything is doing, on one screen that is drawn again and again.
+//! `courant top`: a full-screen view of the broker that refreshes periodically.
 
 mod screen;
 

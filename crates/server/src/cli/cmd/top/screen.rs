@@ -1,5 +1,5 @@
-//! The terminal as long as something is drawn on it: keys come at once and unseen, and when it is
-//! over all is as before.
+//! Controls the terminal for a full-screen view. Keys are read immediately and without echo, and
+//! the terminal is restored afterward.
 
 use std::io::{self, IsTerminal, Read, Write};
 

@@ -1,5 +1,5 @@
-//! What has to be done so that a broker has what a file says: exchanges before queues, queues
-//! before bindings, and what goes last.
+//! Computes the changes that make a broker match a topology file. Exchanges come first, then
+//! queues, then bindings, and deletions last.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! What there is to be at a broker, and how it stands in a file.
+//! The desired topology of a broker, and its file format.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,4 @@
-//! `courant export`, `plan` and `apply`: queues, exchanges and bindings as a file.
+//! `courant export`, `plan` and `apply`: manage queues, exchanges and bindings with a file.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! What is at the broker, without what comes and goes by itself.
+//! Reads the broker's current topology, without the objects that are created and deleted
+//! automatically.
 
 use std::collections::{BTreeMap, BTreeSet};
 
