@@ -1,12 +1,12 @@
-//! The read loop: one task per connection, whatever protocol it speaks.
+//! The read loop, which runs as one task per connection for every protocol.
 //!
-//! All commands of a read are decoded in one go, and nothing borrows past the read. The rest (half
-//! a command, or commands after one that has to wait) is carried over (`read_buffer.rs`). A large
-//! command first reserves its memory (`large.rs`).
+//! All commands of a read are decoded together, and nothing borrows from the buffer afterward. The
+//! remainder (a partial command, or commands after one that has to wait) is carried over
+//! (`read_buffer.rs`). A large command first reserves its memory (`large.rs`).
 //!
-//! Deadlines: CONNECT within [`NativeOptions::handshake_within`], absolutely; a connection that is
-//! quiet is asked by PING, and closed if it stays quiet. No clock is read per read: a timer looks
-//! whether anything came since it fired last.
+//! CONNECT must arrive within [`NativeOptions::handshake_within`], which is an absolute deadline.
+//! An idle connection receives a PING and is closed if it stays idle. To avoid reading the clock on
+//! every read, a timer checks whether any data has arrived since it last fired.
 //!
 //! [`NativeOptions::handshake_within`]: crate::NativeOptions::handshake_within
 

@@ -1,7 +1,7 @@
-//! Signs of life: a quiet client is asked, and one that asks is answered at once.
+//! Keepalive: pings idle clients, and answers a client's PING immediately.
 //!
-//! PONG does not wait for replies that wait for a disk: it says that the connection and the broker
-//! behind it are there, whatever a disk does.
+//! A PONG does not queue behind replies that wait for the disk. It shows that the connection and
+//! the broker are alive, even if the disk is slow.
 
 use crate::clock::ahead;
 use crate::net::connection::{Protocol, read_more};

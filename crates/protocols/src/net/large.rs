@@ -1,8 +1,9 @@
-//! The memory that large commands fill while they arrive, all connections together.
+//! Limits the total memory of the large commands that all connections are receiving.
 //!
-//! What one read brings is taken as it comes. Whoever sends a larger command is read on when there
-//! is room for all of it: so of many that come at once some are soon done, and the others wait in
-//! their clients. The room is given back when the command is done.
+//! A command that fits into one read needs no reservation. For a larger one, reading continues only
+//! when memory for the whole command is reserved. If many arrive at once, some therefore complete
+//! quickly while backpressure holds the others in their clients. The reservation is released when
+//! the command is done.
 
 use crate::net::read_buffer::READ_BYTES;
 use courant::memory;

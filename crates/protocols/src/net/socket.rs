@@ -1,11 +1,11 @@
-//! The two ends of a connection: plain TCP, TLS, or a WebSocket.
+//! The read and write halves of a connection: plain TCP, TLS or a WebSocket.
 //!
-//! Reading and writing go on at the same time, from different threads: the plain halves share
-//! nothing but the socket, the halves behind TLS share its state under a lock that is held while
-//! bytes are encrypted or decrypted and given to the socket, never while anybody waits.
+//! Reads and writes run concurrently on different threads. Plaintext halves share only the socket.
+//! TLS halves share their state under a lock, which is held while bytes are encrypted, decrypted or
+//! passed to the socket, but never while waiting.
 //!
-//! What TLS has encrypted and the socket has not taken is at most [`ENCRYPTED_BYTES_MAX`] and a
-//! record; no more is encrypted before it is gone.
+//! At most [`ENCRYPTED_BYTES_MAX`] plus one TLS record of encrypted data waits for the socket.
+//! Nothing more is encrypted until that has been sent.
 
 use crate::net::pipe::{Pipe, PipeReader, PipeWriter};
 use crate::net::tls::{Certificate, name_in};

@@ -1,7 +1,8 @@
-//! Bytes out: deliveries as DELIVER, and what the socket did not take yet.
+//! Encodes deliveries as DELIVER frames, and buffers the bytes that the socket has not accepted
+//! yet.
 //!
-//! A DELIVER is kept open while deliveries of one subscription follow each other. It is ended when
-//! something else comes, when it is flushed, or when it is large; nothing waits for it to grow.
+//! Consecutive deliveries of one subscription share a frame. The frame ends when other output
+//! follows, on a flush, or when it is large. Output is never delayed to fill a frame.
 
 use crate::native::binary::message::write_delivery;
 use crate::native::binary::refusal::write_refused;

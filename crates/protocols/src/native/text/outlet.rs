@@ -1,4 +1,4 @@
-//! Bytes out: deliveries as MSG, and what the socket did not take yet.
+//! Encodes deliveries as MSG lines, and buffers the bytes that the socket has not accepted yet.
 
 use crate::native::text::message::write_message;
 use crate::native::text::refusal;
