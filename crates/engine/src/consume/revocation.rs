@@ -1,9 +1,9 @@
-//! What a session may do changes while it goes on.
+//! Changes the permissions of an open session.
 //!
-//! The new principal counts at once: routes are found again. A subscription that it may not have
-//! ends with [`Cause::NotAllowed`], and what it holds open goes back, as does what the session
-//! claimed from a queue that it may not consume any more: nobody else waits for the deadline of
-//! somebody who was shut out.
+//! The new principal applies immediately, and cached routes are resolved again. A subscription that
+//! is no longer permitted ends with [`Cause::NotAllowed`], and its unacked messages are requeued.
+//! So are the messages that the session claimed from a queue that it may no longer consume from.
+//! Other consumers therefore do not wait for the leases of a user who has lost access.
 
 use crate::access::{Operation, Principal};
 use crate::delivery::{Cause, Lease, Outcome, ReturnCause};

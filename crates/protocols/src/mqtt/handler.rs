@@ -1,4 +1,5 @@
-//! Bytes to packets: what need not wait is done as it is read, everything else in its turn.
+//! Decodes and dispatches a client's packets. Those that need no waiting are handled as they are
+//! read, and the others in order.
 
 use super::MqttDoor;
 use super::deliveries::Deliveries;

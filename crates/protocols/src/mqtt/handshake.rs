@@ -1,4 +1,5 @@
-//! The beginning of a connection: CONNECT, the login, and the session that goes on or begins.
+//! The handshake of an MQTT connection: CONNECT, authentication, and starting or resuming the
+//! session.
 
 use super::will::Will;
 use crate::clock::ahead;

@@ -1,4 +1,4 @@
-//! What a message says, from MQTT's words into the broker's and back.
+//! Converts message properties between MQTT and the broker.
 
 use super::topic::{QUEUE, swap};
 use crate::publish::Describe;

@@ -1,4 +1,4 @@
-//! What is wrong, in MQTT's numbers.
+//! Maps errors to MQTT reason codes.
 
 use courant::{Refusal, Reporter};
 use courant_wire::mqtt::{Version, WireError, reason};

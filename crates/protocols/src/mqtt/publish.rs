@@ -1,4 +1,4 @@
-//! Messages that clients publish: those that follow each other in a read go to the broker together.
+//! Handles PUBLISH packets from clients. Consecutive packets of one read form a batch.
 
 use super::handler::{Handler, Step};
 use super::message::PublishProperties;

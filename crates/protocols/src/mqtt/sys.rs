@@ -1,7 +1,7 @@
-//! `$SYS`: how the broker is doing, as topics that monitoring tools of MQTT read.
+//! The `$SYS` topics, which publish broker statistics for MQTT monitoring tools.
 //!
-//! Whoever subscribes gets the values at once, and again every ten seconds by the exchange
-//! `mqtt/sys`. As long as nobody does, nothing is counted.
+//! A subscriber receives the values immediately, and then every ten seconds through the exchange
+//! `mqtt/sys`. Nothing is computed while there are no subscribers.
 
 use super::MqttDoor;
 use crate::clock::wall_ms;

@@ -1,5 +1,5 @@
-//! Topics and filters. MQTT separates levels by `/`, the broker by `.`: the two are swapped, so
-//! that every name comes back as it went in.
+//! Translates topics and filters. MQTT separates levels with `/` and the broker with `.`, so the
+//! two characters are swapped, which makes the conversion reversible for every name.
 
 use courant::persistent::{MqttExtension, is_internal};
 use courant::{ALL_TOPICS, Destination};

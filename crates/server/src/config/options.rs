@@ -1,7 +1,8 @@
-//! The one table of options. Everything that can be set is a row here and nowhere else.
+//! The table of options. Every option is defined by one row here.
 //!
-//! A row's key gives its other names: `native.ping_every` is the flag `--native-ping-every` and the
-//! variable `COURANT_NATIVE_PING_EVERY`. Defaults are those of [`Settings::default`].
+//! An option's other names are derived from its key: `native.ping_every` has the flag
+//! `--native-ping-every` and the variable `COURANT_NATIVE_PING_EVERY`. The defaults come from
+//! [`Settings::default`].
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What the options mean, as the parts of the program want it. The defaults are those of the parts.
+//! The typed settings that the options produce. The defaults come from the components that use
+//! them.
 
 use courant_protocols::http::ProxyOptions;
 use courant_protocols::{InvalidProxy, TrustedProxies};

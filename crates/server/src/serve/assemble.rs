@@ -1,8 +1,8 @@
-//! Builds the broker with its doors, and takes it apart again.
+//! Starts and stops the broker and its listeners.
 //!
-//! Order: the broker opens its folder before a door listens, so that nobody is let in who can't
-//! be served; at the end the doors close before the broker, so that everything a client was
-//! promised is in the log when it is sealed. Each step of the end has its time, in all less than
+//! The broker opens its data directory before any listener starts, so no client is accepted before
+//! it can be served. At shutdown the listeners close first, so that everything promised to a client
+//! is in the WAL when it is sealed. Each shutdown step has a timeout, and their total is less than
 //! ten seconds unless `drain` is raised.
 
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! Packets: a byte with kind and flags, the length of what follows, and that.
+//! MQTT packet framing: a byte with the type and flags, the remaining length, and the contents.
 
 use super::fields::Fields;
 use super::{Version, WireError, reason};

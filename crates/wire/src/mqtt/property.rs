@@ -1,4 +1,5 @@
-//! Properties, which version 5 adds to most packets: a number, and a value whose form hangs on it.
+//! The properties that MQTT 5 adds to most packets. Each has an identifier, which determines the
+//! type of its value.
 
 use super::WireError;
 use super::fields::{Fields, put_bytes, put_number};

@@ -1,4 +1,4 @@
-//! What a broker sends.
+//! Encodes the packets that a broker sends.
 
 use super::fields::{NUMBER_MAX, number_bytes, put_bytes, put_number};
 use super::property::{self, Value, id};

@@ -1,4 +1,4 @@
-//! What stands in the packets of clients.
+//! Decodes the packets that a client sends.
 
 use super::fields::Fields;
 use super::property::{Properties, id, set};

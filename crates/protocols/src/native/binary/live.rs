@@ -1,4 +1,4 @@
-//! Messages of live subscriptions.
+//! Encodes messages for live subscriptions.
 
 use crate::native::binary::message::{write_long_key, write_properties};
 use crate::subscriptions::Subscription;

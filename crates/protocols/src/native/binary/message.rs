@@ -1,4 +1,4 @@
-//! A message as this door writes it, and what is said of one, both ways.
+//! Encodes deliveries for the binary protocol, and converts message properties in both directions.
 
 use crate::publish::trace_header;
 use courant::limits::NAME_BYTES_MAX;
