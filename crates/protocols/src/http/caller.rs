@@ -1,7 +1,7 @@
-//! Who a request comes from, and the session that serves it.
+//! Identifies the caller of a request and provides the session that serves it.
 //!
-//! A connection keeps the session that published or settled last, so that the next request need not
-//! begin another.
+//! A connection caches the session that last published or acknowledged, so that the next request
+//! can reuse it.
 
 use super::denial;
 use super::mailbox::Unheard;

@@ -1,4 +1,4 @@
-//! What a request says: its path, its query and its body, in the ways in which people send them.
+//! Parses the path, query and body of a request, in the forms that clients commonly send.
 
 use super::json;
 use super::problem::Problem;

@@ -1,4 +1,5 @@
-//! The routes under `/v1`, their description for tools (`OpenAPI`), and a page to read it.
+//! Registers the routes under `/v1`, and serves their `OpenAPI` description and a page that shows
+//! it.
 
 use super::problem::Problem;
 use super::schema;

@@ -1,4 +1,4 @@
-//! Connections: HTTP/1 and HTTP/2, in the clear and behind TLS, until the door stops.
+//! Serves HTTP/1 and HTTP/2 connections, in plaintext or over TLS, until the listener stops.
 
 use super::caller::{Connection, is_management_api};
 use super::guard::{self, Allowed};

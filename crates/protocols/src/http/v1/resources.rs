@@ -1,4 +1,5 @@
-//! Queues, exchanges, topics, subscribers, bindings and namespaces: made, shown, listed, deleted.
+//! Routes that create, get, list and delete queues, exchanges, topics, subscribers, bindings and
+//! namespaces.
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query};

@@ -1,4 +1,4 @@
-//! Lists of queues, also searched and sorted.
+//! Lists queues, with optional searching and sorting.
 
 use crate::http::caller::Caller;
 use crate::http::input::Query;

@@ -1,4 +1,4 @@
-//! Queues, exchanges, bindings and the like as JSON.
+//! The JSON representations of queues, exchanges, bindings and related objects.
 
 use crate::http::input::{some_whole, whole};
 pub(crate) use crate::http::message::Waiting;

@@ -1,4 +1,4 @@
-//! `courant import`: what another broker has, made here.
+//! `courant import`: imports the configuration or definitions of another broker.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

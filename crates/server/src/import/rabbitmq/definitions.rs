@@ -1,5 +1,5 @@
-//! What a definitions.json says, as far as it means something here. Fields that are not known are
-//! passed over: every version has some more.
+//! The parts of a `definitions.json` file that Courant uses. Unknown fields are ignored, because
+//! every version of `RabbitMQ` adds some.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
