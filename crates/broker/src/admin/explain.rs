@@ -81,13 +81,30 @@ impl Session {
             );
             return Some(Finding::new(sentence, format!("courant ls messages {place}")));
         }
-        full(name, &place, queue)
+        drop(state);
+        let mut finding = full(name, &place, queue)?;
+        // The lower limit applies, so raising the queue's own would not help.
+        if ["max_length", "max_bytes"].iter().any(|it| self.source_of(name, it).is_some()) {
+            finding.command = format!("courant show {place}");
+        }
+        Some(finding)
+    }
+
+    /// Like [`Session::queue`], with the settings that are in effect.
+    pub(crate) fn effective_queue(&self, name: &str) -> Result<ListedQueue, Refusal> {
+        let (queue, policies) = (self.queue(name)?, self.applied_policies(name)?.settings);
+        Ok(ListedQueue { options: policies.options, policies, ..queue })
+    }
+
+    /// Returns the name of the policy from which a queue has a setting.
+    pub(crate) fn source_of(&self, queue: &str, setting: &str) -> Option<String> {
+        Some(self.applied_policies(queue).ok()?.sources.get(setting)?.name.clone())
     }
 
     /// Describes the state of a queue and anything that blocks its messages, consumers or
     /// publishers.
     pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
-        let queue = self.queue(name)?;
+        let queue = self.effective_queue(name)?;
         let QueueCounts { ready, delayed, leased, subscriptions, .. } = queue.counts;
         let messages = plural(ready, "message is", "messages are");
         let consumers = plural(subscriptions.into(), "consumer", "consumers");
@@ -112,6 +129,10 @@ impl Session {
     ) -> Option<Finding> {
         let (counts, place) = (&queue.counts, self.typed("queue", name));
         let messages = format!("courant ls messages {place}");
+        if let Some(policy) = self.source_of(name, "paused").filter(|_| queue.policies.paused) {
+            let sentence = format!("Nothing is delivered: the policy {policy:?} pauses the queue.");
+            return Some(Finding::new(sentence, format!("courant show {place}")));
+        }
         if queue.policies.paused {
             let command = format!("courant resume {place}");
             return Some(Finding::new("Nothing is delivered: the queue is paused.", command));
@@ -202,7 +223,7 @@ impl Session {
                 Finding::new(format!("It waits for its time, in {time}."), "")
             }
             MessageState::Blocked => {
-                let sentence = format!("It {}.", held_up(&self.queue(queue)?));
+                let sentence = format!("It {}.", held_up(&self.effective_queue(queue)?));
                 Finding::new(sentence, format!("courant ls messages {place}"))
             }
             MessageState::Retained => Finding::new("It was handled, and the queue keeps it.", ""),
@@ -269,8 +290,9 @@ impl Session {
         findings.push(Finding::new(format!("It goes into {count}{colon}{some}."), ""));
         for name in names.iter().take(LOOKED_AT_MAX) {
             // Queues that the session may not inspect are omitted.
-            findings
-                .extend(self.queue(name).ok().and_then(|queue| self.explain_full(name, &queue)));
+            findings.extend(
+                self.effective_queue(name).ok().and_then(|queue| self.explain_full(name, &queue)),
+            );
         }
         Ok(findings)
     }
@@ -341,7 +363,8 @@ fn explain_dead(place: &str, queue: &ListedQueue) -> Option<Finding> {
 /// Returns a finding if a queue has reached its length or size limit.
 fn full(name: &str, place: &str, queue: &ListedQueue) -> Option<Finding> {
     let (counts, policies) = (&queue.counts, &queue.policies);
-    let count = counts.ready + counts.delayed + counts.leased;
+    let others = if policies.follows_rabbitmq() { 0 } else { counts.delayed + counts.leased };
+    let count = counts.ready + others;
     let (policy, held, most) = match (policies.max_length, policies.max_bytes) {
         (Some(most), _) if count >= most => ("max-length", count, most),
         (_, Some(most)) if counts.bytes >= most => ("max-bytes", counts.bytes, most),

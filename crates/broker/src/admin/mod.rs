@@ -301,6 +301,16 @@ impl Session {
             .then_some(internal)
     }
 
+    /// Fails if a queue is still paused, which a policy causes.
+    fn check_resumed(&self, name: &str) -> Result<(), Refused> {
+        let is_paused = self.effective_queue(name).is_ok_and(|queue| queue.policies.paused);
+        let Some(policy) = self.source_of(name, "paused").filter(|_| is_paused) else {
+            return Ok(());
+        };
+        let sentence = format!("the policy {policy:?} pauses {name}; change or delete that policy");
+        Err(Refused { refusal: Refusal::PolicyConflict, sentence })
+    }
+
     async fn carry_out(&mut self, request: AdminRequest<'_>) -> Result<AdminAnswer, Refused> {
         match request {
             AdminRequest::Check(what) => return self.check(what),
@@ -451,6 +461,9 @@ impl Session {
                 }
                 let done = self.change(Topology::ChangeQueue(name, &policies)).await;
                 done.map_err(|refusal| Self::policies_refused(refusal, name, &policies))?;
+                if changes.iter().any(|(setting, _)| setting.name == "paused") && !policies.paused {
+                    self.check_resumed(name)?;
+                }
             }
             AdminRequest::DeclareSubscriber(topic, name, policies) => {
                 let declared = self.declare_subscriber_with(topic, b"", name, &policies).await;

@@ -408,7 +408,7 @@ impl Session {
         let mut stuck = Vec::new();
         for row in rows.into_iter().take(STUCK_MAX) {
             let name = row.queue.name.as_str();
-            let Ok(queue) = self.queue(name) else { continue };
+            let Ok(queue) = self.effective_queue(name) else { continue };
             let finding = match self.explain_deliveries(name, &queue).await {
                 Some(finding) if queue.counts.ready > 0 => Some(finding),
                 _ => self.explain_full(name, &queue),

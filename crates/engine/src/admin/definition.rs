@@ -26,6 +26,15 @@ fn defined(definition: Definition) -> Record<'static> {
     Record::Defined(Arc::new(definition))
 }
 
+/// Checks the permission to change policies. An operator policy limits the users of a namespace, so
+/// it needs a permission that is not confined to that namespace.
+fn allow_policies(who: &Session, is_operator: bool) -> Result<(), Refusal> {
+    if is_operator && !who.principal.may_everywhere(Operation::Configure) {
+        return Err(who.deny(Operation::Configure, "everywhere", None));
+    }
+    who.allow_all(Operation::Configure)
+}
+
 impl Engine {
     fn session(&self, session: SessionId) -> Result<&Session, Refusal> {
         self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)
@@ -39,7 +48,7 @@ impl Engine {
         rule: &Arc<PolicyRule>,
     ) -> Result<Record<'static>, Refusal> {
         let who = self.session(session)?;
-        who.allow_all(Operation::Configure)?;
+        allow_policies(who, rule.is_operator)?;
         // That permission does not include the internal queues.
         let mut settings = QueuePolicies::default();
         for (setting, value) in &rule.settings {
@@ -62,7 +71,7 @@ impl Engine {
         is_operator: bool,
     ) -> Result<Option<Record<'static>>, Refusal> {
         let who = self.session(session)?;
-        who.allow_all(Operation::Configure)?;
+        allow_policies(who, is_operator)?;
         let mut rules = self.durable.policies.of(who.namespace);
         let exists = rules.any(|rule| rule.name == name && rule.is_operator == is_operator);
         Ok(exists.then(|| {

@@ -13,6 +13,7 @@ use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::internal;
 use crate::limits::{NAME_BYTES_MAX, STEP_MESSAGES_MAX};
+use crate::setting::rule::DEAD_SUFFIX;
 
 use crate::name::{Name, QueueId};
 use crate::queue::chunks::{Entry, Next};
@@ -24,15 +25,13 @@ use crate::state::topology::Admission;
 
 /// The length limit of a dead-letter queue that was created automatically.
 pub const DEAD_LETTERS_MAX: u64 = 100_000;
-/// The suffix of such a queue's name.
-const DEAD: &str = "/dead";
 
 /// Returns the name of a queue's default dead-letter queue.
 pub fn dead_letter_queue(name: &str) -> String {
     // With the `$`, this would be the name of another MQTT client's queue.
     let name = if internal::is_internal(name) { name.trim_start_matches('$') } else { name };
-    let end = name.floor_char_boundary(NAME_BYTES_MAX - DEAD.len());
-    format!("{}{DEAD}", &name[..end])
+    let end = name.floor_char_boundary(NAME_BYTES_MAX - DEAD_SUFFIX.len());
+    format!("{}{DEAD_SUFFIX}", &name[..end])
 }
 
 impl Engine {

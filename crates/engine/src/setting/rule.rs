@@ -19,6 +19,8 @@ const LIMITS: [&str; 6] =
     ["max_length", "max_bytes", "max_message_bytes", "message_ttl", "expires", "max_attempts"];
 /// A name that takes more backtracking steps than this does not match.
 const BACKTRACKS_MAX: usize = 10_000;
+/// The end of the name of a default dead-letter queue.
+pub(crate) const DEAD_SUFFIX: &str = "/dead";
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 
@@ -102,8 +104,8 @@ pub struct PolicyRule {
     pub settings: Vec<(&'static Policy, PolicyValue)>,
     /// The alternate exchange for exchanges that have none.
     pub alternate: Option<String>,
-    /// The JSON definition, if the policy was written for `RabbitMQ`. As there, its `max_attempts`
-    /// then applies to quorum queues only.
+    /// The JSON definition, if the policy was written for `RabbitMQ`. As there, its
+    /// `delivery-limit` then applies to quorum queues only.
     pub rabbitmq_definition: Option<String>,
 }
 
@@ -197,7 +199,9 @@ impl AppliedPolicies {
         rule: &PolicyRule,
         (setting, value): &(&Policy, PolicyValue),
     ) -> bool {
-        let is_for_quorum = setting.name == "max_attempts" && rule.rabbitmq_definition.is_some();
+        let has_limit = |definition: &String| definition.contains("\"delivery-limit\"");
+        let is_for_quorum = setting.name == "max_attempts"
+            && rule.rabbitmq_definition.as_ref().is_some_and(has_limit);
         match (setting.get(&self.settings), value) {
             _ if is_for_quorum && own.queue_type != QueueType::Quorum => false,
             (Some(PolicyValue::Number(now)), PolicyValue::Number(new))
@@ -261,10 +265,16 @@ impl PolicyRules {
         is_operator: bool,
     ) -> Option<&Arc<PolicyRule>> {
         let rules = self.0.get(&namespace).filter(|_| !name.starts_with('$'))?;
+        // A policy for a queue must not expire or drop that queue's dead letters.
+        let source = name.strip_suffix(DEAD_SUFFIX).filter(|_| queue == Some(QueueType::Native));
         let matching = rules.values().filter(|Compiled { rule, regex }| {
+            let matches = |name: &str| {
+                regex.as_ref().is_some_and(|regex| regex.is_match(name).unwrap_or(false))
+            };
             rule.is_operator == is_operator
                 && rule.apply_to.includes(queue)
-                && regex.as_ref().is_some_and(|regex| regex.is_match(name).unwrap_or(false))
+                && matches(name)
+                && !source.is_some_and(matches)
         });
         matching.map(|it| &it.rule).min_by_key(|rule| std::cmp::Reverse(rule.priority))
     }

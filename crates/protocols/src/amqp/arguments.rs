@@ -27,6 +27,9 @@ pub(super) const POLICIES: &[(&str, &str)] = &[
     ("x-consumer-timeout", "consumer_timeout"),
 ];
 
+/// The prefix of the keys of a policy definition that stand for settings which `RabbitMQ` lacks.
+pub(crate) const OWN_KEY: &str = "courant-";
+
 /// The values of `x-overflow`.
 const OVERFLOWS: [(&str, AmqpOverflow); 3] = [
     ("drop-head", AmqpOverflow::DropHead),
@@ -174,6 +177,12 @@ pub fn define_policy(
 ) -> Result<Vec<String>, String> {
     let (table, mut ignored) = (encode_json(definition), Vec::new());
     for (key, field) in Table::new(&table).map_err(|it| it.to_string())?.iter() {
+        if let Some(name) = key.strip_prefix(OWN_KEY) {
+            rule.settings.push(own_setting(name, field).ok_or_else(|| {
+                format!("{key} must be a queue setting with its value as a string")
+            })?);
+            continue;
+        }
         let argument = format!("x-{key}");
         let known = POLICIES.iter().find(|(it, _)| *it == argument);
         let known =
@@ -196,6 +205,11 @@ pub fn define_policy(
     }
     rule.rabbitmq_definition = Some(serde_json::Value::from(definition.clone()).to_string());
     Ok(ignored)
+}
+
+fn own_setting(name: &str, field: Field<'_>) -> Option<(&'static Policy, PolicyValue)> {
+    let (setting, Field::Text(text)) = (Policy::find(name)?, field) else { return None };
+    Some((setting, setting.parse(std::str::from_utf8(text).ok()?).ok()?))
 }
 
 /// Encodes a JSON object as the fields of a table.

@@ -41,7 +41,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use arguments::arguments_of;
+pub(crate) use arguments::{OWN_KEY, arguments_of};
 pub use arguments::{define_policy, is_argument, queue_policies};
 pub use declare::STAND_IN;
 

@@ -235,8 +235,12 @@ async fn open(
     let deliveries = Arc::new(Deliveries::new(window));
     let id_guard =
         door.state().take_client_id(&client, &principal.name).await.map_err(foreign_id)?;
-    let outlet =
-        MqttOutlet::new(Arc::clone(writer), Arc::clone(&deliveries), client, agreed.clone());
+    let outlet = MqttOutlet::new(
+        Arc::clone(writer),
+        Arc::clone(&deliveries),
+        (client, &principal),
+        agreed.clone(),
+    );
     let mut session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet))?;
     session.block_when_full();
     session.accept_partial_delivery();

@@ -10,7 +10,8 @@ use crate::net::socket::Writer;
 use crate::net::write_buffer::Sending;
 use courant::persistent::{DeadlineClock, MessageCopy, MqttExtension};
 use courant::{
-    Alarm, Cause, Client, Flush, Handle, Message, Outlet, Properties, Refusal, Tag, Ticket, Verdict,
+    ALL_TOPICS, Alarm, Cause, Client, Flush, Handle, Message, Name, Operation, Outlet, Principal,
+    Properties, Refusal, Tag, Ticket, Verdict,
 };
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::reply::{self, Publication};
@@ -106,6 +107,8 @@ pub(super) struct MqttOutlet {
     sending: Sending,
     deliveries: Arc<Deliveries>,
     client: Client,
+    /// The permissions of the user when the client connected.
+    principal: Arc<Principal>,
     agreed: Agreed,
     topic: Vec<u8>,
     properties: Vec<u8>,
@@ -139,15 +142,17 @@ impl MqttOutlet {
     pub(super) fn new(
         socket: Arc<Writer>,
         deliveries: Arc<Deliveries>,
-        client: Client,
+        (client, principal): (Client, &Arc<Principal>),
         agreed: Agreed,
     ) -> Self {
+        let principal = principal.of_client(&client.id);
         let (sending, topic, properties) = (Sending::new(socket), Vec::new(), Vec::new());
         let (aliases, held) = (HashMap::new(), Held::default());
         Self {
             sending,
             deliveries,
             client,
+            principal,
             agreed,
             topic,
             properties,
@@ -201,6 +206,12 @@ impl MqttOutlet {
             return None;
         }
         if let Some(packet_id) = state.find(tag, handle.seq) {
+            // No subscription vouches for it any more.
+            if !is_matched && !is_direct && !self.may_receive(message.key) {
+                state.withheld.insert(handle.seq, handle);
+                return None;
+            }
+
             return resume(state, packet_id, handle);
         }
         if tag == OWN && is_direct && (!is_wanted || own.has(MqttExtension::FOR_SUBSCRIPTION)) {
@@ -218,6 +229,13 @@ impl MqttOutlet {
         plan.options.is_retained |= own.has(MqttExtension::STORED);
         plan.again.is_retained |= own.has(MqttExtension::STORED);
         Some(plan)
+    }
+
+    fn may_receive(&self, key: &[u8]) -> bool {
+        Name::new(super::handshake::NAMESPACE.as_bytes()).is_ok_and(|namespace| {
+            self.principal.may(Operation::Consume, &namespace, ALL_TOPICS)
+                || self.principal.may_hear(&namespace, key)
+        })
     }
 
     /// Drops a message that this client cannot receive.

@@ -51,35 +51,45 @@ pub(super) async fn publish(
     door.state().retained().await?.publish(session, message, retain).await.map(drop)
 }
 
+/// The state at the moment when subscriptions began to deliver.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Start {
+    /// The version of the retained messages.
+    pub(super) version: u64,
+    /// The number of live messages that the client had missed.
+    pub(super) dropped: u64,
+}
+
 impl Handler {
     /// Sends the retained messages that match a new subscription.
     pub(super) async fn send_retained(
         &mut self,
         filter: &str,
         wanted: Wanted,
+        start: Start,
     ) -> Result<(), Refusal> {
         let retained = Arc::clone(self.door.state().retained().await?);
-        let mut newer_than = 0;
+        let (mut newer_than, Start { mut version, mut dropped }) = (0, start);
         for _ in 0..PASSES_MAX {
-            let (frozen, dropped) = (retained.freeze().await, self.session.live_dropped());
-            let version = retained.version();
-            drop(frozen);
-            self.send_pass(&retained, (filter, wanted), newer_than).await?;
+            // Later values reach the subscription like any other message.
+            self.send_pass(&retained, (filter, wanted), (newer_than, version)).await?;
             // A client that was slow has missed changes of the topics that it already had.
             if self.session.live_dropped() == dropped {
                 break;
             }
             newer_than = version;
+            let _frozen = retained.freeze().await;
+            (version, dropped) = (retained.version(), self.session.live_dropped());
         }
         Ok(())
     }
 
-    /// Sends the matching messages that are newer than a version.
+    /// Sends the matching messages that are newer than one version, up to another.
     async fn send_pass(
         &mut self,
         retained: &Retained,
         (filter, wanted): (&str, Wanted),
-        newer_than: u64,
+        (newer_than, newest): (u64, u64),
     ) -> Result<(), Refusal> {
         // `a/#` also matches `a`.
         let prefix =
@@ -94,7 +104,9 @@ impl Handler {
                 let (now_ms, mut bytes, mut is_blocked) = (self.session.now_ms(), 0, false);
                 while let Some(topic) = left.peek().filter(|_| bytes < STEP_BYTES) {
                     let message = retained.get(topic, now_ms);
-                    if let Some(message) = message.filter(|it| it.version() > newer_than) {
+                    if let Some(message) =
+                        message.filter(|it| it.version() > newer_than && it.version() <= newest)
+                    {
                         is_blocked = self.send_one(&message, wanted)?.is_err();
                         bytes += message.payload().len() + topic.len() + PACKET_BYTES;
                     }

@@ -6,6 +6,7 @@ use super::filters::{Options, Path};
 use super::handler::Handler;
 use super::live::LivePublishes;
 use super::problem::Problem;
+use super::retained::Start;
 use super::sys;
 use super::topic::{BRIDGE_STATE, QUEUE, Wanted, matches, overlap, pattern};
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
@@ -87,15 +88,20 @@ impl Handler {
             });
         }
         self.session.published().await?;
+        // No value is retained between the SUBACK and the first delivery.
+        let retained = Arc::clone(self.door.state().retained().await?);
+        let frozen = retained.freeze().await;
+        let start = Start { version: retained.version(), dropped: self.session.live_dropped() };
         self.answer_filters((PacketKind::SubAck, subscribe.id), &reasons, error.as_deref())?;
         self.session.begin_deliveries();
+        drop(frozen);
         for (filter, wanted) in early {
             if filter.starts_with(sys::PREFIX) {
                 self.send_sys(filter, wanted).await?;
             }
             let way = self.subscriptions.get(filter).map(|(way, _)| *way);
             if !matches!(way, Some(Way::Shared(_) | Way::Sys(_, None))) {
-                self.send_retained(filter, wanted).await?;
+                self.send_retained(filter, wanted, start).await?;
             }
         }
         Ok(())

@@ -244,7 +244,7 @@ pub(crate) fn words(session: &Session, answer: &AdminAnswer) -> Words {
             })
         })),
         AdminAnswer::Shown(shown) => {
-            ok(fields(|line| policy::details(item::shown(line, shown), session, shown, true)))
+            ok(fields(|line| policy::details(item::shown(line, shown), session, shown)))
         }
         AdminAnswer::Stats(stats) => ok(fields(|line| {
             stats.iter().fold(line, |line, (name, value)| line.number(name, value))
@@ -262,9 +262,7 @@ pub(crate) fn words(session: &Session, answer: &AdminAnswer) -> Words {
             items: page
                 .items
                 .iter()
-                .map(|one| {
-                    fields(|line| policy::details(item::listed(line, one), session, one, false))
-                })
+                .map(|one| fields(|line| policy::details(item::listed(line, one), session, one)))
                 .collect(),
             ok: fields(|line| {
                 let line = line.number("count", page.items.len() as u64);

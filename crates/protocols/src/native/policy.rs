@@ -104,16 +104,10 @@ pub(super) fn report<'o>(line: Line<'o>, rule: &PolicyRule) -> Line<'o> {
 }
 
 /// Writes the policies of a queue or an exchange, and the AMQP options of an exchange.
-/// `with_settings` adds the queue settings that come from policies.
-pub(super) fn details<'o>(
-    line: Line<'o>,
-    session: &Session,
-    item: &Item,
-    with_settings: bool,
-) -> Line<'o> {
+pub(super) fn details<'o>(line: Line<'o>, session: &Session, item: &Item) -> Line<'o> {
     match item {
         Item::Queue(name, queue) => match session.applied_policies(name) {
-            Ok(applied) => queue_details(line, queue, &applied, with_settings),
+            Ok(applied) => queue_details(line, queue, &applied),
             Err(_) => line,
         },
         Item::Exchange(name, exchange) => {
@@ -134,13 +128,12 @@ fn queue_details<'o>(
     mut line: Line<'o>,
     queue: &ListedQueue,
     applied: &AppliedPolicies,
-    with_settings: bool,
 ) -> Line<'o> {
     for (key, rule) in [("policy", &applied.policy), ("operator_policy", &applied.operator_policy)]
     {
         line = rule.iter().fold(line, |line, rule| line.text(key, rule.name.as_bytes()));
     }
-    for setting in courant::POLICIES.iter().filter(|_| with_settings) {
+    for setting in courant::POLICIES {
         let (value, source) = (setting.get(&applied.settings), applied.sources.get(setting.name));
         // A limit from a policy can also change the default of `overflow`.
         if source.is_some() || value != setting.get(&queue.policies) {

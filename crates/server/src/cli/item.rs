@@ -123,6 +123,27 @@ impl Item {
         self
     }
 
+    /// Returns a queue with the settings that are in effect. With `keep_sources`, the fields such
+    /// as `policy.max_length` remain, and an overridden value becomes `declared.max_length`.
+    pub(crate) fn effective(&self, keep_sources: bool) -> Self {
+        let applied = |key: &str| {
+            let (source, setting) = key.split_once('.')?;
+            ["policy", "operator_policy"].contains(&source).then(|| setting.to_owned())
+        };
+        let replaced: Vec<_> = self.iter().filter_map(|(key, _)| applied(key)).collect();
+        let mut fields = Vec::new();
+        for (key, value) in &self.fields {
+            let (plain, other) = match applied(key) {
+                Some(setting) => (Some(setting), Some(key.clone())),
+                None if replaced.contains(key) => (None, Some(format!("declared.{key}"))),
+                None => (Some(key.clone()), None),
+            };
+            let keys = plain.into_iter().chain(other.filter(|_| keep_sources));
+            fields.extend(keys.map(|key| (key, value.clone())));
+        }
+        Self { fields }
+    }
+
     /// Keys and values.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.fields.iter().map(|(key, value)| (key.as_str(), value.as_str()))

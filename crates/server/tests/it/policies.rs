@@ -1,7 +1,7 @@
 //! Policies by name pattern, through the CLI, topology files and AMQP.
 
 use courant_e2e::broker::Broker;
-use courant_e2e::broker::site::Site;
+use courant_e2e::broker::site::{Site, all_on, user};
 use courant_wire::amqp::Basic;
 use serde_json::{Value, json};
 
@@ -141,4 +141,56 @@ fn a_policy_does_not_reach_the_state_of_mqtt() {
     drop(site.mqtt("admin", "device", 60));
     let stats = site.text("admin").line("STATS queue:$mqtt/state/device").unwrap();
     assert!(!format!("{stats:?}").contains("policy"), "{stats:?}");
+}
+
+#[test]
+fn a_policy_reaches_a_dead_letter_queue_only_if_it_does_not_match_the_source() {
+    let (broker, mut it) = start();
+    broker.done(&["policy", "set", "short", "^m", "max-attempts=1", "message-ttl=10ms"]);
+    it.queues(&["m"]);
+    it.send("m", "kept");
+    assert_eq!(it.get("m/dead").body(), "kept");
+    assert!(shown(&broker, "m/dead").get("policy").is_none());
+    broker.done(&["policy", "set", "dead", "/dead$", "max-length=7"]);
+    let queue = shown(&broker, "m/dead");
+    assert_eq!([&queue["max_length"], &queue["declared.max_length"]], [7, 100_000]);
+    assert_eq!(broker.json("ls queues --json")[1]["max_length"], 7);
+}
+
+#[test]
+fn an_operator_policy_needs_a_permission_beyond_its_namespace() {
+    let site = Site::start(&user("tenant", &format!("namespace = '/'\n{}", all_on("'#'"))));
+    site.declare("DECLARE policy:cap pattern:.* max_length:1 operator:yes");
+    let mut tenant = site.text("tenant");
+    tenant.line("DECLARE policy:own pattern:.* max_length:9").unwrap();
+    for command in ["DELETE policy:cap", "DECLARE policy:cap pattern:.* max_length:9"] {
+        assert_eq!(tenant.refused(&format!("{command} operator:yes")).unwrap().number, 300);
+    }
+}
+
+#[test]
+fn explain_and_resume_name_the_policy_that_pauses_a_queue() {
+    let (broker, mut it) = start();
+    broker.done(&["policy", "set", "hold", "^q", "paused=yes"]);
+    it.queues(&["q"]);
+    it.send("q", "m");
+    assert!(broker.done("explain queue:q").contains("the policy \"hold\" pauses the queue"));
+    broker.refused("resume queue:q", "the policy \"hold\" pauses q");
+}
+
+#[test]
+fn the_management_api_imports_its_own_export_without_a_change() {
+    let site = Site::start("");
+    site.declare(
+        "DECLARE policy:a pattern:a max_attempts:3 retry_delay:5000 max_length:9 overflow:block \
+         dead_letter:topic:t\nDECLARE policy:b pattern:b dead_letter:queue:d\nDECLARE queue:a",
+    );
+    let settings = || site.text("admin").line("STATS queue:a").map(|it| format!("{it:?}")).unwrap();
+    let before = settings();
+    let mut http = site.http("admin");
+    let export = http.call("GET /api/definitions", "").unwrap().is(200);
+    assert_eq!(export["policies"][0]["definition"]["max-length"], 9);
+    assert_eq!(export["policies"][1]["definition"]["dead-letter-routing-key"], "d");
+    http.call("POST /api/definitions", &export.to_string()).unwrap().is(204);
+    assert_eq!(settings(), before);
 }

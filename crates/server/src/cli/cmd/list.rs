@@ -141,6 +141,7 @@ impl List {
         let mut columns: Option<Columns> = None;
         let width = terminal_width();
         while let Some(items) = pages.next(&session).await? {
+            let items: Vec<_> = items.iter().map(|item| item.effective(false)).collect();
             let mut text = String::new();
             if self.json {
                 text.extend(items.iter().map(|item| format!("{}\n", item.json())));

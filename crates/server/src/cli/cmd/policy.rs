@@ -154,6 +154,15 @@ fn parse_setting(typed: &str) -> Result<(&'static str, String), String> {
     setting(name, value)
 }
 
+/// Warns of the keys of a definition that have no effect. The broker reports other problems.
+fn warn_of_ignored_keys(definition: &str) {
+    let Ok(definition) = serde_json::from_str(definition) else { return };
+    let ignored = courant_protocols::amqp::define_policy(&mut PolicyRule::default(), &definition);
+    for key in ignored.unwrap_or_default() {
+        eprintln!("courant: warning: the key {key:?} has no effect");
+    }
+}
+
 impl Policies {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.action {
@@ -166,6 +175,7 @@ impl Policies {
                 alternate,
                 definition,
             }) => {
+                definition.iter().for_each(|it| warn_of_ignored_keys(it));
                 let general = [
                     ("pattern", Some(pattern)),
                     ("priority", Some(priority.to_string())),

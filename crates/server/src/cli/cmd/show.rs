@@ -112,7 +112,8 @@ impl Part {
 impl Shown {
     /// The fields of the thing, and a list for each part, named so that no field has its name.
     fn json(&self) -> String {
-        let mut members = self.item.members();
+        let item = self.item.effective(true);
+        let mut members = item.members();
         let names: Vec<(String, &Part)> =
             self.parts.iter().map(|part| (format!("{}_list", part.what), part)).collect();
         for (name, part) in &names {

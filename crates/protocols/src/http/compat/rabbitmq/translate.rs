@@ -1,7 +1,8 @@
 //! Translates between the JSON of queues, exchanges, bindings and policies and the AMQP adapter.
 
 use courant::{
-    ExchangeKind, ListedExchange, Name, PolicyRule, QueuePolicies, QueueType, Refusal, Session,
+    ExchangeKind, ListedExchange, Name, Overflow, PolicyRule, QueuePolicies, QueueType, Refusal,
+    Session,
 };
 use courant_wire::amqp::Table;
 use serde_json::{Map, Value, json};
@@ -168,7 +169,8 @@ pub(super) fn define_policy(
     }
 }
 
-/// Returns the definition of a policy. A setting that `RabbitMQ` does not have is omitted.
+/// Returns the definition of a policy. A setting that `RabbitMQ` cannot express has a key of its
+/// own.
 pub(super) fn policy_definition(rule: &PolicyRule) -> Map<String, Value> {
     if let Some(Ok(definition)) = rule.rabbitmq_definition.as_deref().map(serde_json::from_str) {
         return definition;
@@ -184,6 +186,22 @@ pub(super) fn policy_definition(rule: &PolicyRule) -> Map<String, Value> {
     let mut definition: Map<_, _> = keys.collect();
     if rule.settings.iter().all(|(setting, _)| setting.name != "overflow") {
         definition.remove("overflow");
+    }
+    // These keys would mean something else when the definition is imported.
+    let to = settings.dead_letter.as_deref().unwrap_or_default();
+    definition.retain(|key, _| match &**key {
+        "delivery-limit" => false,
+        "overflow" => settings.overflow != Overflow::Block,
+        "dead-letter-exchange" => !to.starts_with("topic:"),
+        _ => true,
+    });
+    let mut expressed = PolicyRule::default();
+    _ = amqp::define_policy(&mut expressed, &definition);
+    for (setting, value) in &rule.settings {
+        if expressed.settings.iter().all(|(it, _)| it != setting) {
+            let key = format!("{}{}", amqp::OWN_KEY, setting.name);
+            definition.insert(key, setting.text(value).into());
+        }
     }
     let alternate = rule.alternate.as_deref();
     definition.extend(alternate.map(|name| ("alternate-exchange".to_owned(), name.into())));

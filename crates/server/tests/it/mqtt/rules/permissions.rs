@@ -109,3 +109,41 @@ fn joining_a_group_restores_its_binding() {
     site.mqtt(ADMIN, "p", 0).publish_acked(("t", "x"), false, &[]).unwrap();
     assert_eq!(second.message().unwrap().payload, "x");
 }
+
+#[test]
+fn unsubscribing_does_not_release_a_message_after_its_permission_was_revoked() {
+    let site = Site::start(&reader("'a', 'open'"));
+    let mut client = site.mqtt("reader", "r", 600);
+    for filter in ["a", "open"] {
+        client.subscribe(filter, 1).unwrap();
+    }
+    let mut publisher = site.mqtt(ADMIN, "p", 0);
+    publisher.publish_acked(("a", "secret"), false, &[]).unwrap();
+    assert_eq!(client.message().unwrap().payload, "secret");
+    client.unsubscribe("a").unwrap();
+    client.disconnect().unwrap();
+    site.reload(&reader("'open'"));
+    publisher.publish_acked(("open", "allowed"), false, &[]).unwrap();
+    let hello = Hello { id: "r", is_clean: false, will: None, expiry_s: 0 };
+    let mut client = site.addresses().mqtt("reader", Version::V311, &hello).unwrap();
+    assert_eq!(client.message().unwrap().payload, "allowed");
+}
+
+#[test]
+fn a_value_that_is_retained_after_the_suback_arrives_once() {
+    let site = Site::start("");
+    let mut publisher = site.mqtt(ADMIN, "p", 0);
+    let mut client = site.mqtt(ADMIN, "s", 600);
+    for round in 0..30 {
+        let topic = format!("t{round}");
+        client.subscribe(&topic, 1).unwrap();
+        for payload in ["first", "second"] {
+            publisher.publish_acked((&topic, payload), true, &[]).unwrap();
+        }
+        for payload in ["first", "second"] {
+            let message = client.message().unwrap();
+            assert_eq!((&*message.topic, &*message.payload), (&*topic, payload));
+            client.answer(PacketKind::PubAck, message.id).unwrap();
+        }
+    }
+}
