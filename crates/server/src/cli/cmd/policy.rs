@@ -10,6 +10,7 @@ use crate::cli::cmd::list::List;
 use crate::cli::cmd::set::value_of;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::warn;
 use crate::cli::item::Item;
 use crate::cli::session::Session;
 
@@ -159,7 +160,7 @@ fn warn_of_ignored_keys(definition: &str) {
     let Ok(definition) = serde_json::from_str(definition) else { return };
     let ignored = courant_protocols::amqp::define_policy(&mut PolicyRule::default(), &definition);
     for key in ignored.unwrap_or_default() {
-        eprintln!("courant: warning: the key {key:?} has no effect");
+        warn(&format!("the key {key:?} has no effect"));
     }
 }
 
