@@ -450,6 +450,7 @@ impl Session {
                 let queue = self.queue(name).map_err(|refusal| Refused::about(refusal, name))?;
                 let what_stays = |of: &QueuePolicies| (of.durable, of.exclusive);
                 let before = what_stays(&queue.policies);
+                let sets_paused = changes.iter().any(|(setting, _)| setting.name == "paused");
                 let policies = changed(queue.policies, changes)
                     .map_err(|refusal| Refused::about(refusal, name))?;
                 if what_stays(&policies) != before {
@@ -461,7 +462,7 @@ impl Session {
                 }
                 let done = self.change(Topology::ChangeQueue(name, &policies)).await;
                 done.map_err(|refusal| Self::policies_refused(refusal, name, &policies))?;
-                if changes.iter().any(|(setting, _)| setting.name == "paused") && !policies.paused {
+                if sets_paused && !policies.paused {
                     self.check_resumed(name)?;
                 }
             }
