@@ -191,6 +191,6 @@ fn the_management_api_imports_its_own_export_without_a_change() {
     let export = http.call("GET /api/definitions", "").unwrap().is(200);
     assert_eq!(export["policies"][0]["definition"]["max-length"], 9);
     assert_eq!(export["policies"][1]["definition"]["dead-letter-routing-key"], "d");
-    http.call("POST /api/definitions", &export.to_string()).unwrap().is(204);
+    http.call("POST /api/definitions", export.to_string()).unwrap().is(204);
     assert_eq!(settings(), before);
 }

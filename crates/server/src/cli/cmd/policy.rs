@@ -176,7 +176,7 @@ impl Policies {
                 alternate,
                 definition,
             }) => {
-                definition.iter().for_each(|it| warn_of_ignored_keys(it));
+                warn_of_ignored_keys(definition.as_deref().unwrap_or_default());
                 let general = [
                     ("pattern", Some(pattern)),
                     ("priority", Some(priority.to_string())),
