@@ -92,8 +92,9 @@ fn consume(from: Addresses, protocol: &str) -> Result<()> {
 
 fn drain_a_full_disk(protocol: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let bytes = if soak_seed().is_some() { 64 << 20 } else { 24 << 20 };
-    let volume = Volume::new(Kind::Tmpfs, bytes, directory.path()).unwrap();
+    // Publishing resumes when a segment fits again, which is a sixteenth of the volume. The drained
+    // messages have to free more than that.
+    let volume = Volume::new(Kind::Tmpfs, 24 << 20, directory.path()).unwrap();
     let mut site =
         Site::launched("", |_| courant_e2e::server::Launch::new(&volume.data()).unwrap());
     site.declare("DECLARE queue:q");

@@ -365,14 +365,17 @@ fn topic(text: &str) -> Result<&str, WireError> {
 }
 
 /// Returns true if MQTT allows this topic name in a PUBLISH packet.
+#[inline]
 pub fn is_topic(text: &str) -> bool {
-    let is_plain = |byte: u8| matches!(byte, b' '..=b'~') && byte != b'+' && byte != b'#';
+    // One comparison accepts letters, digits and the usual separators.
+    let is_plain = |byte: u8| matches!(byte, b','..=b'~');
     (1..=usize::from(u16::MAX)).contains(&text.len())
         && (text.bytes().all(is_plain) || !text.contains(['+', '#']) && !has_forbidden(text))
 }
 
 /// Returns true if a text has a control character or a Unicode noncharacter. Many clients close
 /// the connection when they receive one.
+#[cold]
 fn has_forbidden(text: &str) -> bool {
     text.chars().any(|it| {
         it.is_control() || matches!(it, '\u{fdd0}'..='\u{fdef}') || u32::from(it) & 0xfffe == 0xfffe
