@@ -60,6 +60,8 @@ impl Channel {
             tag.as_bytes(),
             if is_quorum { QUORUM } else { b"" },
         );
+        // The reply follows the pending confirms, and no delivery may overtake it.
+        self.session.published().await.map_err(|refusal| queue_problem(refusal, &queue))?;
         let to = Subscribed::Queue(&queue);
         let begun = self
             .consumer

@@ -165,3 +165,17 @@ fn a_quorum_queue_ignores_exclusive_consumers_and_has_no_get_beside_a_single_act
         .unwrap();
     assert_eq!(it.consume("q", false), Ok(()));
 }
+
+#[test]
+fn no_delivery_overtakes_the_reply_to_a_consume_behind_a_confirm() {
+    let (_broker, mut it) = start();
+    it.queues(&["q", "other"]);
+    it.send("q", "m");
+    let persistent = Basic { delivery_mode: Some(2), ..Basic::default() };
+    it.amqp.publish(("", "other"), persistent, b"m").unwrap();
+    it.amqp
+        .say(1, MethodId(60, 20), |it| it.u16(0).short(b"q").short(b"c").u8(0).table(|_| ()))
+        .unwrap();
+    let heard = [(); 3].map(|()| it.amqp.hear().unwrap().id);
+    assert_eq!(heard, [MethodId(60, 80), MethodId(60, 21), MethodId(60, 60)]);
+}
