@@ -172,10 +172,16 @@ fn no_delivery_overtakes_the_reply_to_a_consume_behind_a_confirm() {
     it.queues(&["q", "other"]);
     it.send("q", "m");
     let persistent = Basic { delivery_mode: Some(2), ..Basic::default() };
-    it.amqp.publish(("", "other"), persistent, b"m").unwrap();
-    it.amqp
-        .say(1, MethodId(60, 20), |it| it.u16(0).short(b"q").short(b"c").u8(0).table(|_| ()))
-        .unwrap();
-    let heard = [(); 3].map(|()| it.amqp.hear().unwrap().id);
-    assert_eq!(heard, [MethodId(60, 80), MethodId(60, 21), MethodId(60, 60)]);
+    for _ in 0..10 {
+        for _ in 0..50 {
+            it.amqp.publish(("", "other"), persistent, &[0; 10_000]).unwrap();
+        }
+        it.amqp
+            .say(1, MethodId(60, 20), |it| it.u16(0).short(b"q").short(b"c").u8(0).table(|_| ()))
+            .unwrap();
+        let heard = std::iter::repeat_with(|| it.amqp.hear().unwrap().id);
+        let heard: Vec<_> = heard.filter(|id| *id != MethodId(60, 80)).take(2).collect();
+        assert_eq!(heard, [MethodId(60, 21), MethodId(60, 60)]);
+        it.reopen(true);
+    }
 }
