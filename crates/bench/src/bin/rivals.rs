@@ -42,7 +42,7 @@ enum Workload {
     /// Live path, 4 KiB, compared with a process that only relays the bytes
     #[value(name = "live-4k")]
     Live4k,
-    /// The same with 64 KiB
+    /// Live path, 64 KiB, compared with the relay
     #[value(name = "live-64k")]
     Live64k,
     /// Durable queue, 64 KiB, 100 in flight, compared with rabbitmq-server

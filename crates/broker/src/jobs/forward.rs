@@ -15,7 +15,7 @@ pub(crate) struct Moved<'a> {
     pub(crate) to: Publish<'a>,
     /// The exchange and the key that its consumers see.
     pub(crate) name: (&'a [u8], &'a [u8]),
-    /// Who published it first.
+    /// The original publisher.
     pub(crate) publisher: &'a [u8],
     pub(crate) is_transient: bool,
     pub(crate) properties: &'a Properties<'a>,
