@@ -1,71 +1,10 @@
-//! Permission checks, which every operation of every protocol goes through.
-//!
-//! A [`Principal`] holds grants. Each grant allows operations on the names that a [`Pattern`]
-//! matches, in one namespace or in all of them. Anything that no grant allows is denied. Checking
-//! an operation on a name does not allocate.
+//! The name patterns of grants: parsing, matching, and comparison with topic binding keys.
 
-use crate::exchange::ALL_TOPICS;
-use crate::exchange::{Step, steps};
+use super::Operation;
+use crate::exchange::{ALL_TOPICS, Step};
 use crate::internal;
 use crate::name::{Name, NameError};
 use std::fmt;
-use std::sync::Arc;
-
-/// An operation on a queue, topic or exchange that requires a permission.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Operation {
-    /// Declare, delete, bind or change settings.
-    Configure = 1,
-    /// Publish.
-    Publish = 2,
-    /// Subscribe, claim and acknowledge.
-    Consume = 4,
-    /// Read counts and settings.
-    Inspect = 8,
-}
-
-impl Operation {
-    /// All operations.
-    pub const ALL: [Self; 4] = [Self::Publish, Self::Consume, Self::Configure, Self::Inspect];
-
-    /// Returns the name of the operation.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Configure => "configure",
-            Self::Publish => "publish",
-            Self::Consume => "consume",
-            Self::Inspect => "inspect",
-        }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-/// A set of operations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Operations(u8);
-
-impl Operations {
-    /// All operations.
-    pub const ALL: Self = Self(0xf);
-    /// The empty set.
-    pub const NONE: Self = Self(0);
-
-    /// Returns this set with `operation` added.
-    #[must_use]
-    pub fn with(self, operation: Operation) -> Self {
-        Self(self.0 | operation as u8)
-    }
-
-    /// Returns true if the operation is in the set.
-    pub fn has(self, operation: Operation) -> bool {
-        self.0 & operation as u8 != 0
-    }
-}
 
 /// The wildcard for any text within a segment of a [`Pattern`]. No name contains this character.
 const TEXT: &str = "\0";
@@ -77,7 +16,8 @@ const SEGMENTS: &str = "\u{1}";
 /// Segments are separated by `.`. The segment `#` matches zero or more segments, and within a
 /// segment `*` matches any text without a dot. A pattern that starts with a wildcard does not match
 /// names that start with `$`, except for `#` alone, which matches every name.
-/// [`Principal::of_client`] replaces `%u` with the user name and `%c` with the client ID.
+/// [`Principal::of_client`](super::Principal::of_client) replaces `%u` with the user name and `%c`
+/// with the client ID.
 ///
 /// The prefix `$queue:` or `$exchange:` limits a publish permission to queues, or to exchanges and
 /// topics. Only a pattern that begins with `$mqtt/` permits more than inspecting the broker's
@@ -87,7 +27,7 @@ pub struct Pattern {
     /// In a run of wildcards, the single-segment ones come first, followed by at most one `#`.
     segments: Box<[Box<str>]>,
     /// The only type of destination that the pattern applies to.
-    scope: Option<Scope>,
+    pub(super) scope: Option<Scope>,
 }
 
 /// A type of destination.
@@ -113,6 +53,12 @@ impl Pattern {
         Self { segments: Box::from([Box::from(SEGMENTS)]), scope: None }
     }
 
+    /// Returns the pattern that matches the broker's internal queues.
+    pub(super) fn internal() -> Self {
+        let segments = Box::from([format!("{}{TEXT}", internal::PREFIX).into(), SEGMENTS.into()]);
+        Self { segments, scope: None }
+    }
+
     /// Parses a pattern. It has the same length limit and allowed characters as a name.
     pub fn new(text: &str) -> Result<Self, NameError> {
         let scope =
@@ -134,13 +80,13 @@ impl Pattern {
     }
 
     /// Returns true if the pattern contains `%u` or `%c`.
-    fn has_blank(&self) -> bool {
+    pub(super) fn has_blank(&self) -> bool {
         self.segments.iter().any(|segment| segment.contains("%u") || segment.contains("%c"))
     }
 
     /// Substitutes `%u` and `%c`. Each value stays within one segment, whatever it contains.
     /// Returns `None` if a value cannot be used that way, in which case nothing matches.
-    fn fill(&self, user: &str, client_id: &str) -> Option<Self> {
+    pub(super) fn fill(&self, user: &str, client_id: &str) -> Option<Self> {
         let mut segments = Vec::with_capacity(self.segments.len());
         for segment in &self.segments {
             let (mut filled, mut rest) = (String::new(), &**segment);
@@ -171,12 +117,12 @@ impl Pattern {
         self.scope.is_none() && self.has_every_name()
     }
 
-    fn has_every_name(&self) -> bool {
+    pub(super) fn has_every_name(&self) -> bool {
         matches!(&*self.segments, [only] if &**only == SEGMENTS)
     }
 
     /// Returns true if a grant with this pattern applies to an operation on a name.
-    fn applies(&self, operation: Operation, name: &str) -> bool {
+    pub(super) fn applies(&self, operation: Operation, name: &str) -> bool {
         if self.scope.is_some() && operation != Operation::Publish {
             return false;
         }
@@ -203,8 +149,8 @@ impl Pattern {
         if name.starts_with('$') && self.begins_with_wildcard() {
             return false;
         }
-        // Where they part, the last `#` takes one segment more: an earlier one need not be asked
-        // again, since what came between matched as early as it could.
+        // On a mismatch, the last `#` consumes one more segment. Earlier ones need no retry,
+        // because the segments between them matched as early as possible.
         let (mut wanted, mut given) = (0, Some(name));
         let mut retry: Option<(usize, Option<&str>)> = None;
         loop {
@@ -242,7 +188,7 @@ impl Pattern {
     ///
     /// For each suffix of the pattern, shortest first, `covered` records which suffixes of the key
     /// it covers.
-    fn covers(&self, key: &[Step<'_>]) -> bool {
+    pub(super) fn covers(&self, key: &[Step<'_>]) -> bool {
         if self.scope.is_some() {
             return false;
         }
@@ -253,7 +199,7 @@ impl Pattern {
         if is_reserved && self.begins_with_wildcard() {
             return false;
         }
-        // No name is without a segment.
+        // Every name has at least one segment.
         let key = if *key == [Step::Any] { &[Step::One, Step::Any] } else { key };
         let mut covered = vec![false; key.len() + 1];
         covered[key.len()] = true;
@@ -268,7 +214,7 @@ impl Pattern {
                         after[at + 1] && segment_matches(segment.as_bytes(), text)
                     }
                     Step::One => is_one && after[at + 1],
-                    // None, or one and then any number of them.
+                    // `#` is either no segment, or one segment followed by any number more.
                     Step::Any => is_one && covered[at + 1] && after[at],
                 };
             }
@@ -277,14 +223,14 @@ impl Pattern {
     }
 }
 
-/// A name as one level of others. As in the topics of MQTT, a `.` in it is written `/`, and a `/`
-/// would be the end of the level.
+/// Encodes a name as a single segment. As in MQTT topics, `.` is stored as `/`. Returns `None` if
+/// the name is empty or contains a control character or `/`, which would end the MQTT level.
 fn level(name: &str) -> Option<String> {
     let is_level = !name.is_empty() && !name.contains('/') && !name.contains(char::is_control);
     is_level.then(|| name.replace('.', "/"))
 }
 
-/// The first segment of a name, and the rest if there is one.
+/// Splits a name into its first segment and the rest, if any.
 fn split_first(name: &str) -> (&str, Option<&str>) {
     match name.split_once('.') {
         Some((first, rest)) => (first, Some(rest)),
@@ -323,142 +269,10 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// Permission for operations on names that match a pattern, in one namespace.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Grant {
-    /// The namespace; `None` means every one.
-    pub namespace: Option<Name>,
-    /// The names to which the grant applies.
-    pub pattern: Pattern,
-    /// The permitted operations.
-    pub operations: Operations,
-}
-
-impl Grant {
-    fn covers(&self, namespace: &str) -> bool {
-        self.namespace.as_ref().is_none_or(|only| only.as_str() == namespace)
-    }
-}
-
-/// How a principal was authenticated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
-    /// It belongs to this process.
-    Process,
-    /// It connected while no credentials were configured.
-    Anonymous,
-    /// It presented a credential with this digest.
-    Credential([u8; 32]),
-}
-
-/// An authenticated user and that user's permissions.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Principal {
-    /// The user's name.
-    pub name: String,
-    /// The user's permissions. Anything that no grant allows is denied.
-    pub grants: Arc<[Grant]>,
-    /// How the user was authenticated.
-    pub origin: Origin,
-}
-
-impl Principal {
-    /// Returns a principal with all permissions in all namespaces. It is used for the embedded
-    /// user, and for every client while no credentials are configured.
-    pub fn unrestricted(name: &str) -> Self {
-        let all = Grant { namespace: None, pattern: Pattern::every(), operations: Operations::ALL };
-        let segments = Box::from([format!("{}{TEXT}", internal::PREFIX).into(), SEGMENTS.into()]);
-        let internal = Grant { pattern: Pattern { segments, scope: None }, ..all.clone() };
-        Self { name: name.to_owned(), grants: Arc::from([all, internal]), origin: Origin::Process }
-    }
-
-    /// Returns a copy of this principal without any permissions.
-    #[must_use]
-    pub fn stripped(&self) -> Self {
-        Self { grants: Arc::from([]), ..self.clone() }
-    }
-
-    /// Returns this principal with `%u` and `%c` in its patterns replaced by the user name and
-    /// `client_id`. Pass an empty string if the client has no ID.
-    #[must_use]
-    pub fn of_client(self: &Arc<Self>, client_id: &str) -> Arc<Self> {
-        if !self.grants.iter().any(|grant| grant.pattern.has_blank()) {
-            return Arc::clone(self);
-        }
-        let grants = self.grants.iter().filter_map(|grant| {
-            let pattern = grant.pattern.fill(&self.name, client_id)?;
-            Some(Grant { namespace: grant.namespace.clone(), pattern, ..*grant })
-        });
-        Arc::new(Self { grants: grants.collect(), ..(**self).clone() })
-    }
-
-    /// Returns true if a single grant permits consuming from all topics that a binding key matches.
-    pub fn may_hear(&self, namespace: &Name, key: &[u8]) -> bool {
-        let key = steps(key);
-        self.grants.iter().any(|grant| {
-            grant.operations.has(Operation::Consume)
-                && grant.covers(namespace.as_str())
-                && grant.pattern.covers(&key)
-        })
-    }
-
-    /// Returns true if the operation is permitted on `name`.
-    pub fn may(&self, operation: Operation, namespace: &Name, name: &str) -> bool {
-        self.grants.iter().any(|grant| {
-            grant.operations.has(operation)
-                && grant.covers(namespace.as_str())
-                && grant.pattern.applies(operation, name)
-        })
-    }
-
-    /// Returns true if publishing to a destination of that type is permitted. Without a name, one
-    /// grant must permit every destination of the type.
-    pub(crate) fn may_publish(&self, namespace: &Name, scope: Scope, name: Option<&str>) -> bool {
-        self.grants.iter().any(|Grant { namespace: only, pattern, operations }| {
-            operations.has(Operation::Publish)
-                && only.as_ref().is_none_or(|only| only == namespace)
-                && pattern.scope.is_none_or(|only| only == scope)
-                && name
-                    .map_or(pattern.has_every_name(), |it| pattern.applies(Operation::Publish, it))
-        })
-    }
-
-    /// Returns true if the user may open a session in a namespace, which requires any grant in it.
-    pub fn may_enter(&self, namespace: &str) -> bool {
-        self.grants.iter().any(|grant| grant.covers(namespace))
-    }
-
-    /// Returns true if the user may create this namespace, which requires the configure permission
-    /// on every name in it.
-    pub fn may_make(&self, namespace: &str) -> bool {
-        self.may_with_all(Operation::Configure, namespace)
-    }
-
-    /// Returns true if one grant permits the operation on every name of every namespace.
-    pub fn may_everywhere(&self, operation: Operation) -> bool {
-        self.grants.iter().any(|grant| {
-            grant.operations.has(operation) && grant.namespace.is_none() && grant.pattern.is_every()
-        })
-    }
-
-    /// Returns the operations that are permitted on at least some names in a namespace.
-    pub fn may_with_any(&self, namespace: &str) -> Operations {
-        let grants = self.grants.iter().filter(|grant| grant.covers(namespace));
-        grants.fold(Operations::NONE, |all, grant| Operations(all.0 | grant.operations.0))
-    }
-
-    /// Returns true if one grant permits the operation on every name of a namespace.
-    pub fn may_with_all(&self, operation: Operation, namespace: &str) -> bool {
-        self.grants.iter().any(|grant| {
-            grant.operations.has(operation) && grant.covers(namespace) && grant.pattern.is_every()
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exchange::{ExchangeKind, Key, Table};
+    use crate::exchange::{ExchangeKind, Key, Table, steps};
 
     fn matches(pattern: &str, name: &str) -> bool {
         Pattern::new(pattern).expect("a pattern").matches(name)
@@ -497,7 +311,7 @@ mod tests {
         }
     }
 
-    /// All lists of at most so many of the words.
+    /// Returns all sequences of 1 to `most` of the words.
     fn all<'a>(words: &[&'a str], most: usize) -> Vec<Vec<&'a str>> {
         let mut lists: Vec<Vec<&str>> = words.iter().map(|word| vec![*word]).collect();
         let mut from = 0;
@@ -515,11 +329,11 @@ mod tests {
         lists
     }
 
-    /// A pattern covers a binding key if no name is found by the key and not matched: for all short
-    /// patterns, keys and names. `z` is a word that none of them has.
+    /// A pattern covers a binding key if it matches every name that the key matches. This checks
+    /// all short patterns, keys and names. No pattern or key contains the word `z`.
     #[test]
     fn covering_is_as_defined() {
-        // As long as a pattern and the words of a key together.
+        // Names are as long as a pattern and a key combined.
         let names = all(&["a", "b", "z"], 7).into_iter().chain(all(&["$s", "a", "z"], 6));
         let names: Vec<_> = names.map(|name| name.join(".")).collect();
         let keys = all(&["a", "b", "*", "#"], 4).into_iter().chain(all(&["$s", "a", "*", "#"], 3));
@@ -543,7 +357,7 @@ mod tests {
             for (key, found) in keys.iter().zip(&found) {
                 let expected = found.iter().all(|name| compiled.matches(name));
                 let is_covered = compiled.covers(&steps(key.as_bytes()));
-                // `#.$s` finds no name that begins with `$s`, which need not be known.
+                // `#.$s` matches no name that starts with `$s`, but `covers` may ignore that.
                 if !key.contains(".$s") || is_covered {
                     assert_eq!(is_covered, expected, "{pattern} covers {key}");
                 }
@@ -553,42 +367,7 @@ mod tests {
         assert!(covered > 1000, "{covered}");
     }
 
-    #[test]
-    fn a_name_in_a_pattern_is_one_level() {
-        let matches = |pattern: &str, (user, client_id): (&str, &str), name: &str| {
-            let pattern = Pattern::new(pattern).expect("a pattern");
-            let grant = Grant { namespace: None, pattern, operations: Operations::ALL };
-            let (grants, origin) = (Arc::from([grant]), Origin::Process);
-            let who = Arc::new(Principal { name: user.to_owned(), grants, origin });
-            let who = who.of_client(client_id);
-            let here = Name::new(b"/").expect("a name");
-            who.may(Operation::Consume, &here, name)
-        };
-        for (pattern, client, name, expected) in [
-            ("home.%u.#", ("ann", "7"), "home.ann.door", true),
-            ("home.%u.#", ("ann", "7"), "home.bob.door", false),
-            ("home.%u.%c", ("ann", "7"), "home.ann.7", true),
-            ("%c-%u", ("ann", "7"), "7-ann", true),
-            ("home.%c", ("ann", ""), "home.", false),
-            ("home.%c.*", ("ann", "*"), "home.bob.x", false),
-            ("home.%c.*", ("ann", "*"), "home.*.x", true),
-            ("home.%c", ("ann", "#"), "home.bob.x", false),
-            ("home.%c", ("ann", "#"), "home.#", true),
-            ("home.%c", ("ann", "%u"), "home.ann", false),
-            ("home.%c", ("ann", "%u"), "home.%u", true),
-            ("home.%c", ("ann", "a.b"), "home.a.b", false),
-            ("home.%c", ("ann", "a.b"), "home.a/b", true),
-            ("home.%c", ("ann", "a/b"), "home.a/b", false),
-            ("home.%c", ("ann", "a/b"), "home.a.b", false),
-            ("%c.#", ("ann", "$session"), "$session.1", false),
-            ("a.%c", ("ann", "$session"), "a.$session", true),
-            ("100%.%x", ("ann", "7"), "100%.%x", true),
-        ] {
-            assert_eq!(matches(pattern, client, name), expected, "{pattern} {client:?} {name}");
-        }
-    }
-
-    /// What the fast way says is what the definition says, for all short patterns and names.
+    /// The fast matcher agrees with the definition for all short patterns and names.
     #[test]
     fn matching_is_as_defined() {
         fn defined(pattern: &[&str], name: &[&str]) -> bool {
@@ -609,26 +388,5 @@ mod tests {
                 assert_eq!(compiled.matches(&text), defined(&pattern, &name), "{compiled} {text}");
             }
         }
-    }
-
-    #[test]
-    fn nothing_is_permitted_that_no_grant_names() {
-        let here = Name::new(b"/").expect("a name");
-        let there = Name::new(b"other").expect("a name");
-        let grant = Grant {
-            namespace: Some(here.clone()),
-            pattern: Pattern::new("orders.*").expect("a pattern"),
-            operations: Operations::NONE.with(Operation::Consume),
-        };
-        let (name, grants) = ("r".to_owned(), Arc::from([grant]));
-        let reader = Principal { name, grants, origin: Origin::Process };
-        assert!(reader.may(Operation::Consume, &here, "orders.eu"));
-        assert!(!reader.may(Operation::Publish, &here, "orders.eu"));
-        assert!(!reader.may(Operation::Consume, &there, "orders.eu"));
-        assert!(!reader.may(Operation::Consume, &here, "orders"));
-        assert!(reader.may_enter("/") && !reader.may_enter("other"));
-        assert!(!reader.may_make("/"));
-        assert!(!reader.stripped().may(Operation::Consume, &here, "orders.eu"));
-        assert!(Principal::unrestricted("p").may_make("any"));
     }
 }
