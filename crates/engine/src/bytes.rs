@@ -1,13 +1,13 @@
 //! Writes little-endian numbers to a buffer and reads them from untrusted bytes.
 
-/// Why bytes are no snapshot root or page, and where.
+/// The reason why a snapshot root or page is invalid, and the offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Bad {
     pub(crate) at: usize,
     pub(crate) what: &'static str,
 }
 
-/// What is left to read.
+/// The remaining input.
 pub(crate) struct Input<'a> {
     all: &'a [u8],
     at: usize,
@@ -18,7 +18,7 @@ impl<'a> Input<'a> {
         Self { all, at: 0 }
     }
 
-    /// That it is not what it should be, here.
+    /// Returns an error at the current offset.
     pub(crate) fn bad(&self, what: &'static str) -> Bad {
         Bad { at: self.at, what }
     }
@@ -29,7 +29,7 @@ impl<'a> Input<'a> {
 
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], Bad> {
         let end = self.at.checked_add(len).filter(|end| *end <= self.all.len());
-        let end = end.ok_or(self.bad("it ends too early"))?;
+        let end = end.ok_or(self.bad("unexpected end of data"))?;
         let taken = &self.all[self.at..end];
         self.at = end;
         Ok(taken)
@@ -38,7 +38,7 @@ impl<'a> Input<'a> {
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Bad> {
         let at = self.at;
         let taken = self.take(N)?;
-        taken.try_into().map_err(|_| Bad { at, what: "it ends too early" })
+        taken.try_into().map_err(|_| Bad { at, what: "unexpected end of data" })
     }
 
     pub(crate) fn u8(&mut self) -> Result<u8, Bad> {
@@ -57,14 +57,13 @@ impl<'a> Input<'a> {
         Ok(u64::from_le_bytes(self.array()?))
     }
 
-    /// A count of things that take at least `each` bytes, so that none can be larger than what is
-    /// there.
+    /// Reads a count of items of at least `each` bytes, and checks it against the remaining input.
     pub(crate) fn count(&mut self, each: usize) -> Result<usize, Bad> {
         let at = self.at;
         let count = usize::try_from(self.u32()?).unwrap_or(usize::MAX);
         match count.checked_mul(each) {
             Some(bytes) if bytes <= self.left() => Ok(count),
-            _ => Err(Bad { at, what: "a count is larger than what follows" }),
+            _ => Err(Bad { at, what: "a count exceeds the remaining data" }),
         }
     }
 }
@@ -81,7 +80,7 @@ pub(crate) fn put_u64(out: &mut Vec<u8>, number: u64) {
     out.extend_from_slice(&number.to_le_bytes());
 }
 
-/// A length as it stands before what it is the length of; no list here has 2³² things.
+/// Writes a length prefix. No list here has 2³² items.
 pub(crate) fn put_count(out: &mut Vec<u8>, count: usize) {
     put_u32(out, u32::try_from(count).unwrap_or(u32::MAX));
 }

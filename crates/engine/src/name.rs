@@ -15,16 +15,16 @@ pub struct Name(Arc<str>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum NameError {
     /// It is empty.
-    #[error("a name has at least one byte")]
+    #[error("a name must not be empty")]
     Empty,
     /// It has more than [`NAME_BYTES_MAX`] bytes.
-    #[error("a name has at most {NAME_BYTES_MAX} bytes")]
+    #[error("a name must not exceed {NAME_BYTES_MAX} bytes")]
     TooLong,
     /// It is not UTF-8.
-    #[error("a name is UTF-8")]
+    #[error("a name must be valid UTF-8")]
     NotUtf8,
     /// It contains a control character.
-    #[error("a name has no control characters")]
+    #[error("a name must not contain control characters")]
     Control,
 }
 

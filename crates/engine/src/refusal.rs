@@ -27,8 +27,8 @@ pub enum Retry {
     Later,
 }
 
-macro_rules! catalogue {
-    ($($number:literal $variant:ident $name:literal $closes:ident $retry:ident $sentence:literal $todo:literal;)*) => {
+macro_rules! catalog {
+    ($($number:literal $variant:ident $name:literal $closes:ident $retry:ident $sentence:literal $todo:literal $(| $summary:literal)?;)*) => {
         /// The reason why a request was rejected.
         #[allow(clippy::doc_markdown, reason = "the sentences are for clients")]
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -62,6 +62,11 @@ macro_rules! catalogue {
                 match self { $(Self::$variant => $sentence,)* }
             }
 
+            /// Returns the error message in a form that needs no subject.
+            pub fn summary(self) -> &'static str {
+                match self { $(Self::$variant => [$($summary,)? $sentence][0],)* }
+            }
+
             /// Returns the suggested fix. `{}` is a placeholder for the subject of the request.
             pub fn remedy(self) -> &'static str {
                 match self { $(Self::$variant => $todo,)* }
@@ -70,92 +75,99 @@ macro_rules! catalogue {
     };
 }
 
-catalogue! {
-    100 LineTooLong "line-too-long" Connection Changed "the command line is longer than allowed" "keep the line within 4096 bytes; put data into the body";
-    101 UnknownVerb "unknown-verb" Nothing Changed "there is no command {}" "see `docs/reference/protocols/text.md` for the commands";
-    102 MissingField "missing-field" Nothing Changed "the command lacks {}" "add the missing field";
-    103 BadOption "bad-option" Nothing Changed "the option {} is not understood here" "see `docs/reference/protocols/text.md` for the options of this command";
-    104 BadSize "bad-size" Connection Changed "the size is not a whole number of bytes" "end the line with the size of the body";
-    105 BodyNotEnded "body-not-ended" Connection Changed "the body is not followed by a line end: its size is wrong" "count bytes, not characters";
-    106 BadJson "bad-json" Connection Changed "CONNECT takes one JSON object: {}" "for example CONNECT {\"version\":\"1.0\"}";
-    107 BadHandle "bad-handle" Nothing Changed "{} is not a msg_id" "send back the msg_id that came with the message";
-    108 NotConnected "not-connected" Connection Changed "the first command is CONNECT" "send CONNECT {\"version\":\"1.0\"} first";
-    109 AlreadyConnected "already-connected" Nothing Never "the session is connected already" "send CONNECT once";
-    110 UnknownVersion "unknown-version" Connection Changed "protocol version {} is not spoken here" "use version 1.0";
-    111 HandshakeTimeout "handshake-timeout" Connection Later "no CONNECT came in time" "send CONNECT within 10 seconds";
-    112 IdleTimeout "idle-timeout" Connection Later "nothing was heard for too long" "answer PING with PONG";
-    113 NotSupported "not-supported" Nothing Never "{} is not supported by this version" "leave it out, or use a version that has it";
-    114 HeadersTooLarge "headers-too-large" Nothing Changed "the headers are too many or too large" "keep to 256 headers and 64 KiB";
-    115 CommandTimeout "command-timeout" Connection Later "a command was begun and not finished in time" "send a command whole";
-    116 NotUtf8 "not-utf8" Nothing Changed "{} is not UTF-8" "send text as UTF-8";
-    117 BadFrame "bad-frame" Nothing Changed "the frame is not as the specification says: {}" "see `docs/reference/protocols/binary.md` for the fields of each command";
-    118 FrameTooLarge "frame-too-large" Connection Changed "the frame is larger than allowed" "keep a frame within 16 MiB and 128 KiB; send more messages in more frames";
-    200 BadName "bad-name" Nothing Changed "{} is not a name" "a name has 1 to 255 bytes of UTF-8 without control characters";
-    201 NoSuchQueue "no-such-queue" Nothing Changed "queue {} does not exist" "declare it first: DECLARE queue:{}";
-    202 NoSuchTopic "no-such-topic" Nothing Changed "topic {} does not exist" "declare it first: DECLARE topic:{}";
-    203 NoSuchExchange "no-such-exchange" Nothing Changed "exchange {} does not exist" "declare it first: DECLARE exchange:{}";
-    204 NoSuchNamespace "no-such-namespace" Connection Changed "namespace {} does not exist" "use namespace / or declare it";
-    205 DeclaredOtherwise "declared-otherwise" Nothing Changed "{} exists with other options" "declare it with the same options, or change a queue's settings with courant set";
-    206 QueueNotEmpty "queue-not-empty" Nothing Later "queue {} holds messages" "drain it, or delete it without if_empty";
-    207 QueueInUse "queue-in-use" Nothing Later "queue {} has subscriptions" "end them, or delete it without if_unused";
-    208 BadPolicy "bad-policy" Nothing Changed "a limit of {} is out of range" "see `docs/reference/protocols/text.md` for the ranges";
-    209 NoSuchBinding "no-such-binding" Nothing Changed "there is no such binding" "look at the bindings of the exchange";
-    210 ReservedName "reserved-name" Nothing Changed "the name {} is reserved" "choose a name that does not begin with $";
-    211 QueueExclusive "queue-exclusive" Nothing Changed "queue {} belongs to another connection" "use another queue";
-    212 BadBinding "bad-binding" Nothing Changed "{} is no binding for an exchange of this kind" "see `docs/reference/protocols/text.md` for what each kind of exchange takes";
-    213 ExchangeInUse "exchange-in-use" Nothing Later "exchange {} has bindings" "end them, or delete it without if_unused";
-    214 ExchangeInternal "exchange-internal" Nothing Changed "clients cannot publish to exchange {}: it is internal" "publish to an exchange that is bound to it";
-    215 NoSuchSubscriber "no-such-subscriber" Nothing Changed "there is no subscriber {}" "declare it first: DECLARE topic:T name:{}";
-    216 NoSuchMessage "no-such-message" Nothing Never "message {} is not in this queue" "it was settled, dropped or expired, or it never came here";
-    217 NotDeadLetter "not-dead-letter" Nothing Changed "message {} does not say where it died" "say where it is to go";
-    218 PolicyConflict "policy-conflict" Nothing Changed "the policies of {} do not go together" "see `docs/reference/protocols/text.md` for what each does";
-    219 NoSuchSchedule "no-such-schedule" Nothing Changed "there is no schedule {}" "look at the list of schedules";
-    220 BadSchedule "bad-schedule" Nothing Changed "this is no schedule: {}" "see `docs/concepts/schedule.md` for what one says";
-    221 NothingRetained "nothing-retained" Nothing Changed "queue {} keeps nothing that was acknowledged" "give it the policy retain first: it counts for messages that come from then on";
-    222 QueueExists "queue-exists" Nothing Changed "queue {} exists already" "choose another name, or delete it first";
-    300 NotAllowed "not-allowed" Nothing Never "permission denied for {}" "add the name to the patterns of one of the user's roles";
-    301 BadCredentials "bad-credentials" Connection Changed "user, password, token or certificate are not right" "check them";
-    302 LockedOut "locked-out" Connection Later "too many wrong logins" "wait, then log in with the right password or token";
-    303 CredentialsRequired "credentials-required" Connection Changed "this broker wants a user and a password, or a token" "send them with CONNECT";
-    304 AccessRevoked "access-revoked" Connection Changed "the access of {} was revoked" "ask for new access";
-    305 TlsRequired "tls-required" Connection Changed "this broker wants TLS here" "connect with TLS";
-    306 HostNotAllowed "host-not-allowed" Nothing Changed "the broker is not called {} here" "call it by its address, or add the name to http.hosts";
-    307 OriginNotAllowed "origin-not-allowed" Nothing Changed "pages of {} may not use this broker" "add their origin to http.origins";
-    308 TakenOver "taken-over" Connection Changed "another connection came with the same client id" "give each client an id of its own";
-    400 MessageTooLarge "message-too-large" Nothing Changed "the message is larger than allowed" "send at most 16 MiB";
-    401 TooManyTargets "too-many-targets" Nothing Changed "the message would reach too many queues" "split the exchange";
-    402 NothingWaiting "nothing-waiting" Nothing Later "queue {} has no message ready" "ask again later, or subscribe";
-    403 QueueFull "queue-full" Nothing Later "queue {} is full" "consume some of its messages, or raise its limits";
-    404 MessageTooLargeForQueue "message-too-large-for-queue" Nothing Changed "the message is larger than queue {} takes" "send a smaller one, or raise the queue's max_message_bytes or max_bytes";
-    405 BadDeliveryTime "bad-delivery-time" Nothing Changed "the message would expire before it is delivered, or be delivered in more than 100 years" "give it a shorter delay, or a longer time to live";
-    500 NoSuchSubscription "no-such-subscription" Nothing Changed "there is no subscription {}" "subscribe first";
-    501 SubscriptionExists "subscription-exists" Nothing Changed "the subscription {} exists already" "choose another sub_id";
-    502 NotOpen "not-open" Nothing Never "{} is not an open delivery of this session" "it was settled, its deadline passed, or it belongs to another session";
-    503 Ambiguous "ambiguous" Nothing Changed "{} is open more than once in this session" "use the whole msg_id of one delivery";
-    600 TooManyConnections "too-many-connections" Connection Later "too many connections" "close some, or raise the limit";
-    601 TooManySubscriptions "too-many-subscriptions" Nothing Changed "too many subscriptions in this session" "use more sessions";
-    602 TooManyQueues "too-many-queues" Nothing Changed "too many queues" "delete some";
-    603 TooManyDeliveries "too-many-deliveries" Nothing Later "too many open deliveries" "settle some";
-    604 TooManyInFlight "too-many-in-flight" Nothing Later "too much is waiting to be written" "wait for confirms";
-    605 TooManyExchanges "too-many-exchanges" Nothing Changed "too many exchanges" "delete some";
-    606 TooManyBindings "too-many-bindings" Nothing Changed "too many bindings on {}" "remove some";
-    607 SlowReader "slow-reader" Connection Later "the connection does not read what it is sent" "read faster, or ask for less credit";
-    608 MemoryFull "memory-full" Nothing Later "a non-durable queue for {} has used up its share of memory" "consume its messages, or use a durable queue";
-    609 TooManySessions "too-many-sessions" Connection Later "too many sessions in this namespace, or of this user" "close some, or raise the limit";
-    610 TooManyUnauthenticated "too-many-unauthenticated" Connection Later "too many connections from this source have not logged in" "log in sooner, or with fewer connections at a time";
-    611 ConnectionMemory "connection-memory" Connection Later "the connection uses more memory than it may" "use more connections, or less on each";
-    612 NamespaceQuota "namespace-quota" Nothing Later "the namespace has used up its quota of {}" "remove some of what is in it, or raise the quota";
-    613 MemoryAlarm "memory-alarm" Nothing Later "memory is short: publishing is stopped until some is free" "consume messages, then publish again";
-    614 TooManyRequests "too-many-requests" Nothing Later "too many requests a second came from here" "wait a second, or send more messages in a request";
-    700 LogPoisoned "log-poisoned" Nothing Later "the log cannot be written any more: nothing is confirmed" "look at the server's log, mend the disk, start again";
-    701 Closing "closing" Connection Later "the broker is shutting down" "connect again later";
-    702 BodyUnreadable "body-unreadable" Nothing Never "the message {} cannot be read from the log" "run courant check on the data folder";
-    703 DiskFull "disk-full" Nothing Later "the disk is full: the message was not taken" "consume messages or free some space, then publish again";
+// The columns are number, variant, name, what is closed, retry, message and fix. A message with a
+// subject also has a form without one, after `|`. Adapters split an explanation at its first "; ",
+// so a message must not contain that.
+catalog! {
+    100 LineTooLong "line-too-long" Connection Changed "the command line is too long" "keep the line within 4096 bytes, and put data in the body";
+    101 UnknownVerb "unknown-verb" Nothing Changed "unknown command {}" "see the text protocol reference for the list of commands" | "unknown command";
+    102 MissingField "missing-field" Nothing Changed "the command is missing {}" "add the missing field" | "a required field is missing";
+    103 BadOption "bad-option" Nothing Changed "{} is not valid here" "see the text protocol reference for the options of this command" | "an option is not valid here";
+    104 BadSize "bad-size" Connection Changed "the body size is not a valid number of bytes" "end the line with the size of the body";
+    105 BodyNotEnded "body-not-ended" Connection Changed "the body is not followed by a newline" "check that the size counts bytes, not characters";
+    106 BadJson "bad-json" Connection Changed "CONNECT requires one JSON object: {}" "for example, send CONNECT {\"version\":\"1.0\"}" | "the JSON is not valid";
+    107 BadHandle "bad-handle" Nothing Changed "{} is not a valid msg_id" "use the msg_id that was delivered with the message" | "the msg_id is not valid";
+    108 NotConnected "not-connected" Connection Changed "the first command must be CONNECT" "send CONNECT {\"version\":\"1.0\"} first";
+    109 AlreadyConnected "already-connected" Nothing Never "the session is already connected" "send CONNECT only once";
+    110 UnknownVersion "unknown-version" Connection Changed "protocol version {} is not supported" "use version 1.0" | "the protocol version is not supported";
+    111 HandshakeTimeout "handshake-timeout" Connection Later "timed out waiting for the handshake" "send CONNECT as soon as the connection is open";
+    112 IdleTimeout "idle-timeout" Connection Later "the connection was idle for too long" "respond to each PING with PONG";
+    113 NotSupported "not-supported" Nothing Never "{} is not supported by this version" "omit it, or use a version that supports it" | "the request is not supported by this version";
+    114 HeadersTooLarge "headers-too-large" Nothing Changed "the message has too many headers or they are too large" "use at most 256 headers and 64 KiB in total";
+    115 CommandTimeout "command-timeout" Connection Later "timed out waiting for the rest of a command" "send each command without long pauses";
+    116 NotUtf8 "not-utf8" Nothing Changed "{} is not valid UTF-8" "encode text as UTF-8" | "the text is not valid UTF-8";
+    117 BadFrame "bad-frame" Nothing Changed "malformed frame: {}" "see the binary protocol reference for the fields of each command" | "malformed frame";
+    118 FrameTooLarge "frame-too-large" Connection Changed "the frame is too large" "keep each frame within 16 MiB plus 128 KiB, and split large batches across frames";
+    200 BadName "bad-name" Nothing Changed "{} is not a valid name" "use 1 to 255 bytes of UTF-8 without control characters" | "the name is not valid";
+    201 NoSuchQueue "no-such-queue" Nothing Changed "queue {} does not exist" "declare it first: DECLARE queue:{}" | "the queue does not exist";
+    202 NoSuchTopic "no-such-topic" Nothing Changed "topic {} does not exist" "declare it first: DECLARE topic:{}" | "the topic does not exist";
+    203 NoSuchExchange "no-such-exchange" Nothing Changed "exchange {} does not exist" "declare it first: DECLARE exchange:{}" | "the exchange does not exist";
+    204 NoSuchNamespace "no-such-namespace" Connection Changed "namespace {} does not exist" "use the default namespace /, or declare this one first" | "the namespace does not exist";
+    205 DeclaredOtherwise "declared-otherwise" Nothing Changed "{} already exists with different settings" "declare it with the same settings, or change a queue's settings with courant set" | "the name is already declared with different settings";
+    206 QueueNotEmpty "queue-not-empty" Nothing Later "queue {} is not empty" "consume its messages first, or delete it without if_empty" | "the queue is not empty";
+    207 QueueInUse "queue-in-use" Nothing Later "queue {} has consumers" "cancel them first, or delete it without if_unused" | "the queue has consumers";
+    208 BadPolicy "bad-policy" Nothing Changed "a setting of {} is out of range" "see the queue settings reference for the allowed values" | "a setting is out of range";
+    209 NoSuchBinding "no-such-binding" Nothing Changed "the binding does not exist" "list the exchange's bindings to find the right one";
+    210 ReservedName "reserved-name" Nothing Changed "the name {} is reserved" "choose a name that does not start with $" | "the name is reserved";
+    211 QueueExclusive "queue-exclusive" Nothing Changed "queue {} is exclusive to another connection" "use another queue" | "the queue is exclusive to another connection";
+    212 BadBinding "bad-binding" Nothing Changed "the binding is not valid for the type of exchange {}" "see the text protocol reference for the bindings that each type accepts" | "the binding is not valid for the exchange type";
+    213 ExchangeInUse "exchange-in-use" Nothing Later "exchange {} has bindings" "remove them first, or delete it without if_unused" | "the exchange has bindings";
+    214 ExchangeInternal "exchange-internal" Nothing Changed "cannot publish to exchange {} because it is internal" "publish to an exchange that routes to it" | "cannot publish to an internal exchange";
+    215 NoSuchSubscriber "no-such-subscriber" Nothing Changed "subscriber {} does not exist" "declare it first: DECLARE topic:T name:{}" | "the subscriber does not exist";
+    216 NoSuchMessage "no-such-message" Nothing Never "message {} is not in this queue" "it was acknowledged, dropped or expired, or it was never in this queue" | "the message is not in this queue";
+    217 NotDeadLetter "not-dead-letter" Nothing Changed "message {} has no record of the queue that dead-lettered it" "specify a destination" | "the message has no record of the queue that dead-lettered it";
+    218 PolicyConflict "policy-conflict" Nothing Changed "the settings of {} conflict" "see the queue settings reference for the valid combinations" | "the queue settings conflict";
+    219 NoSuchSchedule "no-such-schedule" Nothing Changed "schedule {} does not exist" "list the schedules to find the right name" | "the schedule does not exist";
+    220 BadSchedule "bad-schedule" Nothing Changed "invalid schedule: {}" "see the manual's page on schedules for the syntax" | "invalid schedule";
+    221 NothingRetained "nothing-retained" Nothing Changed "queue {} does not retain acknowledged messages" "set retain on the queue, which applies to messages that arrive afterward" | "the queue does not retain acknowledged messages";
+    222 QueueExists "queue-exists" Nothing Changed "queue {} already exists" "choose another name" | "the queue already exists";
+    300 NotAllowed "not-allowed" Nothing Never "permission denied for {}" "add the name to the patterns of one of the user's roles" | "permission denied";
+    301 BadCredentials "bad-credentials" Connection Changed "invalid user name, password, token or certificate" "check the credentials";
+    302 LockedOut "locked-out" Connection Later "too many failed logins" "wait, then log in with the correct password or token";
+    303 CredentialsRequired "credentials-required" Connection Changed "this broker requires a user name and password, or a token" "send credentials when you connect";
+    304 AccessRevoked "access-revoked" Connection Changed "access was revoked for {}" "ask an administrator for new credentials" | "access was revoked";
+    305 TlsRequired "tls-required" Connection Changed "this listener requires TLS" "connect with TLS";
+    306 HostNotAllowed "host-not-allowed" Nothing Changed "the host name {} is not allowed" "use the broker's IP address, or add the name to http.hosts" | "the host name is not allowed";
+    307 OriginNotAllowed "origin-not-allowed" Nothing Changed "requests from the origin {} are not allowed" "add the origin to http.origins" | "requests from this origin are not allowed";
+    308 TakenOver "taken-over" Connection Changed "another client connected with the same client ID" "give each client a unique ID";
+    400 MessageTooLarge "message-too-large" Nothing Changed "the message is too large" "send at most 16 MiB";
+    401 TooManyTargets "too-many-targets" Nothing Changed "the message would be routed to too many queues" "spread the bindings across several exchanges";
+    402 NothingWaiting "nothing-waiting" Nothing Later "queue {} has no ready messages" "try again later, or subscribe" | "the queue has no ready messages";
+    403 QueueFull "queue-full" Nothing Later "queue {} is full" "consume some of its messages, or raise its limits" | "the queue is full";
+    404 MessageTooLargeForQueue "message-too-large-for-queue" Nothing Changed "the message is too large for queue {}" "send a smaller message, or raise the queue's max_message_bytes or max_bytes" | "the message is too large for the queue";
+    405 BadDeliveryTime "bad-delivery-time" Nothing Changed "the message would expire before its delivery time, or is delayed by more than 100 years" "use a shorter delay or a longer TTL";
+    500 NoSuchSubscription "no-such-subscription" Nothing Changed "subscription {} does not exist" "subscribe first" | "the subscription does not exist";
+    501 SubscriptionExists "subscription-exists" Nothing Changed "subscription {} already exists" "choose another sub_id" | "the subscription already exists";
+    502 NotOpen "not-open" Nothing Never "{} is not an unacked delivery of this session" "it was already acknowledged, its visibility timeout expired, or it belongs to another session" | "the message is not an unacked delivery of this session";
+    503 Ambiguous "ambiguous" Nothing Changed "{} matches more than one unacked delivery in this session" "use the full msg_id of one delivery" | "the ID matches more than one unacked delivery in this session";
+    600 TooManyConnections "too-many-connections" Connection Later "too many connections" "close unused connections, or raise the limit";
+    601 TooManySubscriptions "too-many-subscriptions" Nothing Changed "too many subscriptions in this session" "cancel unused subscriptions, or open another session";
+    602 TooManyQueues "too-many-queues" Nothing Changed "too many queues" "delete unused queues";
+    603 TooManyDeliveries "too-many-deliveries" Nothing Later "too many unacked deliveries" "ack, nack or reject some of them first";
+    604 TooManyInFlight "too-many-in-flight" Nothing Later "too much data is waiting to be written to disk" "wait for outstanding confirms, then try again";
+    605 TooManyExchanges "too-many-exchanges" Nothing Changed "too many exchanges" "delete unused exchanges";
+    606 TooManyBindings "too-many-bindings" Nothing Changed "too many bindings on {}" "remove unused bindings" | "too many bindings";
+    607 SlowReader "slow-reader" Connection Later "the client is not reading from its connection fast enough" "read faster, or lower the prefetch limit";
+    608 MemoryFull "memory-full" Nothing Later "a non-durable queue for {} has reached its memory limit" "consume its messages, or use a durable queue" | "a non-durable queue has reached its memory limit";
+    609 TooManySessions "too-many-sessions" Connection Later "too many sessions in this namespace or for this user" "close unused sessions, or raise the limit";
+    610 TooManyUnauthenticated "too-many-unauthenticated" Connection Later "too many unauthenticated connections from this source" "log in sooner, or open fewer connections at a time";
+    611 ConnectionMemory "connection-memory" Connection Later "the connection exceeded its memory limit" "spread the work across more connections";
+    612 NamespaceQuota "namespace-quota" Nothing Later "the namespace has reached its quota of {}" "raise the quota, or remove what the namespace no longer needs" | "the namespace has reached a quota";
+    613 MemoryAlarm "memory-alarm" Nothing Later "publishing is blocked because the broker is low on memory" "consume messages, then publish again";
+    614 TooManyRequests "too-many-requests" Nothing Later "too many requests per second" "wait a second, or send more messages per request";
+    700 LogPoisoned "log-poisoned" Nothing Later "the write-ahead log has failed, so nothing can be confirmed" "check the server log, fix the disk problem, and restart the broker";
+    701 Closing "closing" Connection Later "the broker is shutting down" "reconnect later";
+    702 BodyUnreadable "body-unreadable" Nothing Never "cannot read message {} from the write-ahead log" "stop the broker and run courant check on the data directory" | "cannot read the message from the write-ahead log";
+    703 DiskFull "disk-full" Nothing Later "the message was rejected because the disk is full" "consume messages or free disk space, then publish again";
 }
 
 impl Refusal {
-    /// Returns the error message and the suggested fix, with `subject` filled in.
+    /// Returns the error message and the suggested fix, with `subject` filled in. Pass an empty
+    /// subject if it is unknown.
     pub fn explain(self, subject: &str) -> String {
+        if subject.is_empty() {
+            return format!("{}; {}", self.summary(), self.remedy().replace("{}", "NAME"));
+        }
         let whole = format!("{}; {}", self.sentence(), self.remedy());
         whole.replace("{}", subject)
     }
@@ -163,7 +175,7 @@ impl Refusal {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}: {}", self.number(), self.name(), self.sentence())
+        write!(f, "{} {}: {}", self.number(), self.name(), self.summary())
     }
 }
 
@@ -172,9 +184,18 @@ impl std::error::Error for Refusal {}
 /// Generates `docs/reference/errors.md` from the catalog.
 pub fn page() -> String {
     let mut page = String::from(
-        "# Refusals\n\nEvery reason why Courant says no. Generated from \
-         `crates/engine/src/refusal.rs`; a number keeps its meaning for ever.\n\n\
-         | number | name | closes | retry | sentence | what to do |\n|---|---|---|---|---|---|\n",
+        "# Errors\n\n\
+         This page lists every error that Courant returns for a request. An error's number and \
+         name never\nchange, so match on those and not on the message. In a message, `…` stands \
+         for a name or a detail.\n\n\
+         - **Closes** is what the error closes: `nothing`, the `session` (the channel in AMQP) or \
+         the\n  `connection`.\n\
+         - **Retry** is `later` if the same request can succeed later, `changed` if you must \
+         change it\n  first, and `never` if it cannot succeed.\n\n\
+         The fixes refer to the [text protocol](protocols/text.md), the\n\
+         [binary protocol](protocols/binary.md), [queue settings](queue-settings.md) and\n\
+         [schedules](../concepts/schedule.md). `cargo xtask fix` generates this page.\n\n\
+         | Number | Name | Closes | Retry | Message | Fix |\n|---|---|---|---|---|---|\n",
     );
     for refusal in Refusal::ALL {
         let _ = writeln!(
@@ -184,8 +205,8 @@ pub fn page() -> String {
             refusal.name(),
             format!("{:?}", refusal.closes()).to_lowercase(),
             format!("{:?}", refusal.retry()).to_lowercase(),
-            refusal.sentence(),
-            refusal.remedy(),
+            refusal.sentence().replace("{}", "…"),
+            refusal.remedy().replace("{}", "NAME"),
         );
     }
     page
@@ -202,6 +223,16 @@ mod tests {
         }
         let names: std::collections::BTreeSet<_> = Refusal::ALL.iter().map(|r| r.name()).collect();
         assert_eq!(names.len(), Refusal::ALL.len());
+    }
+
+    #[test]
+    fn no_message_shows_a_placeholder() {
+        for refusal in Refusal::ALL {
+            for text in [refusal.to_string(), refusal.explain(""), refusal.explain("orders")] {
+                assert!(!text.contains("{}") && !text.contains("  "), "{text}");
+            }
+            assert!(!refusal.sentence().contains("; "), "{refusal}");
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ const QUOTAS: Quotas = Quotas {
     bindings_per_namespace_max: 5,
 };
 
-/// What there is, counted one by one.
+/// Counts the items one by one.
 fn counted<K: Ord>(all: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
     let mut counts = BTreeMap::new();
     all.for_each(|whose| *counts.entry(whose).or_insert(0) += 1);
@@ -134,7 +134,8 @@ impl Bench {
             3 if !self.sessions.is_empty() => {
                 let session = self.some_session();
                 let exchange = ExchangeId(u32::try_from(self.random(40)).unwrap_or(0));
-                // It may be an exchange of another namespace: the shell looks it up by name.
+                // The exchange may belong to another namespace, because the broker looks it up by
+                // name.
                 let here = self.engine.volatile.sessions.get(session.0).map(|it| it.namespace);
                 let there = self.engine.durable.exchanges.get(&exchange);
                 if there.map(|it| it.namespace) == here {
@@ -161,8 +162,8 @@ impl Bench {
     }
 }
 
-/// Whatever is made and goes, in whatever order, on the floor and in the log: the counts are what
-/// is there, no quota is passed, and a restored engine counts what the ledger has.
+/// After any sequence of durable and transient changes, the counts are exact, no quota is exceeded,
+/// and a restored engine counts the same durable objects.
 #[test]
 fn counts_never_drift() {
     let seed = std::env::var("COURANT_SEED").ok().and_then(|seed| seed.parse().ok());
@@ -188,7 +189,7 @@ fn counts_never_drift() {
         bench.step();
         check(&bench.engine, seed);
     }
-    assert!(bench.refused > 1000, "{seed}: only {} refusals", bench.refused);
+    assert!(bench.refused > 1000, "{seed}: only {} rejections", bench.refused);
     while !bench.in_flight.is_empty() {
         bench.apply();
     }

@@ -24,7 +24,7 @@ use thiserror::Error;
 /// Bytes before the columns.
 const HEAD_BYTES: usize = 16;
 
-/// What never changes and is written once, under a number.
+/// A numbered, immutable part of a snapshot that is written only once.
 #[derive(Debug)]
 pub struct Page {
     /// Its number, which is its seq in the state lane.
@@ -32,7 +32,7 @@ pub struct Page {
     pub(crate) contents: Contents,
 }
 
-/// What a page has.
+/// The contents of a page.
 #[derive(Debug)]
 pub(crate) enum Contents {
     /// The entries of one chunk.
@@ -42,14 +42,14 @@ pub(crate) enum Contents {
 }
 
 impl Page {
-    /// The kind of its frame in the log.
+    /// The type of its frame in the WAL.
     pub const KIND: u8 = 0x30;
-    /// The same for a page with deadlines.
+    /// The frame type of a page with deadlines.
     pub const KIND_WITH_DEADLINES: u8 = 0x31;
 
-    /// The same for one with other rare columns.
+    /// The frame type of a page with other rare columns.
     pub const KIND_WITH_MORE: u8 = 0x33;
-    /// The same for one with deduplication keys.
+    /// The frame type of a page with deduplication keys.
     pub const KIND_OF_KEYS: u8 = 0x34;
 
     /// Its kind.
@@ -62,7 +62,7 @@ impl Page {
         }
     }
 
-    /// How many bytes it has.
+    /// Returns its size in bytes.
     pub fn size(&self) -> usize {
         match &self.contents {
             Contents::Entries { columns, .. } => {
@@ -95,13 +95,13 @@ impl Page {
     }
 }
 
-/// What the rare columns take for each entry.
+/// Returns the bytes that the rare columns take per entry.
 pub(crate) fn row_bytes(mask: u8) -> usize {
     let wide = mask & (Rare::DEADLINES | Rare::NOT_BEFORES | Rare::KEYS | Rare::TIMES);
     wide.count_ones() as usize * 8 + usize::from(mask & Rare::PRIORITIES != 0)
 }
 
-/// Writes the rare columns that there are.
+/// Writes the rare columns that are present.
 pub(crate) fn put_rare(out: &mut Vec<u8>, rare: &Rare) {
     for column in [&rare.deadlines, &rare.not_befores, &rare.keys, &rare.times] {
         for number in column {
@@ -134,7 +134,7 @@ pub(crate) fn take_keys(bytes: &[u8]) -> Option<Vec<UsedKey>> {
     rest.is_empty().then_some(keys)
 }
 
-/// Reads the rare columns of so many entries.
+/// Reads the rare columns for a number of entries.
 pub(crate) fn take_rare(
     mask: u8,
     count: usize,
@@ -157,54 +157,52 @@ pub(crate) fn take_rare(
     Ok((mask != 0).then(|| Box::new(rare)))
 }
 
-/// Why bytes are not the page that was asked for.
+/// The reason why a page is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum PageError {
-    /// It has too few or too many bytes.
-    #[error("a page of {count} entries has {found} bytes")]
+    /// Its size does not match its entry count.
+    #[error("the page's size in bytes ({found}) does not match its entry count ({count})")]
     Length {
-        /// Entries it says it has.
+        /// The entry count in its header.
         count: u64,
-        /// Bytes there are.
+        /// Its actual size in bytes.
         found: u64,
     },
-    /// Its entries are of another chunk.
-    #[error(
-        "the page is of queue {queue} from message {base} on, and not the one that was asked for"
-    )]
+    /// Its entries belong to another chunk.
+    #[error("found a different page than expected (queue {queue}, first message {base})")]
     Another {
-        /// The queue it says it is of.
+        /// The queue in its header.
         queue: u32,
-        /// The first message it says it has.
+        /// The first message in its header.
         base: u64,
     },
-    /// Its entries are not in order, or do not add up to what the snapshot says.
-    #[error("the entries of the page of queue {queue} from message {base} on do not fit together")]
+    /// Its entries are out of order, or do not match the totals in the snapshot.
+    #[error("the page has inconsistent entries (queue {queue}, first message {base})")]
     Entries {
-        /// The queue it says it is of.
+        /// The queue in its header.
         queue: u32,
-        /// The first message it says it has.
+        /// The first message in its header.
         base: u64,
     },
 }
 
-/// A page could not be had.
+/// The reason why a page could not be loaded.
 #[derive(Debug, Error)]
 pub enum LoadError<E> {
-    /// Whoever loads pages could not read it.
+    /// The loader could not read it.
     #[error("{0}")]
     Unreadable(E),
-    /// It is not the page that was asked for.
+    /// It is invalid or is not the requested page.
     #[error("page {page}: {cause}")]
     Page {
         /// Its number.
         page: u64,
-        /// What is wrong with it.
+        /// The reason.
         cause: PageError,
     },
 }
 
-/// Which chunk a page says it is of: the queue and the first message.
+/// Returns the queue and the first message in a page's header.
 pub(crate) fn owner(bytes: &[u8]) -> Option<(QueueId, u64)> {
     let mut input = Input::new(bytes);
     let queue = QueueId(input.u32().ok()?);
@@ -212,7 +210,7 @@ pub(crate) fn owner(bytes: &[u8]) -> Option<(QueueId, u64)> {
     Some((queue, input.u64().ok()?))
 }
 
-/// What a chunk that is not in memory expects of its page.
+/// The description of a chunk that is not in memory, used to validate its page.
 #[derive(Debug, Clone)]
 pub struct Cold {
     /// The number of the page.
@@ -248,7 +246,7 @@ impl Cold {
         self.base + u64::from(self.last_delta)
     }
 
-    /// Shows number, size and conditions of every living message.
+    /// Reports the number, size and conditions of every live message.
     pub fn decode(
         &self,
         bytes: &[u8],
@@ -265,7 +263,7 @@ impl Cold {
         Ok(())
     }
 
-    /// The columns that a page holds, if it is the right one and makes sense.
+    /// Validates a page and returns its columns.
     pub(crate) fn columns(&self, bytes: &[u8]) -> Result<Columns, PageError> {
         let short = |count| PageError::Length { count, found: bytes.len() as u64 };
         let mut input = Input::new(bytes);
@@ -304,7 +302,7 @@ impl Cold {
         let mut sum = 0;
         let mut next = next_bit(&self.bits, 0);
         while let Some(index) = next {
-            // No bit is set behind the last entry: the root was checked for that.
+            // No bit is set after the last entry, because decoding the root checked that.
             sum += u64::from(columns.rows.get(index).map_or(0, |row| row.size));
             next = next_bit(&self.bits, index + 1);
         }

@@ -89,7 +89,8 @@ impl Definition {
                 let durable = take_flag(input)?.then(|| take_flag(input)).transpose()?;
                 let is_delayed = take_flag(input)?;
                 let alternate = take_optional(input)?.map(|it| Name::new(it.as_bytes()));
-                let alternate = alternate.transpose().map_err(|_| input.bad("an alternate"))?;
+                let alternate =
+                    alternate.transpose().map_err(|_| input.bad("invalid alternate exchange"))?;
                 let (hash_header, hash_property) = (take_optional(input)?, take_optional(input)?);
                 let extras =
                     ExchangeExtras { durable, is_delayed, alternate, hash_header, hash_property };
@@ -107,7 +108,7 @@ impl Definition {
                     is_added: take_flag(input)?,
                 }
             }
-            _ => return Err(input.bad("the type of a definition")),
+            _ => return Err(input.bad("unknown definition type")),
         })
     }
 }
@@ -134,13 +135,13 @@ fn take_rule(input: &mut Input<'_>) -> Result<PolicyRule, Bad> {
     let mut rule = PolicyRule::new(&take_text(input)?, &take_text(input)?);
     let number = input.u8()?;
     let apply_to = ApplyTo::ALL.into_iter().find(|it| *it as u8 == number);
-    rule.apply_to = apply_to.ok_or(input.bad("the objects of a policy"))?;
+    rule.apply_to = apply_to.ok_or(input.bad("invalid policy target"))?;
     rule.is_operator = take_flag(input)?;
     rule.priority = input.u32()?.cast_signed();
     rule.alternate = take_optional(input)?;
     rule.rabbitmq_definition = take_optional(input)?;
     for _ in 0..input.count(9)? {
-        let setting = Policy::find(&take_text(input)?).ok_or(input.bad("a setting"))?;
+        let setting = Policy::find(&take_text(input)?).ok_or(input.bad("invalid queue setting"))?;
         let value = if take_flag(input)? {
             PolicyValue::Text(take_text(input)?.into())
         } else {
@@ -167,7 +168,7 @@ fn take_flag(input: &mut Input<'_>) -> Result<bool, Bad> {
     match input.u8()? {
         0 => Ok(false),
         1 => Ok(true),
-        _ => Err(input.bad("a flag")),
+        _ => Err(input.bad("invalid flag")),
     }
 }
 
@@ -178,7 +179,7 @@ fn take_bytes<'a>(input: &mut Input<'a>) -> Result<&'a [u8], Bad> {
 
 fn take_text(input: &mut Input<'_>) -> Result<String, Bad> {
     let text = std::str::from_utf8(take_bytes(input)?);
-    text.map(str::to_owned).map_err(|_| input.bad("a text"))
+    text.map(str::to_owned).map_err(|_| input.bad("invalid string"))
 }
 
 fn take_optional(input: &mut Input<'_>) -> Result<Option<String>, Bad> {

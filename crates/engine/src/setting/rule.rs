@@ -141,7 +141,7 @@ impl PolicyRule {
             }
             setting
                 .set(&mut all, value.clone())
-                .map_err(|_| format!("{name} must be {}", setting.takes))?;
+                .map_err(|_| format!("{name} must be {}", setting.accepted(&all)))?;
         }
         Ok(())
     }
@@ -153,7 +153,9 @@ fn compile(pattern: &str) -> Result<Regex, String> {
     }
     let mut builder = RegexBuilder::new(pattern);
     builder.backtrack_limit(BACKTRACKS_MAX).delegate_size_limit(COMPILED_BYTES_MAX);
-    builder.build().map_err(|error| format!("the pattern is not a regular expression: {error}"))
+    builder
+        .build()
+        .map_err(|error| format!("the pattern is not a valid regular expression: {error}"))
 }
 
 /// The settings of a queue after its policies have been applied.

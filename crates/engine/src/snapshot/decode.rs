@@ -23,7 +23,7 @@ use crate::state::durable::DurableState;
 use crate::state::task::Task;
 use std::collections::BTreeMap;
 
-/// Reads a root: the ledger and the durable queues. `pages` gets the numbers of its pages.
+/// Decodes a root into the durable state and queues, and adds its page numbers to `pages`.
 pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(DurableState, Vec<Queue>), Bad> {
     let mut input = Input::new(root);
     let version = input.u32()?;
@@ -31,7 +31,7 @@ pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(DurableState,
         return Err(Bad { at: 0, what: OUTDATED });
     }
     if version > WITH_ALL {
-        return Err(Bad { at: 0, what: "it has a version that this program does not know" });
+        return Err(Bad { at: 0, what: "unknown snapshot version" });
     }
     let mut durable = DurableState {
         term: input.u64()?,
@@ -49,7 +49,7 @@ pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(DurableState,
         let id = NamespaceId(input.u32()?);
         let is_new = durable.namespaces.last_key_value().is_none_or(|(last, _)| *last < id);
         if !is_new || id.0 >= durable.next_namespace {
-            return Err(input.bad("the number of a namespace"));
+            return Err(input.bad("invalid namespace number"));
         }
         durable.add_namespace(id, take_name(&mut input)?);
     }
@@ -60,7 +60,7 @@ pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(DurableState,
         let is_known = durable.namespaces.contains_key(&queue.namespace);
         let is_new = queues.last().is_none_or(|last| last.id < id);
         if !is_new || id.0 >= durable.next_queue || !is_known {
-            return Err(input.bad("the number of a queue or its namespace"));
+            return Err(input.bad("invalid queue or namespace number"));
         }
         queues.push(queue);
     }
@@ -73,7 +73,7 @@ pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(DurableState,
     };
     let each = |(_, table): (_, &Table<Target>)| table.iter().all(|(_, to)| is_there(to));
     if !durable.bindings.iter().all(each) {
-        return Err(input.bad("a binding"));
+        return Err(input.bad("invalid binding"));
     }
     take_names(&mut input, &mut durable, &queues)?;
     take_workers(&mut input, &mut durable, &queues)?;
@@ -81,11 +81,11 @@ pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(DurableState,
         more::take(&mut input, &mut durable, pages)?;
     }
     if input.left() > 0 {
-        return Err(input.bad("it goes on behind its end"));
+        return Err(input.bad("extra bytes after the end"));
     }
     // What made the last version necessary may be gone from a chunk whose other messages are there.
     if version < WITH_RARE && version != version_of(queues.iter()) {
-        return Err(Bad { at: 0, what: "it has another version than what it says" });
+        return Err(Bad { at: 0, what: "the contents do not match the declared version" });
     }
     Ok((durable, queues))
 }
@@ -97,10 +97,10 @@ fn find(queues: &[Queue], id: QueueId) -> Option<&Queue> {
 pub(crate) fn take_name(input: &mut Input<'_>) -> Result<Name, Bad> {
     let len = usize::from(input.u8()?);
     let bytes = input.take(len)?;
-    Name::new(bytes).map_err(|_| input.bad("something that is no name"))
+    Name::new(bytes).map_err(|_| input.bad("invalid name"))
 }
 
-/// What was begun and is not done.
+/// Reads the unfinished background tasks.
 fn take_workers(
     input: &mut Input<'_>,
     durable: &mut DurableState,
@@ -109,18 +109,18 @@ fn take_workers(
     durable.next_worker = input.u32()?;
     for _ in 0..input.count(17)? {
         let id = WorkerId(input.u32()?);
-        let kind = WorkerKind::from_number(input.u8()?).ok_or(input.bad("the kind of a worker"))?;
+        let kind = WorkerKind::from_number(input.u8()?).ok_or(input.bad("unknown worker type"))?;
         let (queue, below) = (QueueId(input.u32()?), input.u64()?);
         let is_new = durable.workers.last_key_value().is_none_or(|(last, _)| *last < id);
         if !is_new || id.0 >= durable.next_worker || find(queues, queue).is_none() {
-            return Err(input.bad("a worker"));
+            return Err(input.bad("invalid worker"));
         }
         durable.workers.insert(id, Task { kind, queue, below });
     }
     Ok(())
 }
 
-/// Which exchange and queue each name of a namespace means.
+/// Reads the exchange and queue names of each namespace.
 fn take_names(
     input: &mut Input<'_>,
     durable: &mut DurableState,
@@ -130,13 +130,13 @@ fn take_names(
         for _ in 0..input.count(4)? {
             let id = ExchangeId(input.u32()?);
             let named = durable.exchanges.get(&id).filter(|there| there.namespace == *space_id);
-            let name = &named.ok_or(input.bad("an exchange that is not there"))?.name;
+            let name = &named.ok_or(input.bad("reference to a missing exchange"))?.name;
             space.exchanges.insert(name.clone(), id);
         }
         for _ in 0..input.count(4)? {
             let id = QueueId(input.u32()?);
             let named = find(queues, id).filter(|there| there.namespace == *space_id);
-            let name = &named.ok_or(input.bad("a queue that is not there"))?.name;
+            let name = &named.ok_or(input.bad("reference to a missing queue"))?.name;
             space.queues.insert(name.clone(), id);
         }
     }
@@ -148,23 +148,22 @@ fn take_exchange(input: &mut Input<'_>, durable: &mut DurableState) -> Result<()
     let is_new = durable.exchanges.last_key_value().is_none_or(|(last, _)| *last < id);
     let is_known = durable.namespaces.contains_key(&namespace);
     if !is_new || id.0 >= durable.next_exchange || !is_known {
-        return Err(input.bad("the number of an exchange or its namespace"));
+        return Err(input.bad("invalid exchange or namespace number"));
     }
-    let kind =
-        ExchangeKind::from_number(input.u8()?).ok_or(input.bad("the kind of an exchange"))?;
+    let kind = ExchangeKind::from_number(input.u8()?).ok_or(input.bad("unknown exchange type"))?;
     let name = take_name(input)?;
     let spec = ExchangeSpec::from_tags(kind, take_tags(input)?)
-        .ok_or(input.bad("the options of an exchange"))?;
+        .ok_or(input.bad("invalid exchange options"))?;
     durable.add_exchange(Exchange::new(id, namespace, name, spec));
     for _ in 0..input.count(8)? {
         let target = match input.u8()? {
             TO_QUEUE => Target::Queue(QueueId(input.u32()?)),
             TO_EXCHANGE => Target::Exchange(ExchangeId(input.u32()?)),
-            _ => return Err(input.bad("a binding")),
+            _ => return Err(input.bad("invalid binding")),
         };
         let len = input.count(1)?;
         if !durable.bind(id, input.take(len)?, target) {
-            return Err(input.bad("a binding"));
+            return Err(input.bad("invalid binding"));
         }
     }
     Ok(())
@@ -182,7 +181,7 @@ fn take_queue(input: &mut Input<'_>, version: u32, pages: &mut Vec<u64>) -> Resu
     } else {
         QueuePolicies::from_old_tags(take_tags(input)?)
     };
-    let policies = policies.ok_or(input.bad("the policies of a queue"))?;
+    let policies = policies.ok_or(input.bad("invalid queue settings"))?;
     let name = take_name(input)?;
     let mut past = BTreeMap::new();
     for _ in 0..input.count(10)? {
@@ -211,18 +210,18 @@ fn take_queue(input: &mut Input<'_>, version: u32, pages: &mut Vec<u64>) -> Resu
             0 => 0,
             WITH_DEADLINES => Rare::DEADLINES,
             WITH_MORE if version >= WITH_RARE => input.u8()?,
-            _ => return Err(input.bad("the kind of a chunk")),
+            _ => return Err(input.bad("invalid chunk type")),
         };
         let is_known = mask <= Rare::ALL && (added < WITH_MORE || mask & !Rare::DEADLINES != 0);
         let mut chunk = match tag - added {
             INLINE if is_known => take_inline(input, nth + 1 == count, (added, mask))?,
             tag @ (ALL_ALIVE | WITH_BITS) if is_known => take_paged(input, tag, (added, mask))?,
-            _ => return Err(input.bad("the kind of a chunk")),
+            _ => return Err(input.bad("invalid chunk type")),
         };
         take_flagged(input, flags, &mut chunk)?;
         let last = base.checked_add(u64::from(chunk.last_delta()));
         if previous >= Some(base) || last.is_none() {
-            return Err(input.bad("the numbers of a chunk"));
+            return Err(input.bad("invalid chunk numbers"));
         }
         previous = last;
         if chunk.page != 0 {
@@ -235,7 +234,7 @@ fn take_queue(input: &mut Input<'_>, version: u32, pages: &mut Vec<u64>) -> Resu
     Ok(queue)
 }
 
-/// What is kept of a chunk, and whose page it has.
+/// Reads a chunk's retention data and the owner of its page.
 fn take_flagged(input: &mut Input<'_>, flags: u8, chunk: &mut Chunk) -> Result<(), Bad> {
     if flags & WITH_RETAINED != 0 {
         let sums = if chunk.is_cold() { Some((input.u32()?, input.u64()?)) } else { None };
@@ -254,21 +253,21 @@ fn take_flagged(input: &mut Input<'_>, flags: u8, chunk: &mut Chunk) -> Result<(
         };
         let (told, bytes) = sums.unwrap_or_else(|| (count, sum(&bits)));
         if !is_alive || count == 0 || told != count || bytes > chunk.bytes {
-            return Err(input.bad("what is kept of a chunk"));
+            return Err(input.bad("invalid retention data in a chunk"));
         }
         chunk.retained = Some(Box::new(Retained::new(&bits, count, bytes)));
         chunk.hold_retained();
     }
     if flags & WITH_LENDER != 0 {
         if !chunk.is_cold() {
-            return Err(input.bad("the page of a chunk"));
+            return Err(input.bad("invalid chunk page"));
         }
         chunk.lender = Some(QueueId(input.u32()?));
     }
     Ok(())
 }
 
-/// A chunk whose entries stand in the root. The last of a queue goes on growing.
+/// Reads a chunk whose entries are in the root. The last chunk of a queue keeps growing.
 fn take_inline(
     input: &mut Input<'_>,
     is_last: bool,
@@ -276,14 +275,14 @@ fn take_inline(
 ) -> Result<Chunk, Bad> {
     let count = input.count(8 + row_bytes(mask))?;
     if count == 0 || count >= CHUNK_ENTRIES {
-        return Err(input.bad("the entries of a chunk"));
+        return Err(input.bad("invalid chunk entries"));
     }
     let mut rows: Vec<Row> = Vec::with_capacity(count);
     let mut rare = Rare::default();
     for _ in 0..count {
         let (delta, size) = (input.u32()?, input.u32()?);
         if rows.last().map_or(delta > 0, |last| last.delta >= delta) {
-            return Err(input.bad("the entries of a chunk"));
+            return Err(input.bad("invalid chunk entries"));
         }
         rows.push(Row { delta, size });
         if added == WITH_DEADLINES {
@@ -298,7 +297,7 @@ fn take_inline(
         chunk.push(delta, size, Some(&rare.at(index)));
     }
     if chunk.outline.mask != mask {
-        return Err(input.bad("what the entries of a chunk have"));
+        return Err(input.bad("invalid entry attributes in a chunk"));
     }
     if !is_last {
         chunk.close();
@@ -325,34 +324,34 @@ fn take_paged(input: &mut Input<'_>, tag: u8, (added, mask): (u8, u8)) -> Result
     let fits = (1..=CHUNK_ENTRIES).contains(&len) && chunk.last_delta >= chunk.len - 1;
     let has = |is: bool, bit: u8| is == (mask & bit != 0);
     if !has(earliest != NEVER, Rare::DEADLINES) || !has(!priorities.is_empty(), Rare::PRIORITIES) {
-        return Err(input.bad("what the entries of a chunk have"));
+        return Err(input.bad("invalid entry attributes in a chunk"));
     }
     if chunk.page == 0 || !fits || chunk.bytes > u64::from(chunk.alive) * u64::from(u32::MAX) {
-        return Err(input.bad("the sums of a chunk"));
+        return Err(input.bad("invalid chunk totals"));
     }
     for (nth, word) in chunk.bits[..len.div_ceil(64)].iter_mut().enumerate() {
         let ends = (len - nth * 64).min(64);
         let all = u64::MAX >> (64 - ends);
         *word = if tag == ALL_ALIVE { all } else { input.u64()? };
         if *word & !all != 0 {
-            return Err(input.bad("a bit behind the last entry"));
+            return Err(input.bad("a bit is set after the last entry"));
         }
     }
     let alive: u32 = chunk.bits.iter().map(|word| word.count_ones()).sum();
     if alive != chunk.alive || alive == 0 {
-        return Err(input.bad("the bits of a chunk"));
+        return Err(input.bad("invalid chunk bitmap"));
     }
     Ok(chunk)
 }
 
-/// Reads a bit for each of so many entries.
+/// Reads a bitmap with one bit per entry.
 fn take_words(input: &mut Input<'_>, len: usize) -> Result<Bits, Bad> {
     let mut bits: Bits = [0; _];
     for (nth, word) in bits[..len.div_ceil(64)].iter_mut().enumerate() {
         let ends = (len - nth * 64).min(64);
         *word = input.u64()?;
         if *word & !(u64::MAX >> (64 - ends)) != 0 {
-            return Err(input.bad("a bit behind the last entry"));
+            return Err(input.bad("a bit is set after the last entry"));
         }
     }
     Ok(bits)

@@ -24,32 +24,33 @@ use crate::state::task::Worker;
 use root::Paging;
 use thiserror::Error;
 
-/// What to do with something that commit 2a4f856 still read and this version does not.
-pub const OUTDATED: &str = "an old version wrote it. Let Courant of commit 2a4f856 open the folder \
-                            and run until it logs a snapshot; then this version reads it";
+/// The advice for data in a format that commit 2a4f856 can read but this version cannot.
+pub const OUTDATED: &str = "its format is no longer supported. To convert it, run Courant built \
+                            from commit 2a4f856 on the data directory until it logs a snapshot, \
+                            then start this version";
 
-/// The ledger as it was, in writing.
+/// The encoded durable state at one moment.
 #[derive(Debug)]
 pub struct Snapshot {
-    /// What is to be written before the root.
+    /// The pages, which must be written before the root.
     pub pages: Vec<Page>,
-    /// The root: [`Engine::restore`] takes it back.
+    /// The root, which is the input of [`Engine::restore`].
     pub root: Vec<u8>,
 }
 
-/// Bytes are not the root of a snapshot.
+/// The reason why a snapshot's root could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("the root of a snapshot is not understood at byte {at}: {what}")]
+#[error("cannot decode the snapshot root at byte {at}: {what}")]
 pub struct RestoreError {
-    /// Where.
+    /// The offset in the root.
     pub at: usize,
-    /// What is wrong there.
+    /// A description of the problem.
     pub what: &'static str,
 }
 
 impl Engine {
-    /// A snapshot of the ledger as it is now. New pages get numbers from `next_page` on. One that
-    /// was not finished before is given up.
+    /// Takes a snapshot of the durable state, and abandons any unfinished one. New pages are
+    /// numbered from `next_page`.
     pub fn snapshot(&mut self, next_page: &mut u64) -> Snapshot {
         let mut root =
             Vec::with_capacity(self.snapshots.root_bytes + self.snapshots.root_bytes / 8);
@@ -64,8 +65,8 @@ impl Engine {
         Snapshot { pages: paging.new, root }
     }
 
-    /// Says of the last snapshot whether its pages and root are committed. If not, the next one
-    /// makes the same pages again, under other numbers.
+    /// Reports whether the last snapshot's pages and root were committed. If not, the next snapshot
+    /// creates the same pages again with new numbers.
     pub fn snapshot_done(&mut self, is_committed: bool) {
         let fresh = std::mem::take(&mut self.snapshots.fresh);
         let fresh_keys = std::mem::take(&mut self.snapshots.fresh_keys);
@@ -86,15 +87,15 @@ impl Engine {
         self.durable.used_keys.note_pages(&fresh_keys);
     }
 
-    /// Shows the number of every page that the last finished snapshot refers to, and the one that
-    /// is being written.
+    /// Reports the number of every page that the last finished snapshot, or the one in progress,
+    /// refers to.
     pub fn pages(&self, see: &mut dyn FnMut(u64)) {
         let Snapshots { finished, unfinished, .. } = &self.snapshots;
         finished.iter().chain(unfinished).for_each(|page| see(*page));
     }
 
-    /// The engine as a snapshot describes it. Chunks stay out of memory until they are needed:
-    /// before a record is replayed, [`Self::pages_for`] says which are.
+    /// Restores an engine from a snapshot. Chunks are loaded on demand: before replaying a record,
+    /// call [`Self::pages_for`] to find the ones it needs.
     pub fn restore(root: &[u8]) -> Result<Self, RestoreError> {
         let mut engine = Self::default();
         let snapshots = &mut engine.snapshots;
@@ -112,7 +113,7 @@ impl Engine {
             }
             queue.note_chunks();
             queue.look_at_retained();
-            // What made it too long may be in here, and what made it shorter lost.
+            // The queue may be over its limit, if the record that shortened it was lost.
             queue.needs |= Need::Room as u8 | Need::Memory as u8;
             engine.add_queue(queue);
         }

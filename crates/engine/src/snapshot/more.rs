@@ -88,10 +88,10 @@ pub(super) fn take(
             INLINE => {
                 let count = input.count(UsedKey::BYTES)?;
                 let keys = take_keys(input.take(count * UsedKey::BYTES)?);
-                let keys = keys.ok_or(input.bad("deduplication keys"))?;
+                let keys = keys.ok_or(input.bad("invalid deduplication keys"))?;
                 durable.used_keys.adopt(Part::new(keys, 0));
             }
-            _ => return Err(input.bad("the kind of a part")),
+            _ => return Err(input.bad("unknown section type")),
         }
     }
     for _ in 0..input.count(37)? {
@@ -99,13 +99,13 @@ pub(super) fn take(
         let name = take_name(input)?;
         let len = input.count(1)?;
         let definition = std::str::from_utf8(input.take(len)?);
-        let definition = definition.map_err(|_| input.bad("a schedule"))?.into();
+        let definition = definition.map_err(|_| input.bad("invalid schedule"))?.into();
         let (template, size) = (input.u64()?, input.u32()?);
         let (done_ms, ran_ms) = (input.u64()?, input.u64()?);
         let schedule = Schedule { definition, template, size, done_ms, ran_ms };
         let is_known = durable.namespaces.contains_key(&namespace);
         if !is_known || durable.schedules.insert((namespace, name), schedule).is_some() {
-            return Err(input.bad("a schedule"));
+            return Err(input.bad("invalid schedule"));
         }
     }
     if input.left() == 0 {
@@ -113,7 +113,7 @@ pub(super) fn take(
     }
     for _ in 0..input.count(9)?.max(1) {
         if !durable.define(&Definition::take(input)?) {
-            return Err(input.bad("a definition"));
+            return Err(input.bad("invalid definition"));
         }
     }
     for id in durable.exchanges.keys().copied().collect::<Vec<_>>() {
@@ -123,19 +123,19 @@ pub(super) fn take(
 }
 
 impl Engine {
-    /// Pages with deduplication keys that a restored engine needs before anything else.
+    /// Returns the deduplication key pages that a restored engine must load first.
     pub fn key_pages(&self) -> Vec<u64> {
         let parts = self.durable.used_keys.parts.iter();
         parts.filter(|part| part.keys.is_empty()).map(|part| part.page).collect()
     }
 
-    /// Takes in such a page. Returns false if the bytes are none.
+    /// Loads a deduplication key page. Returns false if it is invalid.
     pub fn install_keys(&mut self, page: u64, bytes: &[u8]) -> bool {
         let Some(keys) = take_keys(bytes).filter(|keys| !keys.is_empty()) else { return false };
         self.durable.used_keys.fill(page, keys)
     }
 
-    /// Goes on without the keys whose pages are not there.
+    /// Continues without the keys whose pages are missing.
     pub fn forget_missing_keys(&mut self) {
         self.durable.used_keys.forget_missing();
     }

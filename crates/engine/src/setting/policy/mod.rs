@@ -116,21 +116,32 @@ impl Policy {
         }
         for policy in POLICIES.iter().filter(|policy| policy.name != self.name) {
             if let Some(value) = policy.get(policies) {
-                // Its own value is within its range.
+                // The value came from valid settings, so it is in range.
                 let _ = policy.set(&mut others, value);
             }
         }
         *policies = others;
     }
 
-    /// Validates a value and stores it in `policies`.
-    pub fn set(&self, policies: &mut QueuePolicies, value: PolicyValue) -> Result<(), BadValue> {
-        let min = match self.name {
+    /// Returns the smallest value for a queue with these settings. It depends on the queue's type.
+    fn min(&self, policies: &QueuePolicies) -> u64 {
+        match self.name {
             "max_length" | "max_bytes" | "message_ttl" if policies.follows_rabbitmq() => 0,
             "expires" if policies.follows_rabbitmq() => 1,
             _ => self.range.0,
-        };
-        let range = min..=self.range.1;
+        }
+    }
+
+    /// Describes the values that a queue with these settings accepts. [`Self::takes`] describes
+    /// those of a native queue.
+    pub fn accepted(&self, policies: &QueuePolicies) -> String {
+        let from = |min| format!("from {min} to ");
+        self.takes.replacen(&from(self.range.0), &from(self.min(policies)), 1)
+    }
+
+    /// Validates a value and stores it in `policies`.
+    pub fn set(&self, policies: &mut QueuePolicies, value: PolicyValue) -> Result<(), BadValue> {
+        let range = self.min(policies)..=self.range.1;
         match (self.access, value) {
             (Access::Number(_, set), PolicyValue::Number(number)) if range.contains(&number) => {
                 set(policies, number);
@@ -164,7 +175,7 @@ impl Policy {
             }
             PolicyForm::Text => return Ok(PolicyValue::Text(text.into())),
             _ if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) => None,
-            // More digits than fit are a number, too.
+            // A number that overflows is out of range, not malformed.
             _ => return text.parse().map(PolicyValue::Number).map_err(|_| BadValue::Range),
         };
         value.map(|value| PolicyValue::Number(value as u64)).ok_or(BadValue::Form)
@@ -222,24 +233,24 @@ impl QueuePolicies {
         [
             (
                 self.exclusive && self.durable,
-                "an exclusive queue ends with its connection: make it with durable off",
+                "an exclusive queue cannot be durable: declare it with durable off",
             ),
             (
                 has_key && !self.dead_letter.as_ref().is_some_and(is_exchange),
-                "dead_letter_key is for an exchange: say dead_letter exchange:NAME too",
+                "dead_letter_key requires a dead-letter exchange: set dead_letter to exchange:NAME",
             ),
             (
                 self.retry_delay_ms.is_none() && (is_exponential || self.retry_jitter),
-                "retry_backoff and retry_jitter are about retry_delay: say that too",
+                "retry_backoff and retry_jitter require a delay: set retry_delay too",
             ),
             (
                 is_exponential && self.retry_delay_ms > Some(self.retry_delay_max_ms),
-                "retry_delay is above retry_delay_max: choose a shorter one, or raise the other",
+                "retry_delay exceeds retry_delay_max: lower retry_delay or raise retry_delay_max",
             ),
             (self.retains() && !self.durable, "retain needs a durable queue: leave durable on"),
             (
                 !self.fair_share && has_turns,
-                "key_concurrency, key_rate and key_weights are about fair_share: say that too",
+                "key_concurrency, key_rate and key_weights require fair_share: turn it on too",
             ),
         ]
         .into_iter()

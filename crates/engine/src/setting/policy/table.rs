@@ -11,7 +11,7 @@ use crate::setting::policy::{Access, Policy, PolicyForm, VISIBILITY};
 const YES_NO: &str = "yes or no";
 
 const OVERFLOWS: &[(&str, &str)] = &[
-    ("reject", "Refuse the new message"),
+    ("reject", "Reject the new message"),
     ("block", "Make the publisher wait"),
     ("drop-oldest", "Drop the oldest message, and count it"),
 ];
@@ -23,7 +23,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::YesNo,
         range: (0, 1),
         takes: YES_NO,
-        about: "Keep the queue and its messages when the broker stops",
+        about: "Keep the queue and its messages across broker restarts",
         tag: 0,
         access: Access::Number(
             |of| Some(of.durable.into()),
@@ -35,8 +35,8 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::YesNo,
         range: (0, 1),
         takes: YES_NO,
-        about: "Let only this connection use the queue, and delete it when the connection ends; \
-                needs `durable` to be off",
+        about: "Restrict the queue to this connection, and delete it when the connection closes. \
+                Requires `durable` to be off",
         tag: 0,
         access: Access::Number(
             |of| Some(of.exclusive.into()),
@@ -91,7 +91,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Bytes,
         range: (1, MESSAGE_BYTES_MAX as u64),
         takes: "a number of bytes from 1 to 16908288 (16 MiB and 128 KiB)",
-        about: "Refuse larger messages than this",
+        about: "Reject messages that are larger than this",
         tag: 5,
         access: Access::Number(
             |of| of.max_message_bytes.map(u64::from),
@@ -118,7 +118,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Milliseconds,
         range: (1, TTL_MS_MAX),
         takes: "milliseconds from 1 to 3153600000000 (100 years)",
-        about: "Drop messages that have waited for this long",
+        about: "Expire messages that have been in the queue for this long",
         tag: 7,
         access: Access::Number(
             |of| of.message_ttl_ms,
@@ -130,7 +130,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Milliseconds,
         range: (UNUSED_MS_MIN, TTL_MS_MAX),
         takes: "milliseconds from 100 to 3153600000000 (100 years)",
-        about: "Delete the queue when nobody has used it for this long",
+        about: "Delete the queue after it has been unused for this long",
         tag: 8,
         access: Access::Number(|of| of.expires_ms, |of, value| of.options.expires_ms = Some(value)),
     },
@@ -139,7 +139,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Count,
         range: (1, MAX_ATTEMPTS_MAX as u64),
         takes: "a number from 1 to 65534",
-        about: "After this many failed attempts to process a message, make it a dead letter",
+        about: "Dead-letter a message after this many failed delivery attempts",
         tag: 9,
         access: Access::Number(
             |of| of.max_attempts.map(u64::from),
@@ -151,7 +151,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Milliseconds,
         range: (1, TTL_MS_MAX),
         takes: "milliseconds from 1 to 3153600000000 (100 years)",
-        about: "Wait this long before a message that failed is delivered again",
+        about: "Wait this long before redelivering a failed message",
         tag: 10,
         access: Access::Number(|of| of.retry_delay_ms, |of, value| of.retry_delay_ms = Some(value)),
     },
@@ -160,7 +160,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Word(BACKOFFS),
         range: (1, BACKOFFS.len() as u64),
         takes: "fixed or exponential",
-        about: "How the delay grows with each failed attempt",
+        about: "How the retry delay grows with each failed attempt",
         tag: 11,
         access: Access::Number(
             |of| Some(of.retry_backoff as u64),
@@ -174,7 +174,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Milliseconds,
         range: (1, TTL_MS_MAX),
         takes: "milliseconds from 1 to 3153600000000 (100 years)",
-        about: "Let an exponential delay grow no further than this",
+        about: "The maximum retry delay with exponential backoff",
         tag: 12,
         access: Access::Number(
             |of| Some(of.retry_delay_max_ms),
@@ -186,7 +186,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::YesNo,
         range: (0, 1),
         takes: YES_NO,
-        about: "Shorten each delay by up to a half, at random, so that retries spread out",
+        about: "Shorten each retry delay randomly by up to half, to spread out retries",
         tag: 13,
         access: Access::Number(
             |of| Some(of.retry_jitter.into()),
@@ -198,8 +198,8 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Text,
         range: (1, DEAD_LETTER_BYTES_MAX),
         takes: "queue:NAME, topic:NAME, exchange:NAME, or none",
-        about: "Where messages go that were rejected, expired, failed too often or had no room; \
-                with `max_attempts` the usual place is the queue NAME/dead",
+        about: "The destination for messages that are rejected, expire, run out of attempts or \
+                overflow the queue. With `max_attempts`, the default is the queue NAME/dead",
         tag: 14,
         access: Access::Text(
             |of| of.dead_letter.as_ref(),
@@ -211,7 +211,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Text,
         range: (0, NAME_BYTES_MAX as u64),
         takes: "a routing key of at most 255 bytes",
-        about: "The routing key that dead letters get; the usual one is that of the message",
+        about: "The routing key for dead letters. The default is the message's own routing key",
         tag: 15,
         access: Access::Text(
             |of| of.dead_letter_key.as_ref(),
@@ -223,7 +223,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::YesNo,
         range: (0, 1),
         takes: YES_NO,
-        about: "Give all messages to one consumer; the next one takes over when it is gone",
+        about: "Deliver to one consumer at a time, and fail over to the next when it leaves",
         tag: 16,
         access: Access::Number(
             |of| Some(of.single_active.into()),
@@ -235,7 +235,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::YesNo,
         range: (0, 1),
         takes: YES_NO,
-        about: "Deliver nothing until this is off again; messages still come in",
+        about: "Pause deliveries. The queue still accepts messages",
         tag: 17,
         access: Access::Number(|of| Some(of.paused.into()), |of, value| of.paused = value == 1),
     },
@@ -244,8 +244,8 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Count,
         range: (0, PRIORITY_MAX as u64),
         takes: "a number from 0 to 255",
-        about: "Treat higher priorities of messages as this one; 0 keeps the order in which they \
-                came",
+        about: "The highest message priority. Higher priorities count as this one, and 0 delivers \
+                in arrival order",
         tag: 18,
         access: Access::Number(
             |of| Some(of.max_priority.into()),
@@ -257,8 +257,8 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Milliseconds,
         range: (0, DEDUP_WINDOW_MS_MAX),
         takes: "milliseconds from 0 (off) to 604800000 (7 days)",
-        about: "Take a second message with the same deduplication key within this time for the \
-                first one sent again",
+        about: "Discard a message as a duplicate if its deduplication key was already used within \
+                this time",
         tag: 19,
         access: Access::Number(
             |of| Some(of.dedup_window_ms),
@@ -270,8 +270,8 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Milliseconds,
         range: (1, TTL_MS_MAX),
         takes: "milliseconds from 1 to 3153600000000 (100 years)",
-        about: "Keep messages for this long after they came, also when they are acknowledged, so \
-                that the queue can be rewound",
+        about: "Keep acknowledged messages for this long after they arrived, so that the queue \
+                can be rewound",
         tag: 20,
         access: Access::Number(|of| of.retain_ms, |of, value| of.retain_ms = Some(value)),
     },
@@ -289,7 +289,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::YesNo,
         range: (0, 1),
         takes: YES_NO,
-        about: "Let ordering keys take turns, so that one with many messages does not hold up the \
+        about: "Deliver round-robin across ordering keys, so that a busy key does not delay the \
                 others",
         tag: 22,
         access: Access::Number(
@@ -302,8 +302,7 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Count,
         range: (1, CREDIT_MAX as u64),
         takes: "a number from 1 to 65535",
-        about: "With `fair_share`: deliver at most this many messages of an ordering key before \
-                some are acknowledged",
+        about: "With `fair_share`: the maximum number of unacked messages per ordering key",
         tag: 23,
         access: Access::Number(
             |of| of.key_concurrency.map(u64::from),
@@ -315,7 +314,8 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Count,
         range: (1, 1_000_000),
         takes: "a number from 1 to 1000000",
-        about: "With `fair_share`: deliver at most this many messages of an ordering key a second",
+        about: "With `fair_share`: the maximum number of deliveries per second for each ordering \
+                key",
         tag: 24,
         access: Access::Number(
             |of| of.key_rate.map(u64::from),
@@ -327,8 +327,8 @@ pub const POLICIES: &[Policy] = &[
         form: PolicyForm::Text,
         range: (1, KEY_WEIGHTS_BYTES_MAX),
         takes: "KEY=WEIGHT,KEY=WEIGHT with weights from 1 to 1000",
-        about: "With `fair_share`: how many messages these ordering keys get in their turn; others \
-                get one",
+        about: "With `fair_share`: the number of deliveries per turn for these ordering keys. \
+                Other keys get one",
         tag: 25,
         access: Access::Text(
             |of| of.key_weights.as_ref(),
@@ -400,13 +400,15 @@ const AMQP_OVERFLOWS: &[(&str, &str)] = &[
     ("reject-publish-dlx", "A rejected AMQP or MQTT message is also dead-lettered"),
 ];
 
-/// Longest time for which a deduplication key counts.
+/// The longest deduplication window.
 const DEDUP_WINDOW_MS_MAX: u64 = 7 * 86_400_000;
-/// Longest list of weights.
+/// The maximum length of `key_weights`.
 const KEY_WEIGHTS_BYTES_MAX: u64 = 60_000;
 
-const BACKOFFS: &[(&str, &str)] =
-    &[("fixed", "Always the same"), ("exponential", "Twice as long after each failed attempt")];
+const BACKOFFS: &[(&str, &str)] = &[
+    ("fixed", "Use the same delay for every retry"),
+    ("exponential", "Double the delay after each failed attempt"),
+];
 
-/// A kind and a name.
+/// A destination type prefix and a name.
 const DEAD_LETTER_BYTES_MAX: u64 = 9 + NAME_BYTES_MAX as u64;
