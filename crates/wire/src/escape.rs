@@ -6,29 +6,29 @@
 
 use crate::limits::NAME_BYTES_MAX;
 
-/// Why bytes are not a name.
+/// The reason why a name is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// A `%` without two hexadecimal digits.
-    #[error("a % has to be followed by two hexadecimal digits")]
+    #[error("% must be followed by two hexadecimal digits; write a literal % as %25")]
     BadEscape,
     /// No bytes.
-    #[error("a name has at least one byte")]
+    #[error("a name must not be empty")]
     Empty,
     /// More than [`NAME_BYTES_MAX`] bytes after unescaping.
-    #[error("a name has at most {NAME_BYTES_MAX} bytes")]
+    #[error("a name must not exceed {NAME_BYTES_MAX} bytes")]
     TooLong,
     /// Not UTF-8.
-    #[error("a name has to be valid UTF-8")]
+    #[error("a name must be valid UTF-8")]
     NotUtf8,
     /// A control character, C1 ones included.
-    #[error("a name has no control characters")]
+    #[error("a name must not contain control characters")]
     ControlCharacter,
 }
 
 /// A `%` without two hexadecimal digits after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a % has to be followed by two hexadecimal digits")]
+#[error("% must be followed by two hexadecimal digits; write a literal % as %25")]
 pub struct EscapeError;
 
 /// Appends `value` so that it is one word of a line.
@@ -112,7 +112,7 @@ pub struct Text<'a> {
 }
 
 impl<'a> Text<'a> {
-    /// Takes bytes as they stand on a line; looks once whether a `%` is among them.
+    /// Wraps the raw bytes from a line, and checks once whether they contain `%`.
     pub fn new(raw: &'a [u8]) -> Self {
         Self { raw, escaped: raw.contains(&b'%') }
     }
@@ -123,7 +123,7 @@ impl<'a> Text<'a> {
         Self { raw, escaped: false }
     }
 
-    /// The bytes as they stand on the line.
+    /// Returns the raw bytes from the line.
     #[inline]
     pub fn raw(&self) -> &'a [u8] {
         self.raw
@@ -135,8 +135,8 @@ impl<'a> Text<'a> {
         self.escaped
     }
 
-    /// The bytes meant: borrowed from the line where nothing is escaped, else written to `buffer`,
-    /// which is emptied first.
+    /// Returns the unescaped bytes. They are borrowed from the line if nothing is escaped, and
+    /// otherwise replace the contents of `buffer`.
     pub fn bytes<'b>(&self, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], EscapeError>
     where
         'a: 'b,

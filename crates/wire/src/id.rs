@@ -43,14 +43,14 @@ const fn value_of(digit: u8) -> u8 {
     INVALID
 }
 
-/// Why bytes are not an id, a lease or a handle.
+/// The reason why an ID, a lease or a handle is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     /// Nothing, or nothing on one side of the dot.
     #[error("it is empty")]
     Empty,
-    /// A byte that is no digit.
-    #[error("it has a character that is no base32 digit")]
+    /// A byte that is not a digit.
+    #[error("it contains a character that is not a base32 digit")]
     NotADigit,
     /// A zero before other digits.
     #[error("it has leading zeros")]
@@ -60,7 +60,7 @@ pub enum IdError {
     TooLarge,
 }
 
-/// The id of a message: unique in a data folder for ever.
+/// The ID of a message, which is never reused in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId {
     /// The shard that admitted the message.
@@ -104,7 +104,7 @@ impl fmt::Display for MessageId {
     }
 }
 
-/// What a client calls `msg_id` in a MSG and settles: a message and the lease of one delivery.
+/// The `msg_id` of a MSG, which a client acknowledges: a message ID and the lease of one delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Handle {
     /// The message.
@@ -157,7 +157,7 @@ impl fmt::Display for Handle {
     }
 }
 
-/// Reads digits up to the first byte that is none; the number and the bytes used.
+/// Reads digits up to the first non-digit. Returns the number and the bytes consumed.
 #[inline]
 fn parse_digits(text: &[u8], digits_max: usize) -> Result<(u128, usize), IdError> {
     let mut high = 0u64;

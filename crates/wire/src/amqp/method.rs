@@ -6,9 +6,9 @@ use super::frame::{self, FrameKind};
 use super::table::{Table, TableWriter};
 use std::fmt;
 
-const METHOD: &str = "the arguments of a method";
+const METHOD: &str = "method arguments";
 
-/// The numbers of a method: its class, and its own.
+/// The class ID and method ID of a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct MethodId(pub u16, pub u16);
 
@@ -18,7 +18,7 @@ impl fmt::Display for MethodId {
     }
 }
 
-/// The numbers that are written by name.
+/// Named method IDs.
 pub mod id {
     use super::MethodId;
     /// `connection.start`
@@ -104,7 +104,7 @@ pub mod id {
 pub struct ExchangeDeclare<'a> {
     /// Its name.
     pub name: &'a str,
-    /// How it routes.
+    /// The exchange type.
     pub kind: &'a str,
     /// Passive, durable, auto-delete, internal, no-wait.
     pub bits: Bits,
@@ -115,7 +115,7 @@ pub struct ExchangeDeclare<'a> {
 /// `queue.declare`
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueDeclare<'a> {
-    /// Its name; empty for one that the broker chooses.
+    /// The queue name, or empty to let the broker generate one.
     pub name: &'a str,
     /// Passive, durable, exclusive, auto-delete, no-wait.
     pub bits: Bits,
@@ -123,27 +123,27 @@ pub struct QueueDeclare<'a> {
     pub arguments: Table<'a>,
 }
 
-/// `queue.bind`, `exchange.bind` and their opposites.
+/// The arguments of `queue.bind`, `exchange.bind` and their `unbind` methods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bind<'a> {
-    /// Where messages go.
+    /// The destination.
     pub to: &'a str,
-    /// The exchange that they come from.
+    /// The source exchange.
     pub from: &'a str,
-    /// Which of them.
+    /// The binding key.
     pub key: &'a [u8],
-    /// Whether no answer is wanted.
+    /// Whether the client wants no response.
     pub no_wait: bool,
-    /// Which of them, for a headers exchange.
+    /// The binding arguments, which a headers exchange matches.
     pub arguments: Table<'a>,
 }
 
 /// `basic.consume`
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Consume<'a> {
-    /// From which queue.
+    /// The queue name.
     pub queue: &'a str,
-    /// What the client calls the consumer; empty for a name that the broker chooses.
+    /// The consumer tag, or empty to let the broker generate one.
     pub tag: &'a str,
     /// No-local, no-ack, exclusive, no-wait.
     pub bits: Bits,
@@ -154,28 +154,28 @@ pub struct Consume<'a> {
 /// `basic.publish`
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Publish<'a> {
-    /// The exchange; empty for the one that queues are bound to by their names.
+    /// The exchange, or empty for the default exchange.
     pub exchange: &'a str,
     /// The routing key.
     pub key: &'a [u8],
-    /// Whether it comes back if it reaches no queue.
+    /// Whether the message is returned if it is unroutable.
     pub is_mandatory: bool,
-    /// Whether it comes back if nobody consumes it at once.
+    /// Whether the message is returned if no consumer can take it immediately.
     pub is_immediate: bool,
 }
 
-/// Truth values that share a byte, the first in the lowest bit.
+/// Booleans that are packed into one byte, starting at the lowest bit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Bits(pub u8);
 
 impl Bits {
-    /// One of them, from 0.
+    /// Returns the bit at this index, counting from 0.
     pub fn is_set(self, nth: u32) -> bool {
         self.0 & 1_u8.checked_shl(nth).unwrap_or(0) != 0
     }
 }
 
-/// What clients say.
+/// A method that a client sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the specification has them under these names")]
 pub enum Method<'a> {
@@ -216,7 +216,7 @@ pub enum Method<'a> {
 }
 
 impl<'a> Method<'a> {
-    /// The numbers at the beginning of a method frame.
+    /// Reads the IDs at the start of a method frame.
     pub fn id(payload: &[u8]) -> MethodId {
         match payload.first_chunk() {
             Some([a, b, c, d]) => {
@@ -226,7 +226,7 @@ impl<'a> Method<'a> {
         }
     }
 
-    /// Reads what stands in a method frame.
+    /// Parses the payload of a method frame.
     #[inline]
     pub fn read(payload: &'a [u8]) -> Result<Self, WireError> {
         let mut fields = Fields::new(payload, METHOD);
@@ -351,7 +351,7 @@ impl<'a> Method<'a> {
     }
 }
 
-/// The arguments of `bind` and its like; `queue.unbind` always gets an answer.
+/// Parses the arguments of a bind or unbind method. `queue.unbind` always gets a response.
 fn bind<'a>(fields: &mut Fields<'a>, has_no_wait: bool) -> Result<Bind<'a>, WireError> {
     let (to, from, key) = (fields.text()?, fields.text()?, fields.short()?);
     let no_wait = has_no_wait && fields.u8()? & 1 != 0;
@@ -391,14 +391,14 @@ impl Arguments<'_> {
         self
     }
 
-    /// Up to 255 bytes; what is longer is cut off.
+    /// Writes a short string, truncated to 255 bytes.
     #[must_use]
     pub fn short(self, bytes: &[u8]) -> Self {
         put_short(self.0, bytes);
         self
     }
 
-    /// Any number of bytes.
+    /// Writes a long string.
     #[must_use]
     pub fn long(self, bytes: &[u8]) -> Self {
         put_long(self.0, bytes);

@@ -18,36 +18,36 @@ pub use table::{Field, List, Table, TableWriter};
 
 use thiserror::Error;
 
-/// What a client sends first.
+/// The protocol header, which a client sends first.
 pub const GREETING: [u8; 8] = *b"AMQP\x00\x00\x09\x01";
 
-/// Why bytes say nothing. Each ends the connection.
+/// A decoding error. All of them close the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum WireError {
-    /// A frame is larger than was agreed.
-    #[error("a frame of {size} bytes is larger than the {most} that were agreed")]
+    /// A frame exceeds the negotiated maximum.
+    #[error("frame size {size} exceeds the negotiated maximum of {most} bytes")]
     FrameTooLarge {
-        /// All of it.
+        /// The total size of the frame.
         size: usize,
-        /// What was agreed.
+        /// The negotiated maximum.
         most: usize,
     },
-    /// A frame does not end where its size says.
-    #[error("a frame does not end with 0xCE: its size is wrong")]
+    /// The frame end marker is not at the position that the size specifies.
+    #[error("the frame does not end with 0xCE; check its size field")]
     FrameEnd,
-    /// There is no such type of frame.
-    #[error("there is no frame of type {0}")]
+    /// The frame type is unknown.
+    #[error("unknown frame type {0}")]
     FrameKind(u8),
-    /// A field is cut off, or none of its kind.
-    #[error("{0} is not as the specification says")]
+    /// A field is truncated or malformed.
+    #[error("malformed {0}")]
     Syntax(&'static str),
-    /// No such method is sent by clients.
-    #[error("there is no method {0}")]
+    /// The method is not one that clients send.
+    #[error("unknown method {0}")]
     Method(MethodId),
 }
 
 impl WireError {
-    /// AMQP's number for it.
+    /// Returns the AMQP reply code.
     pub fn code(&self) -> u16 {
         match self {
             Self::FrameTooLarge { .. } | Self::FrameEnd | Self::FrameKind(_) => 501,

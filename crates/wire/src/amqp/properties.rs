@@ -5,22 +5,22 @@ use super::fields::{Fields, put_long, put_short};
 use super::frame::{self, FrameKind};
 use super::table::Table;
 
-const HEADER: &str = "the header of a message";
+const HEADER: &str = "content header";
 /// The class that messages belong to.
 const BASIC: u16 = 60;
 
 /// A header frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ContentHeader<'a> {
-    /// Bytes of the body that follows.
+    /// The size of the body that follows, in bytes.
     pub body_size: u64,
-    /// What is said of it.
+    /// The message properties.
     pub basic: Basic<'a>,
 }
 
 macro_rules! properties {
     ($($(#[$doc:meta])* $name:ident: $kind:ty, $bit:literal, $read:ident, $write:ident;)*) => {
-        /// What a publisher says of a message. All of it may be left out.
+        /// The properties of a message, all of which are optional.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
         pub struct Basic<'a> {
             $($(#[$doc])* pub $name: Option<$kind>,)*
@@ -60,7 +60,7 @@ properties! {
     content_encoding: &'a str, 14, any_text, put_text;
     /// Headers.
     headers: Table<'a>, 13, table, put_table;
-    /// 1 for a message that may be lost, 2 for one that may not.
+    /// 1 for a transient message, 2 for a persistent one.
     delivery_mode: u8, 12, u8, put_u8;
     /// Higher ones come first.
     priority: u8, 11, u8, put_u8;
@@ -68,19 +68,19 @@ properties! {
     correlation_id: &'a [u8], 10, short, put_short;
     /// Where a reply should go.
     reply_to: &'a str, 9, any_text, put_text;
-    /// How long it is of use: milliseconds in digits.
+    /// The TTL in milliseconds, as a decimal string.
     expiration: &'a str, 8, any_text, put_text;
     /// The application's own id.
     message_id: &'a str, 7, any_text, put_text;
     /// Seconds since 1970.
     timestamp: u64, 6, u64, put_u64;
-    /// What kind of message it is.
+    /// The message type.
     kind: &'a str, 5, any_text, put_text;
     /// The user who publishes it.
     user_id: &'a str, 4, any_text, put_text;
     /// The application that publishes it.
     app_id: &'a str, 3, any_text, put_text;
-    /// Means nothing any more.
+    /// Deprecated by the specification.
     cluster_id: &'a str, 2, any_text, put_text;
 }
 
@@ -101,10 +101,10 @@ fn put_table(out: &mut Vec<u8>, table: Table<'_>) {
 }
 
 impl<'a> ContentHeader<'a> {
-    /// Reads what stands in a header frame.
+    /// Parses the payload of a header frame.
     #[inline]
     pub fn read(payload: &'a [u8]) -> Result<Self, WireError> {
-        // Most messages say how they are kept, and no more.
+        // Most messages set only the delivery mode.
         if let [0, 60, _, _, size @ .., 0x10, 0, delivery_mode] = payload
             && let Ok(size) = size.try_into()
         {
@@ -123,7 +123,7 @@ impl<'a> ContentHeader<'a> {
         Ok(Self { body_size, basic: Basic::read(&mut fields)? })
     }
 
-    /// Writes the frame of a message that says how it is kept, if anything.
+    /// Writes the frame of a message that has no property other than the delivery mode.
     #[inline]
     pub fn write_plain(out: &mut Vec<u8>, channel: u16, body_size: u64, delivery_mode: Option<u8>) {
         let [c0, c1] = channel.to_be_bytes();

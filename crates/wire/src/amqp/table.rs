@@ -5,9 +5,9 @@
 use super::WireError;
 use super::fields::{Fields, put_long, put_short, put_sized};
 
-/// Tables within tables: more than this is refused.
+/// The maximum nesting depth of tables.
 const DEPTH_MAX: usize = 64;
-const TABLE: &str = "a table of fields";
+const TABLE: &str = "field table";
 
 /// A table: names and values, in the order of the sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -24,13 +24,13 @@ pub enum Field<'a> {
     Void,
     /// `t`.
     Bool(bool),
-    /// A whole number: `b`, `B`, `s`, `u`, `I`, `i` or `l`, which is the first of the two.
+    /// An integer and its type tag: `b`, `B`, `s`, `u`, `I`, `i` or `l`.
     Int(u8, i64),
     /// `f`.
     Float(f32),
     /// `d`.
     Double(f64),
-    /// `D`: so many decimal places, and the digits.
+    /// `D`: the scale and the unscaled value.
     Decimal(u8, u32),
     /// `S`: text, mostly, but any bytes are allowed.
     Text(&'a [u8]),
@@ -50,14 +50,14 @@ impl Field<'_> {
         put_value(out, self);
     }
 
-    /// The whole number that it is.
+    /// Returns the value as an integer, if it is one.
     pub fn whole(&self) -> Option<i64> {
         if let Self::Int(_, number) = self { Some(*number) } else { None }
     }
 }
 
 impl<'a> Fields<'a> {
-    /// A table, looked through.
+    /// Reads and validates a table.
     pub(super) fn table(&mut self) -> Result<Table<'a>, WireError> {
         Table::new(self.long()?)
     }
@@ -89,10 +89,10 @@ fn value<'a>(fields: &mut Fields<'a>) -> Result<Field<'a>, WireError> {
     })
 }
 
-/// Looks through what is in a value.
+/// Validates the contents of a value.
 fn check(field: Field<'_>, depth: usize) -> Result<(), WireError> {
     if depth == 0 {
-        return Err(WireError::Syntax("a table that is nested too deeply"));
+        return Err(WireError::Syntax("field table (nested too deeply)"));
     }
     match field {
         Field::List(List(bytes)) => {
@@ -114,7 +114,7 @@ fn check(field: Field<'_>, depth: usize) -> Result<(), WireError> {
 }
 
 impl<'a> Table<'a> {
-    /// Looks through bytes without their length.
+    /// Validates an encoded table without its length prefix.
     pub fn new(bytes: &'a [u8]) -> Result<Self, WireError> {
         check(Field::Table(Self(bytes)), DEPTH_MAX)?;
         Ok(Self(bytes))
@@ -222,7 +222,7 @@ impl TableWriter<'_> {
         self
     }
 
-    /// Adds a list of texts.
+    /// Adds a list of strings.
     pub fn texts(&mut self, name: &str, texts: &[&[u8]]) -> &mut Self {
         put_short(self.0, name.as_bytes());
         self.0.push(b'A');

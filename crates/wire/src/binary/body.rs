@@ -2,11 +2,11 @@
 
 use crate::id::{Handle, MessageId};
 
-/// Bytes of a handle.
+/// The size of a handle in bytes.
 pub(super) const HANDLE_BYTES: usize = 18;
 
-/// What is left of a body. Each method takes a field off its front; `None` if it ends earlier, and
-/// then nothing is to be taken from it any more.
+/// The rest of a body. Each method consumes one field. It returns `None` if the body is too short,
+/// after which the body must not be read again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Body<'a> {
     rest: &'a [u8],
@@ -87,11 +87,11 @@ impl<'a> Body<'a> {
     }
 }
 
-/// A handle from its bytes; a lease of 0 is none.
+/// Decodes a handle. A lease of 0 means no lease.
 #[inline]
 pub(super) fn handle(bytes: &[u8; HANDLE_BYTES]) -> Handle {
     let mut fields = Body::new(bytes);
-    // There are as many bytes as are taken.
+    // The array has exactly the bytes that are read.
     let shard = fields.u16().unwrap_or_default();
     let seq = fields.u64().unwrap_or_default();
     let lease = fields.u64().unwrap_or_default();
@@ -108,11 +108,13 @@ pub(super) fn handle_bytes(handle: Handle) -> [u8; HANDLE_BYTES] {
     bytes
 }
 
-/// A length as it is written. What is longer than any limit allows is cut off by nobody here: the
-/// limits are checked before.
+/// Converts a length for encoding. It is never truncated, because callers check the limits first.
 #[inline]
 pub(super) fn length32(bytes: usize) -> u32 {
-    debug_assert!(u32::try_from(bytes).is_ok(), "{bytes} bytes are beyond every limit");
+    debug_assert!(
+        u32::try_from(bytes).is_ok(),
+        "a length of {bytes} bytes does not fit in a frame"
+    );
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
@@ -125,7 +127,7 @@ pub(super) fn push_str8(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes.get(..usize::from(length)).unwrap_or_default());
 }
 
-/// The same with a length of two bytes, for at most 65,535.
+/// Appends a string of at most 65,535 bytes with a two-byte length.
 pub(super) fn push_str16(out: &mut Vec<u8>, bytes: &[u8]) {
     debug_assert!(u16::try_from(bytes.len()).is_ok(), "text of {} bytes", bytes.len());
     let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);

@@ -10,29 +10,29 @@ use super::reply::{Closes, Confirmed, DeliveryHead, Refused, Retry, Returned, fl
 use crate::limits::Limits;
 use crate::text::{Confirm, Fields};
 
-/// What the beginning of some input is.
+/// The result of decoding the start of the input.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DecodedReply<'a> {
-    /// A whole frame.
+    /// A complete frame.
     Reply {
-        /// What it says.
+        /// The decoded reply.
         reply: Reply<'a>,
-        /// The bytes it took; never more than were given.
+        /// The number of bytes consumed, which never exceeds the input's length.
         consumed: usize,
     },
-    /// More bytes are needed; `wanted` in all.
+    /// The input is incomplete. A total of `wanted` bytes is needed.
     Incomplete {
-        /// As of [`super::Decoded::Incomplete`].
+        /// See [`super::Decoded::Incomplete`].
         wanted: usize,
     },
-    /// Not what a server sends; the connection is of no more use.
+    /// The input is not a valid reply, and the connection cannot be used further.
     Malformed {
-        /// What is wrong.
+        /// The reason.
         error: ReplyError,
     },
 }
 
-/// Why bytes are no reply.
+/// The reason why a reply is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
     /// A frame larger than the limit.
@@ -41,27 +41,27 @@ pub enum ReplyError {
         /// The limit.
         bytes_max: usize,
     },
-    /// A frame that is not as the specification says.
-    #[error("the server sent a {kind} that is not as it should be")]
+    /// A malformed frame.
+    #[error("the server sent a malformed {kind} frame")]
     BadFrame {
         /// Which.
         kind: ReplyKind,
     },
 }
 
-/// What a server sends.
+/// A reply from the server.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply<'a> {
-    /// The command was carried out.
+    /// The command succeeded.
     Ok {
-        /// Of the command.
+        /// The request number of the command.
         req: u32,
-        /// Deliveries that were settled, or messages that GET took.
+        /// The number of deliveries that were acked, nacked or rejected, or that GET returned.
         count: u32,
-        /// What else there is to say, as in the text protocol.
+        /// Additional fields, in the format of the text protocol.
         fields: Fields<'a>,
     },
-    /// Messages were taken over.
+    /// The broker accepted messages.
     Confirm(Confirms<'a>),
     /// Messages of a queue.
     Deliver {
@@ -74,53 +74,53 @@ pub enum Reply<'a> {
     Live {
         /// The subscription.
         sub: u32,
-        /// The key it was published with, where it says so.
+        /// The routing key, if the frame includes it.
         key: &'a [u8],
-        /// What is said of it.
+        /// The message properties.
         properties: Properties<'a>,
         /// Its payload.
         payload: &'a [u8],
     },
     /// The server asks for a PONG.
     Ping,
-    /// The answer to PING.
+    /// The response to PING.
     Pong {
-        /// Of the PING.
+        /// The request number of the PING.
         req: u32,
     },
-    /// A subscription was ended by the server.
+    /// The server canceled a subscription.
     Cancel {
         /// The subscription.
         sub: u32,
-        /// Why, in a word.
+        /// The reason, as one word.
         reason: &'a str,
     },
-    /// A message that reached nobody comes back.
+    /// An unroutable message is returned.
     Return {
-        /// Which, and why.
+        /// The message's identity and the reason.
         returned: Returned<'a>,
-        /// What is said of it.
+        /// The message properties.
         properties: Properties<'a>,
         /// Its payload.
         payload: &'a [u8],
     },
-    /// Publishing is held back.
+    /// Publishing is blocked.
     Blocked {
-        /// Why, in a word.
+        /// The reason, as one word.
         reason: &'a str,
     },
-    /// Publishing goes on.
+    /// Publishing can resume.
     Unblocked,
-    /// One thing of a LIST, before its OK.
+    /// One item of a LIST response, sent before the OK.
     Item {
-        /// Of the LINE.
+        /// The request number of the LINE.
         req: u32,
-        /// What it is like, as in the text protocol.
+        /// The item's fields, in the format of the text protocol.
         fields: Fields<'a>,
     },
-    /// Something was refused.
+    /// A request was rejected.
     Refused(Refused<'a>),
-    /// A frame of a newer server, to be passed over.
+    /// A frame from a newer server, which should be ignored.
     Unknown {
         /// Its first byte.
         number: u8,
@@ -141,7 +141,7 @@ impl Iterator for Confirms<'_> {
     }
 }
 
-/// Where a delivery was published, and what is said of it.
+/// The origin and the properties of a delivered message.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct More<'a> {
     /// The exchange, or topic; empty if it was published to the queue.
@@ -155,10 +155,10 @@ pub struct More<'a> {
 /// A message of a queue.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Delivery<'a> {
-    /// What it is settled by, and how often it came.
+    /// The handle and the delivery count.
     pub head: DeliveryHead,
-    /// What more is said; without it, it was published straight to the destination of the
-    /// subscription, without properties.
+    /// The origin and properties. `None` if the message was published directly to the
+    /// subscription's destination without properties.
     pub more: Option<More<'a>>,
     /// Its payload.
     pub payload: &'a [u8],
@@ -179,7 +179,7 @@ impl<'a> Iterator for Deliveries<'a> {
     }
 }
 
-/// How long the frame at the beginning of `input` is, if it is whole. Only its head is looked at.
+/// Returns the length of the first frame in `input` if it is complete. Reads only its header.
 #[inline]
 pub fn reply_bytes(input: &[u8], limits: &Limits) -> Result<Option<usize>, ReplyError> {
     let bytes_max = limits.reply_frame_bytes_max;
@@ -253,7 +253,7 @@ fn decode_body(kind: ReplyKind, mut body: Body<'_>) -> Option<Reply<'_>> {
     })
 }
 
-/// The body again, if it consists of entries to its end.
+/// Returns the body if it consists entirely of valid entries.
 #[inline]
 fn checked<'a, T>(
     body: Body<'a>,

@@ -18,7 +18,7 @@ use crate::text::{self, Confirm, DestinationKind, Key, Verb};
 
 /// The version of the protocol that CONNECT names.
 pub(super) const VERSION: u8 = 1;
-/// Most messages of one GET.
+/// The maximum number of messages per GET.
 const GET_MAX: u16 = 1024;
 
 /// The bits of flags, by command.
@@ -75,7 +75,7 @@ pub fn decode<'a>(input: &'a [u8], limits: &Limits) -> Decoded<'a> {
     }
 }
 
-/// The fields of one command, behind its `req`.
+/// The fields of one command, after its `req`.
 struct Fields<'a> {
     command: CommandKind,
     body: Body<'a>,
@@ -114,7 +114,7 @@ impl<'a> Fields<'a> {
             0 => Confirm::Committed,
             flag::WRITTEN => Confirm::Written,
             flag::MEMORY => Confirm::Memory,
-            _ => return self.conflict("confirm at level written", "confirm at level memory"),
+            _ => return self.conflict("confirm level written", "confirm level memory"),
         };
         let has_properties = flags & flag::PROPERTIES != 0;
         let messages = self.messages(has_properties, limits)?;
@@ -169,13 +169,13 @@ impl<'a> Fields<'a> {
             (2, Some(milliseconds)) => Verdict::NackFor { milliseconds },
             (3, None) => Verdict::Reject,
             (5, milliseconds) => Verdict::Snooze { milliseconds: milliseconds.unwrap_or_default() },
-            (4, _) if is_synced => return self.conflict("extend", "a reply when it is on disk"),
+            (4, _) if is_synced => return self.conflict("extend", "a synced reply"),
             (4, milliseconds) => Verdict::Extend { milliseconds },
             (1 | 3, Some(_)) => return self.conflict("ms", "ack or reject"),
             (verdict, _) => return self.bad_number("verdict", u64::from(verdict)),
         };
         if is_upto && verdict != Verdict::Ack {
-            return self.conflict("all earlier ones", "another verdict than ack");
+            return self.conflict("a cumulative acknowledgment", "a verdict other than ack");
         }
         let command = self.command;
         match self.body.rest().as_chunks() {
@@ -211,7 +211,7 @@ impl<'a> Fields<'a> {
         let is_queue = destination.kind == DestinationKind::Queue;
         for (excluded, what, other) in [
             (is_live && !subscriber.is_empty(), "a subscriber", "live"),
-            (is_live && is_auto, "settling as it is sent", "live"),
+            (is_live && is_auto, "automatic acknowledgment", "live"),
             (is_live && visibility.is_some(), "visibility", "live"),
             (is_live && credit.is_some(), "credit", "live"),
             (is_live && has_priority, "priority", "live"),
@@ -257,7 +257,7 @@ impl<'a> Fields<'a> {
     }
 
     fn line(&mut self, limits: &Limits) -> Result<Command<'a>, WireError> {
-        // The length of a frame is known: more fits than into a line that has to be looked through.
+        // A frame has a known length, so it can be longer than a line that must be scanned.
         let limits = &Limits { line_bytes_max: LINE_BYTES_MAX, ..*limits };
         let (verb, words) = text::split_verb(self.body.rest(), limits).map_err(WireError::Line)?;
         match verb {
@@ -277,7 +277,8 @@ impl<'a> Fields<'a> {
         }
         let command = text::decode_rest(verb, words, limits).map_err(WireError::Line)?;
         if command.options().get(Key::Req).is_some() {
-            return self.conflict("req: on the line", "a frame that has one");
+            return self
+                .conflict("the req option", "a LINE frame, which has its own request number");
         }
         Ok(Command::Line { command })
     }
@@ -292,7 +293,7 @@ impl<'a> Fields<'a> {
         };
         let (raw_name, key) = (self.str8()?, self.str8()?);
         if kind == DestinationKind::Queue && !key.is_empty() {
-            return self.conflict("a key", "a queue");
+            return self.conflict("a routing key", "a queue");
         }
         Ok(Destination { kind, raw_name, key })
     }
@@ -314,7 +315,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A time; `None` is 0.
+    /// Reads a duration, where 0 means `None`.
     #[inline]
     fn milliseconds(&mut self, field: &'static str) -> Result<Option<u64>, WireError> {
         match self.u64()? {
@@ -359,7 +360,7 @@ impl<'a> Fields<'a> {
         WireError::TooShort { command: self.command }
     }
 
-    /// What was decoded, if nothing stands behind it.
+    /// Returns the decoded value if no bytes remain.
     fn end<T>(&self, whole: T) -> Result<T, WireError> {
         let command = self.command;
         if self.body.is_empty() { Ok(whole) } else { Err(WireError::TooLong { command }) }

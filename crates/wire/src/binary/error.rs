@@ -5,51 +5,54 @@ use super::kind::CommandKind;
 use super::properties::Tag;
 use crate::text;
 
-/// Why a command was not understood. Small, `Copy`, and holds nothing unprintable.
+/// The reason why a command is invalid. It is small, `Copy`, and contains only printable text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// The length is above the limit. Framing is lost.
-    #[error("a frame of {bytes} bytes is larger than the {bytes_max} allowed")]
+    #[error(
+        "frame size {bytes} exceeds the limit of {bytes_max} bytes; split the data across several \
+         frames"
+    )]
     FrameTooLarge {
         /// The length in the frame.
         bytes: u32,
         /// The limit.
         bytes_max: usize,
     },
-    /// No command has that number.
-    #[error("there is no command {number:#04x}")]
+    /// The command number is unknown.
+    #[error("unknown command {number:#04x}")]
     UnknownCommand {
         /// The first byte.
         number: u8,
     },
     /// The body ends within a field.
-    #[error("the body of {command} ends before its last field does")]
+    #[error("the {command} frame is truncated")]
     TooShort {
         /// The command.
         command: CommandKind,
     },
-    /// Bytes stand behind the last field.
-    #[error("the body of {command} goes on behind its last field")]
+    /// Extra bytes follow the last field.
+    #[error("the {command} frame has extra bytes after its last field")]
     TooLong {
         /// The command.
         command: CommandKind,
     },
-    /// Flags that the command does not have.
-    #[error("{command} has no flags {flags:#04x}")]
+    /// The command does not support some of the flags.
+    #[error("{command} does not support the flags {flags:#04x}")]
     UnknownFlags {
         /// The command.
         command: CommandKind,
-        /// Those that it does not have.
+        /// The unsupported flags.
         flags: u8,
     },
-    /// A number that the field does not take.
-    #[error("{command}: {value} is not valid as {field}")]
+    /// A numeric field has an invalid value.
+    #[error("{command}: invalid value {value} for the field {field}")]
     BadNumber {
         /// The command.
         command: CommandKind,
         /// The field, as the specification calls it.
         field: &'static str,
-        /// What stands there.
+        /// The invalid value.
         value: u64,
     },
     /// A command that names nothing to act on.
@@ -57,21 +60,21 @@ pub enum WireError {
     Empty {
         /// The command.
         command: CommandKind,
-        /// What there has to be.
+        /// The type of item that is required.
         what: &'static str,
     },
-    /// A command that names more than it may.
+    /// A command with too many items.
     #[error("{command} takes at most {most} {what}s")]
     TooMany {
         /// The command.
         command: CommandKind,
-        /// What there is too much of.
+        /// The type of item.
         what: &'static str,
         /// The limit.
         most: usize,
     },
     /// Two things that exclude each other.
-    #[error("{command}: {what} does not go with {other}")]
+    #[error("{command}: {what} cannot be used with {other}")]
     Conflict {
         /// The command.
         command: CommandKind,
@@ -81,7 +84,7 @@ pub enum WireError {
         other: &'static str,
     },
     /// A payload larger than allowed.
-    #[error("a payload of {bytes} bytes is larger than the {bytes_max} allowed")]
+    #[error("payload size {bytes} exceeds the limit of {bytes_max} bytes")]
     PayloadTooLarge {
         /// Its length.
         bytes: usize,
@@ -89,21 +92,21 @@ pub enum WireError {
         bytes_max: usize,
     },
     /// The properties end within one of them.
-    #[error("the properties end before the last of them does")]
+    #[error("the last message property is truncated")]
     PropertiesTooShort,
-    /// A property that there is not, or not from clients.
-    #[error("a client has no property with the tag {tag}")]
+    /// A property that is unknown or that clients cannot set.
+    #[error("property tag {tag} is unknown or cannot be set by a client")]
     UnknownProperty {
         /// The tag.
         tag: u8,
     },
-    /// A property that may be there once is there twice.
-    #[error("the property {tag} is given twice")]
+    /// A property that may appear only once is repeated.
+    #[error("the property {tag} appears more than once")]
     RepeatedProperty {
         /// The property.
         tag: Tag,
     },
-    /// The value of a property has not the form that it needs.
+    /// The value of a property is malformed.
     #[error("the value of the property {tag} is not valid")]
     BadProperty {
         /// The property.
@@ -116,30 +119,30 @@ pub enum WireError {
         tag: Tag,
     },
     /// More headers than allowed.
-    #[error("a message has at most {headers_max} headers")]
+    #[error("the number of message headers exceeds the limit of {headers_max}")]
     TooManyHeaders {
         /// The limit.
         headers_max: usize,
     },
-    /// Headers larger than allowed, all together.
-    #[error("the headers of a message have at most {bytes_max} bytes")]
+    /// The total size of the headers exceeds the limit.
+    #[error("the message headers exceed the limit of {bytes_max} bytes")]
     HeadersTooLarge {
         /// The limit.
         bytes_max: usize,
     },
-    /// A version of the protocol that is not spoken here.
-    #[error("this server speaks version 1 of the binary protocol, not {version}")]
+    /// The protocol version is not supported.
+    #[error("binary protocol version {version} is not supported; use version 1")]
     Version {
-        /// What the client asked for.
+        /// The requested version.
         version: u8,
     },
     /// LINE with a command that has a frame of its own.
-    #[error("LINE does not carry {verb}: it has a frame of its own")]
+    #[error("{verb} cannot be sent in a LINE frame; use the frame type for that command")]
     NotCarried {
         /// The command on the line.
         verb: text::Verb,
     },
-    /// What is wrong with the command that a LINE carries.
+    /// The text command in a LINE is invalid.
     #[error(transparent)]
     Line(text::WireError),
 }

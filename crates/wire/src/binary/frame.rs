@@ -2,22 +2,21 @@
 
 use super::body::{Body, length32};
 
-/// Bytes before the body: its number and its length.
+/// The size of the frame header, which contains the type and the body length.
 pub const HEAD_BYTES: usize = 5;
 
-/// What the beginning of some input is.
+/// The result of decoding the start of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Taken<'a> {
     /// A whole frame, which ends at `end`.
     Whole { number: u8, body: &'a [u8], end: usize },
-    /// `wanted` bytes are needed in all.
+    /// A total of `wanted` bytes is needed.
     Partial { wanted: usize },
     /// The length is above the limit.
     TooLarge { bytes: u32 },
 }
 
-/// Takes the frame at the beginning of `input`. Its length is believed after it was compared with
-/// the limit.
+/// Reads the first frame of `input`. Its length is checked against the limit before it is used.
 #[inline]
 pub(super) fn take(input: &[u8], bytes_max: usize) -> Taken<'_> {
     let mut rest = Body::new(input);
@@ -43,10 +42,10 @@ pub(super) fn head(out: &mut Vec<u8>, number: u8, body_bytes: usize) {
     out.extend_from_slice(&head);
 }
 
-/// A frame at the end of a buffer that can still grow. It is whole after [`OpenFrame::end`]; until
-/// then nothing else is appended to the buffer, and nothing is taken from it.
+/// An unfinished frame at the end of a buffer. Until [`OpenFrame::end`] is called, nothing else may
+/// be appended to the buffer or removed from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use = "a frame is whole only after its end"]
+#[must_use = "a frame is incomplete until it is ended"]
 pub struct OpenFrame {
     start: usize,
 }
@@ -59,13 +58,13 @@ impl OpenFrame {
         Self { start }
     }
 
-    /// Bytes of its body so far. Whoever appends keeps them within the limit.
+    /// Returns the current body size. The caller must keep it within the limit.
     #[inline]
     pub fn body_bytes(self, out: &[u8]) -> usize {
         out.len().saturating_sub(self.start + HEAD_BYTES)
     }
 
-    /// Ends it: writes its length.
+    /// Finishes the frame by writing its length.
     #[inline]
     pub fn end(self, out: &mut [u8]) {
         let length = length32(self.body_bytes(out));

@@ -15,17 +15,17 @@ use crate::id::Handle;
 use crate::limits::NAME_BYTES_MAX;
 use crate::text::{Confirm, DestinationKind};
 
-/// Why something cannot be said in a frame.
+/// The reason why a request cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// A name or a key of more than [`NAME_BYTES_MAX`] bytes.
-    #[error("a name or key has at most {NAME_BYTES_MAX} bytes")]
+    #[error("a name or key must not exceed {NAME_BYTES_MAX} bytes")]
     NameTooLong,
     /// Properties of more than 65,535 bytes.
-    #[error("the properties of a message have at most 65,535 bytes")]
+    #[error("the message properties exceed the limit of 65,535 bytes")]
     PropertiesTooLarge,
     /// A namespace or a schedule as a destination.
-    #[error("a namespace or schedule is no destination")]
+    #[error("the destination must be a queue, topic or exchange")]
     Namespace,
 }
 
@@ -144,7 +144,7 @@ pub fn begin_settle(
     begin_settle_saying(out, req, verdict, (is_synced, is_upto), "")
 }
 
-/// The same with a reason, of which 65,535 bytes are sent at most.
+/// Like [`begin_settle`], with a reason that is truncated to 65,535 bytes.
 #[inline]
 pub fn begin_settle_saying(
     out: &mut Vec<u8>,
@@ -198,7 +198,7 @@ pub fn line(out: &mut Vec<u8>, req: u32, line: &[u8]) {
     out.extend_from_slice(line);
 }
 
-/// COMMIT. `frames` are whole frames of PUBLISH and SETTLE, one behind the other.
+/// COMMIT. `frames` is a sequence of complete PUBLISH and SETTLE frames.
 pub fn commit(out: &mut Vec<u8>, req: u32, frames: &[u8]) {
     head(out, CommandKind::Commit.number(), 4 + frames.len());
     out.extend_from_slice(&req.to_be_bytes());
@@ -234,7 +234,7 @@ fn bit(is_set: bool, flag: u8) -> u8 {
     if is_set { flag } else { 0 }
 }
 
-/// The number of the destination's kind, if all of it can be written.
+/// Checks that a destination can be encoded, and returns the number of its type.
 fn check(destination: &Destination<'_>) -> Result<u8, RequestError> {
     if destination.raw_name.len().max(destination.key.len()) > NAME_BYTES_MAX {
         return Err(RequestError::NameTooLong);

@@ -2,7 +2,7 @@
 
 use super::WireError;
 
-/// What is left of the bytes that fields are read from.
+/// The remaining bytes of a packet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Fields<'a> {
     pub(super) left: &'a [u8],
@@ -14,7 +14,7 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], WireError> {
-        let cut_off = WireError::malformed("a field is cut off");
+        let cut_off = WireError::malformed("a field is truncated");
         let (taken, left) = self.left.split_at_checked(count).ok_or(cut_off)?;
         self.left = left;
         Ok(taken)
@@ -22,7 +22,7 @@ impl<'a> Fields<'a> {
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
         let taken = self.take(N)?;
-        taken.try_into().map_err(|_| WireError::malformed("a field is cut off"))
+        taken.try_into().map_err(|_| WireError::malformed("a field is truncated"))
     }
 
     pub(super) fn u8(&mut self) -> Result<u8, WireError> {
@@ -37,7 +37,7 @@ impl<'a> Fields<'a> {
         self.array().map(u32::from_be_bytes)
     }
 
-    /// A number of one to four bytes: seven bits in each, the lowest first.
+    /// Reads a variable byte integer: one to four bytes of seven bits each, lowest first.
     pub(super) fn number(&mut self) -> Result<u32, WireError> {
         let mut number = 0;
         for shift in [0, 7, 14, 21] {
@@ -47,15 +47,17 @@ impl<'a> Fields<'a> {
                 return Ok(number);
             }
         }
-        Err(WireError::malformed("a number has more than four bytes"))
+        Err(WireError::malformed("a variable byte integer is longer than four bytes"))
     }
 
-    /// The same, of no more bytes than it needs.
+    /// Reads a variable byte integer that must use the shortest encoding.
     pub(super) fn short_number(&mut self) -> Result<usize, WireError> {
         let before = self.left.len();
         let number = usize::try_from(self.number()?).unwrap_or(usize::MAX);
         if before - self.left.len() > number_bytes(number) {
-            return Err(WireError::malformed("a number is longer than it has to be"));
+            return Err(WireError::malformed(
+                "a variable byte integer does not use the shortest encoding",
+            ));
         }
         Ok(number)
     }
@@ -67,9 +69,9 @@ impl<'a> Fields<'a> {
 
     pub(super) fn text(&mut self) -> Result<&'a str, WireError> {
         let text = std::str::from_utf8(self.bytes()?);
-        let text = text.map_err(|_| WireError::malformed("a text is not UTF-8"))?;
+        let text = text.map_err(|_| WireError::malformed("a string is not valid UTF-8"))?;
         if text.contains('\0') {
-            return Err(WireError::malformed("a text has the character U+0000"));
+            return Err(WireError::malformed("a string contains the character U+0000"));
         }
         Ok(text)
     }
@@ -101,7 +103,7 @@ pub(super) fn put_number(out: &mut Vec<u8>, number: usize) {
     }
 }
 
-/// Writes bytes with their length before them; what is longer than 65,535 is cut off.
+/// Writes length-prefixed bytes, truncated to 65,535.
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
     out.extend_from_slice(&length.to_be_bytes());

@@ -3,39 +3,39 @@
 use super::fields::Fields;
 use super::{Version, WireError, reason};
 
-/// What a packet is. The numbers are MQTT's.
+/// The packet type, numbered as in the MQTT specification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PacketKind {
-    /// A client introduces itself.
+    /// A connection request.
     Connect = 1,
-    /// It is let in, or not.
+    /// The response to a connection request.
     ConnAck,
     /// A message.
     Publish,
-    /// The answer to one of quality 1.
+    /// The acknowledgment of a `QoS` 1 message.
     PubAck,
-    /// The first answer to one of quality 2.
+    /// The first acknowledgment of a `QoS` 2 message.
     PubRec,
     /// The sender will not send it again.
     PubRel,
-    /// The last answer to one of quality 2.
+    /// The final acknowledgment of a `QoS` 2 message.
     PubComp,
-    /// A client wants messages.
+    /// A subscribe request.
     Subscribe,
-    /// Which it will get.
+    /// The response to a subscribe request.
     SubAck,
-    /// It wants some no more.
+    /// An unsubscribe request.
     Unsubscribe,
-    /// They will not come any more.
+    /// The response to an unsubscribe request.
     UnsubAck,
-    /// Is anybody there?
+    /// A keepalive request.
     PingReq,
     /// Yes.
     PingResp,
     /// Somebody goes.
     Disconnect,
-    /// Logging in takes more than one step.
+    /// A step of enhanced authentication.
     Auth,
 }
 
@@ -65,7 +65,7 @@ impl PacketKind {
         all.get(usize::from(first >> 4).checked_sub(1)?).copied()
     }
 
-    /// The flags that it has to have; those of PUBLISH say something.
+    /// Returns the required flags, or `None` for PUBLISH, whose flags vary.
     fn flags(self) -> Option<u8> {
         match self {
             Self::Publish => None,
@@ -78,24 +78,24 @@ impl PacketKind {
 /// A packet, borrowed from a stream.
 #[derive(Debug, Clone, Copy)]
 pub struct Packet<'a> {
-    /// What it is.
+    /// The packet type.
     pub kind: PacketKind,
     /// The lower half of its first byte.
     pub flags: u8,
-    /// What stands in it.
+    /// The bytes after the fixed header.
     pub body: &'a [u8],
-    /// Bytes of all of it.
+    /// The total size in bytes.
     pub size: usize,
 }
 
-/// What stands at the beginning of a stream.
+/// The result of reading the start of a stream.
 #[derive(Debug)]
 pub enum Read<'a> {
-    /// A whole packet.
+    /// A complete packet.
     Packet(Packet<'a>),
-    /// A part of one: so many bytes are needed at least.
+    /// A partial packet. At least this many bytes are needed.
     Incomplete(usize),
-    /// Nothing that could be read.
+    /// Invalid input.
     Refused(WireError),
 }
 
@@ -111,11 +111,11 @@ pub fn read(input: &[u8], bytes_max: usize) -> Read<'_> {
 pub fn read_as(input: &[u8], bytes_max: usize, version: Version) -> Read<'_> {
     let Some((first, after)) = input.split_first() else { return Read::Incomplete(2) };
     let Some(kind) = PacketKind::of(*first) else {
-        return Read::Refused(WireError::malformed("there is no packet of type 0"));
+        return Read::Refused(WireError::malformed("packet type 0 is reserved"));
     };
     let flags = first & 0xf;
     if kind.flags().is_some_and(|wanted| flags != wanted) && version != Version::V31 {
-        return Read::Refused(WireError::malformed("the flags of a packet are wrong"));
+        return Read::Refused(WireError::malformed("the fixed header has invalid flags"));
     }
     let mut fields = Fields::new(after);
     let length = match fields.number() {
@@ -125,7 +125,7 @@ pub fn read_as(input: &[u8], bytes_max: usize, version: Version) -> Read<'_> {
     };
     let size = (input.len() - fields.left.len()).saturating_add(length);
     if size > bytes_max {
-        let text = "a packet is larger than allowed";
+        let text = "the packet exceeds the maximum packet size";
         return Read::Refused(WireError { reason: reason::TOO_LARGE, text });
     }
     match fields.left.get(..length) {

@@ -4,17 +4,17 @@
 use super::WireError;
 use super::fields::{Fields, put_bytes, put_number};
 
-/// The numbers of properties.
+/// The property identifiers.
 pub mod id {
     /// Whether a payload is text.
     pub const PAYLOAD_FORMAT: u8 = 1;
-    /// Seconds for which a message is worth something.
+    /// The lifetime of a message in seconds.
     pub const MESSAGE_EXPIRY: u8 = 2;
     /// MIME type of a payload.
     pub const CONTENT_TYPE: u8 = 3;
-    /// The topic for an answer.
+    /// The topic for a response.
     pub const RESPONSE_TOPIC: u8 = 8;
-    /// What an answer is to be matched by.
+    /// The data that matches a response to its request.
     pub const CORRELATION_DATA: u8 = 9;
     /// A client's number for a subscription.
     pub const SUBSCRIPTION_ID: u8 = 11;
@@ -24,41 +24,41 @@ pub mod id {
     pub const ASSIGNED_CLIENT_ID: u8 = 18;
     /// The keep alive that a broker chose.
     pub const SERVER_KEEP_ALIVE: u8 = 19;
-    /// A way to log in.
+    /// The authentication method.
     pub const AUTH_METHOD: u8 = 21;
-    /// What that needs.
+    /// The authentication data.
     pub const AUTH_DATA: u8 = 22;
-    /// Whether a client wants reasons in words.
+    /// Whether a client wants reason strings.
     pub const PROBLEM_INFORMATION: u8 = 23;
     /// Seconds before a will is published.
     pub const WILL_DELAY: u8 = 24;
-    /// Whether a client asks where answers may go.
+    /// Whether a client requests response information.
     pub const REQUEST_RESPONSE_INFORMATION: u8 = 25;
-    /// Where answers may go.
+    /// The basis for response topics.
     pub const RESPONSE_INFORMATION: u8 = 26;
     /// Another broker.
     pub const SERVER_REFERENCE: u8 = 28;
-    /// A reason in words.
+    /// The reason string.
     pub const REASON: u8 = 31;
-    /// Messages of quality 1 and 2 that may be on their way.
+    /// The maximum number of `QoS` 1 and `QoS` 2 messages in flight.
     pub const RECEIVE_MAX: u8 = 33;
     /// Topic aliases that may be used.
     pub const TOPIC_ALIAS_MAX: u8 = 34;
     /// A number that stands for a topic.
     pub const TOPIC_ALIAS: u8 = 35;
-    /// The highest quality that there is.
+    /// The highest supported `QoS`.
     pub const QOS_MAX: u8 = 36;
     /// Whether messages are retained.
     pub const RETAIN_AVAILABLE: u8 = 37;
     /// A header.
     pub const USER: u8 = 38;
-    /// Bytes of the largest packet.
+    /// The maximum packet size in bytes.
     pub const PACKET_BYTES_MAX: u8 = 39;
-    /// Whether there are wildcards.
+    /// Whether wildcard subscriptions are supported.
     pub const WILDCARDS_AVAILABLE: u8 = 40;
-    /// Whether subscriptions have numbers.
+    /// Whether subscription identifiers are supported.
     pub const SUBSCRIPTION_IDS_AVAILABLE: u8 = 41;
-    /// Whether there are shared subscriptions.
+    /// Whether shared subscriptions are supported.
     pub const SHARED_AVAILABLE: u8 = 42;
 }
 
@@ -71,7 +71,7 @@ pub enum Value<'a> {
     Text(&'a str),
     /// Bytes.
     Bytes(&'a [u8]),
-    /// A name and a text.
+    /// A name and a value.
     Pair(&'a str, &'a str),
 }
 
@@ -104,7 +104,7 @@ impl<'a> Value<'a> {
             | id::RESPONSE_INFORMATION
             | id::SERVER_REFERENCE
             | id::REASON => Self::Text(fields.text()?),
-            _ => return Err(WireError::malformed("there is no such property")),
+            _ => return Err(WireError::malformed("unknown property identifier")),
         })
     }
 
@@ -134,14 +134,14 @@ pub(super) const fn set(ids: &[u8]) -> u64 {
     set
 }
 
-/// The properties of a packet, which were looked at: numbers and values in their order.
+/// The validated properties of a packet, in their original order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Properties<'a> {
     bytes: &'a [u8],
 }
 
 impl<'a> Properties<'a> {
-    /// Properties as [`Self::bytes`] gave them.
+    /// Wraps bytes that [`Self::bytes`] returned.
     pub fn of(bytes: &'a [u8]) -> Self {
         Self { bytes }
     }
@@ -165,22 +165,22 @@ impl<'a> Properties<'a> {
                 return Err(error("a property is not valid for this packet type"));
             }
             if seen & bit != 0 && id != id::USER {
-                return Err(WireError::protocol("a property comes twice"));
+                return Err(WireError::protocol("a property appears more than once"));
             }
             if !value.is_valid(id) {
-                return Err(WireError::protocol("a property has a value that it may not have"));
+                return Err(WireError::protocol("a property has an invalid value"));
             }
             seen |= bit;
         }
         Ok(Self { bytes })
     }
 
-    /// The same as they came.
+    /// Returns the properties in their original encoding.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The number that a property has.
+    /// Returns the value of a numeric property.
     pub fn number(self, id: u8) -> Option<u32> {
         self.into_iter().find_map(|(it, value)| match value {
             Value::Number(number) if it == id => Some(number),

@@ -43,7 +43,7 @@ impl Version {
         }
     }
 
-    /// What a CONNECT says to speak.
+    /// Reads the protocol name and level of a CONNECT.
     fn read(fields: &mut Fields<'_>) -> Result<Self, WireError> {
         let (name, number) = (fields.bytes()?, fields.u8()?);
         match (name, number) {
@@ -51,32 +51,32 @@ impl Version {
             (b"MQTT", 4 | 0x84) => Ok(Self::V311),
             (b"MQTT", 5) => Ok(Self::V5),
             _ => {
-                let text = "MQTT is spoken here in the versions 3.1, 3.1.1 and 5";
+                let text = "unsupported protocol version; use MQTT 3.1, 3.1.1 or 5";
                 Err(WireError { reason: reason::VERSION, text })
             }
         }
     }
 
-    /// What the client speaks that sent this CONNECT, if that can be said.
+    /// Returns the protocol version of a CONNECT, if it can be determined.
     pub fn of(connect: &[u8]) -> Option<Self> {
         Self::read(&mut Fields::new(connect)).ok()
     }
 }
 
-/// A client introduces itself.
+/// A connection request.
 #[derive(Debug, Clone, Copy)]
 pub struct Connect<'a> {
-    /// What it speaks.
+    /// The protocol version.
     pub version: Version,
-    /// Whether it wants nothing of an earlier session.
+    /// Whether the client discards any existing session.
     pub is_clean: bool,
-    /// Seconds after which it will have said something; 0 for any time.
+    /// The keepalive interval in seconds, or 0 for none.
     pub keep_alive: u16,
     /// Version 5.
     pub properties: Properties<'a>,
-    /// Who it is; empty if it does not care.
+    /// The client ID, which may be empty.
     pub client_id: &'a str,
-    /// What is to be published when it is lost.
+    /// The will message.
     pub will: Option<Will<'a>>,
     /// Its user.
     pub user: Option<&'a str>,
@@ -84,12 +84,12 @@ pub struct Connect<'a> {
     pub password: Option<&'a [u8]>,
 }
 
-/// What is to be published when a client is lost.
+/// The message to publish when a client disconnects unexpectedly.
 #[derive(Debug, Clone, Copy)]
 pub struct Will<'a> {
     /// The message.
     pub message: Publish<'a>,
-    /// Seconds to wait before.
+    /// The delay in seconds before it is published.
     pub delay_s: u32,
 }
 
@@ -111,15 +111,17 @@ impl<'a> Connect<'a> {
         let qos = flags >> 3 & 3;
         let is_strict = version != Version::V31;
         if has_will && qos > 2 || is_strict && (has(0) || !has_will && flags & 0b0011_1000 != 0) {
-            return Err(WireError::malformed("the flags of CONNECT are wrong"));
+            return Err(WireError::malformed("CONNECT has invalid flags"));
         }
         if has_password && !has_user && version == Version::V311 {
-            return Err(WireError::malformed("CONNECT has a password and no user"));
+            return Err(WireError::malformed("CONNECT has a password but no user name"));
         }
         let keep_alive = fields.u16()?;
         let properties = version.properties(&mut fields, OF_CONNECT)?;
         if properties.has(id::AUTH_DATA) && !properties.has(id::AUTH_METHOD) {
-            return Err(WireError::protocol("data for a login does not say which"));
+            return Err(WireError::protocol(
+                "CONNECT has authentication data but no authentication method",
+            ));
         }
         let client_id = fields.text()?;
         let will = has_will.then(|| Will::read(&mut fields, version, (qos, has(5)))).transpose()?;
@@ -156,15 +158,15 @@ pub struct Publish<'a> {
     pub is_again: bool,
     /// 0: at most once; 1: at least once; 2: exactly once.
     pub qos: u8,
-    /// Whether it is kept for those who subscribe later.
+    /// Whether it is retained for later subscribers.
     pub is_retained: bool,
-    /// Its topic; empty where an alias stands for that.
+    /// The topic, or empty if a topic alias replaces it.
     pub topic: &'a str,
-    /// Its number; 0 where it has none.
+    /// The packet identifier, or 0 if it has none.
     pub id: u16,
     /// Version 5.
     pub properties: Properties<'a>,
-    /// What it says.
+    /// The message.
     pub payload: &'a [u8],
 }
 
@@ -174,7 +176,7 @@ impl<'a> Publish<'a> {
         let mut fields = Fields::new(packet.body);
         let (is_again, qos) = (packet.flags & 8 != 0, packet.flags >> 1 & 3);
         if qos > 2 || qos == 0 && is_again {
-            return Err(WireError::malformed("the flags of PUBLISH are wrong"));
+            return Err(WireError::malformed("PUBLISH has invalid flags"));
         }
         let named = fields.text()?;
         let id = if qos > 0 { packet_id(&mut fields)? } else { 0 };
@@ -193,9 +195,9 @@ impl<'a> Publish<'a> {
 /// PUBACK, PUBREC, PUBREL or PUBCOMP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer {
-    /// The number of the message.
+    /// The packet identifier.
     pub id: u16,
-    /// What became of it.
+    /// The reason code.
     pub reason: u8,
 }
 
@@ -216,28 +218,28 @@ impl Answer {
     }
 }
 
-/// A client wants messages.
+/// A subscribe request.
 #[derive(Debug, Clone, Copy)]
 pub struct Subscribe<'a> {
-    /// The number of the request.
+    /// The packet identifier.
     pub id: u16,
     /// Version 5.
     pub properties: Properties<'a>,
     filters: Fields<'a>,
 }
 
-/// Messages that a client wants.
+/// A topic filter and its subscription options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Filter<'a> {
     /// The topics, with wildcards.
     pub text: &'a str,
-    /// The highest quality that they may come with.
+    /// The maximum `QoS`.
     pub qos: u8,
-    /// Whether it wants none of its own.
+    /// Whether the client's own messages are excluded.
     pub no_local: bool,
-    /// Whether it wants to know how they were published.
+    /// Whether deliveries keep the RETAIN flag that they were published with.
     pub as_published: bool,
-    /// 0: what is retained comes; 1: if the subscription is new; 2: it does not.
+    /// When to send retained messages: 0 for always, 1 for a new subscription only, 2 for never.
     pub retain_handling: u8,
 }
 
@@ -249,7 +251,7 @@ impl<'a> Subscribe<'a> {
         let properties = version.properties(&mut fields, OF_SUBSCRIBE)?;
         let filters = fields;
         if fields.left.is_empty() {
-            return Err(WireError::protocol("SUBSCRIBE has no filter"));
+            return Err(WireError::protocol("SUBSCRIBE has no topic filter"));
         }
         while !fields.left.is_empty() {
             let filter = Filter::read(&mut fields)?;
@@ -257,19 +259,19 @@ impl<'a> Subscribe<'a> {
             let is_beyond = version < Version::V5
                 && (filter.no_local || filter.as_published || filter.retain_handling > 0);
             if is_beyond {
-                return Err(WireError::malformed("the options of a subscription are wrong"));
+                return Err(WireError::malformed("invalid subscription options"));
             }
             if filter.qos > 2 || filter.retain_handling > 2 {
-                return Err(WireError::protocol("an option of a subscription is not from 0 to 2"));
+                return Err(WireError::protocol("QoS and Retain Handling must be 0, 1 or 2"));
             }
             if filter.no_local && filter.text.starts_with(SHARE) {
-                return Err(WireError::protocol("a shared subscription has no-local"));
+                return Err(WireError::protocol("No Local cannot be set on a shared subscription"));
             }
         }
         Ok(Self { id, properties, filters })
     }
 
-    /// What it wants, in order.
+    /// Returns the filters, in order.
     pub fn filters(&self) -> impl Iterator<Item = Filter<'a>> + use<'a> {
         let mut left = self.filters;
         std::iter::from_fn(move || Filter::read(&mut left).ok())
@@ -280,7 +282,7 @@ impl<'a> Filter<'a> {
     fn read(fields: &mut Fields<'a>) -> Result<Self, WireError> {
         let (text, options) = (fields.text()?, fields.u8()?);
         if options & 0b1100_0000 != 0 {
-            return Err(WireError::malformed("the options of a subscription are wrong"));
+            return Err(WireError::malformed("invalid subscription options"));
         }
         let (no_local, as_published) = (options & 4 != 0, options & 8 != 0);
         let (qos, retain_handling) = (options & 3, options >> 4);
@@ -288,10 +290,10 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// A client wants some messages no more.
+/// An UNSUBSCRIBE packet.
 #[derive(Debug, Clone, Copy)]
 pub struct Unsubscribe<'a> {
-    /// The number of the request.
+    /// The packet identifier.
     pub id: u16,
     filters: Fields<'a>,
 }
@@ -304,7 +306,7 @@ impl<'a> Unsubscribe<'a> {
         version.properties(&mut fields, OF_UNSUBSCRIBE)?;
         let filters = fields;
         if fields.left.is_empty() {
-            return Err(WireError::protocol("UNSUBSCRIBE has no filter"));
+            return Err(WireError::protocol("UNSUBSCRIBE has no topic filter"));
         }
         while !fields.left.is_empty() {
             check_filter(fields.text()?)?;
@@ -312,19 +314,19 @@ impl<'a> Unsubscribe<'a> {
         Ok(Self { id, filters })
     }
 
-    /// What it does not want any more, in order.
+    /// Returns the filters to remove, in order.
     pub fn filters(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         let mut left = self.filters;
         std::iter::from_fn(move || left.text().ok())
     }
 }
 
-/// A client goes.
+/// A DISCONNECT packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Disconnect {
     /// Why.
     pub reason: u8,
-    /// Seconds for which its session is kept, if it changed its mind.
+    /// The new session expiry interval in seconds, if the client changes it.
     pub session_expiry_s: Option<u32>,
 }
 
@@ -347,7 +349,7 @@ impl Disconnect {
 
 fn packet_id(fields: &mut Fields<'_>) -> Result<u16, WireError> {
     match fields.u16()? {
-        0 => Err(WireError::protocol("a packet has the number 0")),
+        0 => Err(WireError::protocol("the packet identifier must not be 0")),
         id => Ok(id),
     }
 }
@@ -357,7 +359,7 @@ fn topic(text: &str) -> Result<&str, WireError> {
     if is_topic(text) {
         Ok(text)
     } else if has_forbidden(text) {
-        Err(WireError::malformed("a topic name has a control character or noncharacter"))
+        Err(WireError::malformed("a topic name contains a control character or noncharacter"))
     } else {
         let text = "a topic name must not be empty or contain the wildcards + and #";
         Err(WireError { reason: reason::TOPIC, text })
@@ -382,18 +384,24 @@ fn has_forbidden(text: &str) -> bool {
     })
 }
 
-/// What shared subscriptions begin with: `$share/GROUP/FILTER`.
+/// The prefix of a shared subscription, as in `$share/GROUP/FILTER`.
 pub const SHARE: &str = "$share/";
 
-/// Sees that a text is a topic filter, which may be shared.
+/// Validates a topic filter, which may be shared.
 fn check_filter(text: &str) -> Result<(), WireError> {
     if has_forbidden(text) {
-        return Err(WireError::malformed("a topic filter has a control character or noncharacter"));
+        return Err(WireError::malformed(
+            "a topic filter contains a control character or noncharacter",
+        ));
     }
     let filter = match text.strip_prefix(SHARE) {
         Some(shared) => match shared.split_once('/') {
             Some((group, filter)) if !group.is_empty() && !group.contains(['+', '#']) => filter,
-            _ => return Err(WireError::malformed("a group has a name, without wildcards")),
+            _ => {
+                return Err(WireError::malformed(
+                    "expected $share/GROUP/FILTER, with a group name that has no wildcards",
+                ));
+            }
         },
         None => text,
     };
@@ -404,7 +412,7 @@ fn check_filter(text: &str) -> Result<(), WireError> {
         is_right &= is_wildcard || !level.contains(['+', '#']);
     }
     if !is_right {
-        let text = "in a topic filter + is a whole level, and # the last one";
+        let text = "in a topic filter, + and # must each fill a level, and # must be last";
         return Err(WireError::malformed(text));
     }
     Ok(())
@@ -414,6 +422,6 @@ fn end(fields: Fields<'_>) -> Result<(), WireError> {
     if fields.left.is_empty() {
         Ok(())
     } else {
-        Err(WireError::malformed("a packet is longer than what stands in it"))
+        Err(WireError::malformed("the packet has extra bytes after its last field"))
     }
 }

@@ -11,34 +11,34 @@ use crate::excerpt::Excerpt;
 use crate::id::{Handle, MessageId};
 use crate::limits::Limits;
 
-/// What the beginning of some input is.
+/// The result of decoding the start of the input.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum DecodedReply<'a> {
-    /// A whole reply, body included.
+    /// A complete reply, including its body.
     Reply {
         /// The reply.
         reply: Reply<'a>,
-        /// The bytes it took; never more than were given.
+        /// The number of bytes consumed, which never exceeds the input's length.
         consumed: usize,
     },
     /// An empty line.
     Blank {
-        /// The bytes it took.
+        /// The number of bytes consumed.
         consumed: usize,
     },
-    /// More bytes are needed; `wanted` in all, or zero if that is not known.
+    /// The input is incomplete. `wanted` is the total number of bytes needed, or zero if unknown.
     Incomplete {
-        /// As of [`super::Decoded::Incomplete`].
+        /// See [`super::Decoded::Incomplete`].
         wanted: usize,
     },
-    /// Not what a server sends; the connection is of no more use.
+    /// The input is not a valid reply, and the connection cannot be used further.
     Malformed {
-        /// What is wrong.
+        /// The reason.
         error: ReplyError,
     },
 }
 
-/// Why bytes are no reply.
+/// The reason why a reply is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
     /// No line end within the limit.
@@ -47,17 +47,17 @@ pub enum ReplyError {
         /// The limit.
         bytes_max: usize,
     },
-    /// The first word is none of the protocol.
-    #[error("the server sent \"{word}\", which is no reply")]
+    /// The first word is not a known reply.
+    #[error("the server sent the unknown reply \"{word}\"")]
     UnknownReply {
-        /// What stands there.
+        /// The invalid value.
         word: Excerpt,
     },
     /// ERR without number, name or sentence.
-    #[error("the server sent an ERR without number and name")]
+    #[error("the server sent an ERR without an error number and name")]
     BadErr,
     /// MSG without a destination, or MSG or RETURN without a size at its end.
-    #[error("the server sent a message without destination and size")]
+    #[error("the server sent a message without a destination and size")]
     BadMsg,
     /// A body that is larger than the limit.
     #[error("the server sent a body of more than {bytes_max} bytes")]
@@ -66,19 +66,19 @@ pub enum ReplyError {
         bytes_max: usize,
     },
     /// A body without a line end after it.
-    #[error("the server sent a body that is not followed by a line end")]
+    #[error("the server sent a body that is not followed by a newline")]
     BodyUnterminated,
 }
 
-/// What a server sends.
+/// A reply from the server.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Reply<'a> {
-    /// The command was carried out.
+    /// The command succeeded.
     Ok {
         /// `req`, `msg_id`, `level`, `queues` and others.
         fields: Fields<'a>,
     },
-    /// The command was refused.
+    /// The command was rejected.
     Err {
         /// The stable number.
         number: u32,
@@ -86,12 +86,12 @@ pub enum Reply<'a> {
         name: &'a [u8],
         /// `req`, `verb`, `ordinal`.
         fields: Fields<'a>,
-        /// The sentence, for people.
+        /// The human-readable message.
         sentence: &'a [u8],
     },
     /// A message.
     Msg {
-        /// What was subscribed to or got from.
+        /// The destination of the SUB or GET.
         destination: Destination<'a>,
         /// `sub_id`, `msg_id` and others.
         fields: Fields<'a>,
@@ -100,34 +100,34 @@ pub enum Reply<'a> {
     },
     /// The server asks for a PONG.
     Ping,
-    /// The answer to PING.
+    /// The response to PING.
     Pong {
         /// `req`.
         fields: Fields<'a>,
     },
-    /// A subscription was ended by the server.
+    /// The server canceled a subscription.
     Cancel {
         /// `sub_id` and `reason`.
         fields: Fields<'a>,
     },
-    /// A message that reached nobody comes back, before the OK of its PUB.
+    /// An unroutable message is returned, before the OK of its PUB.
     Return {
         /// `exchange`, `key`, `reason`, `req`.
         fields: Fields<'a>,
         /// The body.
         body: &'a [u8],
     },
-    /// One thing of a LIST, before its OK.
+    /// One item of a LIST response, sent before the OK.
     Item {
-        /// What it is like.
+        /// The item's fields.
         fields: Fields<'a>,
     },
-    /// Publishing is held back.
+    /// Publishing is blocked.
     Blocked {
         /// `reason`.
         fields: Fields<'a>,
     },
-    /// Publishing goes on.
+    /// Publishing can resume.
     Unblocked {
         /// None yet.
         fields: Fields<'a>,
@@ -141,17 +141,17 @@ pub struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// The words that a frame of another protocol carries.
+    /// Wraps fields that a frame of another protocol contains.
     pub fn new(raw: &'a [u8]) -> Self {
         Self { raw }
     }
 
-    /// As they were sent.
+    /// Returns the fields as they were sent.
     pub fn raw(&self) -> &'a [u8] {
         self.raw
     }
 
-    /// Each field, in order; words that are no field are passed over.
+    /// Returns each field in order, and skips words that are not fields.
     pub fn iter(&self) -> impl Iterator<Item = (&'a [u8], Text<'a>)> + use<'a> {
         words(self.raw).filter_map(split_at_colon).map(|(key, value)| (key, Text::new(value)))
     }
@@ -234,7 +234,7 @@ pub fn decode_reply<'a>(input: &'a [u8], limits: &Limits) -> DecodedReply<'a> {
     DecodedReply::Reply { reply, consumed: end }
 }
 
-/// The reply that a line and the body of `size` bytes behind it make.
+/// Decodes a reply that consists of a line and a body of `size` bytes.
 fn decode_body<'a>(
     input: &'a [u8],
     (start, size): (usize, u64),

@@ -5,7 +5,7 @@ use super::option::Key;
 use super::verb::Verb;
 use crate::excerpt::Excerpt;
 
-/// Why a command was not understood. Small, `Copy`, and holds nothing unprintable.
+/// The reason why a command is invalid. It is small, `Copy`, and contains only printable text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// No line end within the limit. Framing is lost.
@@ -15,16 +15,16 @@ pub enum WireError {
         bytes_max: usize,
     },
     /// PUB without a size at its end. Framing is lost.
-    #[error("PUB ends with the size of the body in bytes, as in: PUB queue:orders 5")]
+    #[error("PUB must end with the body size in bytes, as in: PUB queue:orders 5")]
     MissingSize,
     /// The last word of PUB is not a number. Framing is lost.
-    #[error("the size of the body has to be a decimal number, not \"{word}\"")]
+    #[error("the body size must be a decimal number, not \"{word}\"")]
     SizeNotNumber {
-        /// What stands there.
+        /// The invalid value.
         word: Excerpt,
     },
     /// The size is above the limit. Framing is lost.
-    #[error("a body of {bytes} bytes is larger than the {bytes_max} allowed")]
+    #[error("body size {bytes} exceeds the limit of {bytes_max} bytes")]
     BodyTooLarge {
         /// The size on the line; `u64::MAX` if it is larger still.
         bytes: u64,
@@ -32,15 +32,15 @@ pub enum WireError {
         bytes_max: usize,
     },
     /// No line end after the body. Framing is lost.
-    #[error("the body of {bytes} bytes is not followed by a line end; is the size right?")]
+    #[error("the body is not followed by a newline; check that its size in bytes is {bytes}")]
     BodyUnterminated {
         /// The size on the line.
         bytes: usize,
     },
-    /// The first word is no verb.
-    #[error("there is no command \"{verb}\"")]
+    /// The first word is not a known command.
+    #[error("unknown command \"{verb}\"")]
     UnknownVerb {
-        /// What stands there.
+        /// The invalid value.
         verb: Excerpt,
     },
     /// The command needs a destination, or a second one.
@@ -50,18 +50,18 @@ pub enum WireError {
         verb: Verb,
     },
     /// The destination is not `queue:`, `topic:` or `exchange:` and a name.
-    #[error("\"{word}\" is no destination; write queue:NAME, topic:NAME or exchange:NAME")]
+    #[error("\"{word}\" is not a valid destination; use queue:NAME, topic:NAME or exchange:NAME")]
     BadDestination {
-        /// What stands there.
+        /// The invalid value.
         word: Excerpt,
     },
-    /// LIST without a word that says what, or with one that names no list.
+    /// LIST has a missing or unknown list name.
     #[error(
-        "LIST needs queues, exchanges, bindings, subscriptions, sessions, workers or namespaces, \
-         not \"{word}\""
+        "LIST needs the name of a list, such as queues, exchanges, bindings, subscriptions, \
+         sessions, workers or namespaces, not \"{word}\""
     )]
     UnknownList {
-        /// What stands there; may be empty.
+        /// The invalid word, which may be empty.
         word: Excerpt,
     },
     /// A word that is neither `key:value` nor anything else this command takes.
@@ -69,10 +69,10 @@ pub enum WireError {
     UnexpectedWord {
         /// The command.
         verb: Verb,
-        /// What stands there.
+        /// The invalid value.
         word: Excerpt,
     },
-    /// An option that no command, or not this one, has.
+    /// An option that this command does not support.
     #[error("{verb} has no option \"{key}\"")]
     UnknownOption {
         /// The command.
@@ -86,17 +86,17 @@ pub enum WireError {
         /// The option.
         key: Key,
     },
-    /// The value of an option has not the form that it needs.
+    /// The value of an option is invalid.
     #[error("{key}:{value} is not valid: {key} takes {wants}")]
     BadValue {
         /// The option.
         key: Key,
-        /// What stands there.
+        /// The invalid value.
         value: Excerpt,
-        /// What would be valid, in words.
+        /// A description of the valid values.
         wants: &'static str,
     },
-    /// The command needs an option that is not there.
+    /// A required option is missing.
     #[error("{verb} needs the option {key}")]
     MissingOption {
         /// The command.
@@ -105,40 +105,40 @@ pub enum WireError {
         key: Key,
     },
     /// Two options, or an option and a kind of destination, that exclude each other.
-    #[error("{verb}: the option {key} does not go with {other}")]
+    #[error("{verb}: the option {key} cannot be used with {other}")]
     Conflict {
         /// The command.
         verb: Verb,
         /// The option.
         key: Key,
-        /// What it does not go with.
+        /// The option or destination that it conflicts with.
         other: &'static str,
     },
     /// More headers than allowed.
-    #[error("a message has at most {headers_max} headers")]
+    #[error("the number of message headers exceeds the limit of {headers_max}")]
     TooManyHeaders {
         /// The limit.
         headers_max: usize,
     },
-    /// Headers larger than allowed, all together.
-    #[error("the headers of a message have at most {bytes_max} bytes")]
+    /// The total size of the headers exceeds the limit.
+    #[error("the message headers exceed the limit of {bytes_max} bytes")]
     HeadersTooLarge {
         /// The limit.
         bytes_max: usize,
     },
     /// A `%` without two hexadecimal digits.
-    #[error("in \"{word}\" a % is not followed by two hexadecimal digits")]
+    #[error("invalid escape in \"{word}\": % must be followed by two hexadecimal digits")]
     BadEscape {
         /// The word.
         word: Excerpt,
     },
     /// The options are not valid UTF-8.
-    #[error("a command has to be valid UTF-8; write other bytes as %XX")]
+    #[error("a command must be valid UTF-8; write other bytes as %XX")]
     NotUtf8,
     /// A control character among the options.
-    #[error("a command has no control characters; write them as %XX")]
+    #[error("a command must not contain control characters; write them as %XX")]
     ControlCharacter,
-    /// CONNECT is followed by something that is no JSON object.
+    /// CONNECT is not followed by a JSON object.
     #[error("CONNECT takes a JSON object, as in: CONNECT {{\"version\":\"1.0\"}}")]
     ConnectNotJson,
 }

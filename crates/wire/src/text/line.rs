@@ -9,7 +9,7 @@ use crate::id::{Handle, MessageId};
 
 /// A line under construction, appended to a buffer.
 #[derive(Debug)]
-#[must_use = "a line is whole only after one of the end methods"]
+#[must_use = "a line is incomplete until one of the end methods is called"]
 pub struct Line<'o> {
     out: &'o mut Vec<u8>,
 }
@@ -94,7 +94,7 @@ impl<'o> Line<'o> {
         self.typed_header(HeaderForm::Text, name, value)
     }
 
-    /// Adds a header whose value is of that form: a decimal number, `yes` or `no`, or nothing.
+    /// Adds a typed header, whose value is a decimal number, `yes`, `no` or empty.
     pub fn typed_header(mut self, form: HeaderForm, name: &[u8], value: &[u8]) -> Self {
         self.key(form.key());
         escape_also(self.out, name, b'=');
@@ -125,7 +125,7 @@ impl<'o> Line<'o> {
         self.key(key);
     }
 
-    /// Adds free text, on one line whatever it holds, at most `bytes_max` bytes of it.
+    /// Adds at most `bytes_max` bytes of free text, always on one line.
     pub(super) fn sentence(self, sentence: &str, bytes_max: usize) -> Self {
         self.out.push(b' ');
         let mut length = 0;

@@ -2,14 +2,14 @@
 
 use crate::excerpt::Excerpt;
 
-/// What a client says of itself. Every field may be missing.
+/// The fields of CONNECT, all of which are optional.
 #[derive(Clone, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Login {
     /// The version of the protocol that the client speaks: `1` or `1.` and anything.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// A name for the connection, shown to people.
+    /// A display name for the connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_id: Option<String>,
     /// With `password`.
@@ -24,38 +24,38 @@ pub struct Login {
     /// The namespace of all names; `/` if it is not given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// Messages that may be open at once in the whole session.
+    /// The prefetch limit of the whole session, in messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credit: Option<u32>,
-    /// The same in bytes of their bodies.
+    /// The prefetch limit of the whole session, in body bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credit_bytes: Option<u64>,
     /// Whether a command without `req:` gets an OK.
     pub verbose: bool,
 }
 
-/// Why the object of a CONNECT is not one.
+/// The reason why the JSON object of a CONNECT is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
-    /// It is no JSON.
+    /// It is not valid JSON.
     #[error("CONNECT is not followed by valid JSON: {reason}")]
     Syntax {
-        /// What the parser says.
+        /// The parser's error message.
         reason: Excerpt,
     },
-    /// A field is unknown, given twice, or of another type.
+    /// A field is unknown, repeated or of the wrong type.
     #[error("a field of CONNECT is not valid: {reason}")]
     Field {
-        /// What the parser says; names the field.
+        /// The parser's error message, which names the field.
         reason: Excerpt,
     },
-    /// A version of the protocol that this server does not speak.
-    #[error("this server speaks version 1.0 of the text protocol, not \"{version}\"")]
+    /// The protocol version is not supported.
+    #[error("text protocol version \"{version}\" is not supported; use version 1.0")]
     Version {
-        /// What the client asked for.
+        /// The requested version.
         version: Excerpt,
     },
-    /// A password without a user, a user without a password, or a token beside them.
+    /// A password without a user, a user without a password, or a token combined with either.
     #[error("CONNECT takes either user and password, or token")]
     Credentials,
 }
