@@ -17,7 +17,7 @@ use crate::limits::{
 };
 use crate::store::Ticket;
 
-/// Where the frames of one lane stand in a batch, by seq.
+/// The offsets of one lane's frames in a batch, by seq.
 #[derive(Debug, Default)]
 struct LaneIndex {
     lane: LaneId,
@@ -29,7 +29,7 @@ struct LaneIndex {
 #[derive(Debug, Default)]
 struct Lanes {
     lanes: Vec<LaneIndex>,
-    /// Lanes beyond this are left from an earlier use: kept for their allocations.
+    /// Lanes beyond this index are unused, and are kept to reuse their allocations.
     used: usize,
 }
 
@@ -88,7 +88,7 @@ pub struct OpenBatch {
     /// Where the last frame ends; beyond it is padding.
     frames_end: usize,
     bodies_len_bytes: usize,
-    /// Who reads its frames has to know this version of the folder's format.
+    /// The data directory format that is required to read its frames.
     folder_version: u32,
 }
 
@@ -112,8 +112,8 @@ impl OpenBatch {
         }
     }
 
-    /// Says that versions of the format before this one do not know a frame that is added: the
-    /// folder has it before the batch is written.
+    /// Declares that an added frame requires this format. The data directory is upgraded to it
+    /// before the batch is written.
     pub fn needs_folder_version(&mut self, version: u32) {
         self.folder_version = self.folder_version.max(version);
     }
@@ -122,11 +122,11 @@ impl OpenBatch {
         self.folder_version
     }
 
-    /// Adds one frame; the parts of head and body are concatenated in place.
+    /// Adds one frame. The parts of the head and body are concatenated in place.
     ///
     /// # Panics
-    /// On a caller's bug: a kind that is not the caller's, a seq that does not rise within its
-    /// lane, or a head or body above [`limits`](crate::limits).
+    /// Panics if the frame type is reserved, the seq does not increase within its lane, or the head
+    /// or body exceeds the [`limits`](crate::limits).
     pub fn push(&mut self, meta: FrameMeta, head: &[&[u8]], body: &[&[u8]]) -> Offset {
         let append = |parts: &[&[u8]], bytes: &mut Vec<u8>| {
             for part in parts {
@@ -147,20 +147,24 @@ impl OpenBatch {
         head: impl FnOnce(&mut Vec<u8>),
         body: impl FnOnce(&mut Vec<u8>),
     ) -> Offset {
-        assert!(kind::is_callers(meta.kind), "kind {:#04x} is not the caller's", meta.kind);
+        assert!(kind::is_callers(meta.kind), "frame type {:#04x} is reserved", meta.kind);
         let at = self.push_any(meta, head, body);
         self.lanes.note(meta.lane, meta.seq, at);
         at
     }
 
-    /// Adds a frame of any kind; one of storage's own is not found by lane and seq.
+    /// Adds a frame of any type. Internal frames are not indexed by lane and seq.
     pub(crate) fn push_any(
         &mut self,
         meta: FrameMeta,
         head: impl FnOnce(&mut Vec<u8>),
         body: impl FnOnce(&mut Vec<u8>),
     ) -> Offset {
-        assert!(meta.version <= FRAME_VERSION_MAX, "version {} has eight bits", meta.version);
+        assert!(
+            meta.version <= FRAME_VERSION_MAX,
+            "frame version {} does not fit in seven bits",
+            meta.version
+        );
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
         let head_start = self.bytes.len();
@@ -200,7 +204,7 @@ impl OpenBatch {
         self.frames_end - BATCH_HEADER_BYTES
     }
 
-    /// Hands the batch over without any log: for messages that are never written.
+    /// Seals the batch without a WAL, for messages that are never written.
     #[must_use]
     pub fn seal(self) -> Arc<Batch> {
         Arc::new(self.into_batch(Ticket(0)))
@@ -218,7 +222,7 @@ impl OpenBatch {
         }
     }
 
-    /// Takes over the allocations of a batch that nobody needs any more.
+    /// Reuses the allocations of a batch that is no longer needed.
     pub(crate) fn recycle(batch: Batch) -> OpenBatch {
         let (bytes, lanes) = (batch.bytes, batch.lanes);
         let mut open = OpenBatch {
@@ -244,7 +248,7 @@ impl OpenBatch {
         self.folder_version = 0;
     }
 
-    /// The same in allocations of just its size.
+    /// Returns a copy without spare capacity.
     pub(crate) fn compacted(&self) -> OpenBatch {
         OpenBatch {
             bytes: self.bytes.as_slice().to_vec(),
@@ -256,7 +260,7 @@ impl OpenBatch {
         }
     }
 
-    /// Memory it holds.
+    /// Returns its allocated memory in bytes.
     pub(crate) fn capacity_bytes(&self) -> usize {
         self.bytes.capacity() + self.lanes.capacity_bytes()
     }
@@ -276,14 +280,14 @@ impl OpenBatch {
         &mut self.bytes
     }
 
-    /// Zeros up to the next sector, so that the next batch begins on one of its own.
+    /// Pads with zeros so that the next batch starts at a sector boundary.
     pub(crate) fn pad(&mut self) {
         let padded = self.bytes.len().next_multiple_of(SECTOR_BYTES);
         self.bytes.resize(padded, 0);
     }
 }
 
-/// A batch that was handed over: immutable, shared, and the body cache.
+/// A sealed batch. It is immutable and shared, and serves as the body cache.
 #[derive(Debug)]
 pub struct Batch {
     bytes: Vec<u8>,
@@ -306,25 +310,25 @@ impl Batch {
         })
     }
 
-    /// The frame at a place that this batch gave out; constant time, nothing copied.
+    /// Returns the frame at an offset from this batch, in constant time and without copying.
     ///
     /// # Panics
-    /// If the place is another batch's.
+    /// Panics if the offset belongs to another batch.
     #[must_use]
     pub fn frame(&self, at: Offset) -> Frame<'_> {
         self.decode(at).1
     }
 
-    /// The body of the frame at `at`; constant time, nothing copied.
+    /// Returns the body of the frame at `at`, in constant time and without copying.
     ///
     /// # Panics
-    /// If the place is another batch's.
+    /// Panics if the offset belongs to another batch.
     #[must_use]
     pub fn body(&self, at: Offset) -> &[u8] {
         self.frame(at).body
     }
 
-    /// Where the frame of `lane` with `seq` stands, if it is here.
+    /// Returns the offset of the frame with this lane and seq, if it is in this batch.
     #[must_use]
     pub fn find(&self, lane: LaneId, seq: Seq) -> Option<Offset> {
         let entries = self.lanes.get(lane)?;
@@ -356,7 +360,7 @@ impl Batch {
         self.frames == 0
     }
 
-    /// Bytes in their form on disk.
+    /// Returns its size on disk in bytes.
     #[must_use]
     pub fn len_bytes(&self) -> usize {
         self.bytes.len()
@@ -378,12 +382,12 @@ impl Batch {
         self.bodies_len_bytes
     }
 
-    /// Places of the frames of one lane, by seq.
+    /// Returns the offsets of one lane's frames, by seq.
     pub(crate) fn entries(&self, lane: LaneId) -> &[(Seq, Offset)] {
         self.lanes.get(lane).unwrap_or(&[])
     }
 
-    /// Memory it holds.
+    /// Returns its allocated memory in bytes.
     pub(crate) fn capacity_bytes(&self) -> usize {
         self.bytes.capacity() + self.lanes.capacity_bytes()
     }

@@ -5,64 +5,66 @@ use std::sync::Arc;
 
 use crate::limits;
 
-/// Why a store will never commit anything again. The cause is final: what was not committed may or
-/// may not be found at the next opening.
+/// The reason why a store has permanently stopped committing. Uncommitted data may or may not be
+/// found during the next recovery.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Poison {
-    /// A sync failed: what the operating system still holds is unknown, so it is never repeated.
+    /// A sync failed. It is never retried, because the state of the page cache is unknown.
     #[error("sync of {file} failed: {reason}")]
     Sync {
-        /// The file, or the folder.
+        /// The file or directory.
         file: Arc<str>,
-        /// The operating system's words.
+        /// The operating system's error message.
         reason: Arc<str>,
     },
     /// A write failed.
-    #[error("write to {file} at {offset} failed: {reason}")]
+    #[error("write to {file} at offset {offset} failed: {reason}")]
     Write {
         /// The file.
         file: Arc<str>,
-        /// Where it should have gone.
+        /// The offset of the write.
         offset: u64,
-        /// The operating system's words.
+        /// The operating system's error message.
         reason: Arc<str>,
     },
-    /// No room is left on the disk.
-    #[error("no room left on the disk for {file} at {offset}")]
+    /// The disk is full.
+    #[error("cannot write to {file} at offset {offset}: the disk is full")]
     DiskFull {
         /// The file.
         file: Arc<str>,
-        /// Where it should have gone.
+        /// The offset of the write.
         offset: u64,
     },
-    /// There were not enough open files, or not enough memory.
+    /// The process ran out of file descriptors or memory.
     #[error("{what} {file} failed: {reason}")]
     Short {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
         /// The file.
         file: Arc<str>,
-        /// The operating system's words.
+        /// The operating system's error message.
         reason: Arc<str>,
     },
-    /// The data folder, its lock or a file in it is not there any more.
-    #[error("{file} was removed, renamed, replaced or unmounted while the log was open")]
+    /// The data directory, its lock or one of its files no longer exists.
+    #[error(
+        "{file} was removed, renamed, replaced or unmounted while the write-ahead log was open"
+    )]
     Lost {
-        /// The path of the folder or the lock, or the name of a file in the folder.
+        /// The path of the directory or the lock, or the name of a file in the directory.
         file: Arc<str>,
     },
-    /// A file of the log could not be made, renamed or removed.
+    /// A WAL file could not be created, renamed or removed.
     #[error("{what} {file} failed: {reason}")]
     Folder {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
         /// The file.
         file: Arc<str>,
-        /// The operating system's words.
+        /// The operating system's error message.
         reason: Arc<str>,
     },
     /// A thread of the store panicked, or a caller did while it held the open batch.
-    #[error("a thread panicked while it held the log")]
+    #[error("a thread panicked while it held the write-ahead log's lock")]
     Panicked,
 }
 
@@ -74,221 +76,229 @@ impl Poison {
     }
 }
 
-/// An append was refused; nothing of it was encoded.
+/// The reason why an append was rejected. None of it was encoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// Too many bytes wait for their commit; [`Listener::room`](crate::Listener::room) follows.
-    #[error("{in_flight_bytes} bytes wait to be committed, the limit is {limit_bytes}")]
+    /// Too many bytes are uncommitted. [`Listener::room`](crate::Listener::room) is called when
+    /// there is capacity again.
+    #[error("{in_flight_bytes} bytes are waiting to be committed, and the limit is {limit_bytes}")]
     Full {
-        /// Bytes that wait.
+        /// The uncommitted bytes.
         in_flight_bytes: usize,
         /// The limit.
         limit_bytes: usize,
     },
-    /// There is no certain room on the disk for messages;
-    /// [`Listener::room`](crate::Listener::room) follows when there is.
+    /// The disk has no guaranteed space for messages. [`Listener::room`](crate::Listener::room) is
+    /// called when it has.
     #[error("the disk is full")]
     DiskFull,
-    /// Nothing is committed any more.
-    #[error("the log is poisoned: {0}")]
+    /// The store has failed and no longer commits.
+    #[error("the write-ahead log has failed: {0}")]
     Poisoned(Poison),
     /// The store was closed.
-    #[error("the log is closed")]
+    #[error("the write-ahead log is closed")]
     Closed,
     /// The store was not started.
-    #[error("the log is not started")]
+    #[error("the write-ahead log has not been started")]
     NotStarted,
 }
 
 /// A body could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The log has no such frame.
-    #[error("no such frame in the log")]
+    /// The WAL has no such frame.
+    #[error("the frame is not in the write-ahead log")]
     NotFound,
-    /// The file does not hold what was written to it.
-    #[error("{file} is rotten at {offset}")]
+    /// The file is corrupt.
+    #[error("{file} is corrupt at offset {offset}")]
     Rotten {
         /// The file.
         file: String,
-        /// Start of the frame in it.
+        /// The offset of the frame in the file.
         offset: u64,
     },
-    /// The operating system refused.
-    #[error("reading {file} at {offset} failed: {source}")]
+    /// An I/O error occurred.
+    #[error("reading {file} at offset {offset} failed: {source}")]
     Io {
         /// The file.
         file: String,
-        /// Where.
+        /// The offset in the file.
         offset: u64,
-        /// Its words.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// The frames could not be walked to their end.
+/// The reason why a scan could not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
-    /// The file does not hold what was written to it.
-    #[error("{file} is rotten at {offset}")]
+    /// The file is corrupt.
+    #[error("{file} is corrupt at offset {offset}")]
     Rotten {
         /// The file.
         file: String,
-        /// Start of the batch or frame in it.
+        /// The offset of the batch or frame in the file.
         offset: u64,
     },
-    /// The operating system refused.
-    #[error("reading {file} at {offset} failed: {source}")]
+    /// An I/O error occurred.
+    #[error("reading {file} at offset {offset} failed: {source}")]
     Io {
         /// The file.
         file: String,
-        /// Where.
+        /// The offset in the file.
         offset: u64,
-        /// Its words.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// The log thread was not started.
+/// The reason why the WAL thread was not started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// It runs already, or has run.
-    #[error("the log was started before")]
+    /// It has already been started.
+    #[error("the write-ahead log has already been started")]
     Started,
-    /// The operating system gave no thread.
-    #[error("no thread for the log: {0}")]
+    /// The operating system could not create the thread.
+    #[error("cannot start the write-ahead log thread: {0}")]
     Thread(io::Error),
-    /// The folder cannot be written to.
-    #[error("the log cannot be written: {0}")]
+    /// The data directory is not writable.
+    #[error("cannot write to the write-ahead log: {0}")]
     Poisoned(Poison),
 }
 
 /// The store was closed, and not everything is durable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CloseError {
-    /// What was in flight is lost.
-    #[error("closed with loss of what was not committed: {0}")]
+    /// Uncommitted data may be lost.
+    #[error("the write-ahead log did not close cleanly, so uncommitted data may be lost: {0}")]
     Poisoned(Poison),
 }
 
-/// Origins were not raised, or space was not given back. Nothing that is needed is gone.
+/// The reason why origins were not raised or space was not reclaimed. No live data was lost.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeepError {
-    /// There is no room on the disk for what has to be written first.
-    #[error("no room left on the disk for {file}")]
+    /// The disk has no space for the data that must be written first.
+    #[error("cannot write to {file}: the disk is full")]
     DiskFull {
         /// The file.
         file: String,
     },
-    /// A file does not hold what was written to it; it is kept as it is.
-    #[error("{file} is rotten at {offset}")]
+    /// A file is corrupt, and is left unchanged.
+    #[error("{file} is corrupt at offset {offset}")]
     Rotten {
         /// The file.
         file: String,
-        /// Where.
+        /// The offset in the file.
         offset: u64,
     },
-    /// Nothing is written any more.
-    #[error("the log is poisoned: {0}")]
+    /// The store has failed and no longer writes.
+    #[error("the write-ahead log has failed: {0}")]
     Poisoned(Poison),
     /// The store was closed.
-    #[error("the log is closed")]
+    #[error("the write-ahead log is closed")]
     Closed,
-    /// The operating system refused.
+    /// An I/O error occurred.
     #[error("{what} {file} failed: {reason}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
         /// The file.
         file: String,
-        /// Its words.
+        /// The underlying error.
         reason: String,
     },
 }
 
-/// A folder was not opened. Nothing in it was changed, except that a torn tail may be gone.
+/// The reason why a data directory was not opened. It is unchanged, except that a torn tail may
+/// have been removed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process has it.
+    /// Another process has locked it.
     #[error(
-        "the data folder is in use by another process: stop that one, or choose another folder"
+        "the data directory is in use by another process. Stop that process or choose another \
+         directory"
     )]
     Locked,
-    /// Written by a later version.
+    /// A newer version wrote it.
     #[error(
-        "the data folder has format {found}, this version reads up to {known}: \
-         use the version that wrote it, or restore a backup from before the upgrade"
+        "the data directory has format {found}, but this version supports formats up to {known}. \
+         Use the version that wrote it, or restore a backup from before the upgrade"
     )]
     Newer {
-        /// The folder's.
+        /// The format of the directory.
         found: u32,
-        /// Ours.
+        /// The newest format that this version supports.
         known: u32,
     },
-    /// Written by a version whose folders are not read any more.
+    /// Its format is no longer supported.
     #[error(
-        "the data folder has format {found}, which is not read any more: let Courant of commit \
-         2a4f856 open it and run until it logs a snapshot, then start this version"
+        "the data directory has format {found}, which is no longer supported. To convert it, run \
+         Courant built from commit 2a4f856 on it until it logs a snapshot, then start this \
+         version"
     )]
     Outdated {
-        /// The folder's.
+        /// The format of the directory.
         found: u32,
     },
-    /// Holds files, and is not one of ours.
+    /// It is neither empty nor a data directory.
     #[error(
-        "the folder holds {file} but no log: choose an empty folder, or bring back the manifest"
+        "the directory contains {file} but no write-ahead log manifest. Choose an empty \
+         directory, or restore the manifest"
     )]
     Foreign {
         /// A file that should not be there.
         file: String,
     },
-    /// Committed data is damaged. Nothing is cut away.
+    /// Committed data is corrupt. Nothing is truncated.
     #[error(
-        "{file} is rotten at {offset}: {what}. What was committed there is damaged, and nothing \
-         was changed. Restore the folder from a backup, or set the range aside with \
-         `courant check DIR --quarantine`"
+        "{file} is corrupt at offset {offset}: {what}. Committed data is damaged, and no files \
+         were changed. Restore the data directory from a backup, or quarantine the damaged range \
+         with `courant check DIR --quarantine`"
     )]
     Rotten {
         /// The file.
         file: String,
-        /// Start of what is damaged.
+        /// The offset of the corruption.
         offset: u64,
-        /// What it should have been.
+        /// A description of the problem.
         what: &'static str,
     },
-    /// A file that the manifest lists is not there.
+    /// A file that the manifest lists is missing.
     #[error("{file} is missing: restore it from a backup")]
     Missing {
         /// The file.
         file: String,
     },
-    /// A frame that must be understood, and is not.
-    #[error("{file} holds a record of unknown kind {kind:#04x} at {offset}: use a newer version")]
+    /// A required frame has an unknown type.
+    #[error(
+        "{file} contains a record of unknown type {kind:#04x} at offset {offset}. Use a newer \
+         version of Courant"
+    )]
     UnknownKind {
         /// The file.
         file: String,
-        /// Start of the frame.
+        /// The offset of the frame.
         offset: u64,
         /// The kind.
         kind: u8,
     },
-    /// Options that contradict each other.
+    /// The segment size is below the minimum.
     #[error(
-        "segments of {segment_bytes} bytes are too small, at least {}",
+        "segment size {segment_bytes} is below the minimum of {} bytes",
         limits::SEGMENT_BYTES_MIN
     )]
     SegmentTooSmall {
-        /// What was asked for.
+        /// The requested size.
         segment_bytes: u64,
     },
-    /// The operating system refused.
+    /// An I/O error occurred.
     #[error("{what} {file} failed: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
         /// The file.
         file: String,
-        /// Its words.
+        /// The underlying error.
         source: io::Error,
     },
 }

@@ -2,27 +2,27 @@
 
 use std::io;
 
-/// What an operation is made to do instead of what was asked.
+/// A fault that is injected into an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// A write or a change of a name fails with an I/O error; half of a write may have happened.
+    /// A write or a directory change fails with an I/O error. Half of a write may have happened.
     FailedWrite,
-    /// A write or a new name finds no room.
+    /// A write or a new directory entry fails because the disk is full.
     NoSpace,
-    /// Half of a write happens, and the next finds no room.
+    /// Half of a write succeeds, and the next write fails because the disk is full.
     ShortWrite,
     /// A sync fails, and what it should have made durable is kept or lost as if by a crash.
     FailedSync,
-    /// The power is gone: this operation and all that follow fail.
+    /// The power fails, and so do this operation and all later ones.
     PowerLoss,
-    /// Half of a write happens, and that is said.
+    /// Half of a write succeeds, and the call returns a short count.
     HalfWrite,
     /// A read fails with an I/O error, once. Reads are counted on their own.
     FailedRead,
 }
 
 impl Fault {
-    /// All that a change can meet.
+    /// All faults that can affect a change.
     pub const ALL: [Fault; 6] = [
         Fault::FailedWrite,
         Fault::NoSpace,
@@ -33,12 +33,12 @@ impl Fault {
     ];
 }
 
-/// What is asked of the disk.
+/// The type of a disk operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Write,
     Sync,
-    /// A name made, changed or removed.
+    /// A directory entry is created, renamed or removed.
     Folder,
     Read,
 }
@@ -72,12 +72,12 @@ impl Faults {
         self.planned.is_some()
     }
 
-    /// Nothing is planned any more; the power is back.
+    /// Cancels all planned faults and restores power.
     pub(super) fn clear(&mut self) {
         *self = Faults { operations: self.operations, reads: self.reads, ..Faults::default() };
     }
 
-    /// Counts an operation and gives the fault that it has to show.
+    /// Counts an operation and returns its fault, if any.
     pub(super) fn begin(&mut self, action: Action) -> Option<Fault> {
         let count = if action == Action::Read { &mut self.reads } else { &mut self.operations };
         *count += 1;
@@ -110,7 +110,7 @@ impl Faults {
 }
 
 pub(super) fn gone() -> io::Error {
-    io::Error::other("the power is gone")
+    io::Error::other("simulated power failure")
 }
 
 pub(super) fn io_error() -> io::Error {
@@ -121,7 +121,7 @@ pub(super) fn no_space() -> io::Error {
     io::Error::from_raw_os_error(28)
 }
 
-/// The error by which a fault is told to whoever asked.
+/// Returns the error that the caller sees for a fault.
 pub(super) fn told(fault: Fault) -> io::Error {
     match fault {
         Fault::NoSpace | Fault::ShortWrite => no_space(),

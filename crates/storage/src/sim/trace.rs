@@ -12,19 +12,19 @@ use crate::sim::contents::Kept;
 use crate::sim::folder::{Op, SimFolder};
 use crate::sim::{Dice, SimDisk};
 
-/// What was done to a folder, in order.
+/// The operations on a directory, in order.
 #[derive(Debug, Clone)]
 pub struct Trace {
     pub(super) base: SimFolder,
     pub(super) ops: Vec<Op>,
 }
 
-/// One state in which a power loss may have left a folder.
+/// One possible state of a directory after a power loss.
 #[derive(Debug)]
 pub struct State {
-    /// So many operations had been begun.
+    /// The number of operations that had started.
     pub cut: usize,
-    /// What was kept, for whoever reads a failure.
+    /// A description of the changes that survived, for failure messages.
     pub kept: String,
     /// The last note before the cut; 0 if there was none.
     pub note: u64,
@@ -45,8 +45,8 @@ impl Trace {
         self.ops.is_empty()
     }
 
-    /// Shows the states until `see` fails, and gives their number. `subsets` is how many seeded
-    /// subsets there are at each moment.
+    /// Passes each state to `see` until it fails, and returns the number of states. `subsets` is
+    /// the number of seeded subsets at each moment.
     pub fn states<E>(
         &self,
         seed: u64,
@@ -101,13 +101,13 @@ fn sample(mut ways: Vec<Kept>, seed: u64) -> Vec<Kept> {
 impl std::fmt::Display for Kept {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Kept::All => write!(f, "all kept"),
-            Kept::None => write!(f, "nothing kept"),
+            Kept::All => write!(f, "all changes kept"),
+            Kept::None => write!(f, "no changes kept"),
             Kept::Without { file, change } => write!(f, "change {change} of file {file} missing"),
-            Kept::WithoutName(change) => write!(f, "change {change} of the names missing"),
+            Kept::WithoutName(change) => write!(f, "directory change {change} missing"),
             Kept::Torn { unit_bytes, percent, stale, .. } => {
                 let stale = if stale.is_some() { ", old bytes in new space" } else { "" };
-                write!(f, "{percent} of 100 kept, torn at {unit_bytes}{stale}")
+                write!(f, "{percent}% kept, torn at {unit_bytes}-byte boundaries{stale}")
             }
         }
     }

@@ -14,18 +14,18 @@ type Case = fn(&mut dyn Harness) -> Result<(), String>;
 
 /// Every case with its name.
 pub(super) const CASES: &[(&str, Case)] = &[
-    ("commits come in append order, each frame once", commit_order),
-    ("threads append to lanes of their own", many_threads),
-    ("a lazy append is committed by itself, and by an urgent empty one", lazy),
+    ("commits arrive in append order and report each frame once", commit_order),
+    ("threads append to separate lanes", many_threads),
+    ("a lazy append commits on its own or with an urgent empty append", lazy),
     ("a committed body is found in memory and in the store", bodies),
-    ("a scan shows all that was committed, in order, without bodies", scan),
-    ("a store goes on after it was opened again", reopen),
+    ("a scan returns all committed frames in order, without bodies", scan),
+    ("a store continues after it is reopened", reopen),
     ("frames of every size", sizes),
-    ("a full store refuses, and says when there is room", full),
-    ("closing commits everything and refuses what comes after", close),
-    ("a store that was not started refuses", not_started),
-    ("what is below an origin is not shown, and what lives there stays", origins),
-    ("random appends and openings agree with a model", random),
+    ("a full store rejects appends and signals when it has capacity", full),
+    ("closing commits everything and rejects later appends", close),
+    ("a store that was not started rejects appends", not_started),
+    ("frames below an origin are not scanned, but live ones are kept", origins),
+    ("random appends and reopens agree with a model", random),
 ];
 
 pub(super) fn meta(lane: u16, seq: u64) -> FrameMeta {
@@ -39,10 +39,10 @@ pub(super) fn meta(lane: u16, seq: u64) -> FrameMeta {
     }
 }
 
-/// More than a frame of the suite takes beside its body.
+/// An upper limit for the overhead of a frame in this suite.
 const FRAME_ROOM_BYTES: usize = 64;
 
-/// A body that nobody else has.
+/// Returns a unique body.
 pub(super) fn body_of(lane: u16, seq: u64, len: usize) -> Vec<u8> {
     let mut dice = Dice::new(seq ^ (u64::from(lane) << 48));
     let mut body = Vec::with_capacity(len + 8);
@@ -105,7 +105,7 @@ fn closed(store: &dyn Store) -> Result<(), String> {
     store.close().map_err(|error| error.to_string())
 }
 
-/// Lane, seq and length of the body of every frame that a scan shows; checks the rest.
+/// Validates a scan and returns the lane, seq and body length of every frame.
 pub(super) fn scanned(store: &dyn Store) -> Result<Vec<(u16, u64, usize)>, String> {
     let mut frames = Vec::new();
     let mut breach = None;
@@ -115,7 +115,7 @@ pub(super) fn scanned(store: &dyn Store) -> Result<Vec<(u16, u64, usize)>, Strin
         let same = (frame.kind, frame.version, frame.critical, frame.term)
             == (expected.kind, expected.version, expected.critical, expected.term);
         if !same || frame.head != head_of(lane, seq) || !frame.body.is_empty() {
-            breach = Some(format!("a scan shows {frame:?}"));
+            breach = Some(format!("the scan returned an unexpected frame: {frame:?}"));
         }
         frames.push((lane, seq, frame.body_len as usize));
         ControlFlow::Continue(())
@@ -128,9 +128,9 @@ pub(super) fn reads(store: &dyn Store, lane: u16, seq: u64, len: usize) -> Resul
     let mut body = b"before".to_vec();
     let read = store.read(LaneId(lane), Seq(seq), &mut body);
     read.map_err(|error| format!("reading {lane}/{seq}: {error}"))?;
-    ensure!(body.starts_with(b"before"), "a read does not append");
+    ensure!(body.starts_with(b"before"), "a read must append to the buffer");
     let same = body.get(6..) == Some(&body_of(lane, seq, len));
-    ensure!(same, "{lane}/{seq} reads as another body");
+    ensure!(same, "reading {lane}/{seq} returned the wrong body");
     Ok(())
 }
 
@@ -142,15 +142,19 @@ fn commit_order(harness: &mut dyn Harness) -> Result<(), String> {
         let frames: Vec<_> =
             (0..round % 5).map(|i| ((i % 3) as u16, round * 10 + i, i as usize * 40)).collect();
         let ticket = appended(&*store, Urgency::Now, &frames)?;
-        ensure!(ticket.0 == last.0 + frames.len() as u64, "{ticket:?} after {last:?}");
+        ensure!(ticket.0 == last.0 + frames.len() as u64, "unexpected {ticket:?} after {last:?}");
         expected.extend(frames.iter().map(|&(lane, seq, _)| (LaneId(lane), Seq(seq))));
         last = ticket;
     }
     watch.wait_committed(last)?;
-    ensure!(watch.frames() == expected, "frames were told in another order");
-    ensure!(store.committed() == last, "{:?} is not {last:?}", store.committed());
+    ensure!(watch.frames() == expected, "frames were reported in the wrong order");
+    ensure!(store.committed() == last, "committed {:?}, expected {last:?}", store.committed());
     closed(&*store)?;
-    ensure!(store.in_flight_bytes() == 0, "{} bytes in flight", store.in_flight_bytes());
+    ensure!(
+        store.in_flight_bytes() == 0,
+        "expected no bytes in flight, found {}",
+        store.in_flight_bytes()
+    );
     watch.breach()
 }
 
@@ -171,7 +175,7 @@ fn many_threads(harness: &mut dyn Harness) -> Result<(), String> {
             })
             .collect();
         let joined = threads.into_iter().map(std::thread::ScopedJoinHandle::join);
-        joined.map(|outcome| outcome.unwrap_or(Err("a panic".to_owned()))).collect()
+        joined.map(|outcome| outcome.unwrap_or(Err("a thread panicked".to_owned()))).collect()
     });
     for outcome in outcomes {
         watch.wait_committed(outcome?)?;
@@ -191,7 +195,7 @@ fn lazy(harness: &mut dyn Harness) -> Result<(), String> {
     watch.wait_committed(ticket)?;
     appended(&*store, Urgency::Soon, &[(0, 2, 10)])?;
     let ticket = appended(&*store, Urgency::Now, &[])?;
-    ensure!(ticket == Ticket(2), "an empty append gives {ticket:?}");
+    ensure!(ticket == Ticket(2), "an empty append returned {ticket:?}");
     watch.wait_committed(ticket)?;
     closed(&*store)?;
     watch.breach()
@@ -199,23 +203,36 @@ fn lazy(harness: &mut dyn Harness) -> Result<(), String> {
 
 fn bodies(harness: &mut dyn Harness) -> Result<(), String> {
     let (store, watch) = started(harness)?;
-    ensure!(store.cached(LaneId(0), Seq(5)).is_none(), "found before it was appended");
+    ensure!(store.cached(LaneId(0), Seq(5)).is_none(), "a frame was found before it was appended");
     let ticket = appended(&*store, Urgency::Now, &[(0, 5, 100), (1, 5, 7), (0, 9, 0)])?;
     watch.wait_committed(ticket)?;
     for (lane, seq, len) in [(0, 5, 100), (1, 5, 7), (0, 9, 0)] {
         let found = store.cached(LaneId(lane), Seq(seq));
         let (batch, at) = found.ok_or_else(|| format!("{lane}/{seq} is not in memory"))?;
-        ensure!(batch.body(at) == body_of(lane, seq, len), "{lane}/{seq}: another body in memory");
-        ensure!(batch.frame(at).head == head_of(lane, seq), "{lane}/{seq}: another head");
-        let (first, last) = batch.span(LaneId(lane)).ok_or("a batch without its own lane")?;
-        ensure!(first <= Seq(seq) && Seq(seq) <= last, "{lane}/{seq} outside of its span");
-        ensure!(batch.find(LaneId(lane), Seq(seq)) == Some(at), "found at another place");
+        ensure!(
+            batch.body(at) == body_of(lane, seq, len),
+            "{lane}/{seq} has the wrong body in memory"
+        );
+        ensure!(batch.frame(at).head == head_of(lane, seq), "{lane}/{seq} has the wrong head");
+        let (first, last) =
+            batch.span(LaneId(lane)).ok_or("the batch has no span for the frame's lane")?;
+        ensure!(first <= Seq(seq) && Seq(seq) <= last, "{lane}/{seq} is outside the batch's span");
+        ensure!(
+            batch.find(LaneId(lane), Seq(seq)) == Some(at),
+            "the frame was found at the wrong offset"
+        );
         reads(&*store, lane, seq, len)?;
     }
     for (lane, seq) in [(0, 4), (0, 6), (0, 10), (1, 9), (2, 5)] {
-        ensure!(store.cached(LaneId(lane), Seq(seq)).is_none(), "{lane}/{seq} is in memory");
+        ensure!(
+            store.cached(LaneId(lane), Seq(seq)).is_none(),
+            "{lane}/{seq} should not be in memory"
+        );
         let read = store.read(LaneId(lane), Seq(seq), &mut Vec::new());
-        ensure!(matches!(read, Err(ReadError::NotFound)), "{lane}/{seq} was read: {read:?}");
+        ensure!(
+            matches!(read, Err(ReadError::NotFound)),
+            "{lane}/{seq} should not be readable: {read:?}"
+        );
     }
     closed(&*store)
 }
@@ -233,13 +250,16 @@ fn scan(harness: &mut dyn Harness) -> Result<(), String> {
     }
     closed(&*store)?;
     let store = harness.open()?;
-    ensure!(scanned(&*store)? == expected, "a scan shows something else");
+    ensure!(scanned(&*store)? == expected, "the scan returned the wrong frames");
     let mut shown = 0;
     let outcome = store.scan(&mut |_| {
         shown += 1;
         if shown == 7 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     });
-    ensure!(outcome.is_ok() && shown == 7, "a scan went on to {shown}: {outcome:?}");
+    ensure!(
+        outcome.is_ok() && shown == 7,
+        "the scan stopped at frame {shown} instead of 7: {outcome:?}"
+    );
     closed(&*store)
 }
 
@@ -247,10 +267,13 @@ fn reopen(harness: &mut dyn Harness) -> Result<(), String> {
     let mut expected = Vec::new();
     for opening in 0..4_u64 {
         let store = harness.open()?;
-        ensure!(scanned(&*store)? == expected, "opening {opening} shows something else");
+        ensure!(
+            scanned(&*store)? == expected,
+            "the scan returned the wrong frames after reopen {opening}"
+        );
         let watch = Watch::new();
         store.start(Arc::clone(&watch) as Arc<_>).map_err(|error| error.to_string())?;
-        // Each opening has its own block of seqs.
+        // Each run has its own block of seqs.
         let block = opening << 32;
         for seq in block + 1..block + 50 {
             let frame = ((seq % 2) as u16, seq, 60);
@@ -260,7 +283,7 @@ fn reopen(harness: &mut dyn Harness) -> Result<(), String> {
         for &(lane, seq, len) in &expected {
             reads(&*store, lane, seq, len)?;
         }
-        // Across openings, and of one lane only.
+        // The range spans several runs, and covers only one lane.
         let (first, last) = (7, block + 40);
         let mut heads = Vec::new();
         let mut see = |frame: Frame<'_>| heads.push((frame.seq.0, frame.body_len));
@@ -269,7 +292,7 @@ fn reopen(harness: &mut dyn Harness) -> Result<(), String> {
             |&&(lane, seq, _): &&(u16, u64, usize)| lane == 1 && seq >= first && seq <= last;
         let wanted: Vec<_> =
             expected.iter().filter(in_range).map(|&(_, seq, _)| (seq, 60)).collect();
-        ensure!(shown.is_ok() && heads == wanted, "heads from {first} to {last}: {heads:?}");
+        ensure!(shown.is_ok() && heads == wanted, "wrong heads from {first} to {last}: {heads:?}");
         closed(&*store)?;
     }
     Ok(())
@@ -287,7 +310,7 @@ fn sizes(harness: &mut dyn Harness) -> Result<(), String> {
     closed(&*store)?;
     let store = harness.open()?;
     let all = [frames, again].concat();
-    ensure!(scanned(&*store)? == all, "a scan shows other sizes");
+    ensure!(scanned(&*store)? == all, "the scan returned the wrong sizes");
     for (lane, seq, len) in all {
         reads(&*store, lane, seq, len)?;
     }
@@ -306,15 +329,19 @@ fn full(harness: &mut dyn Harness) -> Result<(), String> {
             Ok(ticket) => last = ticket,
             Err(refusal) => break refusal,
         }
-        ensure!(seq < 2 * limit as u64, "never full");
+        ensure!(seq < 2 * limit as u64, "the store never became full");
     };
     let is_full = matches!(
         refusal,
         AppendError::Full { in_flight_bytes, limit_bytes }
             if limit_bytes == limit && in_flight_bytes >= limit
     );
-    ensure!(is_full, "refused with {refusal}");
-    ensure!(store.in_flight_bytes() >= limit, "full with {}", store.in_flight_bytes());
+    ensure!(is_full, "the append failed with an unexpected error: {refusal}");
+    ensure!(
+        store.in_flight_bytes() >= limit,
+        "the store was full below its limit (bytes in flight: {})",
+        store.in_flight_bytes()
+    );
     watch.release();
     watch.wait_room()?;
     watch.wait_committed(last)?;
@@ -327,25 +354,41 @@ fn close(harness: &mut dyn Harness) -> Result<(), String> {
     let (store, watch) = started(harness)?;
     let ticket = appended(&*store, Urgency::Soon, &[(0, 1, 10), (0, 2, 20)])?;
     closed(&*store)?;
-    ensure!(watch.committed() == ticket, "closed with {:?}", watch.committed());
+    ensure!(
+        watch.committed() == ticket,
+        "the store closed after committing only {:?}",
+        watch.committed()
+    );
     let refused = append(&*store, Urgency::Now, &[(0, 3, 10)]);
-    ensure!(refused == Err(AppendError::Closed), "after closing: {refused:?}");
+    ensure!(
+        refused == Err(AppendError::Closed),
+        "unexpected result of an append after closing: {refused:?}"
+    );
     closed(&*store)?;
     let store = harness.open()?;
-    ensure!(scanned(&*store)? == [(0, 1, 10), (0, 2, 20)], "closing lost something");
+    ensure!(scanned(&*store)? == [(0, 1, 10), (0, 2, 20)], "frames were lost on closing");
     closed(&*store)
 }
 
 fn not_started(harness: &mut dyn Harness) -> Result<(), String> {
     let store = harness.open()?;
     let refused = append(&*store, Urgency::Now, &[(0, 3, 10)]);
-    ensure!(refused == Err(AppendError::NotStarted), "before the start: {refused:?}");
+    ensure!(
+        refused == Err(AppendError::NotStarted),
+        "unexpected result of an append before starting: {refused:?}"
+    );
     store.start(Watch::new()).map_err(|error| error.to_string())?;
     let again = store.start(Watch::new());
-    ensure!(matches!(again, Err(StartError::Started)), "started twice: {again:?}");
+    ensure!(
+        matches!(again, Err(StartError::Started)),
+        "unexpected result of a second start: {again:?}"
+    );
     closed(&*store)?;
     let again = store.start(Watch::new());
-    ensure!(matches!(again, Err(StartError::Started)), "started after closing: {again:?}");
+    ensure!(
+        matches!(again, Err(StartError::Started)),
+        "unexpected result of a start after closing: {again:?}"
+    );
     Ok(())
 }
 
@@ -356,7 +399,7 @@ fn origins(harness: &mut dyn Harness) -> Result<(), String> {
         let frames = [(0, seq, size), (1, seq, 20)];
         watch.wait_committed(appended(&*store, Urgency::Now, &frames)?)?;
     }
-    ensure!(store.origins().is_empty(), "origins from nowhere: {:?}", store.origins());
+    ensure!(store.origins().is_empty(), "a new store has origins: {:?}", store.origins());
     let raise = |store: &dyn Store, origins: &[(u16, u64)]| {
         let origins: Vec<_> = origins.iter().map(|&(lane, at)| (LaneId(lane), Seq(at))).collect();
         store.raise_origins(&origins).map_err(|error| error.to_string())
@@ -364,9 +407,9 @@ fn origins(harness: &mut dyn Harness) -> Result<(), String> {
     raise(&*store, &[(1, 35)])?;
     raise(&*store, &[(0, 31), (1, 30)])?;
     let expected = [(LaneId(0), Seq(31)), (LaneId(1), Seq(35))];
-    ensure!(store.origins() == expected, "an origin fell: {:?}", store.origins());
+    ensure!(store.origins() == expected, "an origin moved backward: {:?}", store.origins());
     let gave_up = store.reclaim(&mut |_| false).map_err(|error| error.to_string())?;
-    ensure!(gave_up.freed_bytes == 0, "reclaimed though it gave up");
+    ensure!(gave_up.freed_bytes == 0, "an abandoned compaction reclaimed space");
     for _ in 0..10 {
         let reclaimed = store.reclaim(&mut |see| {
             see(LaneId(0), Seq(7), 3_000);
@@ -377,16 +420,16 @@ fn origins(harness: &mut dyn Harness) -> Result<(), String> {
     }
     closed(&*store)?;
     let store = harness.open()?;
-    ensure!(store.origins() == expected, "origins are lost: {:?}", store.origins());
+    ensure!(store.origins() == expected, "origins were lost: {:?}", store.origins());
     let mut shown: Vec<_> = (31..=40).map(|seq| (0, seq, size)).collect();
     shown.extend((35..=40).map(|seq| (1, seq, 20)));
     let mut found = scanned(&*store)?;
     found.sort_unstable();
-    ensure!(found == shown, "a scan shows {found:?}");
+    ensure!(found == shown, "the scan returned the wrong frames: {found:?}");
     for (lane, seq, len) in shown.into_iter().chain([(0, 7, size)]) {
         reads(&*store, lane, seq, len)?;
     }
-    // How much goes is the store's choice; what it does not find it must not make up.
+    // The store chooses how much to reclaim, but must never return wrong data.
     for seq in (1..=30).filter(|&seq| seq != 7) {
         match store.read(LaneId(0), Seq(seq), &mut Vec::new()) {
             Err(ReadError::NotFound) => {}
@@ -427,7 +470,7 @@ fn random(harness: &mut dyn Harness) -> Result<(), String> {
         watch.breach().map_err(seeded)?;
         let store = harness.open().map_err(seeded)?;
         let same = scanned(&*store).map_err(seeded)? == model;
-        ensure!(same, "seed {seed}: a scan shows something else");
+        ensure!(same, "seed {seed}: the scan returned the wrong frames");
         for &(lane, seq, len) in &model {
             reads(&*store, lane, seq, len).map_err(seeded)?;
         }

@@ -17,25 +17,25 @@ use crate::suite::work::{End, Work};
 use crate::suite::{Failure, cases, ensure};
 use crate::wal::{Recovered, Wal, WalOptions};
 
-/// Steps of the life that makes the folder.
+/// The number of workload steps that create the directory.
 const STEPS: u64 = 70;
-/// All places of a file are tried up to this size, so many of them above it.
+/// Every offset is tested in files up to this size, and this many offsets in larger files.
 const ALL_BYTES: usize = 64 << 10;
 
-/// What became of the damage.
+/// The outcomes of the corruption tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
     /// Bytes that were changed, one at a time.
     pub flips: u64,
     /// Lengths to which a file was cut.
     pub cuts: u64,
-    /// Folders that were refused.
+    /// Directories that could not be opened.
     pub refused: u64,
-    /// Folders with bodies that were told as rotten by the opening.
+    /// Directories with corrupt bodies that recovery reported.
     pub reported: u64,
-    /// Folders with bodies that were found to be rotten only when they were read.
+    /// Directories with corrupt bodies that were detected only when read.
     pub found_by_reads: u64,
-    /// Folders that had everything.
+    /// Directories that lost nothing.
     pub whole: u64,
 }
 
@@ -50,8 +50,7 @@ impl std::ops::AddAssign for Counts {
     }
 }
 
-/// One folder, damaged at each of its places. Of them, only each `stride`-th is tried, beginning
-/// with `first`.
+/// Corrupts one directory at every `stride`-th position, starting with `first`.
 pub fn run(seed: u64, first: usize, stride: usize) -> Result<Counts, Failure> {
     let case = format!("decay, COURANT_SEED={seed}");
     all(seed, first, stride).map_err(|what| Failure { case, what })
@@ -68,7 +67,7 @@ fn folder(seed: u64) -> Result<Folder, String> {
     let done = work.run(STEPS).and_then(|()| work.close());
     match done {
         Ok(()) => {}
-        Err(End::Failed) => return Err("the log failed on a sound disk".to_owned()),
+        Err(End::Failed) => return Err("the write-ahead log failed on a healthy disk".to_owned()),
         Err(End::Wrong(what)) => return Err(what),
     }
     let (files, expected) = (work.disk.contents(), work.history.expected());
@@ -126,7 +125,7 @@ impl Folder {
     ) -> Result<(), String> {
         let reach = self.expected.reach(wal)?;
         let all = self.expected.appended.len();
-        ensure!(reach == all, "{reach} of {all} frames are found, and nothing is said");
+        ensure!(reach == all, "frames were lost without a report ({reach} of {all} found)");
         let (mut reported, mut unseen) = (0, 0);
         for &((lane, seq, len), _) in &self.expected.appended {
             let is_needed =
@@ -144,7 +143,10 @@ impl Folder {
         }
         if unseen > 0 {
             let scrubbed = wal.scrub(u64::MAX).map_err(|error| error.to_string())?;
-            ensure!(!scrubbed.damaged.is_empty(), "{unseen} rotten bodies, not seen by a scrub");
+            ensure!(
+                !scrubbed.damaged.is_empty(),
+                "the scrub missed corrupt bodies (count: {unseen})"
+            );
             counts.found_by_reads += 1;
         }
         counts.reported += u64::from(reported > 0);

@@ -24,30 +24,30 @@ pub(super) type Shown = (u16, u64, usize);
 /// Something that changes what must or may be found.
 #[derive(Debug, Clone)]
 pub(super) enum Event {
-    /// Asked for: the frames of one append.
+    /// The frames of one requested append.
     Appended(Vec<Shown>),
-    /// The last append was refused.
+    /// The last append was rejected.
     Refused,
-    /// So many frames of this opening were told as committed.
+    /// This many frames of the current run were reported as committed.
     Committed(u64),
-    /// The log was closed in order.
+    /// The WAL was closed cleanly.
     Closed,
-    /// It was opened again, and had so many frames, of all that ever were.
+    /// The WAL was reopened, with this total number of frames.
     Opened(usize),
     OriginsAsked(Vec<(u16, u64)>),
     OriginsTold(Vec<(u16, u64)>),
-    /// Nobody needs these any more.
+    /// These frames are no longer needed.
     GivenUp(Vec<(u16, u64)>),
 }
 
-/// What must be found and what may be.
+/// The frames that must be recovered, and those that may be.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Expected {
     /// In append order, with the number of the append.
     pub(super) appended: Vec<(Shown, u64)>,
-    /// So many of them are promised.
+    /// The number of frames that were confirmed.
     pub(super) confirmed: usize,
-    /// So many of them were there when the log was opened.
+    /// The number of frames that existed when the WAL was opened.
     opened: usize,
     appends: u64,
     told: BTreeMap<u16, u64>,
@@ -78,12 +78,12 @@ impl Expected {
         }
     }
 
-    /// The origin of a lane that was told last.
+    /// Returns the last reported origin of a lane.
     pub(super) fn origin(&self, lane: u16) -> u64 {
         self.told.get(&lane).copied().unwrap_or(0)
     }
 
-    /// Frames below the origins that somebody needs.
+    /// Returns the live frames below the origins.
     pub(super) fn living(&self) -> impl Iterator<Item = Shown> {
         self.appended
             .iter()
@@ -92,7 +92,7 @@ impl Expected {
             .filter(|&(lane, seq, _)| !self.given_up.contains(&(lane, seq)))
     }
 
-    /// Compares a log that was just opened with all that is expected of it.
+    /// Checks a WAL that was just opened against all expectations.
     pub(super) fn judge(&self, wal: &Wal) -> Result<(), String> {
         let reach = self.reach(wal)?;
         let origins = self.origins(wal)?;
@@ -106,29 +106,35 @@ impl Expected {
         }
         for ((lane, seq, _), _) in self.appended.iter().skip(reach) {
             let read = wal.read(LaneId(*lane), Seq(*seq), &mut Vec::new());
-            ensure!(read.is_err(), "{lane}/{seq} is lost and can be read");
+            ensure!(read.is_err(), "{lane}/{seq} was lost but is still readable");
         }
         Ok(())
     }
 
-    /// Compares what a scan shows, and gives the number of frames that the log has, those below
-    /// the origins counted.
+    /// Checks a scan, and returns the number of frames in the WAL, including those below the
+    /// origins.
     pub(super) fn reach(&self, wal: &Wal) -> Result<usize, String> {
         let origins = self.origins(wal)?;
         let above = |&(lane, seq, _): &Shown| seq >= origins.get(&lane).copied().unwrap_or(0);
         let found = cases::scanned(wal)?;
         let shown = || self.appended.iter().enumerate().filter(|(_, (frame, _))| above(frame));
         let (len, possible) = (found.len(), shown().count());
-        ensure!(len <= possible, "{len} frames are found where there were {possible}");
+        ensure!(len <= possible, "too many frames: found {len}, expected at most {possible}");
         let wrong = shown().zip(&found).find(|((_, (appended, _)), found)| appended != *found);
-        ensure!(wrong.is_none(), "appended and found differ: {wrong:?}");
+        ensure!(wrong.is_none(), "the recovered frames differ from the appended ones: {wrong:?}");
         let lost = shown().nth(len);
         let reach = lost.map_or(self.appended.len(), |(at, _)| at);
         let confirmed = self.confirmed;
-        ensure!(reach >= confirmed, "{confirmed} frames were confirmed, {reach} are found");
+        ensure!(
+            reach >= confirmed,
+            "confirmed frames were lost: {confirmed} confirmed, {reach} found"
+        );
         let last = len.checked_sub(1).and_then(|last| shown().nth(last));
         if let (Some((_, (_, last))), Some((_, (frame, append)))) = (last, lost) {
-            ensure!(last != append, "half of append {append} is found, without {frame:?}");
+            ensure!(
+                last != append,
+                "append {append} was only partly recovered: {frame:?} is missing"
+            );
         }
         Ok(reach)
     }
@@ -142,7 +148,7 @@ impl Expected {
             ensure!(fits, "the origin of lane {lane} is {found}, not in {least}..={max}");
         }
         let asked = found.keys().all(|lane| self.asked.contains_key(lane));
-        ensure!(asked, "an origin that nobody asked for: {found:?}");
+        ensure!(asked, "found an origin that was never set: {found:?}");
         Ok(found)
     }
 }
@@ -195,7 +201,7 @@ impl History {
     }
 }
 
-/// A listener that puts every commit into a history before anybody else is told.
+/// A listener that records every commit in a history before forwarding it.
 pub(super) struct Teller {
     pub(super) watch: Arc<Watch>,
     pub(super) history: Arc<History>,

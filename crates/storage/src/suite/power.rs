@@ -10,9 +10,9 @@ use crate::suite::work::{Done, End, Work, options};
 use crate::suite::{Failure, Watch, cases, ensure};
 use crate::wal::{Defect, Wal};
 
-/// Steps of one life.
+/// The number of steps in one workload.
 const STEPS: u64 = 60;
-/// One life of so many is on a small volume.
+/// One in this many workloads runs on a small volume.
 const SMALL_VOLUME_EVERY: u64 = 5;
 /// Seeded subsets at each moment.
 const SUBSETS: u64 = 2;
@@ -20,17 +20,17 @@ const SUBSETS: u64 = 2;
 /// What happened in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
-    /// States that were opened, each unlike the others of its life.
+    /// Distinct states that were opened.
     pub states: u64,
-    /// Openings that were cut.
+    /// Recoveries that were interrupted.
     pub cut_openings: u64,
-    /// Frames that had been told as committed, all found.
+    /// Confirmed frames, all of which were recovered.
     pub confirmed: u64,
     /// Faults that happened.
     pub faults: u64,
-    /// Faults that ended the log.
+    /// Faults that stopped the WAL.
     pub failed: u64,
-    /// What was done in the lives.
+    /// The operations that the workloads performed.
     pub done: Done,
 }
 
@@ -45,7 +45,7 @@ impl std::ops::AddAssign for Counts {
     }
 }
 
-/// One life, and all its power losses.
+/// Runs one workload and tests all of its possible power losses.
 pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
     let case = format!("power, COURANT_SEED={seed}");
     losses(seed, defect).map_err(|what| Failure { case, what })
@@ -59,7 +59,7 @@ fn losses(seed: u64, defect: Option<Defect>) -> Result<Counts, String> {
     work.disk.record();
     match work.run(STEPS) {
         Ok(()) => {}
-        Err(End::Failed) => return Err("the log failed on a sound disk".to_owned()),
+        Err(End::Failed) => return Err("the write-ahead log failed on a healthy disk".to_owned()),
         Err(End::Wrong(what)) => return Err(what),
     }
     work.kill();
@@ -91,7 +91,7 @@ fn recover(
         state.disk.record();
     }
     let (wal, _) = Wal::open(state.disk.mount(), options(dice, defect))
-        .map_err(|error| format!("not opened: {error}"))?;
+        .map_err(|error| format!("recovery failed: {error}"))?;
     expected.judge(&wal)?;
     if !cuts_opening && dice.chance(10) {
         go_on(&wal)?;
@@ -104,14 +104,14 @@ fn recover(
     state.disk.recorded().states(dice.roll(), 1, &mut |again| {
         counts.states += 1;
         let (wal, _) = Wal::open(again.disk.mount(), options(dice, defect))
-            .map_err(|error| format!("the opening was cut at {}: {error}", again.cut))?;
+            .map_err(|error| format!("recovery was interrupted at {}: {error}", again.cut))?;
         let judged = expected.judge(&wal);
-        judged.map_err(|what| format!("the opening was cut at {}: {what}", again.cut))
+        judged.map_err(|what| format!("recovery was interrupted at {}: {what}", again.cut))
     })?;
     Ok(())
 }
 
-/// The log takes another frame, and has it after another opening.
+/// Checks that the WAL accepts another frame and still has it after reopening.
 fn go_on(wal: &Wal) -> Result<(), String> {
     let watch = Watch::new();
     wal.start(watch.clone()).map_err(|error| error.to_string())?;
@@ -123,8 +123,8 @@ fn go_on(wal: &Wal) -> Result<(), String> {
     cases::reads(wal, 7, 1, 100)
 }
 
-/// One life with a fault at one operation (or at one read), killed or crashed where it ends.
-/// Gives nothing if the life was over before the fault.
+/// Runs one workload with a fault at one operation or read, then kills or crashes it. Returns
+/// `None` if the workload ended before the fault.
 pub fn run_fault(
     seed: u64,
     operation: u64,
@@ -161,7 +161,7 @@ fn one_fault(
     work.disk.kill();
     let expected = work.history.expected();
     let (wal, _) = Wal::open(work.disk.mount(), work.options())
-        .map_err(|error| format!("not opened: {error}"))?;
+        .map_err(|error| format!("recovery failed: {error}"))?;
     expected.judge(&wal)?;
     go_on(&wal)?;
     Ok(Some(counts))

@@ -17,16 +17,16 @@ use crate::store::{Store, Urgency};
 use crate::suite::{Failure, Watch, cases, ensure};
 use crate::wal::{Defect, Recovered, Wal, WalOptions};
 
-/// What became of the damage.
+/// The outcomes of the corruption tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
-    /// Folders that were refused.
+    /// Directories that could not be opened.
     pub refused: u64,
-    /// Folders that were opened with rotten bodies.
+    /// Directories that were opened with corrupt bodies.
     pub rotten_bodies: u64,
-    /// Folders in which the unsealed last append was dropped.
+    /// Directories in which the unsealed last append was dropped.
     pub torn: u64,
-    /// Folders in which everything was found.
+    /// Directories that lost nothing.
     pub harmless: u64,
 }
 
@@ -39,16 +39,16 @@ impl std::ops::AddAssign for Counts {
     }
 }
 
-/// What was put into the folder before it was damaged.
+/// The contents of the directory before it was damaged.
 struct Stored {
     frames: Vec<(u16, u64, usize)>,
-    /// So many of them must be found whatever is damaged behind the last seal.
+    /// The number of frames that must survive any damage after the last seal.
     sealed: usize,
-    /// So many of them are below the checkpoint: whatever follows may be cut off without a trace.
+    /// The number of frames below the checkpoint. Later ones may be truncated without a trace.
     checkpointed: usize,
 }
 
-/// Small segments, so that a run has many; the rest by the dice.
+/// Uses small segments, so that a run has many, and random values for the other options.
 fn options(dice: &mut Dice, defect: Option<Defect>) -> WalOptions {
     let segments = [2_048, 4_096, 16_384, 1 << 20];
     let segment_bytes = segments.get(dice.below(4) as usize).copied().unwrap_or(4_096);
@@ -64,9 +64,9 @@ fn options(dice: &mut Dice, defect: Option<Defect>) -> WalOptions {
     }
 }
 
-/// One folder, damaged in one way.
+/// Damages one directory in one way.
 pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
-    let failed = |what| Failure { case: format!("rot, seed {seed}"), what };
+    let failed = |what| Failure { case: format!("corruption, seed {seed}"), what };
     one(seed, defect).map_err(failed)
 }
 
@@ -115,13 +115,13 @@ fn fill(disk: &SimDisk, options: &WalOptions, dice: &mut Dice) -> Result<Stored,
             stored.sealed = stored.frames.len();
             stored.checkpointed = stored.sealed;
         }
-        // Without a close the last append has no seal behind it.
+        // Without a clean close, no seal follows the last append.
         disk.kill();
     }
     Ok(stored)
 }
 
-/// Changes one thing, and says what.
+/// Makes one change and returns its description.
 fn damage(disk: &SimDisk, dice: &mut Dice) -> String {
     let files = disk.files();
     let (name, len) =
@@ -168,11 +168,11 @@ fn judge(
     let all = stored.frames.len();
     let leaves_a_trace = damage.contains("flipped");
     let certain = if leaves_a_trace { stored.sealed } else { stored.checkpointed };
-    ensure!(found.len() >= certain, "{} of {certain} sealed frames", found.len());
-    ensure!(stored.frames.starts_with(&found), "frames that were never stored");
+    ensure!(found.len() >= certain, "sealed frames were lost ({} of {certain} found)", found.len());
+    ensure!(stored.frames.starts_with(&found), "found frames that were never stored");
     let dropped = found.len() < all;
     let told = recovered.torn.is_some() || !leaves_a_trace;
-    ensure!(!dropped || told, "the last append is gone without a word");
+    ensure!(!dropped || told, "the last append was lost without a report");
     let mut rotten = 0;
     for (lane, seq, len) in found {
         let read = wal.read(LaneId(lane), Seq(seq), &mut Vec::new());
@@ -180,12 +180,15 @@ fn judge(
             rotten += 1;
             let reported = recovered.rotten_bodies.iter();
             let is_reported = reported.clone().any(|body| (body.lane.0, body.seq.0) == (lane, seq));
-            ensure!(is_reported, "{lane}/{seq} is rotten and was not reported");
+            ensure!(is_reported, "{lane}/{seq} is corrupt but was not reported");
         } else {
             cases::reads(wal, lane, seq, len)?;
         }
     }
-    ensure!(rotten == recovered.rotten_bodies_count, "{recovered:?}, and {rotten} are rotten");
+    ensure!(
+        rotten == recovered.rotten_bodies_count,
+        "the corrupt body count should be {rotten}: {recovered:?}"
+    );
     counts.rotten_bodies += u64::from(rotten > 0);
     counts.torn += u64::from(dropped);
     counts.harmless += u64::from(rotten == 0 && !dropped);

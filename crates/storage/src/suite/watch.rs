@@ -8,7 +8,7 @@ use crate::error::Poison;
 use crate::frame::{LaneId, Seq};
 use crate::store::{Listener, Ticket};
 
-/// Far above what any step takes; only a hanging store waits so long.
+/// A timeout that only a hung store reaches.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// One that has seen nothing.
+    /// Creates a listener with no events.
     #[must_use]
     pub fn new() -> Arc<Watch> {
         Arc::default()
@@ -58,7 +58,7 @@ impl Watch {
         match &seen.breach {
             Some(breach) => Err(breach.clone()),
             None if until(&seen) => Ok(()),
-            None => Err(format!("waited in vain for {what}; seen: {:?}", seen.committed)),
+            None => Err(format!("timed out waiting for {what}; last commit: {:?}", seen.committed)),
         }
     }
 
@@ -74,47 +74,47 @@ impl Watch {
         self.seen().poison.as_ref().map_or(Ok(()), |cause| Err(cause.to_string()))
     }
 
-    /// Waits until somebody was told that there is room.
+    /// Waits until the store signals that it has capacity.
     pub fn wait_room(&self) -> Result<(), String> {
         self.wait("room", |seen| seen.rooms > 0)
     }
 
-    /// Waits for the poison and gives its cause.
+    /// Waits until the store fails, and returns the cause.
     pub fn wait_poison(&self) -> Result<Poison, String> {
         self.wait("poison", |seen| seen.poison.is_some())?;
-        self.seen().poison.clone().ok_or_else(|| "no poison".to_owned())
+        self.seen().poison.clone().ok_or_else(|| "the store did not report a failure".to_owned())
     }
 
-    /// All frames committed so far, in the order in which they were told.
+    /// Returns all committed frames, in the order in which they were reported.
     #[must_use]
     pub fn frames(&self) -> Vec<(LaneId, Seq)> {
         self.seen().frames.clone()
     }
 
-    /// The last ticket that was told as committed.
+    /// Returns the last ticket that was reported as committed.
     #[must_use]
     pub fn committed(&self) -> Ticket {
         self.seen().committed
     }
 
-    /// Why nothing is committed any more, if so.
+    /// Returns the reason why the store failed, if it did.
     #[must_use]
     pub fn poison(&self) -> Option<Poison> {
         self.seen().poison.clone()
     }
 
-    /// Keeps the log thread from going on after its next write.
+    /// Pauses the WAL thread after its next write.
     pub fn hold(&self) {
         self.seen().held = true;
     }
 
-    /// Lets the log thread go on.
+    /// Resumes the WAL thread.
     pub fn release(&self) {
         self.seen().held = false;
         self.changed.notify_all();
     }
 
-    /// What was wrong with the calls, if anything.
+    /// Returns an error if the store violated the listener contract.
     pub fn breach(&self) -> Result<(), String> {
         self.seen().breach.clone().map_or(Ok(()), Err)
     }
@@ -124,7 +124,7 @@ impl Listener for Watch {
     fn written(&self, up_to: Ticket) {
         let mut seen = self.seen();
         if up_to < seen.written {
-            seen.breach = Some(format!("written fell to {up_to:?}"));
+            seen.breach = Some(format!("the written position moved back to {up_to:?}"));
         }
         seen.written = up_to;
         self.changed.notify_all();
@@ -140,14 +140,14 @@ impl Listener for Watch {
             seen.frames.extend(batch.frames().map(|(_, frame)| (frame.lane, frame.seq)));
             if batch.ticket().0 != before + batch.len() as u64 {
                 let ticket = batch.ticket();
-                seen.breach = Some(format!("{ticket:?} after {before} frames"));
+                seen.breach = Some(format!("unexpected {ticket:?} (earlier frames: {before})"));
             }
         }
         if up_to.0 != seen.frames.len() as u64 || up_to > seen.written {
             seen.breach = Some(format!("{up_to:?} committed, {:?} written", seen.written));
         }
         if seen.poison.is_some() {
-            seen.breach = Some("a commit after the poison".to_owned());
+            seen.breach = Some("the store committed after it failed".to_owned());
         }
         seen.committed = up_to;
         self.changed.notify_all();
@@ -161,7 +161,7 @@ impl Listener for Watch {
     fn poisoned(&self, cause: &Poison) {
         let mut seen = self.seen();
         if seen.poison.is_some() {
-            seen.breach = Some("poisoned twice".to_owned());
+            seen.breach = Some("the store reported its failure twice".to_owned());
         }
         seen.poison = Some(cause.clone());
         self.changed.notify_all();

@@ -18,7 +18,7 @@ const STATE: u16 = 0x8000;
 /// A small volume.
 const VOLUME_BYTES: u64 = 1 << 20;
 
-/// A log at work.
+/// A random workload on a WAL.
 pub(super) struct Work {
     pub(super) disk: SimDisk,
     pub(super) dice: Dice,
@@ -26,19 +26,19 @@ pub(super) struct Work {
     defect: Option<Defect>,
     next_seq: [u64; LANES.len()],
     open: Option<Open>,
-    /// The fault that is to come, and at which operation of all (or read, for a failed read).
+    /// The planned fault and the number of its operation, or of its read for a failed read.
     fault: Option<(u64, Fault)>,
-    /// Size of the volume, if it ends.
+    /// The size of the volume, if it is limited.
     volume: Option<u64>,
     pub(super) counts: Done,
 }
 
-/// What was done, to see that a workload is worth its name.
+/// Counts of operations, which show that a workload covers enough.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Done {
     /// Appends that were accepted.
     pub appends: u64,
-    /// Appends that were refused because the disk is full.
+    /// Appends that were rejected because the disk was full.
     pub full: u64,
     /// Appends for upkeep that were accepted after that.
     pub kept_up: u64,
@@ -71,7 +71,7 @@ struct Open {
 
 /// Why a workload ended early: the log, or the oracle.
 pub(super) enum End {
-    /// It is poisoned or could not be opened, and said so.
+    /// The WAL reported that it failed or could not be opened.
     Failed,
     Wrong(String),
 }
@@ -82,7 +82,7 @@ impl From<String> for End {
     }
 }
 
-/// Small segments, so that a life has many of them.
+/// Uses small segments, so that a workload has many.
 pub(super) fn options(dice: &mut Dice, defect: Option<Defect>) -> WalOptions {
     let segments = [2_048, 4_096, 16_384];
     WalOptions {
@@ -111,13 +111,13 @@ impl Work {
         Work { volume: Some(VOLUME_BYTES), ..self }
     }
 
-    /// Has one fault at an operation, also when the log is killed and opened before that.
+    /// Plans one fault at an operation, even if the WAL is killed and reopened before it.
     pub(super) fn fail_at(&mut self, operation: u64, fault: Fault) {
         self.disk.fail_at(operation, fault);
         self.fault = Some((operation, fault));
     }
 
-    /// So many steps, each of which the dice choose; open at the end if nothing failed.
+    /// Runs a number of random steps. The WAL is open afterward unless something failed.
     pub(super) fn run(&mut self, steps: u64) -> Result<(), End> {
         for _ in 0..steps {
             if self.open.is_none() {
@@ -136,7 +136,7 @@ impl Work {
         Ok(())
     }
 
-    /// Ends the life of the log without a word. Says whether the fault is still to come.
+    /// Kills the WAL without closing it. Returns whether the fault is still pending.
     pub(super) fn kill(&mut self) -> bool {
         let fails_later = self.disk.fails_later();
         self.disk.kill();
@@ -204,7 +204,7 @@ impl Work {
         Ok(watch.breach()?)
     }
 
-    /// What makes room in the end is written though the disk is full: out of the reserve.
+    /// Compaction writes even on a full disk, using the reserve.
     fn keep_up(&mut self) -> Result<(), End> {
         const FRAME_BYTES: usize = 8_000;
         let Some(Open { wal, .. }) = &self.open else { return Ok(()) };
@@ -217,7 +217,7 @@ impl Work {
                 self.counts.kept_up += 1;
                 self.wait(Urgency::Now, ticket)
             }
-            // The reserve ends too.
+            // The reserve can run out too.
             Err(AppendError::DiskFull | AppendError::Full { .. }) => {
                 self.history.push(Event::Refused);
                 Ok(())
@@ -251,7 +251,7 @@ impl Work {
         (LANES.get(lane).copied().unwrap_or(0), seq, len as usize)
     }
 
-    /// Somebody stops to need about a third of everything below the origins, or all of it.
+    /// Releases about a third of the frames below the origins, or all of them.
     fn give_up(&mut self) {
         let percent = if self.dice.chance(30) { 95 } else { 35 };
         let living: Vec<_> = self.history.expected().living().collect();
@@ -309,10 +309,10 @@ impl Work {
                 return Ok(());
             }
         }
-        Err(End::Wrong("space is given back for ever".to_owned()))
+        Err(End::Wrong("reclaiming space never finishes".to_owned()))
     }
 
-    /// Somebody else takes most of a small volume, or gives it back.
+    /// Simulates another process that fills most of a small volume or frees it.
     fn change_room(&mut self) {
         let room = self.dice.below(24) * 1_024;
         let is_short = self.volume.is_some() && self.dice.chance(60);
@@ -320,7 +320,7 @@ impl Work {
         self.disk.set_taken(if is_short { free.saturating_sub(room) } else { 0 });
     }
 
-    /// Closes the log in order, if it is open.
+    /// Closes the WAL cleanly, if it is open.
     pub(super) fn close(&mut self) -> Result<(), End> {
         let Some(Open { wal, watch }) = self.open.take() else { return Ok(()) };
         wal.close().map_err(|_| End::Failed)?;
@@ -334,11 +334,15 @@ impl Work {
 
 fn ensure_told(watch: &Watch, all: &Expected) -> Result<(), String> {
     watch.breach()?;
-    ensure!(all.confirmed == all.appended.len(), "closed, and {} are not told", all.confirmed);
+    ensure!(
+        all.confirmed == all.appended.len(),
+        "the store closed with unconfirmed appends ({} confirmed)",
+        all.confirmed
+    );
     Ok(())
 }
 
-/// The last seq of a lane that was told as committed.
+/// Returns the last seq of a lane that was reported as committed.
 fn last_confirmed(expected: &Expected, lane: u16) -> u64 {
     let confirmed = expected.appended.iter().take(expected.confirmed);
     confirmed

@@ -25,16 +25,16 @@ use crate::wal::manifest::{self, Entry, Manifest, ManifestFault};
 use crate::wal::reader::{self, Found, STEP_BYTES, Verdict, Window};
 use crate::wal::segment::{FIRST_BATCH_AT, Mark, SegmentHeader};
 
-/// Between two looks at a folder, a broker may have replaced what was listed.
+/// A broker may replace listed files between two reads of the directory.
 const TRIES_MAX: u32 = 100;
 
-/// A log that is held.
+/// A WAL whose files are held open for a backup.
 pub struct Backup {
     disk: Arc<dyn Disk>,
     manifest: Manifest,
     durable: Mark,
     files: Vec<Held>,
-    /// The last segment, as it was at the beginning.
+    /// The last segment, as it was when the backup started.
     last: Option<Verified>,
 }
 
@@ -44,11 +44,11 @@ struct Held {
     is_header_intact: bool,
 }
 
-/// What tells a full segment from every other one of the same name: its length and the checksum of
-/// its last batch, in which those of all others went.
+/// Identifies a full segment among others of the same name, by its length and the checksum of its
+/// last batch, which depends on all earlier batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Seal {
-    /// Up to here it holds batches.
+    /// The offset at which its batches end.
     pub bytes: u64,
     /// The checksum.
     pub crc: u32,
@@ -57,20 +57,21 @@ pub struct Seal {
 /// A segment that was verified.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Verified {
-    /// Up to here it holds batches.
+    /// The offset at which its batches end.
     pub bytes: u64,
-    /// Places that do not hold what was written. They are copied as they are.
+    /// The corrupt ranges, which are copied unchanged.
     pub damaged: Vec<Damaged>,
 }
 
 impl Backup {
-    /// Opens everything that belongs to the log now. What is confirmed before the call is in it.
+    /// Opens all current files of the WAL. They contain everything that was confirmed before the
+    /// call.
     pub fn begin(disk: &Arc<dyn Disk>) -> Result<Backup, CheckError> {
         let mut tries = 0;
         loop {
             tries += 1;
             match Backup::try_begin(disk) {
-                // A segment went between the list and its opening.
+                // A segment was deleted after it was listed.
                 Err(CheckError::Io { source, .. })
                     if source.kind() == io::ErrorKind::NotFound && tries < TRIES_MAX => {}
                 outcome => return outcome,
@@ -110,14 +111,14 @@ impl Backup {
         self.last.as_ref().map_or(0, |last| last.bytes)
     }
 
-    /// Bytes of a segment, at most.
+    /// Returns the maximum size of a segment in bytes.
     pub fn bytes_max(&self, at: usize) -> u64 {
         let file_bytes = self.files.get(at).and_then(|held| held.file.len().ok()).unwrap_or(0);
         if at + 1 == self.files.len() { self.end() } else { file_bytes }
     }
 
-    /// What tells the segment with that place in the list from others; `None` if it is not full, or
-    /// its end is damaged. Reads little.
+    /// Returns the seal of the segment at this index, or `None` if it is not full or its end is
+    /// damaged. Reads only a small part of the file.
     pub fn seal(&self, at: usize) -> Result<Option<Seal>, CheckError> {
         let Some((entry, held)) = self.manifest.segments.get(at).zip(self.files.get(at)) else {
             return Ok(None);
@@ -189,7 +190,7 @@ impl Backup {
                 Some((to, _)) => *to,
                 None => last_byte(&mut window, at).map_err(reading)?,
             };
-            // Zeros too: what was durable, or the seal, should stand here.
+            // Zeros are damage too, because durable data or the seal should be here.
             verified.damaged.push(place(&entry.name, at, to - at, Damage::Batch));
             chain = next.as_ref().map(|(_, header)| header.prev);
             (at, is_fresh) = (to, false);
@@ -206,8 +207,8 @@ impl Backup {
         self.files.get(at).map_or(Ok(0), |held| held.file.read_at(into, offset))
     }
 
-    /// The other files of the folder, in the order in which they are to be made: without the last
-    /// one it is refused.
+    /// Returns the directory's other files in the order in which they must be created. The
+    /// directory cannot be opened without the last one.
     pub fn small_files(&self) -> Result<Vec<(&'static str, Vec<u8>)>, CheckError> {
         let mut files = Vec::new();
         if let Ok(clock) = whole(&*self.disk, clock_file::NAME) {
@@ -236,7 +237,7 @@ impl Backup {
     }
 }
 
-/// The list that counts. A broker may be replacing a copy of it at this moment.
+/// Reads the current manifest. A broker may be replacing one of its copies concurrently.
 fn read_manifest(disk: &dyn Disk) -> Result<Manifest, CheckError> {
     let mut tries = 0;
     loop {
@@ -266,14 +267,14 @@ fn read_manifest(disk: &dyn Disk) -> Result<Manifest, CheckError> {
             None if !is_there => return Err(CheckError::Foreign),
             None if tries < TRIES_MAX => {}
             None => {
-                let source = io::Error::other("both copies of the list of segments are damaged");
+                let source = io::Error::other("both copies of the manifest are corrupt");
                 return Err(failed("reading", manifest::NAMES[0])(source));
             }
         }
     }
 }
 
-/// Opens a segment; says also whether anything was written behind its header.
+/// Opens a segment, and also returns whether it has data after its header.
 fn open(disk: &dyn Disk, entry: &Entry) -> Result<(Held, bool), CheckError> {
     let file = disk.open(&entry.name).map_err(failed("opening", &entry.name))?;
     let mut sectors = [0; 2 * SECTOR_BYTES];
@@ -285,7 +286,7 @@ fn open(disk: &dyn Disk, entry: &Entry) -> Result<(Held, bool), CheckError> {
     Ok((Held { file, seed, is_header_intact }, !reader::is_zero(second)))
 }
 
-/// The length of a batch that is whole, the checksum for the next one to follow, and whether it
+/// Returns an intact batch's length, the checksum that the next batch chains to, and whether it
 /// ends its segment.
 fn good(window: &mut Window, at: u64, chain: Option<u32>) -> io::Result<Option<(u64, u32, bool)>> {
     let Found::Batch(header) = window.batch(at)? else { return Ok(None) };

@@ -25,64 +25,67 @@ use crate::wal::segment::{self, SegmentHeader};
 use crate::wal::summary;
 use crate::wal::walk::Walk;
 
-/// A folder was not checked.
+/// The reason why a data directory could not be checked.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
-    /// A process has it.
-    #[error("the data folder is in use: stop its broker first")]
+    /// Another process has locked it.
+    #[error("the data directory is in use. Stop the broker first")]
     Locked,
-    /// There is no log in it.
-    #[error("the folder holds no log")]
+    /// It does not contain a WAL.
+    #[error("the directory does not contain a write-ahead log")]
     Foreign,
-    /// Written by a later version.
-    #[error("the data folder has format {found}, this version reads up to {known}")]
+    /// A newer version wrote it.
+    #[error(
+        "the data directory has format {found}, but this version supports formats up to {known}. \
+         Use the version that wrote it"
+    )]
     Newer {
-        /// The folder's.
+        /// The format of the directory.
         found: u32,
-        /// Ours.
+        /// The newest format that this version supports.
         known: u32,
     },
-    /// Written by a version whose folders are not read any more.
+    /// Its format is no longer supported.
     #[error(
-        "the data folder has format {found}, which is not read any more: let Courant of commit \
-         2a4f856 open it and run until it logs a snapshot"
+        "the data directory has format {found}, which is no longer supported. To convert it, run \
+         Courant built from commit 2a4f856 on it until it logs a snapshot"
     )]
     Outdated {
-        /// The folder's.
+        /// The format of the directory.
         found: u32,
     },
-    /// The operating system refused.
+    /// An I/O error occurred.
     #[error("{what} {file} failed: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
         /// The file.
         file: String,
-        /// Its words.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// One frame, with the place where it was found.
+/// A frame and its location.
 #[derive(Debug, Clone, Copy)]
 pub struct Seen<'a> {
     /// The segment's file.
     pub file: &'a str,
-    /// Start of the frame in it.
+    /// The offset of the frame in the file.
     pub offset: u64,
-    /// The frame with its body. Kinds of storage's own are shown too.
+    /// The frame with its body. Internal frame types are included.
     pub frame: Frame<'a>,
     /// Whether the body is what was written.
     pub body_is_intact: bool,
     pub(crate) header: FrameHeader,
 }
 
-/// Who is shown what a check reads.
+/// An observer of the frames that a check reads.
 pub trait Witness {
-    /// A frame whose head is intact, in append order. To break ends the check.
+    /// Receives each frame whose head is intact, in append order. Breaking stops the check.
     fn frame(&mut self, seen: &Seen<'_>) -> ControlFlow<()>;
 
-    /// So many bytes more were read.
+    /// Reports that `bytes` more bytes were read.
     fn progress(&mut self, bytes: u64) {
         let _ = bytes;
     }
@@ -94,16 +97,16 @@ impl<F: FnMut(&Seen<'_>) -> ControlFlow<()>> Witness for F {
     }
 }
 
-/// What becomes of damage when the folder is opened as it is.
+/// How recovery handles a fault if the directory is opened unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// It is put right; nothing is lost.
+    /// Recovery repairs it without loss.
     Mended,
-    /// The opening does not look there; it is found when it is read.
+    /// Recovery does not read this range. The fault is detected on a later read.
     Unseen,
-    /// The opening goes on, and says so; the body cannot be read.
+    /// Recovery reports it and continues. The body is unreadable.
     Reported,
-    /// The opening is refused.
+    /// Recovery fails.
     Refused,
 }
 
@@ -114,23 +117,23 @@ pub struct Gap {
     pub lane: LaneId,
     /// The last seq before the damage; 0 if there is none.
     pub above: Seq,
-    /// The first seq behind it, if there is one.
+    /// The first seq after the damage, if there is one.
     pub below: Option<Seq>,
 }
 
-/// One damaged place.
+/// One damaged range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// Where it is, and what should be there.
+    /// Its location and the type of data that is affected.
     pub at: Damaged,
-    /// What was found, or not.
+    /// A description of the problem.
     pub why: &'static str,
     /// How many frames are missing, where that is known.
     pub frames: Option<u64>,
-    /// Between which seqs frames may be missing. Empty where none are. Of a lane that no frame is
-    /// left of, nothing is said.
+    /// The seq ranges in which frames may be missing. Lanes with no surviving frames are not
+    /// listed.
     pub gaps: Vec<Gap>,
-    /// What happens at an opening.
+    /// How recovery handles it.
     pub outcome: Outcome,
 }
 
@@ -158,36 +161,37 @@ pub struct SegmentSeen {
     pub generation: u64,
     /// Length of the file.
     pub file_bytes: u64,
-    /// Up to here it holds batches.
+    /// The offset at which its batches end.
     pub used_bytes: u64,
-    /// It ends with a seal that says that it is full.
+    /// Whether it ends with a seal that marks it as full.
     pub is_full: bool,
     /// What it holds, by lane.
     pub lanes: Vec<Span>,
 }
 
-/// What a check found.
+/// The results of a check.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Checked {
     /// All segments, in their order.
     pub segments: Vec<SegmentSeen>,
-    /// All damage: of the small files and headers first, then in the order of the log.
+    /// All faults: first those in small files and headers, then the rest in WAL order.
     pub faults: Vec<Fault>,
-    /// The log was closed in order.
+    /// The WAL was closed cleanly.
     pub clean: bool,
-    /// An unfinished end that the next opening drops. It was never confirmed: this is no damage.
+    /// An incomplete tail that the next recovery drops. It was never confirmed, so it is not
+    /// damage.
     pub torn: Option<TornTail>,
-    /// The witness ended it.
+    /// Whether the witness stopped the check.
     pub stopped: bool,
-    /// The origins of lanes: below them only living frames are needed.
+    /// The origins of the lanes. Only live frames are needed below them.
     pub origins: Vec<(LaneId, Seq)>,
 }
 
-/// A folder under its lock.
+/// A check of a locked data directory.
 pub struct Check {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) layout: Layout,
-    /// Of every segment, once it was run.
+    /// The index of every segment, available after the run.
     pub(crate) indexes: Vec<SegmentIndex>,
     _lock: Box<dyn Send + Sync>,
 }
@@ -201,17 +205,17 @@ pub(crate) struct Layout {
     pub(crate) faults: Vec<Fault>,
 }
 
-/// A segment of the list.
+/// A segment that the manifest lists.
 pub(crate) struct Listed {
     pub(crate) entry: Entry,
-    /// What is there of it.
+    /// Its file, if it exists.
     pub(crate) file: Option<Arc<dyn File>>,
     pub(crate) file_bytes: u64,
     /// From its header, or as its first batch proves it.
     pub(crate) seed: Option<u32>,
     /// The fault that hides all of it.
     pub(crate) fault: Option<usize>,
-    /// An opening does not look into it.
+    /// Whether recovery skips it.
     pub(crate) is_passed: bool,
 }
 
@@ -221,9 +225,9 @@ pub(crate) fn failed(what: &'static str, file: &str) -> impl FnOnce(io::Error) -
 }
 
 impl Check {
-    /// Takes the lock and looks at what is there.
+    /// Takes the lock and reads the directory's layout.
     pub fn begin(disk: &Arc<dyn Disk>) -> Result<Check, CheckError> {
-        let names = disk.list().map_err(failed("listing", "the folder"))?;
+        let names = disk.list().map_err(failed("listing", "the data directory"))?;
         let is_ours = |name: &String| {
             manifest::NAMES.contains(&name.as_str()) || name.ends_with(segment::FILE_SUFFIX)
         };
@@ -241,7 +245,7 @@ impl Check {
         self.layout.segments.iter().map(|listed| listed.file_bytes).sum()
     }
 
-    /// Reads everything and shows it to `witness`.
+    /// Reads everything and passes the frames to `witness`.
     pub fn run(&mut self, witness: &mut dyn Witness) -> Result<Checked, CheckError> {
         let (checked, indexes) = Walk::new(&self.layout, witness).run_from(0)?;
         self.indexes = indexes;
@@ -264,7 +268,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// The list, if a copy of it is intact: the newer one.
+    /// Returns the newest intact copy of the manifest, if any.
     fn read_manifest(&mut self, disk: &dyn Disk) -> Result<Option<Manifest>, CheckError> {
         let mut newest: Option<Manifest> = None;
         let mut version = None;
@@ -297,12 +301,12 @@ impl Layout {
             return Err(version);
         }
         let outcome = if newest.is_some() { Outcome::Mended } else { Outcome::Refused };
-        let faults = damaged.into_iter().map(|at| fault(at, "the list of segments", outcome));
+        let faults = damaged.into_iter().map(|at| fault(at, "invalid manifest", outcome));
         self.faults.extend(faults);
         Ok(newest)
     }
 
-    /// The files beside segments, and which segments an opening passes over because of them.
+    /// Reads the index files, and determines which segments recovery skips because of them.
     fn read_indexes(&mut self, disk: &dyn Disk) -> Result<(), CheckError> {
         let mut is_passing = true;
         for listed in &mut self.segments {
@@ -320,7 +324,7 @@ impl Layout {
             listed.is_passed = is_passing;
             if let (Some(bytes), None, Some(_)) = (bytes, index, listed.seed) {
                 let at = place(&name, 0, bytes.len() as u64, Damage::Index);
-                self.faults.push(fault(at, "the index of a segment", Outcome::Mended));
+                self.faults.push(fault(at, "invalid segment index", Outcome::Mended));
             }
         }
         Ok(())
@@ -338,7 +342,7 @@ impl Layout {
             if slot.is_none() {
                 let offset = number * checkpoint::SLOT_STRIDE;
                 let at = place(name, offset, SECTOR_BYTES as u64, Damage::Checkpoint);
-                self.faults.push(fault(at, "the statement how far the log is durable", outcome));
+                self.faults.push(fault(at, "invalid checkpoint", outcome));
             }
         }
         let latest = slots.iter().flatten().max_by_key(|slot| slot.generation);
@@ -358,7 +362,7 @@ impl Layout {
         let Some(file) = file else {
             listed.fault = Some(self.faults.len());
             let at = place(&name, 0, 0, Damage::Missing);
-            self.faults.push(fault(at, "a segment that the list has", Outcome::Refused));
+            self.faults.push(fault(at, "missing segment file", Outcome::Refused));
             self.segments.push(listed);
             return Ok(());
         };
@@ -373,7 +377,7 @@ impl Layout {
                 let seed = proven_seed(second);
                 listed.fault = seed.is_none().then_some(self.faults.len());
                 let at = place(&name, 0, SECTOR_BYTES as u64, Damage::Segment);
-                self.faults.push(fault(at, "the header of a segment", Outcome::Refused));
+                self.faults.push(fault(at, "invalid segment header", Outcome::Refused));
                 seed
             }
         };
@@ -394,7 +398,7 @@ pub(crate) fn proven_seed(second: &[u8]) -> Option<u32> {
     BatchHeader::decode(second, seed).map(|_| seed)
 }
 
-/// The list as the files say: of every id the highest generation.
+/// Rebuilds the manifest from the files, using the highest generation of each ID.
 fn rebuilt(disk: &dyn Disk, names: &[String]) -> Result<Manifest, CheckError> {
     let mut segments: Vec<Entry> = Vec::new();
     for name in names.iter().filter(|name| name.ends_with(segment::FILE_SUFFIX)) {
@@ -410,7 +414,7 @@ fn rebuilt(disk: &dyn Disk, names: &[String]) -> Result<Manifest, CheckError> {
     }
     segments.sort_unstable_by_key(|entry| (entry.id, std::cmp::Reverse(entry.generation)));
     segments.dedup_by_key(|entry| entry.id);
-    // Nobody knows what the segments hold.
+    // The format of the segments' contents is unknown.
     let version = manifest::FORMAT_VERSION;
     Ok(Manifest { version, segments, ..Manifest::default() })
 }

@@ -19,17 +19,17 @@ use crate::error::{OpenError, Poison};
 use crate::wal::directory::{folder, synced, written};
 use crate::wal::manifest::{FORMAT_VERSION, Manifest, ManifestFault, NAMES, NEW_NAME};
 
-/// Room grows in steps of this many bytes.
+/// The files grow in steps of this many bytes.
 const STEP_BYTES: usize = 16 << 10;
 /// What both may have to grow by.
 pub(crate) const ROOM_BYTES: u64 = 2 * STEP_BYTES as u64;
 /// A larger file is not a manifest: two million segments.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-/// The files of the two copies, as far as they are there.
+/// The files of the two copies, if they exist.
 pub(crate) struct Copies {
     files: [Option<Arc<dyn File>>; 2],
-    /// The one to be written first: the other one holds the manifest that counts.
+    /// The copy to write first. The other one holds the current manifest.
     first: usize,
 }
 
@@ -42,8 +42,8 @@ impl Copies {
         Copies { files: [None, None], first: 0 }
     }
 
-    /// Reads both; the intact one with the higher generation counts. Gives also the name of a copy
-    /// that is not there or damaged.
+    /// Reads both copies and returns the intact one with the higher generation. Also returns the
+    /// name of a missing or damaged copy.
     pub(crate) fn read(
         disk: &dyn Disk,
     ) -> Result<(Copies, Manifest, Option<&'static str>), OpenError> {
@@ -70,7 +70,7 @@ impl Copies {
         Ok((copies, manifest.clone(), lost.and_then(|at| NAMES.get(at).copied())))
     }
 
-    /// Replaces both, durably. After an error one of them at least is as before.
+    /// Replaces both copies durably. After an error, at least one is unchanged.
     pub(crate) fn replace(
         &mut self,
         disk: &dyn Disk,
@@ -113,7 +113,7 @@ fn refused(found: &[Found]) -> OpenError {
     version.unwrap_or_else(|| OpenError::Rotten {
         file: NAMES[0].to_owned(),
         offset: 0,
-        what: "the list of segments",
+        what: "invalid manifest",
     })
 }
 
@@ -125,7 +125,7 @@ fn contents(file: &dyn File) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Makes room behind the contents.
+/// Reserves space after the contents.
 fn grow(file: &dyn File, wanted: usize) -> io::Result<()> {
     let (len, wanted) = (file.len()?, wanted.next_multiple_of(STEP_BYTES) as u64);
     if len >= wanted {
@@ -140,6 +140,6 @@ fn make(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<Arc<dyn File>, Pois
     grow(&*file, bytes.len()).map_err(written(NEW_NAME, 0))?;
     file.sync_all().map_err(synced(NEW_NAME))?;
     disk.rename(NEW_NAME, name).map_err(folder("renaming", NEW_NAME))?;
-    disk.sync_folder().map_err(synced("the data folder"))?;
+    disk.sync_folder().map_err(synced("the data directory"))?;
     Ok(file)
 }

@@ -29,10 +29,10 @@ use crate::wal::rewrite::Rewritten;
 use crate::wal::segment::{self, Segment, SegmentHeader};
 use crate::wal::summary;
 
-/// Of a segment that was not rewritten.
+/// The generation of a segment that has not been rewritten.
 const GENERATION: u64 = 1;
 
-/// All segments of a folder.
+/// All segments of a data directory.
 pub(crate) struct Directory {
     pub(crate) disk: Arc<dyn Disk>,
     /// With sizes that fit the volume.
@@ -47,15 +47,15 @@ pub(crate) struct Directory {
 struct Listed {
     manifest: Manifest,
     copies: Copies,
-    /// A segment that is whole, and found no room in the list: to be listed as it is, because
-    /// nobody knows how far that got.
+    /// A complete segment that could not be added to the manifest because the disk was full. It
+    /// must be listed unchanged, because the update may have partly succeeded.
     unlisted: Option<Arc<Segment>>,
-    /// Segments that were written again and found no room in the list: one copy may name them, so
-    /// their files stay until both copies were replaced.
+    /// Rewritten segments that could not be added to the manifest because the disk was full. One
+    /// copy may name them, so their files stay until both copies are replaced.
     doubtful: Vec<Arc<str>>,
-    /// How many of those there were: no file name is used again.
+    /// The total number of doubtful segments, which keeps file names from being reused.
     doubts: u64,
-    /// Changing the list failed: it is not tried again.
+    /// Set if a manifest update failed. It is never retried.
     failed: Option<Poison>,
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct Indexed {
     pub(crate) index: Arc<SegmentIndex>,
     /// Full, and all its frames are in the index.
     pub(crate) complete: bool,
-    /// The file of its index is beside it.
+    /// Whether its index file exists.
     pub(crate) summed_up: bool,
 }
 
@@ -90,7 +90,7 @@ impl Directory {
         let (unlisted, doubtful, doubts, failed) = (None, Vec::new(), 0, None);
         let listed = Listed { manifest, copies, unlisted, doubtful, doubts, failed };
         let listed = Mutex::new(listed);
-        // A volume that can't be asked shows the same trouble at the first write.
+        // If the volume cannot be queried, the first write reports the same problem.
         let volume = disk.space().ok().flatten();
         let options = volume.map_or(options.clone(), |volume| options.on(volume));
         let room = Arc::new(match volume {
@@ -117,19 +117,19 @@ impl Directory {
         self.known.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes up a segment that the manifest lists; in the order of ids.
+    /// Adds a segment from the manifest. Segments must be added in ID order.
     pub(crate) fn add(&self, segment: Arc<Segment>) {
         let index = Arc::default();
         let indexed = Indexed { segment, index, complete: false, summed_up: false };
         self.known_mut().segments.push(indexed);
     }
 
-    /// Takes over the index of a full segment, instead of a walk; in the order of ids.
+    /// Adds the index of a full segment without scanning it. Segments must be added in ID order.
     pub(crate) fn add_index(&self, segment: &Segment, index: SegmentIndex) {
         self.known_mut().set_index(segment.id, index);
     }
 
-    /// States that a segment is full and all its frames were noted.
+    /// Marks a segment as full and completely indexed.
     pub(crate) fn complete(&self, segment: &Segment) {
         let mut known = self.known_mut();
         if let Some(indexed) = known.place(segment.id).and_then(|at| known.segments.get_mut(at)) {
@@ -142,7 +142,7 @@ impl Directory {
         self.known().segments.iter().map(|indexed| Arc::clone(&indexed.segment)).collect()
     }
 
-    /// The segments that are full and have no frame that is not below its lane's origin, by id.
+    /// Returns the full segments whose frames are all below their lanes' origins, by ID.
     pub(crate) fn below_origins(&self) -> Vec<Indexed> {
         let known = self.known();
         let below = |indexed: &&Indexed| indexed.complete && known.is_below(&indexed.index);
@@ -154,7 +154,7 @@ impl Directory {
         self.known().origins.clone()
     }
 
-    /// The segment after the one with `id`, if it is made already.
+    /// Returns the segment after the one with `id`, if it exists.
     pub(crate) fn after(&self, id: u64) -> Option<Arc<Segment>> {
         let known = self.known();
         let last = known.segments.last().filter(|last| last.segment.id > id)?;
@@ -165,8 +165,8 @@ impl Directory {
         self.listed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The segment after the one with `id`; makes it if nobody did. A full disk is no reason not to
-    /// try again.
+    /// Returns the segment after the one with `id`, and creates it if necessary. The call can be
+    /// retried if the disk is full.
     pub(crate) fn prepare_after(&self, id: u64) -> Result<Arc<Segment>, Poison> {
         self.prepare(id, self.options.segment_bytes)
     }
@@ -221,13 +221,14 @@ impl Directory {
         Ok(segment)
     }
 
-    /// A file with its header, all of its space and its name in the folder; or nothing.
+    /// Creates a file with its header, its full allocation and its directory entry, or else
+    /// nothing.
     fn make_file(&self, id: u64, bytes: u64) -> Result<Arc<Segment>, Poison> {
         let header = SegmentHeader { id, generation: GENERATION, salt: self.disk.entropy() };
         let name: Arc<str> = segment::file_name(id, header.generation).into();
         let made = self.lay_out(&header, &name, bytes);
         if made.as_ref().is_err_and(Poison::passes) {
-            // What it has is needed elsewhere; if even that fails, it is emptied at the next try.
+            // Its space is needed elsewhere. If removal fails too, the next attempt truncates it.
             let _ = self.disk.remove(&name);
         }
         let file = made?;
@@ -257,8 +258,7 @@ impl Directory {
         Ok(file)
     }
 
-    /// Makes a manifest the one that counts, in both copies. A longer one needs room, which the
-    /// reserve has at last.
+    /// Writes a new manifest to both copies. If it grows, the reserve is the last resort for space.
     fn replace(&self, listed: &mut Listed, mut manifest: Manifest) -> Result<(), Poison> {
         manifest.generation += 1;
         let copies = &mut listed.copies;
@@ -266,7 +266,7 @@ impl Directory {
         let replace = || copies.replace(&*self.disk, &manifest, skips_sync);
         let replaced = self.reserve.lend(copies::ROOM_BYTES, Need::Anything, replace);
         if replaced.is_err() {
-            // One copy may hold it by now: what comes next is newer than that.
+            // One copy may already contain it, so the next manifest must be newer.
             listed.manifest.generation = manifest.generation;
             return replaced;
         }
@@ -278,12 +278,12 @@ impl Directory {
         Ok(())
     }
 
-    /// The generation of a segment that is made of others with the highest of theirs.
+    /// Returns the generation for a merged segment, given the highest generation of its parts.
     pub(crate) fn generation_above(&self, highest: u64) -> u64 {
         highest + 1 + self.listed().doubts
     }
 
-    /// Changes the manifest durably. `change` says whether there is something to be changed.
+    /// Changes the manifest durably. `change` returns whether it changed anything.
     pub(crate) fn change(
         &self,
         change: impl FnOnce(&mut Manifest) -> bool,
@@ -313,7 +313,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Raises the version of the folder, durably. It takes no more room.
+    /// Durably raises the data directory's format. This needs no extra space.
     pub(crate) fn raise_version(&self, version: u32) -> Result<(), Poison> {
         self.change(|manifest| manifest.raise_version(version)).map_err(|error| match error {
             KeepError::Poisoned(cause) => cause,
@@ -325,8 +325,8 @@ impl Directory {
         })
     }
 
-    /// Raises the origins of lanes, durably, and lets the segments that are now below all of them
-    /// be passed over by the next opening.
+    /// Durably raises the origins of lanes, so that the next recovery skips the segments below all
+    /// of them.
     pub(crate) fn raise_origins(&self, origins: &[(LaneId, Seq)]) -> Result<(), KeepError> {
         self.change(|manifest| {
             let mut changed = false;
@@ -342,7 +342,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Nothing is changed any more in the list.
+    /// Prevents all further changes to the manifest.
     pub(crate) fn poison(&self, cause: Poison) -> KeepError {
         self.listed().failed.get_or_insert(cause.clone());
         KeepError::Poisoned(cause)
@@ -354,8 +354,8 @@ impl Directory {
         known.place(one.id).zip(known.place(next.id)).is_some_and(|(one, next)| one + 1 == next)
     }
 
-    /// Puts a segment in the place of its parts, or nothing, and removes their files. After an
-    /// error all files are kept: it is not known which list counts.
+    /// Replaces the parts with a segment, or with nothing, and removes their files. After an error,
+    /// all files are kept, because the current manifest is unknown.
     pub(crate) fn swap(&self, parts: &[&Part], by: Option<Rewritten>) -> Result<(), KeepError> {
         let is_part = |id: u64| parts.iter().any(|part| part.segment().id == id);
         let changed = self.change(|manifest| {
@@ -377,17 +377,17 @@ impl Directory {
         self.known_mut().swap(&is_part, by);
         for part in parts {
             let name = &part.segment().name;
-            // What can't be removed now is no longer listed, and goes at the next opening.
+            // A file that cannot be removed now is unlisted, and the next recovery removes it.
             let _ = self.disk.remove(name);
             let _ = self.disk.remove(&summary::name_beside(name));
             self.handles.forget(part.segment());
         }
-        // Until this is certain, a file system may have to keep the space.
+        // The file system may keep the space until the removal is durable.
         if parts.is_empty() { Ok(()) } else { self.sync_folder().map_err(|it| self.poison(it)) }
     }
 
-    /// Writes the index beside every segment that is below all origins and has none, and cuts off
-    /// the room that it did not use.
+    /// Writes the missing index file of every segment that is below all origins, and truncates the
+    /// segment's unused space.
     pub(crate) fn sum_up(&self) {
         for Indexed { segment, index, .. } in
             self.below_origins().iter().filter(|indexed| !indexed.summed_up)
@@ -404,16 +404,16 @@ impl Directory {
         }
     }
 
-    /// Makes what was created and renamed certain.
+    /// Makes file creations and renames durable.
     pub(crate) fn sync_folder(&self) -> Result<(), Poison> {
         if Defect::SkippedDirectorySync.is_in(&self.options) {
             return Ok(());
         }
-        self.disk.sync_folder().map_err(synced("the data folder"))
+        self.disk.sync_folder().map_err(synced("the data directory"))
     }
 
-    /// Lets frames of a segment be found, given in append order. When they are the first of it, all
-    /// frames of the segment before were noted.
+    /// Indexes frames of a segment, given in append order. Before a segment's first frames, the
+    /// previous segment must be completely indexed.
     pub(crate) fn note(
         &self,
         segment: &Segment,
@@ -423,7 +423,7 @@ impl Directory {
         self.known_mut().note(segment.id, frames, counts);
     }
 
-    /// Lets all frames of a batch that stands at `at` be found.
+    /// Indexes all frames of the batch at offset `at`.
     pub(crate) fn note_batch(&self, segment: &Segment, batch: &Batch, at: u64) {
         let frames = batch.lanes().flat_map(|lane| {
             let place = move |&(seq, offset): &(Seq, crate::frame::Offset)| {
@@ -441,7 +441,7 @@ impl Directory {
         self.note(segment, frames, counts);
     }
 
-    /// The segment that may hold a frame, and where in it to begin to look.
+    /// Returns the segment that may hold a frame, and the offset at which to start searching.
     pub(crate) fn find(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Segment>, u64)> {
         let known = self.known();
         let (_, firsts) = known.lanes.iter().find(|(known, _)| *known == lane)?;
@@ -452,7 +452,8 @@ impl Directory {
         Some((Arc::clone(&indexed.segment), from))
     }
 
-    /// Reads the body of a frame. A segment that is removed meanwhile was written again before.
+    /// Reads the body of a frame. A segment that is removed concurrently has already been
+    /// rewritten.
     pub(crate) fn read(&self, lane: LaneId, seq: Seq, into: &mut Vec<u8>) -> Result<(), ReadError> {
         loop {
             let (segment, from) = self.find(lane, seq).ok_or(ReadError::NotFound)?;
@@ -464,8 +465,8 @@ impl Directory {
         }
     }
 
-    /// Shows the frames of a lane in a range of seqs, segment by segment. One that is removed
-    /// meanwhile was written again before, and is looked for again.
+    /// Reports a lane's frames in a range of seqs, segment by segment. A segment that is removed
+    /// concurrently has already been rewritten, so the lookup is repeated.
     pub(crate) fn heads(
         &self,
         lane: LaneId,
@@ -487,8 +488,8 @@ impl Directory {
         Ok(())
     }
 
-    /// The first segment with a frame of a lane at or above a seq, where in it to begin to look,
-    /// and the last seq it has.
+    /// Returns the first segment with a frame of the lane at or above a seq, the offset at which to
+    /// start searching, and its last seq.
     fn next_with(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Segment>, u64, Seq)> {
         let known = self.known();
         let with = |indexed: &Indexed| {
@@ -503,20 +504,20 @@ impl Directory {
         self.known().segments.iter().any(|indexed| Arc::ptr_eq(&indexed.segment, segment))
     }
 
-    /// Returns what an opening needs and is not there any more: the folder, or a file in it.
+    /// Returns the directory or file that recovery needs, if one has disappeared.
     pub(crate) fn lost(&self) -> Option<String> {
         let segments = self.segments();
         let mut files = vec![manifest::NAMES[0], manifest::NAMES[1], checkpoint::NAME];
         files.extend(segments.iter().map(|segment| &*segment.name));
         let lost = self.disk.lost(&files)?;
-        // A segment that was given back meanwhile is no loss.
+        // A segment that was reclaimed in the meantime is not lost.
         let segment = segments.iter().find(|segment| *segment.name == *lost);
         segment.is_none_or(|segment| self.has(segment)).then_some(lost)
     }
 }
 
 impl Known {
-    /// Where a segment stands in the list.
+    /// Returns the position of a segment in the manifest.
     fn place(&self, id: u64) -> Option<usize> {
         self.segments.binary_search_by_key(&id, |known| known.segment.id).ok()
     }
@@ -592,7 +593,7 @@ impl Known {
 }
 
 impl WalOptions {
-    /// With the sizes that a small volume has room for.
+    /// Reduces the sizes to fit a small volume.
     fn on(mut self, volume: Space) -> WalOptions {
         let share = volume.total / SEGMENTS_PER_VOLUME;
         self.segment_bytes = self.segment_bytes.min(share.max(SEGMENT_BYTES_ON_SMALL_VOLUME));

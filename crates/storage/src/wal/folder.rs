@@ -15,10 +15,10 @@ use crate::wal::manifest::{self, Manifest};
 use crate::wal::segment::{self, FILE_SUFFIX, HeaderFault, Segment, SegmentHeader};
 use crate::wal::{reserve, summary};
 
-/// The lock on the folder.
+/// The lock file of the data directory.
 pub(crate) const LOCK_NAME: &str = "lock";
 
-/// Turns an error of the operating system into the reason for not opening.
+/// Converts an I/O error into an error for opening the directory.
 pub(crate) fn failed(what: &'static str, file: &str) -> impl FnOnce(io::Error) -> OpenError {
     let file = file.to_owned();
     move |source| match source.kind() {
@@ -27,12 +27,12 @@ pub(crate) fn failed(what: &'static str, file: &str) -> impl FnOnce(io::Error) -
     }
 }
 
-/// A file that does not hold what was written to it.
+/// Returns the error for a corrupt file.
 pub(crate) fn rotten(file: &str, offset: u64, what: &'static str) -> OpenError {
     OpenError::Rotten { file: file.to_owned(), offset, what }
 }
 
-/// Refuses a folder without a manifest that holds what is not ours.
+/// Rejects a directory that has unknown files and no manifest.
 pub(crate) fn refuse_foreign(names: &[String]) -> Result<(), OpenError> {
     let ours = [LOCK_NAME, checkpoint::NAME, manifest::NEW_NAME, reserve::NAME, clock_file::NAME];
     let is_ours = |name: &&String| {
@@ -48,15 +48,15 @@ pub(crate) fn refuse_foreign(names: &[String]) -> Result<(), OpenError> {
     }
 }
 
-/// Opens the checkpoint of a folder that has a manifest.
+/// Opens the checkpoint of a directory that has a manifest.
 pub(crate) fn open_checkpoint(disk: &dyn Disk) -> Result<CheckpointFile, OpenError> {
     let name = checkpoint::NAME;
     let file = disk.open(name).map_err(failed("opening", name))?;
     let opened = CheckpointFile::open(file).map_err(failed("reading", name))?;
-    opened.ok_or_else(|| rotten(name, 0, "the statement how far the log is durable"))
+    opened.ok_or_else(|| rotten(name, 0, "invalid checkpoint"))
 }
 
-/// Opens a segment that the manifest lists, as far as its header.
+/// Opens a segment that the manifest lists, and reads only its header.
 pub(crate) fn open_segment(
     disk: &Arc<dyn Disk>,
     entry: &manifest::Entry,
@@ -66,23 +66,22 @@ pub(crate) fn open_segment(
     let mut sector = [0; SECTOR_BYTES];
     let read = read_full(&*file, &mut sector, 0).map_err(failed("reading", name))?;
     if read < SECTOR_BYTES {
-        return Err(rotten(name, read as u64, "the header of a segment"));
+        return Err(rotten(name, read as u64, "invalid segment header"));
     }
     let (header, _) = SegmentHeader::decode(&sector).map_err(|fault| match fault {
         HeaderFault::Newer(found) => OpenError::Newer { found, known: manifest::FORMAT_VERSION },
-        HeaderFault::Rotten => rotten(name, 0, "the header of a segment"),
+        HeaderFault::Rotten => rotten(name, 0, "invalid segment header"),
     })?;
     if (header.id, header.generation) != (entry.id, entry.generation) {
-        return Err(rotten(name, 0, "the header of another segment"));
+        return Err(rotten(name, 0, "header of a different segment"));
     }
     let segment = Segment::new(disk, &header, name.as_str().into());
     segment.state_size(file.len().map_err(failed("reading", name))?);
     Ok(Arc::new(segment.standing_for(entry.last)))
 }
 
-/// Files that a crash left behind: segments before a manifest listed them, or after none did any
-/// more. What is above all that is listed was never written to; if it was, the manifest is not what
-/// it should be.
+/// Returns the files that a crash left behind: segments that were not yet listed or no longer
+/// listed. A segment above all listed ones must be empty, or else the manifest is wrong.
 pub(crate) fn leftovers<'a>(
     disk: &dyn Disk,
     manifest: &Manifest,
@@ -102,7 +101,7 @@ pub(crate) fn leftovers<'a>(
         let id = segment::parse_name(name).map_or(u64::MAX, |(id, _)| id);
         if id > listed_to && holds_batch(disk, name)? {
             let file = manifest::NAMES[0];
-            return Err(rotten(file, 0, "a list without a segment that is in use"));
+            return Err(rotten(file, 0, "the manifest omits a segment that is in use"));
         }
         leftovers.push(name);
     }

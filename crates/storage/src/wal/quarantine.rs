@@ -29,28 +29,28 @@ use crate::wal::summary;
 use crate::wal::walk::Walk;
 
 const STEP_BYTES: usize = 1 << 20;
-/// The page that says what was set aside.
+/// The text file that describes the quarantined ranges.
 const PAGE_NAME: &str = "what-this-is.txt";
 
-/// What was set aside.
+/// The result of a quarantine.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SetAside {
-    /// Files in the folder for it.
+    /// The files in the quarantine directory.
     pub files: Vec<String>,
-    /// Bytes in them.
+    /// Their total size in bytes.
     pub bytes: u64,
-    /// Segments that were written again.
+    /// The segments that were rewritten.
     pub rewritten: Vec<String>,
-    /// Segments that are gone, because nothing in them could be proven.
+    /// The segments that were removed because none of their contents could be verified.
     pub removed: Vec<String>,
 }
 
 impl Check {
-    /// Sets aside what `checked` found, into `aside`, an empty folder. `origins` are what is to
-    /// hold where no copy of the manifest says so.
+    /// Quarantines the damage that `checked` found in `aside`, which must be an empty directory.
+    /// `origins` applies where no copy of the manifest specifies them.
     ///
     /// # Errors
-    /// The folder is as it was, or can be checked again.
+    /// After an error, the data directory is unchanged or can be checked again.
     pub fn set_aside(
         self,
         checked: &Checked,
@@ -62,7 +62,7 @@ impl Check {
             self.copy_aside(fault, aside, number, &mut set)?;
         }
         put_page(aside, checked)?;
-        aside.sync_folder().map_err(failed("syncing", "the folder for it"))?;
+        aside.sync_folder().map_err(failed("syncing", "the quarantine directory"))?;
         let mut statement = self.open_checkpoint()?;
         let durable = self.layout.checkpoint.durable;
         let putting = || failed("writing", checkpoint::NAME);
@@ -77,11 +77,11 @@ impl Check {
             statement.put(durable, false).map_err(|error| putting()(error))?;
         }
         for name in set.rewritten.iter().chain(&set.removed) {
-            // What is left is removed by the next opening.
+            // The next recovery removes any leftovers.
             let _ = self.disk.remove(name);
             let _ = self.disk.remove(&summary::name_beside(name));
         }
-        self.disk.sync_folder().map_err(failed("syncing", "the folder"))?;
+        self.disk.sync_folder().map_err(failed("syncing", "the data directory"))?;
         Ok(set)
     }
 
@@ -136,7 +136,7 @@ impl Check {
         CheckpointFile::create(file).map_err(failed("writing", name))
     }
 
-    /// Writes the damaged segments again and gives the list with the new ones.
+    /// Rewrites the damaged segments and returns the manifest that lists the new ones.
     fn write_again(
         &self,
         checked: &Checked,
@@ -158,7 +158,7 @@ impl Check {
             outcome: Ok(()),
         };
         let done = copier.run(&self.layout)?;
-        self.disk.sync_folder().map_err(failed("syncing", "the folder"))?;
+        self.disk.sync_folder().map_err(failed("syncing", "the data directory"))?;
         let mut manifest = self.layout.manifest.clone();
         if manifest.generation == 0 {
             manifest.origins = origins.to_vec();
@@ -197,8 +197,8 @@ impl Check {
     }
 }
 
-/// How far the log is durable now: what was written again is, with all before it. What is in a
-/// segment that is gone does not count.
+/// Returns the new durable mark. Rewritten segments and everything before them are durable, and
+/// removed segments do not count.
 fn kept_mark(durable: Mark, manifest: &Manifest, checked: &Checked, ends: &[Mark]) -> Mark {
     let last = manifest.segments.iter().rfind(|entry| entry.id <= durable.segment);
     let id = last.map_or(0, |entry| entry.id);
@@ -215,8 +215,8 @@ fn kept_mark(durable: Mark, manifest: &Manifest, checked: &Checked, ends: &[Mark
 
 fn put_page(aside: &dyn Disk, checked: &Checked) -> Result<(), CheckError> {
     let mut page = String::from(
-        "Damaged parts of a data folder, as `courant check --quarantine` found them. They are\n\
-         needed by nobody, unless somebody wants to find out what was in them.\n\n",
+        "`courant check --quarantine` moved these damaged ranges out of the data directory.\n\
+         The broker does not need them. Keep them only if you want to examine their contents.\n\n",
     );
     for (fault, number) in checked.faults.iter().zip(1u32..) {
         let at = &fault.at;
@@ -227,7 +227,7 @@ fn put_page(aside: &dyn Disk, checked: &Checked) -> Result<(), CheckError> {
         for gap in &fault.gaps {
             let below = gap.below.map_or("the end".to_owned(), |below| below.0.to_string());
             let (lane, above) = (gap.lane.0, gap.above.0);
-            let _ = writeln!(page, "      lane {lane}: what is between {above} and {below}");
+            let _ = writeln!(page, "      lane {lane}: frames between {above} and {below}");
         }
     }
     let writing = || failed("writing", PAGE_NAME);
@@ -236,15 +236,15 @@ fn put_page(aside: &dyn Disk, checked: &Checked) -> Result<(), CheckError> {
     file.sync_all().map_err(|error| writing()(error))
 }
 
-/// Copies what is good of damaged segments.
+/// Copies the intact parts of damaged segments.
 struct Copier<'a> {
     disk: &'a Arc<dyn Disk>,
     damaged: &'a [&'a Listed],
-    /// The segment that is being written again.
+    /// The segment that is being rewritten.
     output: Option<(Entry, Output)>,
-    /// With where they end.
+    /// The finished segments and their end offsets.
     done: Vec<(Entry, u64)>,
-    /// Seqs of a lane rise, whatever was found.
+    /// The seqs of a lane must increase, whatever the damaged data contains.
     lasts: Vec<(LaneId, Seq)>,
     outcome: Result<(), CheckError>,
 }

@@ -16,15 +16,15 @@ use crate::wal::index::Counts;
 use crate::wal::segment::{FIRST_BATCH_AT, Segment};
 use crate::wal::writer::SealReason;
 
-/// A window reads so much at once, and so long is a step through a file.
+/// The size of a window's reads, and of a step through a file.
 pub(crate) const STEP_BYTES: usize = 1 << 20;
 /// A stretch of the index and the header of what stands behind it.
 const READ_BYTES: usize = 8 << 10;
 
-/// What stands at a place where a batch could begin.
+/// The contents of an offset at which a batch could start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// A batch whose header verifies and that is there in full length.
+    /// A batch that has a valid header and is not truncated.
     Batch(BatchHeader),
     /// A sector of zeros, or the end of the file.
     Nothing,
@@ -47,7 +47,7 @@ impl Window {
         Window::over(segment.file()?, segment.seed)
     }
 
-    /// A window over a segment of which no more than its seed is known.
+    /// Creates a window over a segment of which only the seed is known.
     pub(crate) fn over(file: Arc<dyn File>, seed: u32) -> io::Result<Window> {
         let file_len = file.len()?;
         Ok(Window { file, seed, bytes: Vec::new(), start: 0, held: 0, file_len })
@@ -77,8 +77,8 @@ impl Window {
         Ok(self.bytes.get(from..to).unwrap_or(&[]))
     }
 
-    /// Shows the file from `from` to its end in steps of whole sectors, until `see` breaks; steps
-    /// of zeros are left out.
+    /// Passes the file from `from` to its end to `see`, in steps of whole sectors, until `see`
+    /// breaks. Steps that contain only zeros are skipped.
     pub(crate) fn each_step(&mut self, from: u64, see: &mut SeeStep<'_>) -> io::Result<()> {
         let mut at = from;
         while at < self.file_len {
@@ -91,7 +91,7 @@ impl Window {
         Ok(())
     }
 
-    /// What stands at `at`. The batch is then at hand through [`Window::bytes`].
+    /// Examines offset `at`. A batch found there is available through [`Window::bytes`].
     pub(crate) fn batch(&mut self, at: u64) -> io::Result<Found> {
         let seed = self.seed;
         let sector = self.bytes(at, SECTOR_BYTES)?;
@@ -99,17 +99,17 @@ impl Window {
             return Ok(Found::Nothing);
         }
         let Some(header) = BatchHeader::decode(sector, seed) else {
-            return Ok(Found::Bad("no batch header"));
+            return Ok(Found::Bad("invalid batch header"));
         };
         let len = header.len as usize;
         if self.bytes(at, len)?.len() < len {
-            return Ok(Found::Bad("a batch that the file is too short for"));
+            return Ok(Found::Bad("truncated batch"));
         }
         Ok(Found::Batch(header))
     }
 }
 
-/// Takes a step: its place, its bytes.
+/// A callback that receives a step's offset and bytes.
 type SeeStep<'a> = dyn FnMut(u64, &[u8]) -> io::Result<ControlFlow<()>> + 'a;
 
 /// Returns true if there is no bit set.
@@ -129,7 +129,7 @@ pub(crate) struct Placed<'a> {
 }
 
 impl<'a> Placed<'a> {
-    /// As a scan shows it.
+    /// Returns the frame as a scan reports it.
     pub(crate) fn without_body(&self) -> Frame<'a> {
         self.header.frame(self.head, &[])
     }
@@ -140,7 +140,7 @@ impl<'a> Placed<'a> {
         self.header.kind == crate::kind::SEAL && reason == Some(&(SealReason::Roll as u8))
     }
 
-    /// What it adds to the sums of a segment.
+    /// Returns its contribution to a segment's totals.
     pub(crate) fn counts(&self) -> Counts {
         Counts {
             frames: 1,
@@ -172,28 +172,28 @@ pub(crate) fn frames<'a>(
     })
 }
 
-/// What the frames of a batch turned out to be.
+/// The result of verifying the frames of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// All heads are intact; some bodies may not be.
     Intact { chain: u32, rotten_bodies: bool },
-    /// A head is not what was written; its distance from the start of the batch.
+    /// A head is corrupt. `at` is its offset in the batch.
     Bad { at: usize, what: &'static str },
 }
 
 /// Verifies all frames of a batch.
 pub(crate) fn verify(bytes: &[u8], header: &BatchHeader, prev: u32) -> Verdict {
     if header.prev != prev {
-        return Verdict::Bad { at: 0, what: "a batch out of its order" };
+        return Verdict::Bad { at: 0, what: "batch out of order" };
     }
     let (mut chain, mut rotten_bodies, mut seen, mut behind) = (header.crc, false, 0, 0);
     for placed in frames(bytes, header) {
         let intact = bytes.get(placed.at..);
         if !intact.is_some_and(|bytes| chain::head_is_intact(bytes, &placed.header)) {
-            return Verdict::Bad { at: placed.at, what: "a frame with a bad checksum" };
+            return Verdict::Bad { at: placed.at, what: "frame checksum mismatch" };
         }
         if placed.header.prev != chain {
-            return Verdict::Bad { at: placed.at, what: "a frame out of its order" };
+            return Verdict::Bad { at: placed.at, what: "frame out of order" };
         }
         chain = placed.header.header_crc;
         rotten_bodies |= !placed.body_is_intact();
@@ -203,14 +203,14 @@ pub(crate) fn verify(bytes: &[u8], header: &BatchHeader, prev: u32) -> Verdict {
     if seen == header.frames {
         return Verdict::Intact { chain, rotten_bodies };
     }
-    Verdict::Bad { at: behind, what: "a batch with fewer frames than its header says" }
+    Verdict::Bad { at: behind, what: "batch with fewer frames than its header declares" }
 }
 
-/// Takes a batch: its place, its bytes, its header.
+/// A callback that receives a batch's offset, bytes and header.
 type SeeBatch<'a> = dyn FnMut(u64, &[u8], &BatchHeader) -> ControlFlow<()> + 'a;
 
-/// Shows the batches of a segment that end at or before `to`, each with its place, until `see`
-/// breaks or a seal says that nothing follows. Everything but the bodies is verified.
+/// Passes each batch that ends at or before `to` to `see`, until `see` breaks or a seal ends the
+/// segment. Everything except the bodies is verified.
 pub(crate) fn each_batch(
     segment: &Segment,
     to: u64,
@@ -265,7 +265,7 @@ pub(crate) fn read_body(
                 at = (at + 1).next_multiple_of(SECTOR_BYTES as u64);
             }
             Step::Frame(header) if header.lane == lane && header.seq >= seq => {
-                // Behind a higher seq the log may be in the middle of a write: look no further.
+                // Stop at a higher seq, because a write may be in progress after it.
                 if header.seq == seq {
                     return copy_body(segment, file, at, &header, into);
                 }
@@ -277,8 +277,7 @@ pub(crate) fn read_body(
     Err(damaged.map_or(ReadError::NotFound, |at| rotten(segment, at)))
 }
 
-/// Shows the frames of a lane with seqs in a range, looking from `from` on, behind damaged places
-/// too.
+/// Reports a lane's frames in a range of seqs, starting at `from` and skipping damaged ranges.
 pub(crate) fn heads(
     segment: &Segment,
     file: &dyn File,
@@ -306,7 +305,7 @@ pub(crate) fn heads(
                     let head = headed.get(FRAME_HEADER_BYTES..header.headed_len());
                     visit(header.frame(head.unwrap_or_default(), &[]));
                 }
-                // Behind the last one the log may be in the middle of a write.
+                // A write may be in progress after the last frame.
                 if header.lane == lane && header.seq == last {
                     break;
                 }
@@ -317,16 +316,16 @@ pub(crate) fn heads(
     Ok(())
 }
 
-/// What stands on the way to a body.
+/// An item that is encountered while searching for a body.
 enum Step {
-    /// Nothing that counts.
+    /// Data to skip.
     Skip {
         to: u64,
     },
     /// The end of the log.
     End,
     Damaged,
-    /// A frame of the caller's with an intact head.
+    /// A caller's frame with an intact head.
     Frame(FrameHeader),
 }
 
@@ -338,13 +337,13 @@ struct BodyWalk<'s> {
 }
 
 impl BodyWalk<'_> {
-    /// Looks at one place; when `lost`, only a batch is good enough to go on from.
+    /// Examines one offset. If `lost` is set, the search can resume only at a batch.
     fn step(&mut self, at: u64, lost: bool) -> Result<Step, ReadError> {
         let starts_sector = at.is_multiple_of(SECTOR_BYTES as u64);
         let seed = self.segment.seed;
         let sealed_at = self.segment.sealed_at().unwrap_or(0);
         let rest = self.bytes(at, FRAME_HEADER_BYTES)?;
-        // In front of its last seal a full segment has neither an end nor a sector of zeros.
+        // A full segment neither ends nor has a sector of zeros before its last seal.
         let is_cut = at + (rest.len() as u64) < sealed_at && rest.len() < FRAME_HEADER_BYTES;
         if is_cut || starts_sector && at < sealed_at && is_zero(rest) {
             return Ok(Step::Damaged);

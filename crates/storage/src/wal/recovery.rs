@@ -45,7 +45,7 @@ use crate::wal::{Progress, Recovered, RottenBody, TornTail, WalOptions};
 /// More damaged bodies than this are only counted.
 const ROTTEN_BODIES_MAX: usize = 1024;
 
-/// A folder that is ready to be continued at `end`.
+/// A recovered directory in which appends continue at `end`.
 pub(crate) struct Opened {
     pub(crate) directory: Arc<Directory>,
     pub(crate) checkpoint: CheckpointFile,
@@ -53,7 +53,7 @@ pub(crate) struct Opened {
     pub(crate) recovered: Recovered,
 }
 
-/// Opens a folder that is locked already; `progress` is told how far the walk has come.
+/// Recovers a directory that is already locked, and reports its progress to `progress`.
 pub(crate) fn open(
     disk: Arc<dyn Disk>,
     options: WalOptions,
@@ -62,7 +62,7 @@ pub(crate) fn open(
     if options.segment_bytes < SEGMENT_BYTES_MIN {
         return Err(OpenError::SegmentTooSmall { segment_bytes: options.segment_bytes });
     }
-    let names = disk.list().map_err(failed("listing", "the folder"))?;
+    let names = disk.list().map_err(failed("listing", "the data directory"))?;
     if !names.iter().any(|name| manifest::NAMES.contains(&name.as_str())) {
         return create(disk, options, &names);
     }
@@ -74,8 +74,8 @@ pub(crate) fn open(
         directory.add(folder::open_segment(&disk, entry)?);
     }
     let leftovers = folder::leftovers(&*disk, &manifest, &names)?;
-    // The manifest that is seen may have outlived a failed sync: nothing is removed, and nothing
-    // written to a segment, before both copies of the list are certain.
+    // The visible manifest may be left from a failed sync. Remove nothing, and write to no segment,
+    // until both copies are durable.
     directory.sync_folder().map_err(|cause| poisoned(&cause))?;
     directory.change(|_| true).map_err(|error| unkept(&error))?;
     for name in leftovers {
@@ -90,7 +90,7 @@ pub(crate) fn open(
 
 fn poisoned(cause: &crate::error::Poison) -> OpenError {
     let source = io::Error::other(cause.to_string());
-    OpenError::Io { what: "preparing", file: "the folder".to_owned(), source }
+    OpenError::Io { what: "preparing", file: "the data directory".to_owned(), source }
 }
 
 fn unkept(cause: &crate::error::KeepError) -> OpenError {
@@ -98,8 +98,8 @@ fn unkept(cause: &crate::error::KeepError) -> OpenError {
     OpenError::Io { what: "preparing", file: manifest::NAMES[0].to_owned(), source }
 }
 
-/// A fresh folder. A crash in the middle leaves one that is still taken as fresh: the manifest
-/// comes last.
+/// Initializes a new directory. The manifest is written last, so a directory that a crash left
+/// incomplete still counts as new.
 fn create(disk: Arc<dyn Disk>, options: WalOptions, names: &[String]) -> Result<Opened, OpenError> {
     folder::refuse_foreign(names)?;
     for name in folder::leftovers(&*disk, &Manifest::default(), names)? {
@@ -132,7 +132,7 @@ struct Walk<'a> {
 
 /// How a segment ended.
 enum Stop {
-    /// With a seal that says so.
+    /// With a seal that marks it as full.
     Rolled,
     At {
         offset: u64,
@@ -161,7 +161,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Walks to the end of the log and gives its place.
+    /// Walks to the end of the WAL and returns its position.
     fn run(&mut self, manifest: &Manifest) -> Result<End, OpenError> {
         let segments = self.segments.clone();
         let passed = self.pass_over(manifest);
@@ -175,18 +175,22 @@ impl<'a> Walk<'a> {
                 }
             }
         }
-        // All segments are full: the crash came before the next one was made.
+        // All segments are full, so the crash happened before the next one was created.
         let last = rolled.map_or(0, |segment| segment.last);
         if self.durable.segment > last {
-            return Err(rotten(manifest::NAMES[0], 0, "a list without a segment that is in use"));
+            return Err(rotten(
+                manifest::NAMES[0],
+                0,
+                "the manifest omits a segment that is in use",
+            ));
         }
         let next = self.directory.prepare_after(last).map_err(|cause| poisoned(&cause))?;
         let chain = next.seed;
         Ok(End { segment: next, offset: FIRST_BATCH_AT, chain })
     }
 
-    /// Takes the indexes of the oldest segments from the files beside them, as long as nothing in
-    /// the segments has to be shown; says how many these are.
+    /// Loads the index files of the oldest segments that need no replay, and returns the number of
+    /// those segments.
     fn pass_over(&mut self, manifest: &Manifest) -> usize {
         for &(lane, origin) in &manifest.origins {
             if let Some(below) = origin.0.checked_sub(1) {
@@ -210,7 +214,7 @@ impl<'a> Walk<'a> {
         segments.len()
     }
 
-    /// Decides what it means that the walk ends here.
+    /// Decides how to handle the end of the walk at this position.
     fn stop(
         &mut self,
         segment: &Arc<Segment>,
@@ -223,7 +227,7 @@ impl<'a> Walk<'a> {
             self.look_ahead(place)?;
         }
         if place < self.durable && !self.trusts_anything {
-            let (at, what) = fault.unwrap_or((offset, "nothing where a batch was"));
+            let (at, what) = fault.unwrap_or((offset, "missing batch"));
             return Err(rotten(&segment.name, at, what));
         }
         self.recovered.clean = self.closed_at == Some(place) && fault.is_none();
@@ -249,7 +253,7 @@ impl<'a> Walk<'a> {
                 Verdict::Intact { chain, rotten_bodies } => (chain, rotten_bodies),
             };
             if rotten_bodies && !self.is_durable(segment, at)? {
-                return stop(Some((at, "a body with a bad checksum")));
+                return stop(Some((at, "body checksum mismatch")));
             }
             chain = after;
             self.durable = self.durable.max(header.durable);
@@ -267,7 +271,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Takes up all frames of a batch; says whether it ends its segment.
+    /// Indexes all frames of a batch, and returns whether it ends its segment.
     fn batch(
         &mut self,
         segment: &Arc<Segment>,
@@ -296,7 +300,7 @@ impl<'a> Walk<'a> {
         Ok(rolled)
     }
 
-    /// Tells how far the walk has come, once a step.
+    /// Reports progress once per step.
     fn walked(&mut self, bytes: u32, file_len: u64) {
         let before = self.recovered.walked_bytes;
         self.recovered.walked_bytes += u64::from(bytes);
@@ -310,7 +314,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Reports the bodies of a batch that are not what was written.
+    /// Reports the corrupt bodies of a batch.
     fn note_rotten(&mut self, segment: &Segment, at: u64, bytes: &[u8], header: &BatchHeader) {
         let rotten = reader::frames(bytes, header).filter(|placed| !placed.body_is_intact());
         for placed in rotten {
@@ -335,7 +339,7 @@ impl<'a> Walk<'a> {
         Ok(place < self.durable)
     }
 
-    /// Takes up the durable marks of all valid batch headers from `place` on.
+    /// Collects the durable marks of all valid batch headers from `place` on.
     fn look_ahead(&mut self, place: Mark) -> Result<(), OpenError> {
         if std::mem::replace(&mut self.looked_ahead, true) {
             return Ok(());
@@ -359,7 +363,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Drops the torn tail, makes the rest certain, and states so in the checkpoint.
+/// Drops the torn tail, makes the rest durable, and records that in the checkpoint.
 fn finish(
     directory: &Arc<Directory>,
     mut checkpoint: CheckpointFile,
@@ -369,7 +373,7 @@ fn finish(
 ) -> Result<Opened, OpenError> {
     let place = Mark { segment: end.segment.id, offset: end.offset };
     for segment in directory.segments().iter().filter(|other| other.id >= end.segment.id) {
-        // All that write to a segment use one file, so that a failed sync is seen.
+        // All writers of a segment share one file handle, so that they see a failed sync.
         segment.hold(segment.file().map_err(failed("opening", &segment.name))?);
     }
     if !recovered.clean {
@@ -384,7 +388,7 @@ fn finish(
     Ok(Opened { directory: Arc::clone(directory), checkpoint, end, recovered })
 }
 
-/// Overwrites everything behind the end with zeros.
+/// Overwrites everything after the end with zeros.
 fn drop_tail(directory: &Directory, end: &End) -> Result<Option<TornTail>, OpenError> {
     let mut torn: Option<TornTail> = None;
     for segment in directory.segments().iter().filter(|other| other.id >= end.segment.id) {
@@ -411,8 +415,8 @@ fn drop_tail(directory: &Directory, end: &End) -> Result<Option<TornTail>, OpenE
     Ok(torn)
 }
 
-/// Writes everything between two places once more and syncs it: after a sync that failed, the
-/// operating system may show what it never wrote, and take it for written.
+/// Rewrites and syncs a range. After a failed sync, the operating system may return data that never
+/// reached the disk and treat it as written.
 fn write_again(directory: &Directory, from: Mark, to: Mark) -> Result<(), OpenError> {
     for segment in directory.segments() {
         if segment.id < from.segment || segment.id > to.segment {
@@ -429,7 +433,7 @@ fn write_again(directory: &Directory, from: Mark, to: Mark) -> Result<(), OpenEr
         };
         let window = Window::open(&segment);
         let done = window.and_then(|mut window| window.each_step(start, &mut step));
-        done.map_err(failed("writing again", &segment.name))?;
+        done.map_err(failed("rewriting", &segment.name))?;
         file.sync_data().map_err(failed("syncing", &segment.name))?;
     }
     Ok(())

@@ -44,7 +44,7 @@ enum Flow {
     Next,
     /// The log ends here.
     End(u64),
-    /// The witness has seen enough.
+    /// The witness stopped the check.
     Stopped,
 }
 
@@ -68,7 +68,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Walks from the segment with that place in the list.
+    /// Walks from the segment at this index in the manifest.
     pub(crate) fn run_from(
         mut self,
         first: usize,
@@ -134,13 +134,13 @@ impl<'a> Walk<'a> {
         Ok(Flow::On)
     }
 
-    /// One batch, or one place where none is.
+    /// Handles one batch, or one offset where a batch is missing.
     fn step(&mut self, cursor: &mut SegmentCursor<'_>) -> Result<Flow, CheckError> {
         let at = cursor.at;
         let (header, why) = match cursor.sector(at)? {
-            Sector::Batch(header) => (Some(header), "a batch out of its order"),
-            Sector::Nothing => (None, "nothing where a batch was"),
-            Sector::Bad => (None, "no batch header"),
+            Sector::Batch(header) => (Some(header), "batch out of order"),
+            Sector::Nothing => (None, "missing batch"),
+            Sector::Bad => (None, "invalid batch header"),
         };
         let Some(header) = header else {
             if !self.is_durable(cursor.listed, at)? {
@@ -173,11 +173,11 @@ impl<'a> Walk<'a> {
                 self.show(cursor, &header, &[(BATCH_HEADER_BYTES, header.frames)])
             }
             Verdict::Bad { what, .. } => self.damaged(cursor, &header, what),
-            Verdict::Intact { .. } => self.damaged(cursor, &header, "the file is too short"),
+            Verdict::Intact { .. } => self.damaged(cursor, &header, "truncated file"),
         }
     }
 
-    /// A batch with an intact header, in which a head is bad or frames are not there.
+    /// Handles a batch that has an intact header but a corrupt head or missing frames.
     fn damaged(
         &mut self,
         cursor: &mut SegmentCursor<'_>,
@@ -218,7 +218,7 @@ impl<'a> Walk<'a> {
         Ok(flow)
     }
 
-    /// A place where a batch should be and is not: goes on at the next intact header.
+    /// Handles a missing batch, and continues at the next intact header.
     fn hole(
         &mut self,
         cursor: &mut SegmentCursor<'_>,
@@ -252,7 +252,7 @@ impl<'a> Walk<'a> {
         Ok(flow)
     }
 
-    /// Shows the whole of a batch and goes behind it.
+    /// Reports all frames of a batch and advances past it.
     fn show(
         &mut self,
         cursor: &mut SegmentCursor<'_>,
@@ -270,7 +270,7 @@ impl<'a> Walk<'a> {
         Ok(Flow::On)
     }
 
-    /// Shows so many frames from a place in the batch that the walk stands at.
+    /// Reports a number of frames from an offset in the current batch.
     fn show_part(
         &mut self,
         cursor: &mut SegmentCursor<'_>,
@@ -320,13 +320,13 @@ impl<'a> Walk<'a> {
             let bytes = u64::from(seen.frame.body_len);
             let at = place(seen.file, body_at, bytes, Damage::Body { lane, seq });
             let outcome = if is_passed { Outcome::Unseen } else { Outcome::Reported };
-            let mut fault = fault(at, "a body with a bad checksum", outcome);
+            let mut fault = fault(at, "body checksum mismatch", outcome);
             fault.frames = Some(0);
             self.checked.faults.push(fault);
         }
     }
 
-    /// Something is missing here: between the frames before and the next ones.
+    /// Records a gap between the previous frames and the next ones.
     fn lose(&mut self, fault: usize) {
         let Some(lost) = self.checked.faults.get_mut(fault) else { return };
         self.lossy.push(fault);
@@ -350,7 +350,7 @@ impl<'a> Walk<'a> {
         });
     }
 
-    /// The first frame of a lane: the beginning of it may be missing too.
+    /// Handles the first frame of a lane, whose start may be missing too.
     fn begin_lane(&mut self, lane: LaneId, seq: Seq) {
         self.lasts.push((lane, seq));
         for &fault in &self.lossy {
@@ -379,7 +379,7 @@ impl<'a> Walk<'a> {
         Ok(place < self.durable)
     }
 
-    /// Takes up the durable marks of all intact batch headers from `place` on.
+    /// Collects the durable marks of all intact batch headers from `place` on.
     fn look_ahead(&mut self, place: Mark) -> Result<(), CheckError> {
         let segments = &self.layout.segments;
         for listed in segments.iter().filter(|listed| listed.entry.id >= place.segment) {
@@ -400,7 +400,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// What stands behind the end of the log.
+    /// Examines the data after the end of the WAL.
     fn torn(&self, end: Mark) -> Result<Option<TornTail>, CheckError> {
         let segments = &self.layout.segments;
         for listed in segments.iter().filter(|listed| listed.entry.id >= end.segment) {
@@ -442,7 +442,7 @@ fn looks_unused(listed: &Listed) -> Result<bool, CheckError> {
     Ok(last == FIRST_BATCH_AT)
 }
 
-/// The frames from the start of a batch that are good, and where they end.
+/// Returns the intact frames at the start of a batch, and their end offset.
 fn good_front(bytes: &[u8], header: &BatchHeader) -> (u32, usize) {
     let (mut at, mut chain, mut good) = (BATCH_HEADER_BYTES, header.crc, 0);
     while good < header.frames {
