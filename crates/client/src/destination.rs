@@ -21,15 +21,13 @@ pub struct Destination {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DestinationError {
     /// The name is invalid.
-    #[error("it has a bad name: {0}")]
+    #[error("invalid destination name: {0}")]
     Name(NameError),
     /// The key is too long.
     #[error("{0}")]
     Key(RequestError),
     /// The string does not have the syntax of a destination.
-    #[error(
-        "write queue:NAME, topic:NAME or exchange:NAME, and key:KEY behind it where there is one"
-    )]
+    #[error("expected queue:NAME, topic:NAME or exchange:NAME, optionally followed by key:KEY")]
     Form,
 }
 

@@ -37,19 +37,19 @@ impl Refusal {
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// An I/O error occurred on the socket.
-    #[error("no connection: {0}")]
+    #[error("cannot connect: {0}")]
     Io(std::io::Error),
     /// TLS could not be set up.
-    #[error("TLS cannot be set up: {0}")]
+    #[error("cannot set up TLS: {0}")]
     Tls(TlsError),
     /// The broker did not respond in time.
-    #[error("the broker did not answer in time")]
+    #[error("timed out waiting for the broker")]
     TimedOut,
     /// The broker rejected the connection.
-    #[error("the broker refused the connection: {0}")]
+    #[error("the broker rejected the connection: {0}")]
     Refused(Refusal),
     /// The peer does not speak the binary protocol.
-    #[error("the other end does not speak the binary protocol")]
+    #[error("the server does not speak Courant's binary protocol; check the address and port")]
     Protocol,
 }
 
@@ -69,7 +69,7 @@ impl From<TlsError> for ConnectError {
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// The host in the address is not a valid server name.
-    #[error("{0} is no name that a certificate could have")]
+    #[error("{0} is not a valid TLS server name")]
     Host(String),
     /// The CA file could not be read.
     #[error("{file}: {error}")]
@@ -80,7 +80,7 @@ pub enum TlsError {
         error: std::io::Error,
     },
     /// No trusted CA certificates were found.
-    #[error("there is no certificate in PEM to trust; name a file")]
+    #[error("no trusted CA certificates were found; specify a PEM file that contains one")]
     NoRoots,
     /// An error from rustls.
     #[error(transparent)]
@@ -94,22 +94,22 @@ pub enum Lost {
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// The broker closed the connection without giving a reason.
-    #[error("the broker closed it")]
+    #[error("the broker closed the connection")]
     Closed,
     /// The broker closed the connection with an error.
     #[error("{0}")]
     Refused(Refusal),
     /// The broker did not respond to a ping.
-    #[error("the broker said nothing for too long")]
+    #[error("the broker did not respond to a ping")]
     Silent,
     /// The broker sent data that violates the protocol.
-    #[error("the broker sent what cannot be understood: {0}")]
+    #[error("protocol error from the broker: {0}")]
     Protocol(&'static str),
 }
 
 /// A mandatory message that the broker returned as unroutable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the message reached nobody: {reason}")]
+#[error("the message was returned as unroutable: {reason}")]
 pub struct Returned {
     /// The reason, as one word.
     pub reason: String,
@@ -140,14 +140,17 @@ pub enum PublishError {
     #[error("{0}")]
     Property(WireError),
     /// The message's properties exceed 65,535 bytes.
-    #[error("the properties of a message have at most 65,535 bytes")]
+    #[error("the message properties exceed the limit of 65,535 bytes")]
     TooMuchSaid,
     /// The connection ended before the confirm, and the publisher has disabled resending. The
     /// broker may or may not have the message.
-    #[error("the connection ended before the confirm")]
+    #[error(
+        "the connection closed before the confirm arrived; the broker may or may not have the \
+         message"
+    )]
     Unknown,
     /// The payload exceeds the size limit.
-    #[error("a payload has at most {bytes_max} bytes")]
+    #[error("the payload exceeds the limit of {bytes_max} bytes")]
     TooLarge {
         /// The maximum payload size in bytes.
         bytes_max: usize,
@@ -161,19 +164,19 @@ pub enum PublishError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
     /// No reply arrived in time. A consumer may still be processing the request.
-    #[error("no reply came in time")]
+    #[error("timed out waiting for a reply")]
     TimedOut,
     /// The request or reply could not be published, or was unroutable.
     #[error(transparent)]
     Unsent(#[from] PublishError),
     /// The client could not subscribe to replies.
-    #[error("there can be no replies: {0}")]
+    #[error("cannot subscribe to replies: {0}")]
     Unsubscribed(RequestError),
     /// The message has no valid reply-to address.
-    #[error("the message asks for no reply")]
+    #[error("cannot reply: the message has no valid reply-to address")]
     NotAsked,
     /// The system's random number generator failed, so the client has no unique reply key.
-    #[error("the system gives no random numbers")]
+    #[error("the system's random number generator failed")]
     NoChance,
 }
 
@@ -190,13 +193,16 @@ pub enum RequestError {
     #[error("{0}")]
     Refused(Refusal),
     /// The connection ended before the response. The request may or may not have taken effect.
-    #[error("the connection ended before the answer")]
+    #[error(
+        "the connection closed before the response arrived; the request may or may not have taken \
+         effect"
+    )]
     Unknown,
     /// The request is too large for a line or frame, or contains a line break.
-    #[error("it cannot be said in a frame")]
+    #[error("the request is too large or contains a line break")]
     Unsayable,
     /// The response exceeds the client's size limit.
-    #[error("the answer is too large; ask for less at a time")]
+    #[error("the response is too large; request fewer items at a time")]
     AnswerTooLarge,
     /// The client was closed.
     #[error("the client is closed")]
@@ -208,7 +214,9 @@ pub enum RequestError {
 pub enum SettleError {
     /// The connection that delivered the message has ended. The message will be redelivered with a
     /// new handle.
-    #[error("the message came over a connection that has ended; it comes again")]
+    #[error(
+        "the connection that delivered the message has closed; the message will be redelivered"
+    )]
     Stale,
     /// The client was closed.
     #[error("the client is closed")]
@@ -219,7 +227,7 @@ pub enum SettleError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndOfSubscription {
     /// The broker canceled the subscription for the given reason.
-    #[error("the broker ended the subscription: {0}")]
+    #[error("the broker canceled the subscription: {0}")]
     Cancelled(String),
     /// The broker rejected the subscription when the client tried to restore it after a disconnect.
     #[error("{0}")]

@@ -14,7 +14,7 @@ use crate::transport::Transport;
 /// A read buffer that grew beyond this size for a large frame is freed once it is empty.
 const READ_KEPT_BYTES_MAX: usize = 16 * READ_BYTES;
 
-const TOO_LARGE: Lost = Lost::Protocol("too large a frame");
+const TOO_LARGE: Lost = Lost::Protocol("oversized frame");
 
 /// The request number of CONNECT.
 const CONNECT_REQ: u32 = 1;

@@ -221,7 +221,7 @@ impl Window {
 
 /// A future that resolves to the confirm of a message. Dropping it does not cancel the publish.
 #[derive(Debug)]
-#[must_use = "only the confirm says that the broker has it"]
+#[must_use = "only the confirm shows that the broker has the message"]
 pub struct Sent {
     receiver: oneshot::Receiver<Result<Confirm, PublishError>>,
 }

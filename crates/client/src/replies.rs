@@ -38,7 +38,7 @@ impl Worker {
             let rest = frames.get(at..).unwrap_or_default();
             let DecodedReply::Reply { reply, consumed } = decode_reply(rest, &Limits::DEFAULT)
             else {
-                return Err(Lost::Protocol("a bad frame"));
+                return Err(Lost::Protocol("malformed frame"));
             };
             let end = at + consumed;
             let (sub, messages) = match &reply {
@@ -76,7 +76,7 @@ impl Worker {
             Reply::Confirm(confirms) => {
                 for confirmed in confirms {
                     if !self.flight.confirmed(&confirmed) {
-                        return Err(Lost::Protocol("a confirm of nothing"));
+                        return Err(Lost::Protocol("confirm for an unknown message"));
                     }
                 }
             }
@@ -133,7 +133,7 @@ impl Worker {
             },
             None if sub == 0 => {
                 let is_asked_for = self.requests.claimed(run.all());
-                return is_asked_for.then_some(()).ok_or(Lost::Protocol("messages unasked for"));
+                return is_asked_for.then_some(()).ok_or(Lost::Protocol("unrequested messages"));
             }
             // The messages were in flight when the subscription ended.
             None => run,

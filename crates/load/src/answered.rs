@@ -25,24 +25,25 @@ use crate::window::Window;
 use crate::{Mark, Ran, clock};
 
 const BUFFER_BYTES: usize = 512 * 1024;
-/// A frame is smaller, whatever is in it.
+/// The upper limit for the size of any frame.
 const BUFFER_BYTES_MAX: usize = 64 << 20;
-/// Answered messages that wait for their consumer: so many that it does not hold the publishers
-/// back, so few that it stays near.
+/// The limit on confirmed messages that consumers have not yet received. It is high enough not to
+/// slow publishers, and low enough to keep consumers close.
 const ANSWERED_ON_WAY: u64 = 50_000;
-/// The same in bytes.
+/// The same limit in bytes.
 const ANSWERED_ON_WAY_BYTES: u64 = 256 << 20;
-/// How long the broker may take to note the last acknowledgements.
+/// The time that the broker has to record the last acks.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
-/// How long it may take for an answer.
+/// The timeout for a response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
-/// A way through some broker to consumers, each message to one of them, and how it is spoken to.
-/// Frames of messages of one size have one length.
+/// A broker's route that delivers each message to one consumer, and the protocol to use for it.
+/// Messages of equal size must have frames of equal length.
 pub trait AnsweredPath: Sync {
-    /// A connection that may publish; they are numbered from 0, and come before consumers.
+    /// Opens a publisher connection. Publishers are numbered from 0 and are opened before
+    /// consumers.
     fn publisher(&self, number: usize) -> Result<Box<dyn Socket>>;
-    /// A connection that gets messages.
+    /// Opens a consumer connection.
     fn consumer(&self) -> Result<Box<dyn Socket>>;
     /// Appends a message as it is published by that publisher.
     fn publish(&self, publisher: usize, out: &mut Vec<u8>, body: &[u8]);
@@ -58,25 +59,25 @@ pub trait AnsweredPath: Sync {
     }
 }
 
-/// What a broker told a client.
+/// An event that a client received from the broker.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event<'a> {
-    /// So many more messages are answered.
+    /// This many more messages were confirmed.
     Confirmed(u64),
-    /// A message came, with this body.
+    /// A message with this body arrived.
     Message(&'a [u8]),
 }
 
-/// Takes each event.
+/// The callback for events.
 pub type OnEvent<'a> = &'a mut dyn FnMut(Event<'_>) -> Result<()>;
 
 /// Parses what the broker sends on one connection.
 pub trait Parser: Send {
-    /// Parses at least the first reply in the input, if it is complete, and returns how many bytes
-    /// it took. Reports events, and appends what is to be answered.
+    /// Parses at least the first reply in the input, if it is complete, and returns the bytes
+    /// consumed. Reports events and appends any response.
     ///
     /// # Errors
-    /// If it is a refusal or nothing known.
+    /// Fails if the reply is an error or is unknown.
     fn take(
         &mut self,
         input: &[u8],
@@ -85,38 +86,37 @@ pub trait Parser: Send {
     ) -> Result<Option<usize>>;
 }
 
-/// What is run.
+/// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct AnsweredLoad {
-    /// Connections that publish.
+    /// The number of publisher connections.
     pub publishers: usize,
-    /// Connections that consume.
+    /// The number of consumer connections.
     pub consumers: usize,
-    /// Bytes of a body.
+    /// The body size in bytes.
     pub body_bytes: usize,
-    /// Whether publishers are told of each message.
+    /// Whether publishers receive a confirm for each message.
     pub is_confirmed: bool,
-    /// Messages that a publisher may have unanswered; where it asks for no answer, those of all
-    /// publishers on their way.
+    /// The limit on unconfirmed messages per publisher. Without confirms, it limits the messages in
+    /// flight from all publishers.
     pub window: u64,
-    /// Messages a second of all publishers together; without it, as fast as it goes. Only where
-    /// they are answered.
+    /// The total messages per second, or `None` for no limit. It applies only with confirms.
     pub rate: Option<u64>,
-    /// How long publishing goes on.
+    /// The duration of publishing.
     pub time: Duration,
 }
 
-/// What a run showed.
+/// The results of a run.
 #[derive(Debug)]
 pub struct AnsweredRun {
-    /// Until the broker had noted the last acknowledgement.
+    /// Measured until the broker recorded the last ack.
     pub ran: Ran,
-    /// Until the last answer had reached its publisher, or the last message was written.
+    /// The time until the last confirm arrived, or the last message was written.
     pub published_seconds: f64,
-    /// Until the answer, in nanoseconds: from when a message was due if there is a rate, else from
-    /// when it was written. Empty if there are no answers.
+    /// The confirm latency in nanoseconds, measured from a message's due time if there is a rate,
+    /// and otherwise from its write. Empty without confirms.
     pub answered_ns: Histogram,
-    /// From when a message was due to when it was written, in nanoseconds; only with a rate.
+    /// The nanoseconds from a message's due time to its write. Recorded only with a rate.
     pub late_ns: Histogram,
 }
 
@@ -174,18 +174,19 @@ pub fn run(
     let seconds = clock::since(begun).as_secs_f64();
     mark()?;
     let (published, published_seconds, drained, settled) = published;
-    // What went wrong with a consumer is the reason for what went wrong with its publishers.
+    // Report a consumer's error first, because it causes the publishers' errors.
     let consumed = consumed.into_iter().collect::<Result<Vec<_>>>()?;
     let arrived: u64 = consumed.iter().map(|tally| tally.consumed).sum();
     let published = published.into_iter().collect::<Result<Vec<_>>>();
-    let published = published.with_context(|| format!("{arrived} messages had arrived"))?;
+    let published = published
+        .with_context(|| format!("publishing failed (messages received so far: {arrived})"))?;
     drained?;
     settled?;
     check(&published, &consumed, bodies.messages() as u64)?;
     sum(published, Ran { messages: arrived, seconds, sent_bytes: 0.0 }, published_seconds)
 }
 
-/// What all publishers saw together.
+/// Combines the results of all publishers.
 fn sum(published: Vec<Published>, ran: Ran, published_seconds: f64) -> Result<AnsweredRun> {
     let (answered_ns, late_ns) = (histogram()?, histogram()?);
     let mut run = AnsweredRun { ran, published_seconds, answered_ns, late_ns };
@@ -201,7 +202,7 @@ fn sum(published: Vec<Published>, ran: Ran, published_seconds: f64) -> Result<An
 fn check(published: &[Published], consumed: &[Tally<'_>], circle: u64) -> Result<()> {
     let sent: u64 = published.iter().map(|one| one.messages).sum();
     let arrived: u64 = consumed.iter().map(|tally| tally.consumed).sum();
-    ensure!(sent == arrived, "{sent} messages were published, {arrived} arrived");
+    ensure!(sent == arrived, "message counts differ: {sent} published, {arrived} received");
     for number in 0..circle {
         let often = |messages: u64| messages / circle + u64::from(number < messages % circle);
         let sent: u64 = published.iter().map(|one| often(one.messages)).sum();
@@ -211,23 +212,23 @@ fn check(published: &[Published], consumed: &[Tally<'_>], circle: u64) -> Result
         let is_counted = consumed.iter().any(|tally| !tally.is_ordered);
         ensure!(
             !is_counted || sent == arrived,
-            "body {number} was published {sent} times and arrived {arrived} times"
+            "counts differ for body {number}: {sent} published, {arrived} received"
         );
     }
     Ok(())
 }
 
-/// Waits until the broker has nothing left of what it delivered.
+/// Waits until the broker has no unacked messages.
 fn settle(path: &dyn AnsweredPath) -> Result<()> {
     let begun = clock::now();
     while !path.is_settled()? {
-        ensure!(clock::since(begun) < SETTLED_WITHIN, "the broker still has unsettled messages");
+        ensure!(clock::since(begun) < SETTLED_WITHIN, "the broker still has unacked messages");
         std::thread::sleep(Duration::from_millis(1));
     }
     Ok(())
 }
 
-/// What one publisher did.
+/// The results of one publisher.
 struct Published {
     messages: u64,
     sent_bytes: f64,
@@ -319,7 +320,7 @@ impl<'a> Publisher<'a> {
         })?;
         ensure!(
             flight.answered + more <= self.sent,
-            "{} answers for {} messages",
+            "more responses ({}) than published messages ({})",
             flight.answered + more,
             self.sent
         );
@@ -328,15 +329,19 @@ impl<'a> Publisher<'a> {
         let oldest = flight.sent.front().map_or(now, |(_, written)| *written);
         ensure!(
             now.saturating_duration_since(oldest) < ANSWER_WITHIN,
-            "the broker answered {} of {} messages, and no more for {ANSWER_WITHIN:?}",
+            "timed out waiting for the broker (responses received: {} of {})",
             flight.answered,
             self.sent
         );
-        ensure!(is_open, "the broker closed the connection after {} answers", flight.answered);
+        ensure!(
+            is_open,
+            "the broker closed the connection (responses received: {})",
+            flight.answered
+        );
         Ok(())
     }
 
-    /// Publishes the next ones of the circle, as soon as so many may be on their way.
+    /// Publishes the next messages of the cycle as soon as the window has capacity for them.
     fn write(&mut self, many: u64, window: &Window, on_way: u64) -> Result<()> {
         window.send(many, on_way)?;
         let circle = self.chunk.messages() as u64;
@@ -355,17 +360,17 @@ impl<'a> Publisher<'a> {
     }
 }
 
-/// Messages without an answer, and how long answers took.
+/// Unconfirmed messages, and the confirm latencies.
 struct Flight {
     pace: Option<Pace>,
-    /// Behind the last message of each write, and when it was.
+    /// The end position and the time of each write.
     sent: VecDeque<(u64, Instant)>,
     answered: u64,
     waited_ns: Histogram,
 }
 
 impl Flight {
-    /// Notes answers, which come in the order of the messages.
+    /// Records confirms, which arrive in message order.
     fn note(&mut self, more: u64, now: Instant) {
         let until = self.answered + more;
         if let Some(pace) = self.pace {
@@ -386,13 +391,13 @@ impl Flight {
     }
 }
 
-/// What a consumer got.
+/// The messages that a consumer received.
 struct Tally<'a> {
     bodies: &'a Chunk,
-    /// Whether the messages have to come in the order of the bodies.
+    /// Whether the bodies must arrive in order.
     is_ordered: bool,
     consumed: u64,
-    /// How often each body came, if they are in no order.
+    /// The number of times each body arrived, if they are unordered.
     counts: Vec<u64>,
 }
 
@@ -413,7 +418,7 @@ impl<'a> Tally<'a> {
         if number >= self.bodies.messages() || body != self.bodies.frames(number..number + 1) {
             let start = &body[..body.len().min(64)];
             let (consumed, text) = (self.consumed, String::from_utf8_lossy(start));
-            bail!("message {consumed} is not the one that was sent: it begins {text:?}");
+            bail!("message {consumed} differs from the one that was sent: it starts with {text:?}");
         }
         if let Some(count) = self.counts.get_mut(number) {
             *count += 1;
@@ -460,14 +465,13 @@ impl Connection {
         Connection { socket, parser, buffer: vec![0; BUFFER_BYTES], filled: 0, answer: Vec::new() }
     }
 
-    /// Writes both in one call, mostly.
+    /// Writes both parts, usually in one system call.
     fn write(&mut self, head: &[u8], frames: &[u8]) -> Result<()> {
         let mut parts = [IoSlice::new(head), IoSlice::new(frames)];
         let mut left = &mut parts[..];
         while !left.is_empty() {
-            let count =
-                self.socket.write_vectored(left).context("the broker takes nothing more")?;
-            ensure!(count > 0, "the broker takes nothing more");
+            let count = self.socket.write_vectored(left).context("cannot write to the broker")?;
+            ensure!(count > 0, "cannot write to the broker");
             IoSlice::advance_slices(&mut left, count);
         }
         Ok(())
@@ -477,12 +481,12 @@ impl Connection {
         is_readable_by(self.socket.tcp(), until)
     }
 
-    /// Reads once and answers all of it at once. Returns false at the end of the stream.
+    /// Reads once and sends all responses together. Returns false at the end of the stream.
     fn read_events(&mut self, mut on_event: impl FnMut(Event<'_>) -> Result<()>) -> Result<bool> {
         if self.filled == self.buffer.len() {
             ensure!(
                 self.filled < BUFFER_BYTES_MAX,
-                "the broker sends {BUFFER_BYTES_MAX} bytes in one"
+                "the broker sent a frame of at least {BUFFER_BYTES_MAX} bytes"
             );
             self.buffer.resize(2 * self.filled, 0);
         }
@@ -500,14 +504,14 @@ impl Connection {
         self.buffer.copy_within(at..self.filled, 0);
         self.filled -= at;
         if !self.answer.is_empty() {
-            self.socket.write_all(&self.answer).context("the broker takes nothing more")?;
+            self.socket.write_all(&self.answer).context("cannot write to the broker")?;
             self.answer.clear();
         }
         Ok(true)
     }
 }
 
-/// All that an parser makes of some input that comes in two pieces, cut anywhere.
+/// Runs a parser on input that is split in two at every possible offset.
 #[cfg(any(test, feature = "testing"))]
 pub mod testing {
     use super::{Event, Parser};
@@ -517,7 +521,7 @@ pub mod testing {
         parser().take(input, &mut Vec::new(), &mut |_| Ok(())).is_err()
     }
 
-    /// The events and the answer, the same wherever the input is cut.
+    /// Returns the events and the response, which must not depend on where the input is split.
     pub fn cut_anywhere(
         parser: impl Fn() -> Box<dyn Parser>,
         input: &[u8],

@@ -13,13 +13,13 @@ use crate::table::{align, subject};
 /// A report with a short name.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Named {
-    /// Such as that of its file.
+    /// The name, such as the file name.
     pub name: String,
     /// What was measured.
     pub report: Report,
 }
 
-/// A figure that is compared, and which way is better.
+/// A metric to compare, and whether higher is better.
 #[derive(Debug, Clone, Copy)]
 struct Measure {
     name: &'static str,
@@ -28,7 +28,7 @@ struct Measure {
     of: fn(&Round) -> Option<f64>,
 }
 
-/// Not compared where a load has a rate: it is what was asked for.
+/// Not compared for fixed-rate workloads, where it is a parameter.
 const RATE: &str = "messages/s";
 
 const MEASURES: &[Measure] = &[
@@ -42,22 +42,22 @@ const fn less(name: &'static str, of: fn(&Round) -> Option<f64>) -> Measure {
     Measure { name, unit: "µs", more_is_better: false, of }
 }
 
-/// Reports side by side, as JSON has them.
+/// A comparison of reports, in its JSON form.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Comparison {
     /// [`FORMAT`]
     pub format: u32,
     /// The names of the reports.
     pub reports: Vec<String>,
-    /// What each of them is about.
+    /// The broker that each report describes.
     pub subjects: Vec<String>,
-    /// Each figure of each load that several have.
+    /// The metrics of each workload that appears in several reports.
     pub figures: Vec<Compared>,
-    /// What a reader has to know.
+    /// Caveats for the reader.
     pub remarks: Vec<String>,
 }
 
-/// One figure of one load.
+/// One metric of one workload.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Compared {
     /// Which load.
@@ -66,11 +66,11 @@ pub struct Compared {
     pub figure: &'static str,
     /// `1/s` or `µs`.
     pub unit: &'static str,
-    /// Of each report.
+    /// The value in each report.
     pub of: Vec<Option<Side>>,
 }
 
-/// What one report has for it.
+/// The value of a metric in one report.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Side {
     /// The lowest.
@@ -79,9 +79,9 @@ pub struct Side {
     pub median: f64,
     /// The highest.
     pub high: f64,
-    /// How many times better it is than the first: below 1 it is worse.
+    /// The improvement factor over the first report. A value below 1 is worse.
     pub times_better: Option<f64>,
-    /// Whether its range overlaps that of the first: then no difference is shown.
+    /// Whether its range overlaps the first report's, which makes the result inconclusive.
     pub overlaps: Option<bool>,
 }
 
@@ -103,7 +103,7 @@ pub fn compare(reports: &[Named]) -> Comparison {
     }
 }
 
-/// The figures of one load that several reports have.
+/// Compares the metrics of a workload that appears in several reports.
 fn compare_load(name: &str, reports: &[Named]) -> Vec<Compared> {
     let loads: Vec<_> = reports.iter().map(|one| find(&one.report, name)).collect();
     let is_steady = loads.iter().flatten().any(|load| load.settings.rate.is_some());
@@ -137,7 +137,7 @@ fn side(spread: Spread, first: Option<Spread>, measure: Measure) -> Side {
     Side { low, median, high, times_better, overlaps: first.map(|first| first.overlaps(&spread)) }
 }
 
-/// What makes a comparison unfair.
+/// Lists the differences that make a comparison unfair.
 fn remarks(reports: &[Named]) -> Vec<String> {
     let Some((first, others)) = reports.split_first() else { return Vec::new() };
     let mut remarks = Vec::new();
@@ -152,7 +152,7 @@ fn remarks(reports: &[Named]) -> Vec<String> {
         for load in &first.report.loads {
             let theirs = find(&other.report, &load.name);
             if theirs.is_some_and(|theirs| theirs.settings != load.settings) {
-                remarks.push(format!("{}: {} ran with other settings", load.name, other.name));
+                remarks.push(format!("{}: {} ran with different settings", load.name, other.name));
             }
         }
     }
@@ -160,7 +160,7 @@ fn remarks(reports: &[Named]) -> Vec<String> {
 }
 
 impl Side {
-    /// The difference in words; nothing for the first report.
+    /// Describes the difference. The text is empty for the first report.
     #[must_use]
     pub fn verdict(&self) -> String {
         match (self.times_better, self.overlaps) {
@@ -173,7 +173,7 @@ impl Side {
 }
 
 impl Comparison {
-    /// For people: plain text.
+    /// Formats the comparison as plain text.
     #[must_use]
     pub fn table(&self) -> String {
         let mut text = String::new();
@@ -196,7 +196,9 @@ impl Comparison {
             rows.push(row);
         }
         align(&mut text, &rows, 2);
-        text.push_str("\n≈: the ranges overlap, no difference is shown; more --rounds may\n");
+        text.push_str(
+            "\n≈: the ranges overlap, so the result is inconclusive. Try more --rounds.\n",
+        );
         for remark in &self.remarks {
             let _ = writeln!(text, "{remark}");
         }
@@ -227,7 +229,7 @@ mod tests {
         assert_eq!((rate.load.as_str(), rate.figure), ("live 1→1", "messages/s"));
         let verdicts: Vec<String> = rate.of.iter().flatten().map(Side::verdict).collect();
         assert_eq!(verdicts, ["", "≈", "2.00× better", "2.00× worse"]);
-        // Less of a cost is better.
+        // A lower cost is better.
         let cost = &compared.figures[1];
         assert_eq!(cost.figure, "broker CPU");
         assert_eq!(cost.of[2].unwrap().verdict(), "2.00× better");
@@ -241,7 +243,8 @@ mod tests {
         other.machine.cores = 64;
         other.loads[0].settings.size_bytes = 1024;
         let compared = compare(&[named("a", fixed(1.0)), named("b", other)]);
-        let remarks = ["a and b ran on different machines", "live 1→1: b ran with other settings"];
+        let remarks =
+            ["a and b ran on different machines", "live 1→1: b ran with different settings"];
         assert_eq!(compared.remarks, remarks);
     }
 }

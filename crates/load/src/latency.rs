@@ -20,24 +20,24 @@ use crate::{Mark, Ran, clock};
 
 /// The first messages are not counted.
 const WARM: Duration = Duration::from_millis(500);
-/// A sender that waits is not held back: what is late shows in the figures.
+/// The sender has no window, so that any delay appears in the results.
 const ON_WAY: u64 = u64::MAX;
 
-/// What is run: one publisher, one subscriber.
+/// The parameters of a run with one publisher and one subscriber.
 #[derive(Debug, Clone, Copy)]
 pub struct LatencyLoad {
-    /// Messages a second.
+    /// Messages per second.
     pub rate: u64,
-    /// Bytes of a body.
+    /// The body size in bytes.
     pub body_bytes: usize,
     /// How long messages are counted.
     pub time: Duration,
 }
 
-/// What a run showed, in nanoseconds.
+/// The results of a run, in nanoseconds.
 #[derive(Debug)]
 pub struct LatencyRun {
-    /// With the messages that are not counted.
+    /// Includes the warm-up messages.
     pub ran: Ran,
     /// From when a message was due to when it had been read.
     pub latency_ns: Histogram,
@@ -82,7 +82,7 @@ pub fn run(
     mark()?;
     let (latency_ns, rest) = received??;
     let (messages, late_ns) = sent?;
-    ensure!(rest == 0, "{rest} bytes behind the last message");
+    ensure!(rest == 0, "unexpected data after the last message (length {rest})");
     let sent_bytes = float(messages) * float(out.frame_bytes as u64);
     Ok(LatencyRun { ran: Ran { messages, seconds, sent_bytes }, latency_ns, late_ns })
 }
@@ -94,7 +94,7 @@ struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Sends what is due until the time is over. Returns how late it was.
+    /// Sends messages when they are due until the time is up. Returns the sender's lag.
     fn run(
         &self,
         mut socket: Box<dyn Socket>,
@@ -102,7 +102,7 @@ impl Sender<'_> {
         span: Span<'_>,
     ) -> Result<Histogram> {
         let Sender { chunk, pace, warm_count } = *self;
-        // Else the kernel lets a sleeper sleep 50 µs longer.
+        // By default, the kernel extends each sleep by up to 50 µs.
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
         let mut late = histogram()?;
         let circle = chunk.messages() as u64;
@@ -122,7 +122,7 @@ impl Sender<'_> {
                 let start = sent % circle;
                 let many = (until - sent).min(circle - start);
                 let frames = usize::try_from(start)?..usize::try_from(start + many)?;
-                socket.write_all(chunk.frames(frames)).context("the broker takes nothing more")?;
+                socket.write_all(chunk.frames(frames)).context("cannot write to the broker")?;
                 sent += many;
             }
         }
@@ -137,7 +137,7 @@ struct Receiver<'a> {
 }
 
 impl Receiver<'_> {
-    /// Reads until the stream ends. Returns how many bytes stood behind the last whole message.
+    /// Reads until the stream ends. Returns the number of bytes after the last complete message.
     fn run(
         &self,
         mut socket: Box<dyn Socket>,

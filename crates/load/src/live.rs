@@ -20,54 +20,54 @@ use crate::window::Window;
 use crate::{Mark, Ran, clock};
 
 const READ_BYTES: usize = 256 * 1024;
-/// How often a subscriber shows that it is there.
+/// The interval between a subscriber's keepalives.
 pub(crate) const SIGN_EVERY: Duration = Duration::from_secs(5);
-/// Messages of one write, at most.
+/// The maximum number of messages per write.
 const CHUNK_MESSAGES: usize = 8192;
 
-/// A way through some broker from publishers to all subscribers, and how it is spoken to. Frames
-/// of messages of one size have one length.
+/// A broker's route that delivers each message to all subscribers, and the protocol to use for it.
+/// Messages of equal size must have frames of equal length.
 pub trait LivePath: Sync {
-    /// A connection that may publish.
+    /// Opens a publisher connection.
     fn publisher(&self) -> Result<Box<dyn Socket>>;
-    /// A connection that has subscribed.
+    /// Opens a connection and subscribes.
     fn subscriber(&self) -> Result<Box<dyn Socket>>;
     /// Appends messages that are published together.
     fn publish(&self, out: &mut Vec<u8>, bodies: &[Vec<u8>]);
     /// Appends a message as it is delivered.
     fn deliver(&self, out: &mut Vec<u8>, body: &[u8]);
-    /// The bytes of a delivered message that are the broker's own.
+    /// Returns the byte range of a delivered message that the broker chooses.
     fn varies(&self) -> Range<usize> {
         0..0
     }
-    /// What a subscriber may say at any time, without an answer, to show that it is there.
+    /// Returns a keepalive that a subscriber can send at any time and that gets no response.
     fn sign_of_life(&self) -> &[u8];
-    /// What the broker may ask a subscriber between messages.
+    /// Returns the request that the broker may send to a subscriber between messages.
     fn asks(&self) -> &[u8] {
         b""
     }
-    /// What a broker refused, where it said this to a publisher.
+    /// Returns the error, if any, in the bytes that a publisher received.
     fn refusal(&self, _said: &[u8]) -> Option<String> {
         None
     }
 }
 
-/// What is run.
+/// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct LiveLoad {
-    /// Connections that publish.
+    /// The number of publisher connections.
     pub publishers: usize,
-    /// Connections that subscribe.
+    /// The number of subscriber connections.
     pub subscribers: usize,
-    /// Bytes of a body.
+    /// The body size in bytes.
     pub body_bytes: usize,
-    /// Bytes of one write, at least one message.
+    /// The bytes per write. A write contains at least one message.
     pub chunk_bytes: usize,
-    /// Delivered bytes on their way to one subscriber, at least one write.
+    /// The limit on bytes in flight to one subscriber. At least one write is allowed.
     pub on_way_bytes: u64,
-    /// The same in messages, if that is less: it bounds what is written at once too.
+    /// An additional limit in messages, which also limits the size of a write.
     pub window: Option<u64>,
-    /// How long publishing goes on.
+    /// The duration of publishing.
     pub time: Duration,
 }
 
@@ -128,18 +128,18 @@ pub fn run(path: &dyn LivePath, load: &LiveLoad, watch: &Watch, mark: Mark<'_>) 
     mark()?;
     let (arrived, tails) = arrived??;
     let sent = sent.with_context(|| match refusal(path, &mut publishers) {
-        Some(refusal) => format!("the broker refused: {refusal}"),
-        None => format!("one subscriber got {arrived} messages"),
+        Some(refusal) => format!("the broker returned an error: {refusal}"),
+        None => format!("publishing failed (messages received by one subscriber: {arrived})"),
     })?;
-    ensure!(sent == arrived, "{sent} messages were published, {arrived} arrived");
+    ensure!(sent == arrived, "message counts differ: {sent} published, {arrived} received");
     check_ends(path, &expected, &tails)?;
     let sent_bytes = float(sent) * float(out.bytes.len() as u64) / float(out.messages() as u64);
     Ok(Ran { messages: sent * load.subscribers as u64, seconds, sent_bytes })
 }
 
-/// What is written at once, again and again.
+/// Builds the chunk that is written repeatedly.
 fn outgoing(path: &dyn LivePath, load: &LiveLoad) -> Chunk {
-    // What one more takes: a frame may have a head for all of them.
+    // Measure the size of one more message, because a frame may have a shared header.
     let bytes_of = |messages| {
         let mut frames = Vec::new();
         path.publish(&mut frames, &vec![body(0, load.body_bytes); messages]);
@@ -155,7 +155,7 @@ fn outgoing(path: &dyn LivePath, load: &LiveLoad) -> Chunk {
     Chunk::of(bytes, messages)
 }
 
-/// What a publisher was told instead of being served.
+/// Returns the error that a publisher received, if any.
 fn refusal(path: &dyn LivePath, publishers: &mut [Box<dyn Socket>]) -> Option<String> {
     publishers.iter_mut().find_map(|publisher| {
         publisher.tcp().set_nonblocking(true).ok()?;
@@ -190,7 +190,7 @@ fn begins(path: &dyn LivePath, message: &[u8], got: &[u8]) -> bool {
     pairs.all(|(at, (ours, theirs))| ours == theirs || varies.contains(&at))
 }
 
-/// Publishes until the time is over, then waits until all has arrived. Returns how many messages.
+/// Publishes until the time is up, then waits for delivery. Returns the message count.
 fn publish(
     publishers: &mut [Box<dyn Socket>],
     chunk: &Chunk,
@@ -200,7 +200,7 @@ fn publish(
     loop {
         for publisher in &mut *publishers {
             window.send(chunk.messages() as u64, on_way)?;
-            publisher.write_all(&chunk.bytes).context("the broker takes nothing more")?;
+            publisher.write_all(&chunk.bytes).context("cannot write to the broker")?;
         }
         if !span.goes_on() {
             return window.drain();
@@ -213,9 +213,9 @@ struct Reading<'a> {
     sockets: &'a mut [Box<dyn Socket>],
     expected: &'a Chunk,
     path: &'a dyn LivePath,
-    /// Bytes that each got.
+    /// The bytes that each subscriber received.
     bytes: Vec<u64>,
-    /// The last bytes that each got, one frame of them.
+    /// The last frame's worth of bytes that each subscriber received.
     tails: Vec<Vec<u8>>,
     buffer: Vec<u8>,
 }
@@ -230,7 +230,7 @@ impl<'a> Reading<'a> {
         Reading { sockets, expected, path, bytes, tails, buffer: vec![0; READ_BYTES] }
     }
 
-    /// Reads until the streams end. Returns how many messages the one that got least got.
+    /// Reads until the streams end. Returns the lowest message count of any subscriber.
     fn run(&mut self, window: &Window, watch: &Watch) -> Result<u64> {
         let frame = self.expected.frame_bytes as u64;
         let copies = self.sockets.len() as u64;
@@ -269,7 +269,7 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Waits until some streams have something.
+    /// Waits until a stream is readable.
     fn wait(&self, ready: &mut Vec<usize>) -> Result<()> {
         let sockets = self.sockets.iter();
         let mut polled: Vec<PollFd<'_>> =
@@ -283,7 +283,7 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Reads from one stream. Returns true if it goes on.
+    /// Reads from one stream. Returns true if it is still open.
     fn read(&mut self, at: usize) -> Result<bool> {
         let count = match read(self.sockets[at].as_mut(), &mut self.buffer)? {
             Got::Bytes(count) => count,
@@ -297,7 +297,10 @@ impl<'a> Reading<'a> {
             let start = &got[..count.min(frame)];
             if !begins(self.path, first, start) {
                 let start = &start[..start.len().min(200)];
-                bail!("it begins {:?}", String::from_utf8_lossy(start));
+                bail!(
+                    "unexpected data from the broker, starting with {:?}",
+                    String::from_utf8_lossy(start)
+                );
             }
         }
         self.bytes[at] += count as u64;

@@ -21,14 +21,14 @@ use crate::report::{Kind, Latency, Measured, Round, Settings};
 use crate::watch::Watch;
 use crate::{Mark, Ran, clock};
 
-/// How often the broker is shown that the session beside the loads is there.
+/// The keepalive interval of the control session.
 const SIGN_EVERY: Duration = Duration::from_secs(5);
-/// A round that was ended before this has no figures.
+/// A round that is interrupted sooner than this has no results.
 const SECONDS_MIN: f64 = 0.1;
-/// Bytes of messages that wait or are unconfirmed, unless a window is asked for.
+/// The default window, in bytes of ready or unconfirmed messages.
 const WINDOW_BYTES: usize = 64 << 20;
 
-/// How a kind of load is run unless told otherwise.
+/// Returns the default settings for a type of workload.
 #[must_use]
 pub fn settings(kind: Kind, size_bytes: usize, seconds: f64) -> Settings {
     let messages = (WINDOW_BYTES / size_bytes.max(1)).max(1) as u64;
@@ -41,17 +41,17 @@ pub fn settings(kind: Kind, size_bytes: usize, seconds: f64) -> Settings {
     Settings { publishers: 1, subscribers: 1, size_bytes, window, rate: None, seconds }
 }
 
-/// A broker, and what was found out about it beside figures.
+/// A broker under test, with the remarks and errors collected so far.
 pub struct Bench<'a> {
     access: &'a dyn Access,
     door: Door,
     watch: &'a Watch,
     control: Control,
-    /// Makes our names ours.
+    /// Makes this run's names unique.
     tag: String,
-    /// What a reader has to know of the figures.
+    /// Caveats about the results.
     pub remarks: Vec<String>,
-    /// What went wrong.
+    /// The errors that occurred.
     pub faults: Vec<String>,
 }
 
@@ -70,7 +70,7 @@ impl<'a> Bench<'a> {
         Ok(Bench { access, door, watch, control, tag, remarks, faults })
     }
 
-    /// Runs all loads so often, and adds what came of it to each.
+    /// Runs all workloads for a number of rounds, and adds the results to each.
     pub fn run(&mut self, loads: &mut [Measured], rounds: usize) {
         self.look_at_stats();
         let mut failed = vec![false; loads.len()];
@@ -101,21 +101,21 @@ impl<'a> Bench<'a> {
         }
     }
 
-    /// Why there is no processor time of the broker, if there is none.
+    /// Adds a remark if the broker's CPU time is not available.
     fn look_at_stats(&mut self) {
         let why = match self.control.ask("STATS") {
             Ok(stats) if stats.number("cpu_us").is_some() => return,
-            Ok(_) => "this broker does not tell it".to_owned(),
-            Err(error) => format!("STATS is {error:#}"),
+            Ok(_) => "the broker does not report it".to_owned(),
+            Err(error) => format!("STATS failed: {error:#}"),
         };
-        self.remarks.push(format!("No processor time of the broker: {why}"));
+        self.remarks.push(format!("The broker's CPU time is not available: {why}"));
     }
 
     /// Returns true if the broker is gone.
     fn note_fault(&mut self, load: &str, error: &anyhow::Error) -> bool {
         let is_gone = self.control.ask("STATS").is_err_and(|error| !error.is::<Refused>());
         self.faults.push(if is_gone {
-            format!("{load}: the broker is gone: {}", error.root_cause())
+            format!("{load}: lost the connection to the broker: {}", error.root_cause())
         } else {
             format!("{load}: {error:#}")
         });
@@ -148,7 +148,7 @@ impl<'a> Bench<'a> {
         let ran = ran.with_context(|| counted(before.as_ref(), &self.control))?;
         cleaned?;
         let [before, after] = &readings[..] else {
-            return Err(anyhow!("{} readings of a load", readings.len()));
+            return Err(anyhow!("expected 2 readings for the workload, got {}", readings.len()));
         };
         Ok(round(&ran, before, after))
     }
@@ -193,7 +193,7 @@ impl<'a> Bench<'a> {
     }
 }
 
-/// What any load showed.
+/// The results common to all workloads.
 struct Outcome {
     ran: Ran,
     /// A second.
@@ -214,7 +214,7 @@ impl From<AnsweredRun> for Outcome {
     }
 }
 
-/// What was used up to a moment.
+/// The resources used up to one moment.
 struct Reading {
     broker_us: Option<u64>,
     broker_bytes: Option<u64>,
@@ -248,10 +248,10 @@ fn round(outcome: &Outcome, before: &Reading, after: &Reading) -> Round {
     }
 }
 
-/// Deletes what a load had for itself.
+/// Deletes the objects that a workload declared.
 fn clean(control: &Control, load: &Measured, name: &str) -> Result<()> {
     let delete = |what: &str| match control.ask(&format!("DELETE {what}")) {
-        // Who could not declare it has nothing to delete.
+        // A user who could not declare it has nothing to delete.
         Err(error) if !error.is::<Refused>() => Err(error),
         _ => Ok(()),
     };
@@ -267,15 +267,15 @@ fn clean(control: &Control, load: &Measured, name: &str) -> Result<()> {
     }
 }
 
-/// What the broker itself says of a load that failed.
+/// Describes the broker's own message counts for a failed workload.
 fn counted(before: Option<&Answer>, control: &Control) -> String {
     let now = control.ask("STATS").ok();
     let Some((before, now)) = before.zip(now.as_ref()) else {
-        return "the broker does not say what it counted".to_owned();
+        return "the broker's message counts are not available".to_owned();
     };
     let since = |key| now.number(key).zip(before.number(key)).map_or(0, |(now, then)| now - then);
     format!(
-        "the broker counted {} messages published, {} delivered, {} dropped",
+        "the broker's message counts: {} published, {} delivered, {} dropped",
         since("published"),
         since("delivered") + since("live_delivered"),
         since("live_dropped_slow") + since("live_dropped_crowded")

@@ -27,7 +27,7 @@ pub fn table(report: &Report) -> String {
     }
     let mut rows = vec![titles(&[
         "latency in µs",
-        "from → until",
+        "start → end",
         "p50",
         "p90",
         "p99",
@@ -51,19 +51,19 @@ fn head(report: &Report) -> String {
     format!("{}\n{}\n", subject(report), circumstances(report).join("\n"))
 }
 
-/// The broker, in a line.
+/// Describes the broker in one line.
 pub(crate) fn subject(report: &Report) -> String {
     let broker = &report.broker;
     let place = match &broker.data {
         _ if !broker.is_own => format!("the broker at {}", broker.address),
-        Some(data) => format!("a broker of its own, data on {data}"),
-        None => "a broker of its own".to_owned(),
+        Some(data) => format!("temporary broker, data on {data}"),
+        None => "temporary broker".to_owned(),
     };
     let tls = if broker.is_tls { " over TLS" } else { "" };
     format!("courant bench {}: {place}, {} protocol{tls}", report.version, broker.protocol)
 }
 
-/// The machine, how it was measured, and what the figures are: a line each.
+/// Describes the machine, the method and the units, in one line each.
 pub(crate) fn circumstances(report: &Report) -> [String; 3] {
     let machine = &report.machine;
     let [before, after] = machine.load_average;
@@ -79,7 +79,7 @@ pub(crate) fn circumstances(report: &Report) -> [String; 3] {
     [
         format!("{}, {} {cores}, {}", machine.processor, machine.cores, machine.system),
         format!("{method}{early}; load average {before:.1} before, {after:.1} after"),
-        "µs are of processor time for a message".to_owned(),
+        "Broker µs and load µs are CPU time per message".to_owned(),
     ]
 }
 
@@ -107,7 +107,7 @@ fn speed(load: &Measured, report: &Report) -> Vec<String> {
     ]
 }
 
-/// Why a load has no figures.
+/// Explains why a workload has no results.
 fn missing(load: &Measured, report: &Report) -> String {
     let has_failed = report.faults.iter().any(|fault| fault.contains(&load.name));
     if has_failed { "failed".to_owned() } else { "not run".to_owned() }
@@ -122,7 +122,7 @@ fn shown(spread: Option<Spread>) -> String {
     spread.map_or_else(|| "–".to_owned(), |spread| precise(spread.median))
 }
 
-/// A line for how long messages took, and one for how late the load itself was.
+/// Returns one row for message latency and one for the generator's lag.
 fn latency(load: &Measured, report: &Report) -> Vec<Vec<String>> {
     if load.kind == Kind::Latency && load.rounds.is_empty() {
         return vec![vec![load.name.clone(), missing(load, report)]];
@@ -149,7 +149,7 @@ fn latency(load: &Measured, report: &Report) -> Vec<Vec<String>> {
         String::new()
     };
     let took = line(&load.name, load.latency_of(), cpu, |round| round.latency_us);
-    let late = line("", "due → sent, the load's own", String::new(), |round| round.late_us);
+    let late = line("", "due → sent (generator lag)", String::new(), |round| round.late_us);
     took.into_iter().chain(late).collect()
 }
 
@@ -210,7 +210,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// A report that never changes, whose figures are so many times better than usual.
+    /// Returns a fixed report whose results are improved by the factor `better`.
     pub(crate) fn fixed(better: f64) -> Report {
         let load = |name: &str, kind, rate, rounds| {
             let settings = Settings {

@@ -10,12 +10,12 @@ use anyhow::{Result, bail};
 
 use crate::clock;
 
-/// Nothing arriving for so long ends the run.
+/// The run fails if nothing arrives for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
-/// How often a sender that waits looks by itself.
+/// The polling interval of a waiting sender.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What was sent and what arrived.
+/// The counts of sent and received messages.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
     sent: AtomicU64,
@@ -27,37 +27,37 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// Notes how many arrived in all.
+    /// Records the total number of received messages.
     pub(crate) fn arrived(&self, in_all: u64) {
         self.arrived.store(in_all, Ordering::SeqCst);
         self.wake();
     }
 
-    /// Notes that more arrived.
+    /// Records additional received messages.
     pub(crate) fn arrived_more(&self, more: u64) {
         self.arrived.fetch_add(more, Ordering::SeqCst);
         self.wake();
     }
 
-    /// Nothing more will arrive: whoever waits for it need not.
+    /// Signals that nothing more will arrive, so that waiters stop.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
         self.wake();
     }
 
-    /// Waits until there is room for so many more, of which `on_way` may be on their way at once.
+    /// Waits until `more` messages can be sent with at most `on_way` in flight.
     ///
     /// # Errors
-    /// If nothing arrives for long: something was lost.
+    /// Fails if delivery stalls, which means that a message was lost.
     pub(crate) fn send(&self, more: u64, on_way: u64) -> Result<()> {
         let sent = self.sent.fetch_add(more, Ordering::SeqCst) + more;
         self.wait(sent, on_way.max(more))
     }
 
-    /// Waits until all has arrived that was sent, and returns how many it were.
+    /// Waits until all sent messages have arrived, and returns their number.
     ///
     /// # Errors
-    /// As [`Window::send`].
+    /// See [`Window::send`].
     pub(crate) fn drain(&self) -> Result<u64> {
         let sent = self.sent.load(Ordering::SeqCst);
         self.wait(sent, 0).map(|()| sent)
@@ -65,7 +65,7 @@ impl Window {
 
     fn wake(&self) {
         if self.is_waiting.swap(false, Ordering::SeqCst) {
-            // Whoever is between looking and sleeping holds it.
+            // A waiter holds the lock between checking and sleeping.
             drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner));
             self.room.notify_all();
         }
@@ -85,12 +85,12 @@ impl Window {
                 return Ok(());
             }
             if self.is_closed.load(Ordering::SeqCst) {
-                bail!("the connection ended when {now} of {sent} messages had arrived");
+                bail!("the connection closed early (messages received: {now} of {sent})");
             }
             if now != seen {
                 (seen, moved) = (now, clock::now());
             } else if clock::since(moved) > STALLED_AFTER {
-                bail!("{sent} messages were sent, {now} arrived, and nothing more comes");
+                bail!("delivery stalled (messages received: {now} of {sent})");
             }
             let waited = self.room.wait_timeout(guard, LOOK_EVERY);
             guard = waited.unwrap_or_else(PoisonError::into_inner).0;
@@ -129,6 +129,6 @@ mod tests {
         window.arrived(2);
         window.close();
         let error = window.drain().unwrap_err().to_string();
-        assert_eq!(error, "the connection ended when 2 of 3 messages had arrived");
+        assert_eq!(error, "the connection closed early (messages received: 2 of 3)");
     }
 }

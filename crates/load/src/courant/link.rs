@@ -11,16 +11,16 @@ use courant_wire::text::{self, Fields, request as text_request};
 use super::access::{Access, Door};
 use crate::socket::{Got, Socket, read};
 
-/// How long an answer may take.
+/// The timeout for a response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
-/// What the broker refuses.
+/// An error returned by the broker.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("refused: {number} {name}: {sentence}")]
+#[error("the broker returned error {number} {name}: {sentence}")]
 pub struct Refused {
     /// Of `docs/reference/errors.md`.
     pub number: u32,
-    /// The same as a word.
+    /// The error name.
     pub name: String,
     /// For people.
     pub sentence: String,
@@ -52,13 +52,13 @@ pub struct Link {
 
 impl std::fmt::Debug for Link {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Link").field("door", &self.door).finish_non_exhaustive()
+        f.debug_struct("Link").field("protocol", &self.door).finish_non_exhaustive()
     }
 }
 
 impl Link {
-    /// Connects and begins a session. In text a command without `req:` gets an OK only if it is
-    /// verbose.
+    /// Connects and starts a session. In the text protocol, a command without `req:` gets an OK
+    /// only in a verbose session.
     pub fn open(access: &dyn Access, door: Door, is_verbose: bool) -> Result<Link> {
         let socket = access.open()?;
         socket.tcp().set_read_timeout(Some(ANSWER_WITHIN))?;
@@ -77,9 +77,9 @@ impl Link {
     /// Sends one command and waits for its OK.
     ///
     /// # Errors
-    /// [`Refused`] if it is.
+    /// Returns [`Refused`] if the broker rejects it.
     pub fn ask(&mut self, said: &[u8]) -> Result<Answer> {
-        self.socket.write_all(said).context("the broker is gone")?;
+        self.socket.write_all(said).context("lost the connection to the broker")?;
         loop {
             let answer = match self.door {
                 Door::Binary => self.take_frame()?,
@@ -91,7 +91,7 @@ impl Link {
         }
     }
 
-    /// Asks in the words of the text protocol, whichever is spoken.
+    /// Sends a text command over either protocol and waits for its OK.
     pub fn ask_line(&mut self, line: &str) -> Result<Answer> {
         let mut said = Vec::new();
         match self.door {
@@ -101,15 +101,15 @@ impl Link {
         self.ask(&said)
     }
 
-    /// Shows the broker that this side is there.
+    /// Sends a keepalive.
     pub fn sign(&mut self) -> Result<()> {
         let sign: &[u8] = if self.door == Door::Text { b"\n" } else { b"\x08\0\0\0\0" };
         Ok(self.socket.write_all(sign)?)
     }
 
-    /// The connection, for the load.
+    /// Returns the socket for use by a workload.
     pub fn into_socket(self) -> Result<Box<dyn Socket>> {
-        ensure!(self.input.is_empty(), "the broker says more than it was asked");
+        ensure!(self.input.is_empty(), "the broker sent unexpected data");
         Ok(self.socket)
     }
 
@@ -126,7 +126,9 @@ impl Link {
             },
             text::DecodedReply::Blank { consumed } => (Ok(None), consumed),
             text::DecodedReply::Malformed { error } => {
-                return Err(anyhow!(error).context("this is no broker's native door"));
+                return Err(
+                    anyhow!(error).context("the server does not speak Courant's native protocol")
+                );
             }
             text::DecodedReply::Incomplete { .. } => return self.read().map(|()| None),
         };
@@ -136,7 +138,7 @@ impl Link {
 
     fn take_frame(&mut self) -> Result<Option<Answer>> {
         if self.input.starts_with(b"ERR ") {
-            // Who is not let in is told so in text.
+            // A rejected connection receives its error in the text protocol.
             return self.take_reply();
         }
         let (answer, consumed) = match binary::decode_reply(&self.input, &Limits::DEFAULT) {
@@ -150,7 +152,9 @@ impl Link {
                 _ => (Ok(None), consumed),
             },
             binary::DecodedReply::Malformed { error } => {
-                return Err(anyhow!(error).context("this is no broker's native door"));
+                return Err(
+                    anyhow!(error).context("the server does not speak Courant's native protocol")
+                );
             }
             binary::DecodedReply::Incomplete { .. } => return self.read().map(|()| None),
         };
@@ -162,14 +166,14 @@ impl Link {
         let mut buffer = [0; 4096];
         match read(self.socket.as_mut(), &mut buffer)? {
             Got::Bytes(count) => self.input.extend_from_slice(&buffer[..count]),
-            Got::Nothing => bail!("the broker does not answer"),
+            Got::Nothing => bail!("timed out waiting for the broker"),
             Got::End => bail!("the broker closed the connection"),
         }
         Ok(())
     }
 }
 
-/// The refusal that a reply is, if it is one.
+/// Returns the error in a reply, if there is one.
 pub(super) fn refused(reply: &text::Reply<'_>) -> Option<Refused> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     match reply {
@@ -178,6 +182,12 @@ pub(super) fn refused(reply: &text::Reply<'_>) -> Option<Refused> {
         }
         _ => None,
     }
+}
+
+/// Returns the error for an unexpected binary reply at the start of `input`.
+pub(super) fn unexpected_frame(input: &[u8]) -> anyhow::Error {
+    let kind = input.first().copied().unwrap_or_default();
+    anyhow!("unexpected reply from the broker: frame type {kind:#04x}")
 }
 
 pub(super) fn refused_binary(refused: &binary::Refused<'_>) -> Refused {

@@ -13,11 +13,11 @@ use courant_wire::text::{Confirm, DestinationKind, reply, request};
 use courant_wire::{BATCH_MAX, Limits};
 
 use super::access::{Door, Place};
-use super::link::{Link, Refused, refused_binary};
+use super::link::{Link, Refused, refused_binary, unexpected_frame};
 use crate::answered::{AnsweredPath, Event, OnEvent, Parser};
 use crate::socket::Socket;
 
-/// A queue that nobody uses for so long is gone, whatever became of the load.
+/// An unused queue is deleted after this time, even if the benchmark crashed.
 const EXPIRES_MS: u64 = 300_000;
 
 /// How a queue is used.
@@ -25,21 +25,21 @@ const EXPIRES_MS: u64 = 300_000;
 pub struct QueueOptions {
     /// Whether messages are kept on disk, and confirmed as committed.
     pub is_durable: bool,
-    /// Whether consumers acknowledge; if not, the broker settles what it sends.
+    /// Whether consumers send acks. Otherwise, acknowledgment is automatic.
     pub acks: bool,
-    /// The credit of a consumer.
+    /// The prefetch limit of a consumer.
     pub credit: u32,
 }
 
 impl QueueOptions {
-    /// With acknowledgements, and credit that does not run out: publishers are the narrower limit.
+    /// Uses acks and a prefetch limit so high that publishers are the bottleneck.
     #[must_use]
     pub fn new(is_durable: bool) -> QueueOptions {
         QueueOptions { is_durable, acks: true, credit: 65_535 }
     }
 }
 
-/// A queue that is there.
+/// A declared queue.
 #[derive(Debug)]
 pub struct Queue<'a> {
     place: Place<'a>,
@@ -118,7 +118,7 @@ impl AnsweredPath for Queue<'_> {
             has_properties: false,
         };
         let req = u32::from(self.options.is_durable);
-        // Our own names are short: there is nothing to refuse.
+        // Our own names are short, so this cannot fail.
         let _ = begin_frame(out, req, &head, bytes);
     }
 
@@ -143,7 +143,7 @@ impl AnsweredPath for Queue<'_> {
     fn is_settled(&self) -> Result<bool> {
         let counts = match self.place.control.ask(&format!("STATS queue:{}", self.place.name)) {
             Ok(counts) => counts,
-            // Who may not look takes it for settled.
+            // Without the inspect permission, assume that everything is acknowledged.
             Err(error) if error.is::<Refused>() => return Ok(true),
             Err(error) => return Err(error),
         };
@@ -151,7 +151,7 @@ impl AnsweredPath for Queue<'_> {
     }
 }
 
-/// Begins a PUBLISH whose messages, so many bytes, follow by themselves.
+/// Starts a PUBLISH frame whose messages are written separately.
 pub(super) fn begin_frame(
     out: &mut Vec<u8>,
     req: u32,
@@ -186,8 +186,8 @@ impl Parser for BinaryParser {
         match reply {
             Reply::Confirm(confirms) => {
                 for confirmed in confirms {
-                    let level = confirmed.level;
-                    ensure!(level == Confirm::Committed, "confirmed as {level:?} only");
+                    let is_committed = confirmed.level == Confirm::Committed;
+                    ensure!(is_committed, "the broker confirmed a message before committing it");
                     on_event(Event::Confirmed(u64::from(confirmed.count)))?;
                 }
             }
@@ -209,9 +209,9 @@ impl Parser for BinaryParser {
                 }
             }
             Reply::Ping => binary_request::pong(answer),
-            Reply::Blocked { reason } => bail!("the broker takes nothing more: short of {reason}"),
+            Reply::Blocked { reason } => bail!("the broker blocked publishing (reason: {reason})"),
             Reply::Refused(refused) => return Err(refused_binary(&refused).into()),
-            other => bail!("the broker says {other:?}"),
+            _ => return Err(unexpected_frame(input)),
         }
         Ok(Some(consumed))
     }
@@ -229,14 +229,14 @@ impl Parser for ConfirmParser {
     ) -> Result<Option<usize>> {
         let Some(end) = memchr::memchr(b'\n', input) else { return Ok(None) };
         let line = &input[..end];
-        // More fields than the id: a level, if it is a lower one.
+        // An extra field after the ID is a lower confirm level.
         let has_more = |id: &[u8]| memchr::memchr(b' ', id).is_some();
         if line.strip_prefix(b"OK ").is_some_and(|id| !has_more(id)) {
             on_event(Event::Confirmed(1))?;
         } else if line == b"PING" {
             answer.extend_from_slice(b"PONG\n");
         } else {
-            bail!("the broker says {:?}", String::from_utf8_lossy(line));
+            bail!("unexpected reply from the broker: {:?}", String::from_utf8_lossy(line));
         }
         Ok(Some(end + 1))
     }
@@ -244,7 +244,7 @@ impl Parser for ConfirmParser {
 
 /// A consumer of the text protocol.
 struct DeliveryParser {
-    /// What stands before the handle of every message.
+    /// The bytes before the handle of every message.
     prefix: Vec<u8>,
     acks: bool,
 }
@@ -260,17 +260,23 @@ impl Parser for DeliveryParser {
         let Some(end) = memchr::memchr(b'\n', input) else { return Ok(None) };
         let line = &input[..end];
         let Some(rest) = line.strip_prefix(&self.prefix[..]) else {
-            ensure!(line == b"PING", "the broker says {:?}", String::from_utf8_lossy(line));
+            ensure!(
+                line == b"PING",
+                "unexpected reply from the broker: {:?}",
+                String::from_utf8_lossy(line)
+            );
             answer.extend_from_slice(b"PONG\n");
             return Ok(Some(end + 1));
         };
         let mut words = rest.splitn(2, |byte| *byte == b' ');
-        let (handle, size) = words.next().zip(words.next()).context("a message without a size")?;
+        let (handle, size) =
+            words.next().zip(words.next()).context("the broker sent a message without a size")?;
         let size = size.iter().try_fold(0usize, |size, digit| {
             let digit = digit.is_ascii_digit().then(|| usize::from(digit - b'0'))?;
             size.checked_mul(10)?.checked_add(digit)
         });
-        let size = size.with_context(|| format!("{:?}", String::from_utf8_lossy(line)))?;
+        let size = size
+            .with_context(|| format!("invalid body size in {:?}", String::from_utf8_lossy(line)))?;
         let Some(body) = input.get(end + 1..end + 1 + size) else { return Ok(None) };
         if input.len() < end + size + 2 {
             return Ok(None);

@@ -7,7 +7,7 @@ use courant_wire::binary::{self, Property, request as binary_request};
 use courant_wire::text::{self, DestinationKind, request};
 
 use super::access::{Door, Place};
-use super::link::{refused, refused_binary};
+use super::link::{refused, refused_binary, unexpected_frame};
 use super::queue::begin_frame;
 use super::topic::{head, subscribe};
 use crate::answered::{AnsweredPath, Event, OnEvent, Parser};
@@ -22,7 +22,7 @@ pub struct Requests<'a> {
 }
 
 impl<'a> Requests<'a> {
-    /// Declares them, for so many requesters. They are called as the place, with more behind it.
+    /// Declares the topics for a number of requesters. Their names start with the name of `place`.
     pub fn declare(place: Place<'a>, requesters: usize, body_bytes: usize) -> Result<Self> {
         place.control.ask(&format!("DECLARE topic:{}", place.name))?;
         for number in 0..requesters {
@@ -37,7 +37,7 @@ pub(crate) fn reply_to(name: &str, requester: usize) -> String {
     format!("{name}.reply{requester}")
 }
 
-/// What a reply repeats.
+/// Returns the correlation ID that a reply repeats.
 fn correlation(body: &[u8]) -> [u8; 4] {
     let number = number(body).unwrap_or_default();
     [1000, 100, 10, 1].map(|unit| b'0' + u8::try_from(number / unit % 10).unwrap_or_default())
@@ -51,7 +51,7 @@ fn letter(out: &mut Vec<u8>, reply_to: Option<&str>, correlation: &[u8], body: &
             Property::ReplyTo(reply_to).write(out);
         }
     };
-    // Both are short: there is nothing to refuse.
+    // Both are short, so this cannot fail.
     let _ = binary_request::message_with(out, properties, body);
 }
 
@@ -78,7 +78,7 @@ impl AnsweredPath for Requests<'_> {
 
     fn before(&self, _publisher: usize, out: &mut Vec<u8>, bytes: usize) {
         if self.place.door == Door::Binary {
-            // Our own names are short: there is nothing to refuse.
+            // Our own names are short, so this cannot fail.
             let _ = begin_frame(out, 0, &head(self.place.name, true), bytes);
         }
     }
@@ -100,7 +100,7 @@ struct Letter<'a> {
     body: &'a [u8],
 }
 
-/// The first thing in some input, and how many bytes it has: a letter, or a PING.
+/// The first item in the input, which is a message or a PING, and its length.
 type Taken<'a> = Option<(usize, Option<Letter<'a>>)>;
 
 fn take(door: Door, input: &[u8]) -> Result<Taken<'_>> {
@@ -130,7 +130,7 @@ fn take_frame(input: &[u8]) -> Result<Taken<'_>> {
         }
         binary::Reply::Ping => Ok(Some((consumed, None))),
         binary::Reply::Refused(refused) => Err(refused_binary(&refused).into()),
-        other => bail!("the broker says {other:?}"),
+        _ => Err(unexpected_frame(input)),
     }
 }
 
@@ -148,10 +148,13 @@ fn take_reply(input: &[u8]) -> Result<Taken<'_>> {
             Ok(Some((consumed, Some(Letter { correlation, reply_to, body }))))
         }
         text::Reply::Ping => Ok(Some((consumed, None))),
-        other => match refused(&other) {
-            Some(refused) => Err(refused.into()),
-            None => bail!("the broker says {other:?}"),
-        },
+        other => {
+            if let Some(refused) = refused(&other) {
+                return Err(refused.into());
+            }
+            let line = input.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            bail!("unexpected reply from the broker: {:?}", String::from_utf8_lossy(line))
+        }
     }
 }
 
@@ -187,7 +190,7 @@ impl Parser for Requester {
             letter.correlation == correlation(&expected)
                 && letter.body.starts_with(&expected)
                 && letter.body.len() == self.body_bytes,
-            "the reply to request {} is to {:?}",
+            "the reply to request {} does not match it (correlation ID {:?})",
             self.answered,
             String::from_utf8_lossy(letter.correlation)
         );
@@ -197,7 +200,7 @@ impl Parser for Requester {
     }
 }
 
-/// Replies with what it was asked.
+/// Echoes each request.
 struct Responder {
     door: Door,
 }
@@ -217,7 +220,7 @@ impl Parser for Responder {
         on_event(Event::Message(body))?;
         match self.door {
             Door::Binary => {
-                let reply_to = std::str::from_utf8(reply_to).context("where to reply")?;
+                let reply_to = std::str::from_utf8(reply_to).context("invalid reply-to address")?;
                 let frame = binary_request::begin_publish(answer, 0, &head(reply_to, true))?;
                 letter(answer, None, correlation, body);
                 frame.end(answer);
