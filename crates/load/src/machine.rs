@@ -18,7 +18,7 @@ pub fn look() -> Machine {
     let average = load_average();
     Machine {
         processor: value(&processors, "model name")
-            .unwrap_or_else(|| format!("{} processor", system.machine().to_string_lossy())),
+            .unwrap_or_else(|| format!("{} CPU", system.machine().to_string_lossy())),
         cores: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
         memory_bytes: kib.unwrap_or(0_u64) << 10,
         system: format!(
