@@ -1,0 +1,136 @@
+//! Starts sessions, both for protocol adapters and within the process.
+
+use super::Broker;
+use crate::delivery::client_info::Client;
+use crate::delivery::outbox::Outbox;
+use crate::delivery::outlet::Outlet;
+use crate::embedded::EmbeddedSession;
+use crate::limits::SHARD;
+use crate::memory::budget::Share;
+use crate::session::Session;
+use crate::shard::Shard;
+use crate::stats::losses::{Loss, Reporter};
+use courant_engine::{Engine, Presence, Principal, Refusal, SessionId};
+use std::sync::{Arc, Weak};
+
+impl Broker {
+    /// Starts a session for a protocol adapter. Fails if the principal's credential has been
+    /// revoked since the login.
+    pub fn attach(
+        &self,
+        namespace: &str,
+        principal: &Arc<Principal>,
+        outlet: Box<dyn Outlet>,
+    ) -> Result<Session, Refusal> {
+        self.attach_as(namespace, principal, outlet, Presence::Connection)
+    }
+
+    /// Like [`Self::attach`], for a session that serves single requests, as in HTTP. It counts
+    /// toward the session limits but is not listed as a connection.
+    pub fn attach_for_request(
+        &self,
+        namespace: &str,
+        principal: &Arc<Principal>,
+        outlet: Box<dyn Outlet>,
+    ) -> Result<Session, Refusal> {
+        self.attach_as(namespace, principal, outlet, Presence::Request)
+    }
+
+    /// Starts a session in which the broker acts for a client that is not connected, for example to
+    /// publish its will. The user's current permissions apply, but the session limits do not.
+    pub fn internal_session(
+        &self,
+        namespace: &str,
+        principal: &Arc<Principal>,
+        client: Client,
+    ) -> Result<EmbeddedSession, Refusal> {
+        EmbeddedSession::begin(client, |outlet| {
+            self.attach_as(namespace, principal, outlet, Presence::Internal)
+        })
+    }
+
+    fn attach_as(
+        &self,
+        namespace: &str,
+        principal: &Arc<Principal>,
+        outlet: Box<dyn Outlet>,
+        presence: Presence,
+    ) -> Result<Session, Refusal> {
+        let client = outlet.client();
+        self.let_in(outlet, |engine| {
+            let current = self.inner.authenticator.access().current(principal);
+            let principal = current.ok_or(Refusal::AccessRevoked)?.of_client(&client.id);
+            if !principal.may_enter(namespace) {
+                let loss = Loss::Denied { protocol: client.door, permission: "any" };
+                self.inner.shard.losses.note(
+                    loss,
+                    &client.party(&principal.name, namespace),
+                    namespace,
+                    1,
+                );
+                return Err(Refusal::NotAllowed);
+            }
+            engine.attach_as(namespace, principal, presence)
+        })
+    }
+
+    /// Starts another session on the same connection as `first`, such as an AMQP channel.
+    ///
+    /// The new session has its own unacked deliveries, prefetch limit and reply order, and it can
+    /// be closed separately. Exclusive queues are shared, and are deleted when `first` ends.
+    pub fn attach_beside(
+        &self,
+        first: &Session,
+        outlet: Box<dyn Outlet>,
+    ) -> Result<Session, Refusal> {
+        self.let_in(outlet, |engine| engine.attach_beside(first.id))
+    }
+
+    /// Starts a session. `attach` admits it while the shard's lock is held.
+    fn let_in(
+        &self,
+        outlet: Box<dyn Outlet>,
+        attach: impl FnOnce(&mut Engine) -> Result<SessionId, Refusal>,
+    ) -> Result<Session, Refusal> {
+        let _context = self.inner.runtime.enter();
+        let shard = &self.inner.shard;
+        let now_ms = shard.clock.now_ms();
+        let (id, reporter, outbox, account) = {
+            let mut state = shard.lock_intact()?;
+            let id = attach(&mut state.engine)?;
+            let (user, namespace) = state.engine.owner_of(id).ok_or(Refusal::Closing)?;
+            let account = state.accounts.of(namespace.as_str());
+            let share = Share::new(&self.inner.budget, Arc::clone(&account));
+            let outbox = Outbox::new(SHARD, outlet, Arc::clone(&shard.alarms), share, now_ms);
+            outbox.belongs_to(Arc::downgrade(shard) as Weak<Shard>, id);
+            state.join(id, Arc::clone(&outbox));
+            let party = Arc::new(outbox.client().party(&user, namespace.as_str()));
+            let reporter = Reporter {
+                losses: Arc::clone(&shard.losses),
+                party,
+                last: state.engine.last_denial(id),
+            };
+            let _ = outbox.reporter.set(reporter.clone());
+            (id, reporter, outbox, account)
+        };
+        let max = self.inner.options.in_flight_bytes_max;
+        let jobs = Arc::clone(&self.inner.jobs);
+        Ok(Session::new(Arc::clone(shard), jobs, id, reporter, outbox, account, max))
+    }
+
+    /// Starts an in-process session with all permissions in the namespace `/`.
+    pub fn session(&self, name: &str) -> Result<EmbeddedSession, Refusal> {
+        self.session_as("/", &Arc::new(Principal::unrestricted(name)))
+    }
+
+    /// Starts an in-process session in `namespace` with the permissions of `principal`.
+    pub fn session_as(
+        &self,
+        namespace: &str,
+        principal: &Arc<Principal>,
+    ) -> Result<EmbeddedSession, Refusal> {
+        EmbeddedSession::begin(Client::default(), |outlet| {
+            self.attach(namespace, principal, outlet)
+        })
+    }
+}

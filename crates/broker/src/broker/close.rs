@@ -1,0 +1,91 @@
+//! Stops a broker, either gracefully or after a failure.
+
+use super::Broker;
+use crate::error::CloseError;
+use crate::threads;
+use courant_engine::Refusal;
+use courant_storage::{Purpose, Urgency};
+use std::pin::pin;
+use std::sync::Arc;
+
+impl Broker {
+    /// Stops deliveries from queues and waits up to `patience` for consumers to ack, nack or reject
+    /// their messages.
+    ///
+    /// Returns the number of messages that are still unacked. Deliveries do not resume, so close
+    /// the broker afterward.
+    pub async fn finish_deliveries(&self, patience: std::time::Duration) -> usize {
+        let shard = &self.inner.shard;
+        let open = || shard.lock().engine.open_deliveries();
+        shard.lock().engine.begin_drain();
+        let settled = async {
+            while open() > 0 {
+                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            }
+        };
+        let _ = tokio::time::timeout(patience, settled).await;
+        open()
+    }
+
+    /// Rejects new messages and waits up to `patience` until those in flight are confirmed.
+    pub async fn drain(&self, patience: std::time::Duration) {
+        let shard = &self.inner.shard;
+        shard.lock().is_closing = true;
+        let pause = || tokio::time::sleep(std::time::Duration::from_millis(1));
+        let drained = async {
+            // If even an empty append does not fit, it will once pending data has been written.
+            let ticket = loop {
+                match shard.append(Urgency::Now, Purpose::Upkeep, &mut |_| {}) {
+                    Ok(ticket) => break ticket,
+                    Err(Refusal::TooManyInFlight | Refusal::DiskFull) => pause().await,
+                    Err(_) => return,
+                }
+            };
+            while shard.lock().applied < ticket {
+                pause().await;
+            }
+        };
+        let _ = tokio::time::timeout(patience, drained).await;
+    }
+
+    /// Closes all sessions and notifies their clients that the broker is shutting down.
+    pub fn end_sessions(&self) {
+        self.inner.shard.close_sessions(Refusal::Closing);
+    }
+
+    /// Waits until the broker has stopped by itself: its disk failed, its data directory was
+    /// removed, or a thread panicked while changing its state. Then call [`Self::close`], which
+    /// returns the reason.
+    pub async fn failed(&self) {
+        loop {
+            let mut told = pin!(self.inner.shard.room.notified());
+            // From here on, no notification is missed.
+            told.as_mut().enable();
+            if self.is_poisoned() {
+                return;
+            }
+            told.await;
+        }
+    }
+
+    /// Closes all sessions, then flushes and seals the WAL. Later publishes are rejected.
+    ///
+    /// # Errors
+    /// Fails if the WAL cannot be sealed. Confirmed messages are safe even then.
+    pub async fn close(&self) -> Result<(), CloseError> {
+        let inner = Arc::clone(&self.inner);
+        let close = move || {
+            inner.shard.close_sessions(Refusal::Closing);
+            if let Ok(mut state) = inner.shard.lock_intact() {
+                inner.shard.flush_settles(&mut state);
+            }
+            inner.jobs.stop();
+            inner.shard.store.close()
+        };
+        let closing = {
+            let _context = self.inner.runtime.enter();
+            threads::blocking(close)
+        };
+        Ok(closing.await?)
+    }
+}

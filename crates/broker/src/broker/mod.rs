@@ -1,0 +1,177 @@
+//! `Broker`, the handle that applications and protocol adapters use to start sessions.
+//!
+//! This file has the handle, its users and its limits. `open.rs` starts a broker, `attach.rs`
+//! starts sessions, `status.rs` reports on the broker, and `close.rs` stops it.
+
+mod attach;
+mod close;
+mod open;
+mod status;
+
+use crate::access::{self, Access, Authenticator, Credentials, Revoked};
+use crate::jobs::Jobs;
+use crate::memory::budget::Budget;
+use crate::options::Options;
+use crate::options::quota::Limits;
+use crate::persistent::Persistent;
+use crate::shard::Shard;
+use courant_engine::{Principal, Refusal};
+use courant_storage::Recovered;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::runtime::Handle;
+
+/// The result of recovery at startup.
+#[derive(Debug, Clone, Default)]
+pub struct Opened {
+    /// The number of records that were replayed.
+    pub records: u64,
+    /// The number of messages among the replayed records.
+    pub messages: u64,
+    /// The number of ready messages in all queues.
+    pub ready: u64,
+    /// Whether recovery started from a snapshot and replayed only the records after it.
+    pub has_snapshot: bool,
+    /// The duration of recovery, in milliseconds.
+    pub ms: u64,
+    /// The term of this run of the broker.
+    pub term: u64,
+    /// The recovery report of the write-ahead log (WAL), or `None` for an in-memory broker.
+    pub log: Option<Recovered>,
+}
+
+/// A description of a user, without credentials.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UserReport {
+    /// The user's name.
+    pub name: String,
+    /// The names of the user's roles.
+    pub roles: Vec<String>,
+    /// The number of connections that the user has open.
+    pub connections: usize,
+}
+
+struct Inner {
+    shard: Arc<Shard>,
+    jobs: Arc<Jobs>,
+    budget: Arc<Budget>,
+    authenticator: Authenticator,
+    persistent: Persistent,
+    /// In seconds since 1970, or 0 without a certificate.
+    certificate_expiry_s: std::sync::atomic::AtomicU64,
+    limits: Mutex<Limits>,
+    options: Options,
+    opened: Opened,
+    /// The runtime for the tasks of all sessions, including those started on a thread without one.
+    runtime: Handle,
+}
+
+/// A handle to a running broker. It is cheap to clone.
+#[derive(Clone)]
+pub struct Broker {
+    inner: Arc<Inner>,
+}
+
+impl std::fmt::Debug for Broker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Broker").field("opened", &self.inner.opened).finish_non_exhaustive()
+    }
+}
+
+impl Broker {
+    #[cfg(feature = "testing")]
+    pub(crate) fn shard(&self) -> &Arc<Shard> {
+        &self.inner.shard
+    }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn keep_up(&self) -> bool {
+        if self.inner.options.testing.defect == Some(crate::options::testing::Defect::ChunkBitLost)
+        {
+            crate::options::testing::lose_bits(&mut self.inner.shard.lock().engine);
+        }
+        crate::jobs::lock(&self.inner.jobs.compaction).force()
+    }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn sample(&self) {
+        crate::jobs::lock(&self.inner.jobs.sampler).round();
+    }
+
+    /// Returns the result of recovery at startup.
+    pub fn opened(&self) -> &Opened {
+        &self.inner.opened
+    }
+
+    /// Authenticates a client that connects from `source`.
+    ///
+    /// The address has only two effects. It is used to throttle failed logins, and remote clients
+    /// are denied while no credentials are configured.
+    pub async fn login(
+        &self,
+        credentials: &Credentials<'_>,
+        source: IpAddr,
+    ) -> Result<Arc<Principal>, Refusal> {
+        let clock = &self.inner.shard.clock;
+        self.inner.authenticator.login(credentials, source, || clock.now_ms()).await
+    }
+
+    /// Returns a user's permissions without a login, or `None` if the user no longer exists.
+    pub fn principal(&self, user: &str) -> Option<Arc<Principal>> {
+        self.inner.authenticator.access().principal(user)
+    }
+
+    /// Returns true if any credentials are configured.
+    pub fn has_credentials(&self) -> bool {
+        !self.inner.authenticator.access().is_empty()
+    }
+
+    /// Returns all users, sorted by name.
+    pub fn users(&self) -> Vec<UserReport> {
+        let access = self.inner.authenticator.access();
+        let state = self.inner.shard.lock();
+        let report = |(name, roles): (&String, &Vec<String>)| UserReport {
+            name: name.clone(),
+            roles: roles.clone(),
+            connections: state.engine.connections_of(name),
+        };
+        access.users().map(report).collect()
+    }
+
+    /// Replaces all users and roles.
+    ///
+    /// When this returns, every session is subject to its user's new permissions, and sessions
+    /// whose credential was removed are being closed.
+    pub fn set_access(&self, access: Access) -> Revoked {
+        access::set(&self.inner.authenticator, &self.inner.shard, access)
+    }
+
+    /// Returns the current limits and quotas.
+    pub fn limits(&self) -> Limits {
+        *self.inner.limits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces the limits and quotas. Existing resources are kept even if they exceed the new
+    /// limits, in which case further ones are rejected.
+    pub fn set_limits(&self, limits: Limits) {
+        let mut there = self.inner.limits.lock().unwrap_or_else(PoisonError::into_inner);
+        *there = limits;
+        self.inner.shard.lock().engine.set_quotas(limits.quotas());
+        self.inner.shard.set_limits(&limits);
+    }
+
+    /// Sets how long publishers wait for a lagging live subscriber.
+    ///
+    /// The default is [`LIVE_WAIT_MS`](crate::limits::LIVE_WAIT_MS). With zero, publishers never
+    /// wait, and messages that the subscriber has no capacity for are dropped immediately.
+    pub fn set_live_wait(&self, wait: std::time::Duration) {
+        let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        let shard = &self.inner.shard;
+        shard.live_wait_ms.store(wait_ms, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Returns the MQTT state that outlives connections.
+    pub fn persistent(&self) -> &Persistent {
+        &self.inner.persistent
+    }
+}

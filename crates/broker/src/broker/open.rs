@@ -1,0 +1,199 @@
+//! Starts a broker: opens the write-ahead log, recovers the state and starts the background jobs.
+
+use super::{Broker, Inner, Opened};
+use crate::access::Authenticator;
+use crate::clock::{Clock, Clocks, Stopwatch};
+use crate::delivery::client_info::Client;
+use crate::error::OpenError;
+use crate::jobs::Jobs;
+use crate::limits::SHARD;
+use crate::log::recovery::{self, Replayed};
+use crate::memory::budget::Budget;
+use crate::options::Options;
+use crate::persistent::Persistent;
+use crate::schedule;
+use crate::shard::Shard;
+use crate::shard::local_log::LocalLog;
+use crate::threads;
+use courant_engine::{Principal, Record, Refusal};
+use courant_storage::{
+    Disk, Memory, MemoryOptions, Progress, RealDisk, Recovered, Store, Wal, WalOptions,
+};
+use std::path::Path;
+use std::sync::{Arc, Mutex, Weak};
+use tokio::runtime::Handle;
+
+/// The interval between progress messages during recovery.
+const PROGRESS_MS: u64 = 1_000;
+
+impl Broker {
+    /// Opens a data directory and recovers its contents. The directory is created if it is missing.
+    ///
+    /// # Errors
+    /// Fails if another process is using the directory, if its format is newer than this version,
+    /// if its data is corrupt, or if the calling thread has no tokio runtime. The error message
+    /// explains how to proceed.
+    pub async fn open(path: impl AsRef<Path>, options: Options) -> Result<Self, OpenError> {
+        let path = path.as_ref().to_owned();
+        let runtime = Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
+        let open = move || {
+            let _context = runtime.enter();
+            let disk = RealDisk::new(path).map_err(OpenError::Folder)?;
+            Self::open_disk(Arc::new(disk), options)
+        };
+        threads::blocking(open).await
+    }
+
+    /// Opens a broker on any `Disk` implementation. Requires a tokio runtime.
+    ///
+    /// This blocks on disk I/O, so do not call it on a thread that serves connections.
+    pub fn open_disk(disk: Arc<dyn Disk>, options: Options) -> Result<Self, OpenError> {
+        let wal = WalOptions {
+            segment_bytes: options.segment_bytes,
+            in_flight_bytes_max: options.in_flight_bytes_max,
+            cache_bytes_max: options.cache_bytes_max,
+            ..WalOptions::default()
+        };
+        #[cfg(feature = "testing")]
+        let wal = options.testing.choose(wal);
+        let (watch, mut told_ms) = (Stopwatch::start(), 0);
+        let (wal, recovered) = Wal::open_watched(Arc::clone(&disk), wal, &mut |progress| {
+            if watch.passed_ms() >= told_ms + PROGRESS_MS {
+                told_ms = watch.passed_ms();
+                let Progress { walked_bytes, of_bytes } = progress;
+                tracing::info!(
+                    scanned_bytes = walked_bytes,
+                    total_bytes = of_bytes,
+                    "scanning the write-ahead log"
+                );
+            }
+        })?;
+        let store: Arc<dyn Store> = Arc::new(wal);
+        Self::begin(&store, Some((disk, recovered)), options)
+    }
+
+    /// Creates a broker that keeps all data in memory until it is closed. Requires a tokio runtime.
+    pub fn in_memory(options: Options) -> Result<Self, OpenError> {
+        let bounds = MemoryOptions {
+            in_flight_bytes_max: options.in_flight_bytes_max,
+            ..MemoryOptions::default()
+        };
+        let store: Arc<dyn Store> = Arc::new(Memory::bounded(bounds));
+        Self::begin(&store, None, options)
+    }
+
+    fn begin(
+        store: &Arc<dyn Store>,
+        on_disk: Option<(Arc<dyn Disk>, Recovered)>,
+        options: Options,
+    ) -> Result<Self, OpenError> {
+        let runtime = Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
+        let watch = Stopwatch::start();
+        let (disk, log) = on_disk.unzip();
+        #[cfg_attr(not(feature = "testing"), expect(unused_mut, reason = "for the switch"))]
+        let (mut engine, replayed) = recovery::replay(&**store, SHARD, options.chunk_bytes_max)?;
+        let opening = engine.opening();
+        let first = Shard::first_seq(&opening).ok_or(OpenError::Numbers)?;
+        #[cfg(feature = "testing")]
+        let (opening, first) = options.testing.opening(&mut engine).unwrap_or((opening, first));
+        let clocks = Clocks::of_machine();
+        #[cfg(feature = "testing")]
+        let clocks = options.testing.clocks.unwrap_or(clocks);
+        let clock = Clock::start(clocks, disk, replayed.last_stamp_ms);
+        let shard =
+            Arc::new(Shard::new(SHARD, engine, replayed.last_seq, Arc::clone(store), clock));
+        {
+            let mut state = shard.lock();
+            state.transient.bytes_max = options.transient_bytes_max;
+            state.engine.set_quotas(options.limits.quotas());
+        }
+        #[cfg(feature = "testing")]
+        {
+            shard.lock().defect = options.testing.defect;
+        }
+        store.start(LocalLog::new(&shard))?;
+        let ticket = shard.begin_term(&opening, first).map_err(|_| OpenError::Begin)?;
+        shard.await_applied(ticket).map_err(|_| OpenError::Begin)?;
+        if log.as_ref().is_some_and(|log| !log.clean) {
+            let cut_short = Record::CutShort { below: first };
+            let logged = shard.log(&mut shard.lock(), &cut_short);
+            let applied = logged.and_then(|ticket| shard.await_applied(ticket));
+            applied.map_err(|_| OpenError::Begin)?;
+        }
+        shard.park_rotten(log.as_ref().map_or(&[], |log| &log.rotten_bodies[..]));
+        shard.migrate_mqtt_state().map_err(|_| OpenError::Begin)?;
+        let queues = shard.lock().engine.queues();
+        let ready = queues
+            .iter()
+            .filter(|(name, ..)| !courant_engine::internal::holds_records(name.as_str()))
+            .map(|(_, _, counts)| counts.ready)
+            .sum();
+        let term = shard.term.load(std::sync::atomic::Ordering::Relaxed);
+        let Replayed { records, messages, has_snapshot, .. } = replayed;
+        let ms = watch.passed_ms();
+        let opened = Opened { records, messages, ready, has_snapshot, ms, term, log };
+        Self::run(shard, &replayed, options, opened, runtime)
+    }
+
+    /// Starts the background jobs.
+    fn run(
+        shard: Arc<Shard>,
+        replayed: &Replayed,
+        options: Options,
+        opened: Opened,
+        runtime: Handle,
+    ) -> Result<Self, OpenError> {
+        shard.is_mended.store(replayed.is_mended, std::sync::atomic::Ordering::Release);
+        shard.set_limits(&options.limits);
+        let budget = Budget::new(options.outboxes_bytes_max);
+        let jobs = Jobs::start(&shard, &budget, replayed, &options)?;
+        let authenticator = Authenticator::new().map_err(|_| OpenError::Randomness)?;
+        let limits = Mutex::new(options.limits);
+        // A strong reference to the broker in any of its parts would keep it alive forever.
+        let inner = Arc::new_cyclic(|weak: &Weak<Inner>| {
+            let weak = weak.clone();
+            let persistent = Persistent::new(
+                &shard,
+                Box::new(move |name| {
+                    let broker = Self { inner: weak.upgrade().ok_or(Refusal::Closing)? };
+                    broker.internal_session(
+                        "/",
+                        &Arc::new(Principal::unrestricted(name)),
+                        Client::default(),
+                    )
+                }),
+            );
+            Inner {
+                shard,
+                jobs,
+                budget,
+                authenticator,
+                persistent,
+                certificate_expiry_s: 0.into(),
+                limits,
+                options,
+                opened,
+                runtime,
+            }
+        });
+        let weak = Arc::downgrade(&inner);
+        let open_session = move |namespace: &str, owner: Option<(&str, &str)>| {
+            let broker = Self { inner: weak.upgrade()? };
+            let client = Client {
+                id: owner.map_or("", |(_, id)| id).into(),
+                door: "schedule",
+                ..Client::default()
+            };
+            let principal = match owner {
+                Some((user, _)) => broker.principal(user).ok_or(Refusal::AccessRevoked),
+                None => Ok(Arc::new(Principal::unrestricted(schedule::PUBLISHER))),
+            };
+            Some(principal.and_then(|it| broker.internal_session(namespace, &it, client)))
+        };
+        let scheduler = inner.jobs.spawn("courant-schedules", move |shard, shutdown| {
+            schedule::run(shard, shutdown, &open_session);
+        })?;
+        inner.shard.scheduler.register(scheduler);
+        Ok(Self { inner })
+    }
+}
