@@ -1,7 +1,7 @@
-//! The arguments of queues and bindings as the broker's policies and filters.
+//! Translates the arguments of queues and bindings to queue settings and header filters.
 //!
-//! Those that `RabbitMQ` gives a meaning are in [`POLICIES`]. Others are taken and do nothing, as
-//! there: frameworks send arguments of old versions and of plug-ins.
+//! [`POLICIES`] lists the arguments that have an effect. Like `RabbitMQ`, the adapter accepts and
+//! ignores all others, because frameworks send arguments meant for old versions and for plugins.
 
 use super::message::{json, value_of};
 use super::problem::{Problem, code};
@@ -12,7 +12,7 @@ use courant::{
 };
 use courant_wire::amqp::{Field, List, Table, TableWriter};
 
-/// Arguments with a whole number, and the policy that each is.
+/// The supported queue arguments, each with the name of its queue setting.
 pub(super) const POLICIES: &[(&str, &str)] = &[
     ("x-message-ttl", "message_ttl"),
     ("x-expires", "expires"),
@@ -37,11 +37,11 @@ const OVERFLOWS: [(&str, AmqpOverflow); 3] = [
     ("reject-publish-dlx", AmqpOverflow::RejectPublishDlx),
 ];
 
-/// What a declaration says of a queue.
+/// The queue settings that a `queue.declare` specifies.
 #[derive(Debug, Clone)]
 pub(super) struct QueueArguments {
     pub(super) policies: QueuePolicies,
-    /// The arguments that it names.
+    /// The arguments that the declaration contains.
     named: Vec<&'static str>,
 }
 
@@ -51,7 +51,7 @@ impl QueueArguments {
         table: Table<'_>,
     ) -> Result<Self, Problem> {
         let mut options = QueueOptions {
-            // It goes with its connection.
+            // An exclusive queue is deleted with its connection, so it is never durable.
             durable: is_durable && !is_exclusive,
             exclusive: is_exclusive,
             auto_delete,
@@ -63,7 +63,7 @@ impl QueueArguments {
             options.overflow = Overflow::DropOldest;
         }
         let mut policies = QueuePolicies::from(options);
-        // Without the argument messages keep their order.
+        // Without `x-max-priority`, the queue ignores priorities.
         policies.max_priority = 0;
         policies.queue_type = QueueType::Classic;
         for (name, field) in table.iter() {
@@ -71,12 +71,12 @@ impl QueueArguments {
         }
         let exchange = table.get("x-dead-letter-exchange");
         if table.get("x-dead-letter-routing-key").is_some() && exchange.is_none() {
-            let text = "x-dead-letter-routing-key needs x-dead-letter-exchange";
+            let text = "x-dead-letter-routing-key requires x-dead-letter-exchange";
             return Err(Problem::channel(code::PRECONDITION_FAILED, text));
         }
         if let Some(key) = policies.dead_letter_key.take_if(|_| exchange == Some(Field::Text(b"")))
         {
-            // The default exchange with a key is the queue of that name.
+            // The default exchange routes to the queue that the routing key names.
             policies.dead_letter = Some(format!("queue:{key}").into());
         }
         let named = POLICIES.iter().map(|(argument, _)| *argument);
@@ -84,8 +84,9 @@ impl QueueArguments {
         Ok(Self { policies, named })
     }
 
-    /// What a queue that is there has otherwise. What the declaration does not name does not
-    /// matter: it may come from another protocol, or have been changed since.
+    /// Returns the first argument in which an existing queue differs. Arguments that the
+    /// declaration omits are not compared, because another protocol or a later change may have set
+    /// them.
     pub(super) fn difference(&self, there: &QueuePolicies) -> Option<&'static str> {
         let own =
             [("durable", "durable"), ("exclusive", "exclusive"), ("auto_delete", "auto_delete")];
@@ -106,12 +107,12 @@ impl QueueArguments {
     }
 }
 
-/// Returns true if a queue's argument means something here.
+/// Returns true if a queue argument has an effect in Courant.
 pub fn is_argument(name: &str) -> bool {
     name == "x-queue-type" || POLICIES.iter().any(|(argument, _)| *argument == name)
 }
 
-/// The arguments that `RabbitMQ` would show of a queue.
+/// Returns the arguments that `RabbitMQ` would show for a queue with these settings.
 pub(crate) fn arguments_of(policies: &QueuePolicies) -> serde_json::Value {
     let mut arguments = serde_json::Map::new();
     for (argument, name) in POLICIES {
@@ -151,11 +152,11 @@ pub(crate) fn arguments_of(policies: &QueuePolicies) -> serde_json::Value {
     arguments.into()
 }
 
-/// The policies that a queue of `RabbitMQ` has, by its arguments in JSON and whether it is durable,
-/// exclusive, and goes with its last consumer.
+/// Converts a `RabbitMQ` queue's flags (durable, exclusive and auto-delete) and its JSON arguments
+/// to queue settings.
 ///
 /// # Errors
-/// If an argument has a value that it does not take; the text says which.
+/// Fails with a message that names the argument whose value is invalid.
 pub fn queue_policies(
     flags: (bool, bool, bool),
     arguments: &serde_json::Map<String, serde_json::Value>,
@@ -170,7 +171,7 @@ pub fn queue_policies(
 /// effect here.
 ///
 /// # Errors
-/// If a key has an invalid value.
+/// Fails if a key has an invalid value.
 pub fn define_policy(
     rule: &mut PolicyRule,
     definition: &serde_json::Map<String, serde_json::Value>,
@@ -248,7 +249,7 @@ fn with_field(value: &serde_json::Value, take: &mut dyn FnMut(Field<'_>)) {
 
 fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(), Problem> {
     let wrong = |takes: &str| {
-        let text = format!("invalid arg '{name}' for queue: it takes {takes}");
+        let text = format!("invalid arg '{name}' for queue: it must be {takes}");
         Err(Problem::channel(code::PRECONDITION_FAILED, text))
     };
     let text = |field| match field {
@@ -260,7 +261,7 @@ fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(),
             policies.queue_type = match text(field) {
                 Some("classic") => QueueType::Classic,
                 Some("quorum") => QueueType::Quorum,
-                _ => return wrong("classic or quorum; there are no streams"),
+                _ => return wrong("classic or quorum (streams are not supported)"),
             };
             return Ok(());
         }
@@ -280,6 +281,12 @@ fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(),
         return Ok(());
     };
     let Some(policy) = Policy::find(policy) else { return Ok(()) };
+    let accepted = match name {
+        // The argument counts redeliveries, so it is one less than `max_attempts`.
+        "x-delivery-limit" => format!("an integer of at most {}", policy.range.1 - 1),
+        "x-single-active-consumer" => "a boolean".to_owned(),
+        _ => policy.accepted(policies),
+    };
     let value = match (name, field) {
         ("x-dead-letter-exchange", field) => match text(field) {
             Some(exchange) => PolicyValue::Text(format!("exchange:{exchange}").into()),
@@ -299,11 +306,11 @@ fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(),
         }
         (_, Field::Int(_, number)) => match u64::try_from(number) {
             Ok(number) => PolicyValue::Number(number),
-            Err(_) => return wrong(policy.takes),
+            Err(_) => return wrong(&accepted),
         },
-        _ => return wrong(policy.takes),
+        _ => return wrong(&accepted),
     };
-    policy.set(policies, value).or_else(|_| wrong(policy.takes))
+    policy.set(policies, value).or_else(|_| wrong(&accepted))
 }
 
 /// Returns the lists and tables among the arguments as JSON, which is how headers store them.

@@ -1,4 +1,4 @@
-//! What a channel has: a session, its consumers, its tags, and a message that is arriving.
+//! The state of a channel: its session, consumers and delivery tags, and a partly received message.
 
 use super::outlet::{ChannelOutlet, Line};
 use super::problem::Problem;
@@ -17,35 +17,35 @@ pub(super) struct Channel {
     pub(super) consumer: Consumer,
     pub(super) unsettled: Arc<Unsettled>,
     pub(super) frame_max: usize,
-    /// How many messages were published since confirms were asked for; `None`: they were not.
+    /// The number of messages published since `confirm.select`, or `None` outside confirm mode.
     pub(super) confirmed: Option<u64>,
     pub(super) transaction: Option<Transaction>,
-    /// What a consumer that begins may have open; 0: anything.
+    /// The prefetch limit for new consumers, or 0 for no limit.
     pub(super) prefetch: u16,
     /// The channel's prefetch limit, and the tags of the `basic.get` deliveries that count toward
     /// it because they were unacked when it was set.
     pub(super) shared_prefetch: Option<(u16, Vec<u64>)>,
-    /// The queue that was declared last: an empty name stands for it.
+    /// The most recently declared queue, to which an empty queue name refers.
     pub(super) last_queue: String,
     pub(super) last_destination: Option<(Box<str>, Box<[u8]>, DestinationId)>,
     /// The address of the direct reply-to consumer, and its consumer tag.
     pub(super) reply_consumer: Option<(String, String)>,
-    /// A message that comes in parts.
+    /// A message whose remaining frames have not arrived yet.
     pub(super) arriving: Option<Arriving>,
     pub(super) replies: Vec<u8>,
 }
 
-/// A message of which some frames were read, and not all.
+/// A partly received message.
 #[derive(Debug, Default)]
 pub(super) struct Arriving {
-    /// What stands in its method frame.
+    /// The payload of its method frame.
     pub(super) method: Vec<u8>,
-    /// The same of its header frame; empty until that comes.
+    /// The payload of its header frame, or empty until that arrives.
     pub(super) header: Vec<u8>,
-    /// Bytes of its body.
+    /// The declared size of its body, in bytes.
     pub(super) size: usize,
     pub(super) body: Vec<u8>,
-    /// What it takes of the memory for large messages of all connections.
+    /// Its reservation in the memory for large messages, which all connections share.
     pub(super) room: Option<OwnedSemaphorePermit>,
 }
 
@@ -62,7 +62,7 @@ impl Channel {
         let client = first.outbox().client().clone();
         let outlet = ChannelOutlet::new(Arc::clone(line), number, lists, client);
         let session = broker.attach_beside(first, Box::new(outlet));
-        let mut session = session.map_err(|refusal| Problem::about(refusal, "this channel"))?;
+        let mut session = session.map_err(|refusal| Problem::about(refusal, ""))?;
         session.block_when_full();
         session.accept_partial_delivery();
         session.count_every_return();
@@ -84,14 +84,15 @@ impl Channel {
         })
     }
 
-    /// Sends what was written into the replies.
+    /// Sends the buffered replies.
     pub(super) fn reply(&mut self) {
         self.session.outbox().reply(&self.replies, None);
         self.replies.clear();
         self.session.outbox().flush();
     }
 
-    /// Adds what becomes of open deliveries. `None` for a tag that is not open.
+    /// Adds an ack, nack or reject to the batch or the transaction. Returns `None` if the tag does
+    /// not belong to an unacked delivery.
     pub(super) fn add_verdicts(
         &mut self,
         (tag, is_multiple): (u64, bool),
@@ -109,8 +110,8 @@ impl Channel {
         found.then_some(())
     }
 
-    /// Settles a batch. What was given back meanwhile, because its time was over or its queue went,
-    /// is settled already.
+    /// Applies a batch of acks, nacks and rejects. It skips deliveries that have ended meanwhile
+    /// because they timed out or their queue was deleted.
     pub(super) fn settle(&mut self, verdicts: &mut Verdicts) {
         if !verdicts.all.is_empty() {
             self.consumer.settle(&mut self.session, verdicts, false);

@@ -22,7 +22,7 @@ use std::sync::Arc;
 const QUORUM: &[u8] = b"quorum";
 
 impl Channel {
-    /// The queue that a name stands for: none is the last one that was declared.
+    /// Resolves a queue name. An empty name refers to the most recently declared queue.
     pub(super) fn queue_named(&self, name: &str) -> Result<String, Problem> {
         match name {
             "" if self.last_queue.is_empty() => {
@@ -97,7 +97,7 @@ impl Channel {
         Ok(())
     }
 
-    /// The queue of the channel's own that answers come to; made when somebody first listens.
+    /// Returns the channel's direct reply-to address, whose queue is created on first use.
     async fn reply_queue(&mut self, no_ack: bool) -> Result<String, Problem> {
         if !no_ack {
             let text = "reply consumer cannot acknowledge";
@@ -134,7 +134,7 @@ impl Channel {
     pub(super) fn cancel(&mut self, tag: &str, no_wait: bool) {
         self.consumer.forget_ended(&mut self.session);
         self.reply_consumer.take_if(|(_, own)| own == tag);
-        // One that is gone is no error.
+        // Canceling an unknown consumer is not an error.
         let _ = self.consumer.unsubscribe(&mut self.session, tag.as_bytes());
         if !no_wait {
             method::write(&mut self.replies, self.number, id::CANCEL_OK, |arguments| {
@@ -169,7 +169,7 @@ impl Channel {
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         let is_again = message.attempt > 1 || message.is_suspect;
         let out = &mut self.replies;
-        // The tag is put in as it leaves.
+        // The outlet fills in the delivery tag when it writes the reply.
         method::write(out, self.number, id::GET_OK, |arguments| {
             let arguments = arguments.u64(0).u8(is_again.into());
             arguments.short(message.exchange).short(short_key(message.key)).u32(left)
@@ -188,7 +188,7 @@ impl Channel {
 
     pub(super) fn qos(&mut self, size: u32, count: u16, is_global: bool) -> Result<(), Problem> {
         if size > 0 {
-            let text = "prefetch_size!=0 (bytes); give a number of messages";
+            let text = "prefetch_size!=0 is not supported. Use prefetch_count instead";
             return Err(Problem::connection(code::NOT_IMPLEMENTED, text));
         }
         method::plain(&mut self.replies, self.number, id::QOS_OK);
@@ -208,10 +208,10 @@ impl Channel {
         Ok(())
     }
 
-    /// Gives everything that is open back.
+    /// Requeues all unacked deliveries of the channel.
     pub(super) fn recover(&mut self, requeue: bool, is_async: bool) -> Result<(), Problem> {
         if !requeue {
-            let text = "recover without requeue: only the whole channel can be given back";
+            let text = "basic.recover with requeue=false is not supported. Set requeue=true";
             return Err(Problem::connection(code::NOT_IMPLEMENTED, text));
         }
         let mut verdicts = Verdicts::default();

@@ -1,4 +1,4 @@
-//! The frames of a published message: taken as a whole, or gathered part by part.
+//! Reads the frames of a published message, either all at once or one by one as they arrive.
 
 use crate::amqp::channel::{Arriving, Channel};
 use crate::amqp::handler::{Batches, Handler, NoRoomAt, Step, unexpected};
@@ -10,11 +10,12 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// The largest body, which is also the default of `RabbitMQ`.
 const BODY_BYTES_MAX: u64 = 16 << 20;
-/// What a frame adds to its payload.
+/// The overhead of a frame, in bytes.
 const FRAMING_BYTES: usize = 8;
 
 impl Handler {
-    /// Takes a message that is there as a whole. Of others the method and the header are kept.
+    /// Adds a complete message to the batch. For an incomplete one, keeps the method and the
+    /// header.
     pub(super) fn take_publish<'a>(
         &mut self,
         (ahead, at): (&'a [u8], usize),
@@ -56,7 +57,11 @@ impl Handler {
             }
         }
         let Ok(Method::Publish(publish)) = Method::read(frame.payload) else {
-            return Ok(Problem::connection(code::SYNTAX_ERROR, "basic.publish is cut off").into());
+            return Ok(Problem::connection(
+                code::SYNTAX_ERROR,
+                "the basic.publish frame is truncated",
+            )
+            .into());
         };
         let message = Incoming { start: at, publish, header: header.payload, body };
         let is_other = batches.publishes.channel != frame.channel;
@@ -102,8 +107,8 @@ impl Handler {
         Ok(Step::Done(consumed))
     }
 
-    /// Takes the beginning of a message that comes in parts: its method, its header, or both.
-    /// `None` if it is something else.
+    /// Handles the method frame or header frame of a message that arrives in parts, or both.
+    /// Returns `None` for any other frame.
     pub(super) async fn run_content(
         &mut self,
         command: &[u8],
@@ -132,11 +137,12 @@ impl Handler {
         }
     }
 
-    /// Keeps the header of a message, and waits until there is room for its body.
+    /// Keeps the header of a message, and waits until memory is available for its body.
     async fn begin_body(&mut self, frame: Frame<'_>) -> Result<(), Problem> {
         let content = ContentHeader::read(frame.payload)?;
         let size = check_size(content.body_size)?;
-        // Who has some does not wait for more: what is to come stands behind.
+        // A connection that holds a reservation must not wait for another, because the frames that
+        // would release the first one come later in the stream.
         let has_room = |it: &Channel| it.arriving.as_ref().is_some_and(|it| it.room.is_some());
         let room = if self.open_channels().any(has_room) {
             None
@@ -156,7 +162,7 @@ impl Handler {
         }
     }
 
-    /// Takes a part of a message, and publishes it when it is whole.
+    /// Handles a content frame, and publishes the message once it is complete.
     pub(super) fn take_part<'a>(
         &mut self,
         at: usize,
@@ -196,7 +202,7 @@ impl Handler {
                 }
                 arriving.body.extend_from_slice(frame.payload);
             }
-            _ => return Ok(unexpected("another frame than the next part of a message").into()),
+            _ => return Ok(unexpected("expected the next content frame of the message").into()),
         }
         if arriving.body.len() < arriving.size {
             channel.arriving = Some(arriving);
@@ -205,7 +211,7 @@ impl Handler {
         }
         let published = channel.publish_arrived(&arriving, at, &user);
         if let Ok(Err(_)) = published {
-            // Its last part is read again.
+            // The last frame will be read again.
             arriving.body.truncate(before);
             if frame.kind == FrameKind::Header {
                 arriving.header.clear();
@@ -220,7 +226,7 @@ impl Handler {
 }
 
 impl Channel {
-    /// Publishes a message that came in parts.
+    /// Publishes a message that arrived in parts.
     fn publish_arrived(
         &mut self,
         arriving: &Arriving,
@@ -241,7 +247,7 @@ impl Channel {
     }
 }
 
-/// Refuses what no message may say.
+/// Rejects a message whose properties are not allowed.
 fn check(message: &Incoming<'_>, content: &ContentHeader<'_>, user: &str) -> Result<(), Problem> {
     check_size(content.body_size)?;
     if message.publish.is_immediate {

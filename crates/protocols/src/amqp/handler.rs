@@ -1,4 +1,5 @@
-//! Bytes to methods: what need not wait is done as it is read, everything else in its turn.
+//! Decodes and dispatches the frames of a connection. Methods that cannot block are handled as they
+//! are read, and the others run in order afterward.
 
 use super::channel::Channel;
 use super::outlet::{Line, write_close};
@@ -16,13 +17,13 @@ use courant_wire::amqp::{Frame, FrameKind, Method, MethodId, Read, frame};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where a client wants no signs of life: longer than any connection lives.
+/// The timeout for a client that disables heartbeats. No connection lasts this long.
 const NEVER: Duration = Duration::from_hours(87600);
 
 /// A channel of the connection.
 pub(super) enum Slot {
     Open(Box<Channel>),
-    /// The client was told that it closes, and has not answered.
+    /// The broker has sent `channel.close`, and the client has not confirmed it yet.
     Closing,
 }
 
@@ -31,42 +32,42 @@ pub(super) struct Handler {
     /// The details of the error that ends the connection, for the log.
     error: Option<String>,
     pub(super) broker: Broker,
-    /// The connection's own, which exclusive queues go with.
+    /// The connection's own session, which owns its exclusive queues.
     pub(super) session: Session,
     pub(super) line: Arc<Line>,
-    /// By their numbers; 0 is never one.
+    /// The channels, indexed by number. Index 0 is unused.
     pub(super) channels: Vec<Option<Slot>>,
-    /// The channel whose message waits for room.
+    /// The channel whose message is blocked by backpressure.
     pub(super) waiting: Option<u16>,
     pub(super) user: String,
-    /// Memory for large messages, all connections together.
+    /// The memory for large messages, which all connections share.
     pub(super) large: LargeCommands,
-    /// Bytes of messages that come in parts.
+    /// The total size of the partly received messages, in bytes.
     pub(super) arriving_bytes: usize,
-    /// Whether the client closed the connection, and was answered.
+    /// Whether the client has closed the connection and the broker has confirmed it.
     pub(super) has_quit: bool,
 }
 
-/// What was read and is not done yet, in order: at most one of the two holds anything.
+/// Publishes or acks that have been read but not yet run. At most one of the two is not empty.
 #[derive(Default)]
 pub(super) struct Batches<'a> {
     pub(super) publishes: PublishBatch<'a>,
-    /// The channel whose deliveries are settled.
+    /// The channel that the acks belong to.
     settling: u16,
     pub(super) verdicts: Verdicts,
 }
 
-/// What came of a frame.
+/// The result of handling a frame.
 pub(super) enum Step {
-    /// It was done, with what followed it: so many bytes.
+    /// The frame and those that belong to it were handled. They have this many bytes.
     Done(usize),
-    /// It may have to wait, with what followed it: so many bytes.
+    /// The frame and those that belong to it may have to wait. They have this many bytes.
     Wait(usize),
-    /// More of what follows it is needed: so many bytes.
+    /// The input is incomplete, and this many bytes are needed.
     More(usize),
-    /// It was wrong.
+    /// The frame is invalid.
     Wrong(Problem),
-    /// What came before it ended the connection.
+    /// An earlier frame ended the connection.
     Ended(End),
 }
 
@@ -76,7 +77,7 @@ impl From<Problem> for Step {
     }
 }
 
-/// Where the frame begins that found no room.
+/// The offset of the frame that backpressure has blocked.
 pub(super) type NoRoomAt = usize;
 
 impl Protocol for Handler {
@@ -244,7 +245,7 @@ impl Handler {
         }
     }
 
-    /// Takes what stands at the beginning into the batches, or does it.
+    /// Handles the first frame of the input, or adds it to a batch.
     fn take_all<'a>(
         &mut self,
         input: &'a [u8],
@@ -273,7 +274,7 @@ impl Handler {
                     }
                 },
             };
-            // What came before is done before.
+            // Earlier frames take effect first.
             if let Some(end) = self.finish(batches)? {
                 return Ok((at, Stop::Close(end)));
             }
@@ -293,14 +294,14 @@ impl Handler {
         if frame.kind == FrameKind::Heartbeat {
             return Ok(match frame.channel {
                 0 => Step::Done(frame.size()),
-                _ => unexpected("a heartbeat on a channel").into(),
+                _ => unexpected("a heartbeat frame must be on channel 0").into(),
             });
         }
         let id = Method::id(frame.payload);
         if frame.channel == 0 {
             return Ok(match frame.kind {
                 FrameKind::Method => Step::Wait(frame.size()),
-                _ => unexpected("a message on channel 0").into(),
+                _ => unexpected("a content frame cannot be on channel 0").into(),
             });
         }
         let is_method = frame.kind == FrameKind::Method;
@@ -315,7 +316,7 @@ impl Handler {
                 let code = if has_room { code::CHANNEL_ERROR } else { code::NOT_ALLOWED };
                 return Ok(Problem::connection(code, text).into());
             }
-            // All that was on its way is passed over.
+            // Frames that were sent before the client saw `channel.close` are ignored.
             Some(Slot::Closing) if is_method && is_close(id) => {
                 return Ok(Step::Wait(frame.size()));
             }
@@ -339,11 +340,13 @@ impl Handler {
                 Ok(settled.transpose().map_or_else(Step::from, |_| Step::Done(frame.size())))
             }
             (FrameKind::Method, _) => Ok(Step::Wait(frame.size())),
-            _ => Ok(unexpected("a part of a message without basic.publish").into()),
+            _ => {
+                Ok(unexpected("received a content frame without a preceding basic.publish").into())
+            }
         }
     }
 
-    /// Does what was batched. Returns why the connection ends, if it does.
+    /// Runs the batched frames. Returns the reason if the connection ends.
     pub(super) fn finish(&mut self, batches: &mut Batches<'_>) -> Result<Option<End>, NoRoomAt> {
         let settling = batches.settling;
         if !batches.verdicts.all.is_empty()
@@ -369,21 +372,21 @@ impl Handler {
         }
     }
 
-    /// Settles what a frame says while a message waits; `None` if it says something else.
+    /// Applies an ack, nack or reject while a publish is blocked. Returns `None` for other frames.
     fn settle_one(&mut self, frame: Frame<'_>) -> Option<()> {
         if !matches!(Method::id(frame.payload), MethodId(60, 80 | 90 | 120)) {
             return None;
         }
         let channel = self.channel(frame.channel)?;
         let mut verdicts = Verdicts::default();
-        // What is wrong is said in its turn.
+        // An error is reported later, when the frame is read in order.
         settle(channel, frame, &mut verdicts).ok()?;
         channel.settle(&mut verdicts);
         Some(())
     }
 
-    /// Tells the client what is wrong, and ends what that ends. Returns why the connection ends, if
-    /// it does.
+    /// Sends an error to the client and closes the channel or the connection. Returns the reason if
+    /// the connection ends.
     fn tell(&mut self, (number, cause): (u16, MethodId), problem: &Problem) -> Option<End> {
         let mut close = Vec::new();
         let channel = self.channel(number).filter(|_| problem.refusal == Refusal::NotAllowed);
@@ -402,7 +405,7 @@ impl Handler {
         {
             let arrived = channel.arriving.as_ref().map_or(0, |arriving| arriving.body.len());
             self.arriving_bytes = self.arriving_bytes.saturating_sub(arrived);
-            // Its deliveries are ready again before the client hears of it.
+            // The channel's deliveries are requeued before the client receives the error.
             channel.session.close();
             write_close(&mut close, number, problem, cause);
             channel.session.outbox().notice(&close);
@@ -412,7 +415,7 @@ impl Handler {
     }
 }
 
-/// Adds what becomes of deliveries.
+/// Adds the ack, nack or reject in a frame to the batch.
 fn settle(channel: &mut Channel, frame: Frame<'_>, verdicts: &mut Verdicts) -> Result<(), Problem> {
     let back = |requeue| if requeue { Verdict::Nack } else { Verdict::Reject };
     let (tag, is_multiple, verdict) = match Method::read(frame.payload)? {

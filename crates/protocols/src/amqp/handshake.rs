@@ -1,5 +1,5 @@
-//! The beginning of a connection: the name of the protocol, the login, what both sides can take,
-//! and the virtual host, which is a namespace. All of it has one deadline.
+//! The handshake: the protocol header, authentication, the negotiation of limits, and the virtual
+//! host, which is a namespace. One deadline covers all of it.
 
 use crate::amqp::AmqpDoor;
 use crate::amqp::handler::Handler;
@@ -22,36 +22,36 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes of a frame before anything else is agreed: tokens are long.
+/// The largest frame before the limits are negotiated. It has to fit a long token.
 const FIRST_FRAME_MAX: usize = 8192;
-/// Channels of a connection.
+/// The most channels per connection.
 const CHANNEL_MAX: u16 = 2047;
-/// Bytes of a frame.
+/// The largest frame, in bytes.
 const FRAME_MAX: u32 = 131_072;
-/// The least that a client may ask for.
+/// The smallest frame limit that a client may request.
 const FRAME_MIN: u32 = 4096;
-/// Seconds between signs of life, unless the client says otherwise.
+/// The heartbeat interval that the broker proposes, in seconds.
 const HEARTBEAT: u16 = 60;
-/// What `RabbitMQ`'s clients expect to talk to.
+/// The product name and version that `RabbitMQ` clients expect.
 const RABBITMQ: (&str, &str) = ("RabbitMQ", "3.13.7");
-/// How long the reason may take to reach a client that is not let in.
+/// The time allowed for sending the error to a rejected client.
 const REASON_WITHIN: Duration = Duration::from_secs(2);
 
-/// What a connection that was let in begins with.
+/// A connection whose handshake has succeeded.
 pub(super) struct Connected {
     pub(super) handler: Handler,
     pub(super) reader: Reader,
     pub(super) writer: Arc<Writer>,
 }
 
-/// Why a connection does not go on.
+/// The reason why a handshake failed.
 #[derive(Debug)]
 enum Parted {
-    /// The client went away.
+    /// The client disconnected.
     Gone,
-    /// It does not speak this protocol; it is told which one this is.
+    /// The client sent another protocol header. It receives the supported one.
     Greeting,
-    /// It is told why, if it can hear that, with the method that brought it about.
+    /// An error, and the method that caused it. The client receives both if it supports that.
     Problem(Problem, MethodId),
 }
 
@@ -67,18 +67,18 @@ impl From<courant_wire::amqp::WireError> for Parted {
     }
 }
 
-/// What the client said of itself.
+/// The identity and the capabilities that the client announced.
 #[derive(Debug, Default)]
 struct About {
     name: String,
     user: Option<String>,
     hears_cancel: bool,
     hears_blocked: bool,
-    /// Whether it wants to hear why it is not let in.
+    /// Whether the client supports `authentication_failure_close`.
     hears_refusal: bool,
 }
 
-/// Opens a connection. `None` if it does not go on.
+/// Runs the handshake. Returns `None` if it fails.
 pub(super) async fn accept(
     stream: Stream,
     carry: &mut Vec<u8>,
@@ -121,7 +121,7 @@ pub(super) async fn accept(
     None
 }
 
-/// A connection that is being opened.
+/// A connection whose handshake is in progress.
 struct Greeting<'a> {
     door: &'a AmqpDoor,
     source: IpAddr,
@@ -154,7 +154,7 @@ impl Greeting<'_> {
         }
     }
 
-    /// Waits for the next method of the connection, and does something with it.
+    /// Waits for the next method on channel 0 and passes it to a closure.
     async fn method<T>(
         &mut self,
         take: impl for<'m> FnOnce(&mut About, Method<'m>) -> Result<T, Problem>,
@@ -193,7 +193,7 @@ impl Greeting<'_> {
         let mut start = Vec::new();
         let version = env!("CARGO_PKG_VERSION");
         let (product, says) = if self.door.says_courant { ("Courant", version) } else { RABBITMQ };
-        // Whom a connection shows somebody to be: by a certificate, or by coming from here.
+        // EXTERNAL identifies a client by its certificate, or as local if there are no users.
         let is_external =
             !self.door.door.gate.broker.has_credentials() || self.writer.certified().is_some();
         let mechanisms: &[u8] =
@@ -206,8 +206,11 @@ impl Greeting<'_> {
                     ("version", says),
                     ("platform", &format!("Courant {version}")),
                     ("cluster_name", "courant"),
-                    ("copyright", "The authors of Courant"),
-                    ("information", "Courant speaks AMQP 0-9-1 as RabbitMQ does"),
+                    ("copyright", "The Courant authors"),
+                    (
+                        "information",
+                        "Courant implements AMQP 0-9-1 and is compatible with RabbitMQ clients",
+                    ),
                 ];
                 for (name, text) in texts {
                     table.add(name, Field::Text(text.as_bytes()));
@@ -232,7 +235,7 @@ impl Greeting<'_> {
         let broker = &self.door.door.gate.broker;
         let certified = self.writer.certified();
         let credentials = match &login {
-            // Everybody on this machine is let in as long as there are no users.
+            // Without users, every local client is accepted.
             _ if !broker.has_credentials() => Credentials::None,
             Login { user: Some(user), password } => Credentials::Password { user, password },
             Login { user: None, .. } => {
@@ -244,7 +247,7 @@ impl Greeting<'_> {
             let text = format!(
                 "Login was refused using authentication mechanism {}: {}",
                 login.mechanism(),
-                refusal.sentence()
+                refusal.summary()
             );
             let problem = Problem { refusal, ..Problem::connection(code::ACCESS_REFUSED, text) };
             Parted::Problem(problem, MethodId(10, 11))
@@ -264,7 +267,9 @@ impl Greeting<'_> {
                 return Err(unexpected("tune-ok"));
             };
             let refuse = |what, wanted: u32, least: u32, max: u32| {
-                let text = format!("{what} {wanted} is not from {least} to {max}");
+                let text = format!(
+                    "{what} must be from {least} to {max}, but the client requested {wanted}"
+                );
                 Err(Problem::connection(code::NOT_ALLOWED, text))
             };
             if channel_max == 0 || channel_max > CHANNEL_MAX {
@@ -327,7 +332,7 @@ impl Greeting<'_> {
         Ok((session, line))
     }
 
-    /// Says why the connection does not go on.
+    /// Tells the client why the handshake failed.
     async fn part(&mut self, parted: Parted) {
         let mut last = Vec::new();
         match parted {
@@ -349,7 +354,7 @@ impl Greeting<'_> {
         }
         let say = async {
             self.writer.send(&last).await;
-            // What it goes on to say is read: it would lose our last word otherwise.
+            // Keep reading. Closing a socket with unread input could discard the error.
             while !last.is_empty() && self.read_more().await.is_ok() {
                 self.carry.clear();
             }
@@ -376,7 +381,7 @@ fn capabilities(table: &mut TableWriter<'_>) {
 }
 
 fn unexpected(wanted: &str) -> Problem {
-    let text = format!("connection.{wanted} has to come first");
+    let text = format!("expected connection.{wanted}");
     Problem::connection(code::COMMAND_INVALID, text)
 }
 
@@ -399,10 +404,10 @@ impl About {
     }
 }
 
-/// Who somebody says to be.
+/// The credentials in a SASL response.
 #[derive(Debug)]
 struct Login {
-    /// `None` with the mechanism EXTERNAL: whoever the connection shows it to be.
+    /// `None` for the EXTERNAL mechanism, in which the connection identifies the user.
     user: Option<String>,
     password: String,
 }
@@ -412,7 +417,7 @@ impl Login {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         match mechanism {
             b"PLAIN" => {
-                // Whom it acts for, the user, the password.
+                // PLAIN has the authorization identity, the user name and the password.
                 let mut parts = response.splitn(3, |byte| *byte == 0);
                 if let (Some(_), Some(user), Some(password)) =
                     (parts.next(), parts.next(), parts.next())
@@ -430,11 +435,17 @@ impl Login {
             }
             b"EXTERNAL" => return Ok(Self { user: None, password: String::new() }),
             other => {
-                let text = format!("there is no mechanism {}", String::from_utf8_lossy(other));
+                let text = format!(
+                    "unsupported authentication mechanism {}",
+                    String::from_utf8_lossy(other)
+                );
                 return Err(Problem::connection(code::ACCESS_REFUSED, text));
             }
         }
-        Err(Problem::connection(code::SYNTAX_ERROR, "the response has no user and password"))
+        Err(Problem::connection(
+            code::SYNTAX_ERROR,
+            "the SASL response does not contain a user name and a password",
+        ))
     }
 
     fn mechanism(&self) -> &'static str {

@@ -18,24 +18,24 @@ const DUE_TTL_MS_MIN: u64 = 250;
 /// The delivery mode of a persistent message.
 pub(super) const PERSISTENT: u8 = 2;
 
-/// Properties that are headers to the others.
+/// The headers in which other protocols see AMQP-only properties.
 pub(super) const MESSAGE_ID: &str = "amqp-message-id";
 pub(super) const TYPE: &str = "amqp-type";
 pub(super) const CLUSTER_ID: &str = "amqp-cluster-id";
-/// Lists of further routing keys; nobody sees the second.
+/// Headers that list additional routing keys. `BCC` is hidden from consumers.
 const COPY: &str = "CC";
 const BLIND_COPY: &str = "BCC";
-/// Headers that mean something to the broker.
+/// Headers that the broker interprets.
 pub(super) const ORDERING_KEY: &str = "x-ordering-key";
 pub(super) const DEDUP_KEY: &str = "x-dedup-key";
-/// The same as others know it.
+/// The name that `RabbitMQ`'s deduplication plugin uses for the same key.
 pub(super) const DEDUP_HEADER: &str = "x-deduplication-header";
 
-/// What a publisher says of a message, on its way to the broker.
+/// The properties of a published message, translated for the broker.
 #[derive(Debug)]
 pub(crate) struct PublishProperties<'a> {
     basic: Basic<'a>,
-    /// Tables and lists among the headers, as JSON, in order.
+    /// The table and array values among the headers, as JSON, in order.
     nested: Vec<String>,
     extension: Vec<u8>,
     reply_to: Option<String>,
@@ -69,7 +69,9 @@ impl<'a> PublishProperties<'a> {
                 None => now_ms.saturating_add(ttl_ms),
             };
             ttl_ms.map(until).ok_or_else(|| {
-                let text = format!("invalid expiration '{text}': it takes milliseconds in digits");
+                let text = format!(
+                    "invalid expiration '{text}': it must be a whole number of milliseconds"
+                );
                 Problem::channel(code::PRECONDITION_FAILED, text)
             })
         });
@@ -135,13 +137,14 @@ impl Describe for PublishProperties<'_> {
     }
 }
 
-/// Further routing keys of a message, for whom it is a copy.
+/// Returns the additional routing keys in the `CC` and `BCC` headers.
 pub(crate) fn copies<'a>(basic: &Basic<'a>) -> Result<Vec<&'a [u8]>, Problem> {
     let mut keys = Vec::new();
     let headers = basic.headers.unwrap_or_default();
     for name in [COPY, BLIND_COPY] {
         let wrong = || {
-            let text = format!("unsupported type of the header {name}: it takes a list of texts");
+            let text =
+                format!("unsupported type for header {name}: it must be an array of strings");
             Problem::channel(code::PRECONDITION_FAILED, text)
         };
         match headers.get(name) {
@@ -254,7 +257,7 @@ fn keep_properties(
     Ok(())
 }
 
-/// Returns true if a field is the same after it was a header of the broker.
+/// Returns true if a field survives conversion to a broker header and back unchanged.
 fn comes_back(field: Field<'_>) -> bool {
     match field {
         Field::Void | Field::Bool(_) | Field::Double(_) | Field::Bytes(_) => true,
@@ -265,12 +268,12 @@ fn comes_back(field: Field<'_>) -> bool {
     }
 }
 
-/// The type of a whole number from elsewhere.
+/// Returns the AMQP field type for an integer that another protocol published.
 fn int(number: i64) -> u8 {
     if i32::try_from(number).is_ok() { b'I' } else { b'l' }
 }
 
-/// A field as a header; what is nested is none.
+/// Converts a field to a header value. Returns `None` for a table or an array.
 pub(super) fn value_of(field: Field<'_>) -> Value<'_> {
     match field {
         Field::Void | Field::List(_) | Field::Table(_) => Value::Null,
@@ -299,7 +302,7 @@ pub(super) fn field_of(value: Value<'_>) -> Field<'_> {
     }
 }
 
-/// A field for those who read JSON.
+/// Converts a field to JSON.
 pub(crate) fn json(field: Field<'_>) -> serde_json::Value {
     match field {
         Field::List(list) => list.iter().map(json).collect(),

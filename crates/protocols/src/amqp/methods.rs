@@ -1,4 +1,4 @@
-//! Methods that are done in their turn: those of the connection, and those of a channel.
+//! Runs the connection and channel methods that are not batched, in the order of their arrival.
 
 use crate::amqp::channel::Channel;
 use crate::amqp::handler::{Handler, Slot};
@@ -10,13 +10,13 @@ use courant_wire::amqp::method::{self, id};
 use courant_wire::amqp::{Method, MethodId};
 
 impl Handler {
-    /// Does a method of the connection.
+    /// Runs a connection method.
     pub(super) fn of_connection(&mut self, method: &Method<'_>) -> Result<Next, Problem> {
         let mut reply = Vec::new();
         match method {
             Method::Close { .. } => {
-                // Exclusive queues are gone before the client hears that it is closed: it may
-                // declare them again at once, over another connection.
+                // Delete the exclusive queues before confirming the close, because the client may
+                // declare them again at once on another connection.
                 self.end(false);
                 method::plain(&mut reply, 0, id::CLOSE_OK);
                 self.session.outbox().notice(&reply);
@@ -26,7 +26,7 @@ impl Handler {
             Method::CloseOk => return Ok(Next::Close(End::Quit)),
             Method::UpdateSecret { .. } => method::plain(&mut reply, 0, id::UPDATE_SECRET_OK),
             _ => {
-                let text = "this method belongs to a channel, or to the beginning of a connection";
+                let text = "this method is not valid on channel 0 of an open connection";
                 return Err(Problem::connection(code::COMMAND_INVALID, text));
             }
         }
@@ -35,7 +35,7 @@ impl Handler {
         Ok(Next::Go)
     }
 
-    /// Does a method of a channel.
+    /// Runs a channel method.
     pub(super) async fn of_channel(
         &mut self,
         number: u16,
@@ -86,7 +86,7 @@ impl Handler {
 }
 
 impl Channel {
-    /// Does a method that may have to wait.
+    /// Runs a method that may have to wait.
     async fn run(&mut self, method: Method<'_>) -> Result<(), Problem> {
         if matches!(
             method,
@@ -95,7 +95,8 @@ impl Channel {
                 | Method::QueueDelete { .. }
                 | Method::QueuePurge { .. }
         ) {
-            // Who publishes and looks expects to find it. If the log failed, that is said next.
+            // A client expects to see the messages that it has just published. If the write-ahead
+            // log has failed, the method itself reports that.
             let _ = self.session.published().await;
         }
         match method {
@@ -129,7 +130,7 @@ impl Channel {
         }
     }
 
-    /// Does a method that changes how the channel works.
+    /// Runs a method that changes the channel's mode.
     fn run_mode(&mut self, method: &Method<'_>) -> Result<(), Problem> {
         let failed = |text| Err(Problem::channel(code::PRECONDITION_FAILED, text));
         match method {
@@ -158,7 +159,8 @@ impl Channel {
                 self.reply();
             }
             Method::Flow { .. } => {
-                let text = "active=false; set a prefetch instead";
+                let text =
+                    "channel.flow with active=false is not supported. Set a prefetch limit instead";
                 return Err(Problem::connection(code::NOT_IMPLEMENTED, text));
             }
             Method::Access => {
@@ -167,7 +169,7 @@ impl Channel {
             }
             Method::CancelOk | Method::ChannelCloseOk => {}
             _ => {
-                let text = "this method belongs to the connection";
+                let text = "this method is only valid on channel 0";
                 return Err(Problem::connection(code::COMMAND_INVALID, text));
             }
         }

@@ -45,18 +45,18 @@ pub(crate) use arguments::{OWN_KEY, arguments_of};
 pub use arguments::{define_policy, is_argument, queue_policies};
 pub use declare::STAND_IN;
 
-/// How long a client may take to close its end after ours said that the connection is closed.
+/// How long a client may take to close its end after the broker has closed the connection.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// Options of the AMQP door.
+/// The options of the AMQP listener.
 #[derive(Debug, Clone)]
 pub struct AmqpOptions {
-    /// Where it listens.
+    /// The address to listen on.
     pub address: SocketAddr,
-    /// What it has in common with the native door; the address there means nothing here.
+    /// The options that are shared with the native listener. Their address is ignored.
     pub common: NativeOptions,
-    /// Whether the broker calls itself Courant. Some clients then do things in another way than
-    /// with `RabbitMQ`, whose name it gives otherwise.
+    /// Whether the broker identifies itself as Courant instead of `RabbitMQ`. Some clients behave
+    /// differently if it does.
     pub says_courant: bool,
 }
 
@@ -67,7 +67,7 @@ impl Default for AmqpOptions {
     }
 }
 
-/// What all connections share.
+/// The state that all connections share.
 #[derive(Debug)]
 struct AmqpDoor {
     door: Door,
@@ -109,32 +109,31 @@ impl Serve for AmqpDoor {
     }
 
     fn refusal(&self, _: &Refused) -> Vec<u8> {
-        // A client that said nothing yet understands nothing but the name of the protocol.
+        // Before the handshake, a client understands only the protocol header.
         Vec::new()
     }
 }
 
-/// Reads until the client answers that the connection is closed, or closes its end. A closed socket
-/// resets a client that still writes, which then misses what was sent last. That holds after its
-/// own `connection.close` too: in amqplib it overtakes the frames of the channels.
+/// Reads until the client confirms the close or closes its end. Closing the socket earlier would
+/// reset a client that is still writing, and it would miss the last frames. This also applies after
+/// the client's own `connection.close`, which in amqplib overtakes the frames of the channels.
 async fn read_out(reader: &mut Reader) {
     let mut answer = Vec::new();
     method::plain(&mut answer, 0, method::id::CLOSE_OK);
     let rest = async {
         let mut rest = Vec::new();
         while matches!(read_more(reader, &mut rest).await, Ok(1..)) && !rest.ends_with(&answer) {
-            // The answer may come in two parts.
+            // The response may be split across two reads.
             rest.drain(..rest.len().saturating_sub(answer.len()));
         }
     };
     let _ = tokio::time::timeout(LINGER, rest).await;
 }
 
-/// Opens the door.
+/// Starts the AMQP listener.
 ///
 /// # Errors
-/// If the address is taken; or is not loopback while no credential exists, since then nobody but
-/// this machine is let in.
+/// Fails if the address is in use, or if it is not a loopback address and the broker has no users.
 pub async fn listen(broker: Broker, options: AmqpOptions) -> io::Result<Listening> {
     let AmqpOptions { address, common, says_courant } = options;
     let door = Door::new(broker, NativeOptions { address, ..common })?;

@@ -1,10 +1,11 @@
-//! Bytes out: each channel has an outlet, all of a connection share its socket.
+//! Encodes outgoing frames. Each channel has an outlet, and they share the connection's socket.
 
 use super::delivery::{Recipient, short_key, write_content};
 use super::problem::{Problem, code};
 use super::unsettled::Unsettled;
 use crate::net::socket::Writer;
 use crate::net::write_buffer::Sending;
+use crate::refusal::CLOSED_BY_ADMIN;
 use crate::subscriptions::{Subscription, Subscriptions};
 use courant::{
     Alarm, Cause, Client, Flush, Handle, Message, Outbox, Outlet, Refusal, SubscriptionNames, Tag,
@@ -17,17 +18,17 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-/// What was agreed with the client.
+/// The limits and capabilities that were negotiated with the client.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Agreed {
     pub(super) channel_max: u16,
-    /// Bytes of a frame, all of it.
+    /// The largest frame, including its overhead, in bytes.
     pub(super) frame_max: usize,
-    /// In seconds; 0 for none.
+    /// The heartbeat interval in seconds, or 0 for none.
     pub(super) heartbeat: u16,
-    /// Whether it wants to hear that a consumer ended.
+    /// Whether the client supports consumer cancel notifications.
     pub(super) hears_cancel: bool,
-    /// Whether it wants to hear that publishing is held back.
+    /// Whether the client supports `connection.blocked`.
     pub(super) hears_blocked: bool,
 }
 
@@ -36,16 +37,17 @@ pub(super) struct Agreed {
 pub(super) struct Line {
     sending: Mutex<Sent>,
     pub(super) agreed: Agreed,
-    /// The outbox of the connection's own session: what ends any of the others ends that one.
+    /// The outbox of the connection's own session. It is closed when the broker ends any channel's
+    /// session.
     pub(super) first: OnceLock<Weak<Outbox>>,
-    /// Whether the client was told that publishing is held back.
+    /// Whether the client was sent `connection.blocked`.
     is_blocked: AtomicBool,
 }
 
 #[derive(Debug)]
 struct Sent {
     sending: Sending,
-    /// Bytes that were ever added.
+    /// The total number of bytes that have been added.
     added: u64,
 }
 
@@ -61,7 +63,7 @@ impl Line {
     }
 }
 
-/// The sending side of one channel; channel 0 is the connection itself.
+/// The sending side of one channel. Channel 0 is the connection itself.
 #[derive(Debug)]
 pub(super) struct ChannelOutlet {
     pub(super) line: Arc<Line>,
@@ -72,11 +74,12 @@ pub(super) struct ChannelOutlet {
     /// The subscription that the last delivery was for.
     last: Option<(Tag, Arc<Subscription>)>,
     out: Vec<u8>,
-    /// What goes out behind the next answer.
+    /// Frames that are sent after the next reply.
     behind: Vec<u8>,
-    /// Room for headers.
+    /// A reusable buffer for headers.
     scratch: Vec<u8>,
-    /// How many bytes of this channel the line got since it was empty, and where they end.
+    /// The number of bytes that this channel has added to the connection's buffer since it was
+    /// empty, and the position at which they end.
     added: (usize, u64),
 }
 
@@ -103,9 +106,9 @@ impl ChannelOutlet {
         }
     }
 
-    /// Puts their tags into the replies that have none.
+    /// Fills in the delivery tags of `basic.get-ok` replies.
     fn number_fetched(&self, replies: &mut [u8]) {
-        /// Type, channel, size, and the numbers of the method.
+        /// The bytes of the frame type, channel, size, class ID and method ID.
         const BEFORE_TAG: usize = 7 + 4;
         let mut at = 0;
         while let Read::Frame(frame) = frame::read(&replies[at..], usize::MAX) {
@@ -124,9 +127,13 @@ impl Outlet for ChannelOutlet {
         self.client.clone()
     }
 
+    fn channel(&self) -> u16 {
+        self.channel
+    }
+
     fn deliver(&mut self, tag: Tag, message: &Message<'_>) {
         if self.last.as_ref().is_none_or(|(last, _)| *last != tag) {
-            // A consumer that ended meanwhile gets nothing more.
+            // A consumer that was canceled meanwhile receives nothing more.
             let Some(subscription) = self.subscriptions.get(tag) else { return };
             self.last = Some((tag, subscription));
         }
@@ -187,6 +194,11 @@ impl Outlet for ChannelOutlet {
         }
     }
 
+    fn closed_by_admin(&mut self) {
+        let problem = Problem::connection(code::CONNECTION_FORCED, CLOSED_BY_ADMIN);
+        write_close(&mut self.out, 0, &problem, MethodId::default());
+    }
+
     fn bytes(&mut self, bytes: &mut Vec<u8>) {
         if self.channel > 0 && self.unsettled.has_fetched() {
             self.number_fetched(bytes);
@@ -210,13 +222,13 @@ impl Outlet for ChannelOutlet {
         }
         let sent = self.line.lock();
         let held = sent.sending.held_bytes();
-        // What others added behind is theirs.
+        // Bytes that other channels added later do not count toward this one.
         let after = usize::try_from(sent.added - end).unwrap_or(usize::MAX);
         self.out.len() + bytes.min(held.saturating_sub(after))
     }
 
-    /// What was encoded goes to the line whatever the socket takes: frames of all channels keep
-    /// their order.
+    /// Moves the encoded frames to the connection's buffer even if the socket is full, so that the
+    /// frames of all channels stay in order.
     fn flush(&mut self) -> Flush {
         let mut sent = self.line.lock();
         if !self.out.is_empty() {
@@ -238,7 +250,7 @@ impl Outlet for ChannelOutlet {
     }
 }
 
-/// Writes why a channel closes, or with 0 the connection, and which method brought it about.
+/// Writes `channel.close`, or `connection.close` for channel 0, with the method that caused it.
 pub(super) fn write_close(out: &mut Vec<u8>, channel: u16, problem: &Problem, cause: MethodId) {
     let close = if channel == 0 { id::CLOSE } else { id::CHANNEL_CLOSE };
     method::write(out, channel, close, |arguments| {

@@ -1,23 +1,23 @@
-//! What is wrong, in AMQP's numbers, and whether it ends the channel or the connection.
+//! Maps errors to AMQP reply codes, and decides whether they close the channel or the connection.
 
 use courant::Refusal;
 use courant_wire::amqp::WireError;
 use std::fmt::Display;
 
-/// What a problem puts an end to.
+/// What an error closes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ends {
     Channel,
     Connection,
 }
 
-/// A problem as the client is told of it.
+/// An error in the form in which the client receives it.
 #[derive(Debug, Clone)]
 pub(crate) struct Problem {
     pub(crate) code: u16,
     pub(crate) text: String,
     pub(super) ends: Ends,
-    /// What the log says.
+    /// The catalog error that is logged.
     pub(crate) refusal: Refusal,
 }
 
@@ -62,22 +62,22 @@ impl Problem {
         Self { code, text: format!("{} - {text}", name(code)), ends, refusal }
     }
 
-    /// One that ends the channel.
+    /// Returns an error that closes the channel.
     pub(super) fn channel(code: u16, text: impl Display) -> Self {
         Self::new(code, text, Ends::Channel, Refusal::BadOption)
     }
 
-    /// One that ends the connection.
+    /// Returns an error that closes the connection.
     pub(super) fn connection(code: u16, text: impl Display) -> Self {
         Self::new(code, text, Ends::Connection, Refusal::BadFrame)
     }
 
-    /// A refusal of the broker about something that can be named.
+    /// Returns a catalog error whose text names `subject`.
     pub(super) fn about(refusal: Refusal, subject: &str) -> Self {
         Self::said(refusal, refusal.explain(subject))
     }
 
-    /// The same in other words.
+    /// Returns a catalog error with a custom text.
     pub(super) fn said(refusal: Refusal, sentence: impl Display) -> Self {
         let (code, ends) = code_of(refusal);
         Self::new(code, sentence, ends, refusal)
@@ -96,7 +96,7 @@ impl From<WireError> for Problem {
     }
 }
 
-/// AMQP's number of a refusal, and what it ends.
+/// Returns the reply code of an error, and what the error closes.
 pub(super) fn code_of(refusal: Refusal) -> (u16, Ends) {
     let code = match refusal {
         Refusal::NoSuchQueue
@@ -152,7 +152,7 @@ pub(super) fn code_of(refusal: Refusal) -> (u16, Ends) {
         | Refusal::LockedOut
         | Refusal::AccessRevoked => return (code::ACCESS_REFUSED, Ends::Connection),
         Refusal::NotSupported => return (code::NOT_IMPLEMENTED, Ends::Connection),
-        // What no client of this protocol can bring about, and what ends connections.
+        // The other errors either close the connection anyway or cannot occur over AMQP.
         _ => return (code::CONNECTION_FORCED, Ends::Connection),
     };
     (code, Ends::Channel)

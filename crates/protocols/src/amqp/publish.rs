@@ -1,8 +1,7 @@
-//! `basic.publish`: messages of one channel that follow each other in a read go to the broker
-//! together.
+//! `basic.publish`. Consecutive messages of one channel in the same read form one batch.
 //!
-//! A message that comes whole is borrowed from what was read; one that comes in parts, between
-//! frames of other channels, is collected ([`Arriving`](super::channel::Arriving)).
+//! A complete message is borrowed from the read buffer. One that arrives in parts, possibly between
+//! the frames of other channels, is collected in [`Arriving`](super::channel::Arriving).
 
 use super::channel::Channel;
 use super::message::{PERSISTENT, PublishProperties, copies, returned_header};
@@ -16,28 +15,28 @@ use courant::{
 use courant_wire::amqp::method::{self, Publish, id};
 use courant_wire::amqp::{Basic, FrameKind, frame};
 
-/// Stands for the queue that answers come to.
+/// The pseudo-queue for direct reply-to.
 pub(super) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
-/// Messages of a batch.
+/// The most messages in a batch.
 const BATCH_MAX: usize = 1024;
 
-/// A message as it came.
+/// A message as it was received.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Incoming<'a> {
-    /// Where that stands from which it can be read again.
+    /// The offset in the input from which it can be read again.
     pub(super) start: usize,
     pub(super) publish: Publish<'a>,
-    /// What stands in its header frame.
+    /// The payload of its header frame.
     pub(super) header: &'a [u8],
     pub(super) body: &'a [u8],
 }
 
-/// Messages that go to the broker together.
+/// Messages that are published together.
 #[derive(Debug, Default)]
 pub(super) struct PublishBatch<'a> {
     pub(super) channel: u16,
     messages: Batch<(Incoming<'a>, Outgoing<'a>)>,
-    /// Places of messages with properties, and those.
+    /// The properties of the messages that have any, each with its index in the batch.
     said: Vec<(usize, PublishProperties<'a>)>,
 }
 
@@ -68,13 +67,13 @@ impl PublishBatch<'_> {
     }
 }
 
-/// What becomes of a message that the broker did not take.
+/// What happens to a message that the broker did not accept.
 enum Untaken {
-    /// Nobody is there who wants it.
+    /// It is unroutable.
     Unroutable,
-    /// It is tried again when there may be room.
+    /// It is retried once there may be capacity.
     Waits,
-    /// Its publisher is told, if it asked for confirms.
+    /// Its publisher receives a nack if the channel is in confirm mode.
     Nacked,
     /// The channel closes.
     Wrong,
@@ -179,7 +178,7 @@ impl Channel {
         }
     }
 
-    /// The number of a destination: that of the last one if it is the same.
+    /// Returns the ID of a destination. The most recent one is cached.
     fn destination(&mut self, exchange: &str, key: &[u8]) -> DestinationId {
         if let Some((last, last_key, id)) = &self.last_destination
             && **last == *exchange
@@ -195,8 +194,8 @@ impl Channel {
         id
     }
 
-    /// Publishes a batch and adds the answers. If there is no room for all of it, the inner error
-    /// says where the message begins that has to be read again. A problem ends the channel.
+    /// Publishes a batch and adds the replies. Under backpressure, the inner error is the offset of
+    /// the first message that has to be read again. The outer error closes the channel.
     pub(super) fn publish(
         &mut self,
         batch: &mut PublishBatch<'_>,
@@ -217,8 +216,8 @@ impl Channel {
         done
     }
 
-    /// Publishes a batch and settles deliveries together, or does nothing of it. What nobody wants
-    /// is left out, and given back if its publisher said so.
+    /// Publishes a batch and applies acks atomically. Unroutable messages are left out, and are
+    /// returned if they are mandatory.
     pub(super) async fn publish_together(
         &mut self,
         batch: &mut PublishBatch<'_>,
@@ -230,8 +229,7 @@ impl Channel {
                 publish::commit(&mut self.session, messages, &batch.said, verdicts).await;
             let Err(TransactionError { place, refusal }) = committed else { break };
             let Some((message, outgoing)) = batch.messages.get(place) else {
-                let problem = Problem::about(refusal, "a delivery of the transaction");
-                return Err(problem);
+                return Err(Problem::about(refusal, ""));
             };
             if !matches!(untaken(refusal, &message.publish), Untaken::Unroutable) {
                 return Err(self.session.rejection(outgoing.to, refusal).into());
@@ -264,7 +262,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Adds what became of the messages.
+    /// Adds the confirms and returns for the messages of a batch.
     fn answer(&mut self, batch: &PublishBatch<'_>) -> Result<Result<(), usize>, Problem> {
         let (outcomes, outbox) = (self.session.outcomes(), self.session.outbox());
         let (channel, out) = (self.number, &mut self.replies);
@@ -281,7 +279,7 @@ impl Channel {
                 Ok(_) => None,
                 Err(refusal) => Some(untaken(*refusal, &message.publish)),
             };
-            // Where others behind it were taken, it would overtake them.
+            // Retrying would reorder the messages if later ones were accepted.
             let is_last = || outcomes[index..].iter().all(Result::is_err);
             if matches!(untaken, Some(Untaken::Waits)) && is_last() {
                 answers.send();
@@ -328,15 +326,15 @@ impl Channel {
     }
 }
 
-/// Answers on their way into the outbox. These leave in order, so all that stands before one was
-/// answered: an acknowledgement of several is one of all up to the last.
+/// Collects replies for the outbox. They are sent in order, so one `basic.ack` with the multiple
+/// flag can confirm a run of messages.
 struct Answers<'o> {
     outbox: &'o Outbox,
     channel: u16,
     out: &'o mut Vec<u8>,
-    /// The first and the last of messages that follow each other, taken and not told yet.
+    /// The first and last numbers of a run of accepted messages that are not confirmed yet.
     acked: Option<(u64, u64)>,
-    /// What `out` waits for.
+    /// The commit that has to complete before `out` is sent.
     after: Option<(Ticket, ConfirmLevel)>,
 }
 
@@ -366,7 +364,7 @@ impl Answers<'_> {
         method::write(self.out, self.channel, id::NACK, |arguments| arguments.u64(tag).u8(0));
     }
 
-    /// Gives a message back that reached nobody.
+    /// Writes `basic.return` for an unroutable message.
     fn returned(&mut self, message: &Incoming<'_>, reply_address: Option<&str>, frame_max: usize) {
         self.end_acked();
         let Incoming { publish: Publish { exchange, key, .. }, header, body, .. } = *message;

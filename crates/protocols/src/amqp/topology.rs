@@ -35,7 +35,7 @@ impl Channel {
             }
             match self.session.probe_queue(&name) {
                 Ok((counts, _)) => (counts.ready, counts.subscriptions),
-                // A server checks this way whether a client still waits for its reply.
+                // An RPC server uses this to check whether a client is still waiting for its reply.
                 Err(Refusal::QueueExclusive) if name.starts_with(REPLY_ADDRESS_PREFIX) => (0, 1),
                 Err(refusal) => return Err(queue_problem(refusal, &name)),
             }
@@ -147,7 +147,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Binds a queue or an exchange, or ends that.
+    /// Creates or removes a binding to a queue or an exchange.
     pub(super) async fn bind(
         &mut self,
         bind: &Bind<'_>,

@@ -1,6 +1,6 @@
-//! What is done together, or not at all: messages and acknowledgements between `tx.select`,
-//! `tx.commit` and `tx.rollback`. A delivery whose time was over meanwhile is somebody else's: then
-//! nothing of it is done.
+//! Transactions (`tx.select`, `tx.commit` and `tx.rollback`), which apply publishes and acks
+//! atomically. If an acked delivery has timed out before the commit, another consumer may have the
+//! message, so the whole transaction fails.
 
 use super::channel::Channel;
 use super::problem::{Problem, code};
@@ -8,9 +8,9 @@ use super::publish::{Incoming, PublishBatch};
 use courant::{Handle, Selector, Targets, Verdict};
 use courant_wire::amqp::{Basic, ContentHeader, Method};
 
-/// The most messages of one transaction.
+/// The most messages in one transaction.
 const MESSAGES_MAX: usize = 10_000;
-/// Bytes of its messages.
+/// The largest total size of a transaction's messages, in bytes.
 const BYTES_MAX: usize = 64 << 20;
 
 /// The operations that wait for a commit.
@@ -44,7 +44,7 @@ impl Channel {
         let transaction = self.transaction.get_or_insert_default();
         transaction.bytes += header.len() + body.len() + targets.as_ref().map_or(0, Targets::bytes);
         if transaction.bytes > BYTES_MAX || transaction.messages.len() >= MESSAGES_MAX {
-            let text = "the transaction is too large: commit more often";
+            let text = "the transaction is too large. Commit more often";
             return Err(Problem::channel(code::PRECONDITION_FAILED, text));
         }
         transaction
@@ -53,7 +53,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Does what was collected, and waits until it is on disk.
+    /// Commits the transaction, and waits until it is on disk.
     pub(super) async fn commit(&mut self) -> Result<(), Problem> {
         let Some(transaction) = self.transaction.take() else {
             let text = "channel is not transactional";

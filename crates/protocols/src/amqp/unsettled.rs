@@ -1,7 +1,7 @@
-//! Delivery tags: numbers that a channel gives to what it hands over, and what they stand for.
+//! Assigns the delivery tags of a channel and maps them to the broker's delivery handles.
 //!
-//! A tag is given when a delivery is written, so that tags rise on the wire. What was fetched by
-//! `basic.get` stands among the replies; its tag is put in as these are written.
+//! A tag is assigned when its delivery is written, so that tags increase on the wire. A
+//! `basic.get-ok` waits among the other replies, and gets its tag when they are written.
 
 use courant::{Handle, Lease};
 use std::collections::VecDeque;
@@ -11,12 +11,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 #[derive(Debug, Default)]
 struct Tags {
     last: u64,
-    /// Those that wait for an acknowledgement, in order; one that got it while earlier ones wait
-    /// has no lease any more.
+    /// The unacked deliveries, in order. One that was acked before earlier ones stays in the list
+    /// without a lease.
     open: VecDeque<(u64, Handle)>,
-    /// How many of them have a lease.
+    /// The number of entries that have a lease.
     count: usize,
-    /// What was fetched and is not written yet; nothing for what needs no acknowledgement.
+    /// The `basic.get` deliveries that are not written yet. `None` is one that needs no ack.
     fetched: VecDeque<Option<Handle>>,
     /// The tags that `basic.get` has given. Some of them may have been acknowledged since.
     gets: Vec<u64>,
@@ -39,7 +39,7 @@ impl Tags {
         found.ok().and_then(|at| self.open.get(at)).is_some_and(|(_, it)| it.lease != Lease::NONE)
     }
 
-    /// Drops what has no lease, where that is much.
+    /// Removes acked entries from the front, and from everywhere once they are the majority.
     fn tidy(&mut self) {
         while self.open.front().is_some_and(|(_, handle)| handle.lease == Lease::NONE) {
             self.open.pop_front();
@@ -50,11 +50,11 @@ impl Tags {
     }
 }
 
-/// The open deliveries of a channel.
+/// The unacked deliveries of a channel.
 #[derive(Debug, Default)]
 pub(super) struct Unsettled {
     tags: Mutex<Tags>,
-    /// Whether the client deletes a queue: it hears of its consumers' end behind the answer.
+    /// Whether the client is deleting a queue. Its consumers are then canceled after the reply.
     pub(super) is_deleting: AtomicBool,
 }
 
@@ -63,23 +63,23 @@ impl Unsettled {
         self.tags.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The tag of a delivery that is being written.
+    /// Assigns the tag of a delivery that is being written.
     #[inline]
     pub(super) fn give(&self, handle: Handle) -> u64 {
         self.lock().give((handle.lease != Lease::NONE).then_some(handle))
     }
 
-    /// Notes what was fetched, before its reply is on its way.
+    /// Records a `basic.get` delivery before its reply is queued.
     pub(super) fn fetch(&self, handle: Option<Handle>) {
         self.lock().fetched.push_back(handle);
     }
 
-    /// Returns true if a reply without its tag is on its way.
+    /// Returns true if a queued reply still needs its tag.
     pub(super) fn has_fetched(&self) -> bool {
         !self.lock().fetched.is_empty()
     }
 
-    /// The tag of the reply that is being written.
+    /// Assigns the tag of the `basic.get-ok` that is being written.
     pub(super) fn give_fetched(&self) -> u64 {
         let mut tags = self.lock();
         let handle = tags.fetched.pop_front().flatten();
@@ -121,8 +121,8 @@ impl Unsettled {
         self.lock().is_open(tag)
     }
 
-    /// Takes out what a tag stands for; with `is_multiple` all up to it, and with 0 all there are.
-    /// Returns false if there is no such tag.
+    /// Removes the delivery with this tag. With `is_multiple`, it also removes all earlier ones,
+    /// and tag 0 means all. Returns false if the tag is unknown.
     pub(super) fn take(
         &self,
         tag: u64,
@@ -175,7 +175,7 @@ mod tests {
         for seq in 1..=6 {
             assert_eq!(unsettled.give(Handle { seq, lease: Lease(7) }), seq);
         }
-        assert_eq!(unsettled.give(Handle { seq: 7, lease: Lease::NONE }), 7, "it needs no answer");
+        assert_eq!(unsettled.give(Handle { seq: 7, lease: Lease::NONE }), 7, "it needs no ack");
         assert_eq!(taken(&unsettled, 2, false), Some(vec![2]));
         assert_eq!(taken(&unsettled, 2, false), None);
         assert_eq!(taken(&unsettled, 7, false), None);
