@@ -10,15 +10,15 @@ use thiserror::Error;
 pub enum OpenError {
     /// The calling thread has no tokio runtime.
     #[error(
-        "this thread has no tokio runtime, which a broker needs: call this within \
+        "a broker needs a tokio runtime, and this thread has none. Call this within \
          `#[tokio::main]`, or after `let _guard = runtime.enter();`"
     )]
     NoRuntime,
     /// The operating system did not provide random bytes.
-    #[error("the system gives no random bytes")]
+    #[error("cannot get random bytes from the operating system")]
     Randomness,
     /// The data directory could not be created or opened.
-    #[error("the folder cannot be used: {0}")]
+    #[error("cannot open the data directory: {0}")]
     Folder(#[source] std::io::Error),
     /// The write-ahead log (WAL) could not be opened.
     #[error(transparent)]
@@ -30,7 +30,7 @@ pub enum OpenError {
     #[error(transparent)]
     Start(#[from] courant_storage::StartError),
     /// A record could not be decoded. Either a newer version wrote it, or this version has a bug.
-    #[error("record {seq} of kind {kind:#04x} is not understood: {cause}")]
+    #[error("cannot decode record {seq} of type {kind:#04x}: {cause}")]
     Record {
         /// The record's sequence number.
         seq: u64,
@@ -41,30 +41,39 @@ pub enum OpenError {
     },
     /// The latest snapshot, or a queue chunk that a record refers to, could not be read.
     #[error(
-        "the snapshot cannot be read: {0}. Restore the folder from a backup, or set the damage \
-         aside with `courant check DIR --quarantine`"
+        "cannot read the snapshot: {0}. Restore the data directory from a backup, or quarantine \
+         the corrupt data with `courant check DIR --quarantine`"
     )]
     Snapshot(#[source] courant_storage::ReadError),
     /// A frame at the position of the snapshot's root does not belong to the root.
-    #[error("the snapshot that begins at {seq} of the state lane has a part that is none")]
+    #[error(
+        "the snapshot at position {seq} of the state lane contains an invalid part. Run `courant \
+         check` on the data directory"
+    )]
     Root {
         /// The sequence number at which the root starts.
         seq: u64,
     },
     /// The WAL indicates that all message sequence numbers have been used.
-    #[error("the log says that no numbers for messages are left: restore the folder from a backup")]
+    #[error(
+        "the write-ahead log has no message sequence numbers left. Restore the data directory \
+         from a backup"
+    )]
     Numbers,
     /// The snapshot has an old format that is no longer supported.
-    #[error("the snapshot is not understood: {}", courant_engine::OUTDATED)]
+    #[error("cannot decode the snapshot: {}", courant_engine::OUTDATED)]
     Outdated,
     /// The snapshot's root could not be decoded.
     #[error(transparent)]
     Restore(#[from] courant_engine::RestoreError),
     /// The first record of this run could not be committed.
-    #[error("the log does not take the opening's record")]
+    #[error(
+        "cannot write the startup record to the write-ahead log. Check that the disk is writable \
+         and has free space"
+    )]
     Begin,
     /// A thread could not be started.
-    #[error("a thread could not be started: {0}")]
+    #[error("cannot start a thread: {0}")]
     Thread(#[from] std::io::Error),
 }
 
@@ -80,19 +89,19 @@ pub enum CloseError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum CodecError {
     /// The record type is unknown.
-    #[error("unknown kind; use the version that wrote it")]
+    #[error("unknown record type. Use the version of Courant that wrote it")]
     Kind,
     /// The record's version is newer than this program supports.
-    #[error("unknown version; use the version that wrote it")]
+    #[error("unknown record version. Use the version of Courant that wrote it")]
     Version,
     /// The record's version is no longer supported. Commit 2a4f856 can still read it.
     #[error("{}", courant_engine::OUTDATED)]
     Outdated,
     /// The length is invalid for the record type.
-    #[error("wrong length")]
+    #[error("invalid length")]
     Length,
     /// A field has a value that is invalid for the record type.
-    #[error("wrong value")]
+    #[error("invalid value")]
     Value,
 }
 
@@ -117,10 +126,15 @@ impl Refused {
     /// Returns the error for a user who has no permission at all in a namespace.
     pub fn namespace_denied(user: &str, namespace: &str) -> Self {
         let sentence = format!(
-            "user {user:?} has no permission in namespace {namespace:?}; use another namespace, or \
-             give the user a role for this one"
+            "cannot use namespace {namespace:?}: user {user:?} has no permission in it. Use \
+             another namespace, or give the user a role for this one."
         );
         Self { refusal: Refusal::NotAllowed, sentence }
+    }
+
+    /// Returns the error for an option that does not apply to a request.
+    pub(crate) fn bad_option(sentence: impl Into<String>) -> Self {
+        Self { refusal: Refusal::BadOption, sentence: sentence.into() }
     }
 
     /// Returns an error whose message names `subject`.

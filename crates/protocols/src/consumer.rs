@@ -171,7 +171,7 @@ pub(crate) async fn get(
     mut write: impl FnMut(&mut Vec<u8>, &Message<'_>),
 ) -> Result<u32, Refused> {
     if kind != DestinationKind::Queue {
-        return Err(Refused::about(Refusal::NotSupported, "GET from something not a queue"));
+        return Err(Refused::with_text(Refusal::NotSupported, "GET applies only to queues"));
     }
     let mut count = 0;
     // More than waits for a client is not taken for it.

@@ -97,9 +97,11 @@ pub(crate) fn place<'a>(to: &'a str, key: &'a [u8]) -> Result<Destination<'a>, S
     match parts {
         Some(("queue", name)) if key.is_empty() => Ok(Destination::Queue(name)),
         Some(("topic", name)) if key.is_empty() => Ok(Destination::Topic(name)),
-        Some(("queue", _)) => Err("a queue takes no key".to_owned()),
+        Some(("queue", _)) => Err("a routing key cannot be used with a queue".to_owned()),
         Some(("exchange" | "topic", name)) => Ok(Destination::Exchange(name, key)),
-        _ => Err(format!("{to:?} is none of queue:NAME, topic:NAME and exchange:NAME")),
+        _ => Err(format!(
+            "{to:?} is not a valid destination. Use queue:NAME, topic:NAME or exchange:NAME"
+        )),
     }
 }
 

@@ -5,7 +5,7 @@ use courant::{Closes, Refusal};
 use courant_wire::text::{DestinationKind, LoginError, WireError};
 use courant_wire::{NameError, binary};
 
-/// A refusal and what it says.
+/// An error, its message, and whether it closes the connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refused {
     pub(crate) refusal: Refusal,
@@ -13,23 +13,39 @@ pub(crate) struct Refused {
     pub(crate) closes: bool,
 }
 
+/// The reason that a client receives when an administrator closes its connection.
+pub(crate) const CLOSED_BY_ADMIN: &str = "an administrator closed the connection";
+
 impl Refused {
-    /// A refusal of the broker about something that can be named.
+    /// Returns the error for a connection that an administrator has closed.
+    pub(crate) fn closed_by_admin() -> Self {
+        Self { refusal: Refusal::Closing, sentence: CLOSED_BY_ADMIN.to_owned(), closes: true }
+    }
+
+    /// Returns an error whose message names `subject`.
     pub(crate) fn about(refusal: Refusal, subject: &str) -> Self {
         let closes = refusal.closes() != Closes::Nothing;
         Self { refusal, sentence: refusal.explain(subject), closes }
     }
-}
 
-impl Refused {
+    /// Returns an error with its own message, for a case that the catalog's message does not fit.
+    pub(crate) fn with_text(refusal: Refusal, sentence: &str) -> Self {
+        courant::Refused { refusal, sentence: sentence.to_owned() }.into()
+    }
+
+    /// Returns the error for an option or a command that is not valid where it is used.
+    pub(crate) fn bad_option(sentence: &str) -> Self {
+        Self::with_text(Refusal::BadOption, sentence)
+    }
+
     /// Counts and logs a denial, and gives it its full text. Other errors stay as they are.
     pub(crate) fn reported(self, session: &courant::Session) -> Self {
         let denial = (self.refusal == Refusal::NotAllowed).then(|| session.reporter().denial());
         Self { sentence: denial.flatten().unwrap_or(self.sentence), ..self }
     }
 
-    /// A refusal of the broker about a destination. The broker knows a topic as the exchange that
-    /// it is; here it is called as the client called it.
+    /// Returns an error about a destination. The broker stores a topic as an exchange, but the
+    /// message uses the client's term.
     pub(crate) fn at(kind: DestinationKind, refusal: Refusal, name: &str) -> Self {
         match refusal {
             Refusal::NoSuchExchange if kind == DestinationKind::Topic => {
@@ -38,12 +54,10 @@ impl Refused {
             refusal => Self::about(refusal, name),
         }
     }
-}
 
-impl Refused {
-    /// A refusal because of where a connection comes from, which is named.
+    /// Returns an error that names the source address of a connection.
     pub(crate) fn from_source(refusal: Refusal, source: Source) -> Self {
-        let sentence = format!("{} ({source}); {}", refusal.sentence(), refusal.remedy());
+        let sentence = format!("{} ({source}); {}", refusal.summary(), refusal.remedy());
         Self { sentence, ..Self::about(refusal, "") }
     }
 }
@@ -118,7 +132,7 @@ impl From<&binary::WireError> for Refused {
             }
             WireError::Version { .. } => Refusal::UnknownVersion,
             WireError::NotCarried { .. } => Refusal::NotSupported,
-            // Where its frame ends is known, so nothing has to close.
+            // The end of the frame is known, so the connection can stay open.
             WireError::Line(error) => return Self { closes: false, ..Self::from(error) },
         };
         let closes = error.loses_framing() || refusal.closes() != Closes::Nothing;

@@ -62,19 +62,19 @@ impl fmt::Debug for Credentials<'_> {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum HashError {
     /// The hash is not a valid PHC string.
-    #[error("it is no PHC string such as $argon2id$v=19$m=19456,t=2,p=1$…$…")]
+    #[error("expected a PHC string such as $argon2id$v=19$m=19456,t=2,p=1$…$…")]
     Syntax,
     /// The algorithm is not supported.
-    #[error("only argon2id, argon2i and argon2d are known here")]
+    #[error("the algorithm must be argon2id, argon2i or argon2d")]
     Algorithm,
     /// The cost parameters are out of range.
-    #[error("its costs are out of range: memory is at most 1 GiB, rounds are at most 10000000")]
+    #[error("the cost parameters are out of range (at most 1 GiB of memory and 10000000 rounds)")]
     Costs,
     /// The password cannot be hashed.
-    #[error("a password has 1 to 1024 bytes")]
+    #[error("a password must be 1 to 1024 bytes long")]
     Password,
     /// The operating system did not provide random bytes.
-    #[error("the system gives no random bytes")]
+    #[error("cannot get random bytes from the operating system")]
     Randomness,
 }
 

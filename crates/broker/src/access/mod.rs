@@ -74,7 +74,7 @@ pub struct AccessOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AccessError {
     /// A user name is invalid.
-    #[error("the user name {user:?} is not valid: {reason}")]
+    #[error("invalid user name {user:?}: {reason}")]
     UserName {
         /// The invalid name.
         user: String,
@@ -82,21 +82,23 @@ pub enum AccessError {
         reason: NameError,
     },
     /// Two users have the same name.
-    #[error("the user {user:?} is there twice")]
+    #[error("user {user:?} is defined twice")]
     UserTwice {
         /// The duplicate name.
         user: String,
     },
     /// A user has no credentials and could never log in.
-    #[error("the user {user:?} has neither a password hash nor a token hash")]
+    #[error(
+        "user {user:?} has neither a password hash nor a token hash. Create one with `courant \
+         user hash` or `courant user token`"
+    )]
     NoCredential {
         /// The user's name.
         user: String,
     },
     /// A password hash is invalid.
     #[error(
-        "the password hash of the user {user:?} is not valid: {reason}; \
-         `courant user hash` makes one"
+        "invalid password hash for user {user:?}: {reason}. Create one with `courant user hash`"
     )]
     PasswordHash {
         /// The user's name.
@@ -106,8 +108,8 @@ pub enum AccessError {
     },
     /// A token hash is invalid.
     #[error(
-        "token hash {ordinal} of the user {user:?} is not the SHA-256 of a token: 64 hexadecimal \
-         digits; `courant user token` makes both"
+        "token hash {ordinal} of user {user:?} is not a SHA-256 hash of 64 hexadecimal digits. \
+         Create a token and its hash with `courant user token`"
     )]
     TokenHash {
         /// The user's name.
@@ -116,7 +118,7 @@ pub enum AccessError {
         ordinal: usize,
     },
     /// The same token hash occurs twice, so the token could identify two users.
-    #[error("token hash {ordinal} of the user {user:?} is there twice")]
+    #[error("token hash {ordinal} of user {user:?} is a duplicate. Each token hash must be unique")]
     TokenTwice {
         /// The name of the user who has the second occurrence.
         user: String,
@@ -124,7 +126,7 @@ pub enum AccessError {
         ordinal: usize,
     },
     /// A user refers to a role that does not exist.
-    #[error("the user {user:?} has the role {role:?}, which does not exist")]
+    #[error("user {user:?} has the role {role:?}, which does not exist")]
     NoSuchRole {
         /// The user's name.
         user: String,
@@ -132,13 +134,13 @@ pub enum AccessError {
         role: String,
     },
     /// Two roles have the same name.
-    #[error("the role {role:?} is there twice")]
+    #[error("role {role:?} is defined twice")]
     RoleTwice {
         /// The duplicate name.
         role: String,
     },
     /// A role's namespace is not a valid name.
-    #[error("the namespace {namespace:?} of the role {role:?} is not valid: {reason}")]
+    #[error("invalid namespace {namespace:?} in role {role:?}: {reason}")]
     Namespace {
         /// The role's name.
         role: String,
@@ -148,7 +150,7 @@ pub enum AccessError {
         reason: NameError,
     },
     /// A pattern is invalid.
-    #[error("the pattern {pattern:?} in {list} of the role {role:?} is not valid: {reason}")]
+    #[error("invalid {list} pattern {pattern:?} in role {role:?}: {reason}")]
     Pattern {
         /// The role's name.
         role: String,

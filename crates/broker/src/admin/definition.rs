@@ -31,8 +31,10 @@ impl Session {
         let admitted = self.shard.lock().engine.admit_policy(id, &rule);
         match admitted {
             Err(refusal @ Refusal::NamespaceQuota) => {
-                let problem =
-                    format!("the namespace has {POLICIES_MAX} policies. Delete one first");
+                let problem = format!(
+                    "the namespace has reached its limit of {POLICIES_MAX} policies. Delete one \
+                     first"
+                );
                 return Err(invalid(refusal, problem));
             }
             admitted => admitted.map_err(|it| self.explained(it, &rule.name))?,

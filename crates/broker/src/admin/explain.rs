@@ -106,12 +106,10 @@ impl Session {
     pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
         let queue = self.effective_queue(name)?;
         let QueueCounts { ready, delayed, leased, subscriptions, .. } = queue.counts;
-        let messages = plural(ready, "message is", "messages are");
+        let messages = plural(ready, "ready message", "ready messages");
         let consumers = plural(subscriptions.into(), "consumer", "consumers");
-        let are = if subscriptions == 1 { "is" } else { "are" };
         let sentence = format!(
-            "{messages} ready, {delayed} wait for their time, {leased} are delivered and not \
-             settled; there {are} {consumers}."
+            "The queue has {messages}, {delayed} delayed, {leased} unacked, and {consumers}."
         );
         let mut findings = vec![Finding::new(sentence, "")];
         findings.extend(self.explain_deliveries(name, &queue).await);
@@ -130,12 +128,17 @@ impl Session {
         let (counts, place) = (&queue.counts, self.typed("queue", name));
         let messages = format!("courant ls messages {place}");
         if let Some(policy) = self.source_of(name, "paused").filter(|_| queue.policies.paused) {
-            let sentence = format!("Nothing is delivered: the policy {policy:?} pauses the queue.");
+            let sentence = format!(
+                "No messages are delivered because the policy {policy:?} pauses the queue."
+            );
             return Some(Finding::new(sentence, format!("courant show {place}")));
         }
         if queue.policies.paused {
             let command = format!("courant resume {place}");
-            return Some(Finding::new("Nothing is delivered: the queue is paused.", command));
+            return Some(Finding::new(
+                "No messages are delivered because the queue is paused.",
+                command,
+            ));
         }
         if counts.ready == 0 && counts.delayed > 0 {
             let now_ms = self.now_ms();
@@ -144,8 +147,11 @@ impl Session {
                 MessageState::Delayed(due_ms) => Some(due_ms),
                 _ => None,
             });
-            let first = times.min().map(|due_ms| until(due_ms, now_ms)).unwrap_or_default();
-            let sentence = format!("All that waits does so for its time; the first in {first}.");
+            // The time is unknown if the user may not browse the queue.
+            let next = times
+                .min()
+                .map(|due_ms| format!(" The next one is due in {}.", until(due_ms, now_ms)));
+            let sentence = format!("All waiting messages are delayed.{}", next.unwrap_or_default());
             return Some(Finding::new(sentence, messages));
         }
         if counts.ready == 0 {
@@ -155,25 +161,25 @@ impl Session {
             return None;
         }
         if counts.subscriptions == 0 {
-            let sentence = "Nothing is delivered: no consumer is subscribed or polls the queue.";
+            let sentence = "No messages are delivered because the queue has no consumers.";
             return Some(Finding::new(sentence, messages));
         }
         let (consumers, _) =
             self.subscriptions(Some(BindTo::Queue(name)), None, LOOKED_AT_MAX).ok()?;
         let subscriptions = format!("courant ls subscriptions {place}");
         if consumers.iter().all(SubscriptionReport::is_busy) {
-            let sentence = "Its consumers have as many messages open as their credit allows: they \
-                            work on them, or do not acknowledge them.";
+            let sentence = "All consumers have reached their prefetch limit. They are either still \
+                            processing their messages or not acknowledging them.";
             return Some(Finding::new(sentence, subscriptions));
         }
         if consumers.iter().all(|consumer| consumer.is_stalled) {
-            let sentence = "Its consumers do not read what they are sent.";
+            let sentence = "The consumers are not reading from their connections.";
             return Some(Finding::new(sentence, subscriptions));
         }
         let waiting = self.look(name).await;
         let mut free = waiting.iter().filter(|message| message.state == MessageState::Ready);
         if free.next().is_none() && !waiting.is_empty() {
-            let sentence = format!("What is ready {}.", held_up(queue));
+            let sentence = format!("The next messages are blocked. Each is {}.", held_up(queue));
             return Some(Finding::new(sentence, messages));
         }
         None
@@ -189,10 +195,7 @@ impl Session {
 
     fn explain_alarms(&self) -> Option<Finding> {
         let refusal = self.shard.alarms.refusal()?;
-        Some(Finding::new(
-            format!("Nothing can be published: {}.", refusal.sentence()),
-            "courant stats",
-        ))
+        Some(Finding::new(format!("An alarm is raised: {}.", refusal.summary()), "courant stats"))
     }
 
     /// Describes the state of a message in a queue. Fails if the queue does not contain it.
@@ -209,10 +212,10 @@ impl Session {
         let mut findings: Vec<_> = published_by(message.publisher()).into_iter().collect();
         if message.deliveries > 0 {
             let times = plural(message.deliveries.into(), "time", "times");
-            let mut sentence =
-                format!("It was delivered {times} before; {} attempts failed.", message.failed);
+            let failed = plural(message.failed.into(), "failed attempt", "failed attempts");
+            let mut sentence = format!("The message was delivered {times}, with {failed}.");
             if !message.reason.is_empty() {
-                sentence.push_str(" The last reason: ");
+                sentence.push_str(" Last failure reason: ");
                 sentence.push_str(&message.reason);
             }
             findings.push(Finding::new(sentence, ""));
@@ -220,13 +223,16 @@ impl Session {
         findings.push(match message.state {
             MessageState::Delayed(due_ms) => {
                 let time = until(due_ms, self.now_ms());
-                Finding::new(format!("It waits for its time, in {time}."), "")
+                Finding::new(format!("The message is delayed. It is due in {time}."), "")
             }
             MessageState::Blocked => {
-                let sentence = format!("It {}.", held_up(&self.effective_queue(queue)?));
+                let sentence =
+                    format!("The message is {}.", held_up(&self.effective_queue(queue)?));
                 Finding::new(sentence, format!("courant ls messages {place}"))
             }
-            MessageState::Retained => Finding::new("It was handled, and the queue keeps it.", ""),
+            MessageState::Retained => {
+                Finding::new("The message was acknowledged, and the queue retains it.", "")
+            }
             MessageState::Delivered(session) => {
                 let of = Some(BindTo::Queue(queue));
                 let consumers = self.subscriptions(of, None, LOOKED_AT_MAX)?.0;
@@ -235,16 +241,17 @@ impl Session {
                 let client = holder.next().map_or("", |consumer| &*consumer.client_id);
                 let client = if client.is_empty() { "a consumer" } else { client };
                 Finding::new(
-                    format!("It was delivered to {client}, and is not settled yet."),
+                    format!("The message was delivered to {client} and is still unacked."),
                     format!("courant ls subscriptions {place}"),
                 )
             }
             MessageState::Leaving => Finding::new(
-                "It is about to leave: it was settled, or waits for room where dead letters go.",
+                "The message is about to leave the queue. Either it was acknowledged or rejected, \
+                 or it is waiting for capacity at its dead-letter destination.",
                 format!("courant dlq ls {place}"),
             ),
             _ => {
-                findings.push(Finding::new("It is ready for a consumer.", ""));
+                findings.push(Finding::new("The message is ready for delivery.", ""));
                 findings.extend(self.explain_queue(queue).await?);
                 return Ok(findings);
             }
@@ -266,7 +273,10 @@ impl Session {
             let state = self.shard.lock();
             let route = match state.engine.resolve(self.id, publish) {
                 Err(Refusal::NotAllowed) => {
-                    let sentence = format!("You may not publish to {kind} {name}: ask for that.");
+                    let sentence = format!(
+                        "You lack the publish permission for {kind} {name}. Ask an administrator \
+                         to add it to the publish patterns of your role."
+                    );
                     return Ok(vec![Finding::new(sentence, "")]);
                 }
                 route => route?,
@@ -278,16 +288,24 @@ impl Session {
         };
         let mut findings: Vec<_> = self.explain_alarms().into_iter().collect();
         if reach == 0 {
-            let key = String::from_utf8_lossy(key);
-            let sentence =
-                format!("No queue gets it: no binding of {kind} {name} fits the key \"{key}\".");
+            let reason = match to {
+                Destination::Exchange(..) => format!(
+                    "no binding of exchange {name} matches the routing key {:?}",
+                    String::from_utf8_lossy(key)
+                ),
+                _ => format!("no queue is bound to {kind} {name}"),
+            };
+            let sentence = format!("The message would not reach any queue, because {reason}.");
             findings.push(Finding::new(sentence, format!("courant ls bindings {place}")));
             return Ok(findings);
         }
         let some = names.iter().take(10).map(String::as_str).collect::<Vec<_>>().join(", ");
         let count = plural(reach as u64, "queue", "queues");
         let colon = if names.is_empty() { "" } else { ": " };
-        findings.push(Finding::new(format!("It goes into {count}{colon}{some}."), ""));
+        findings.push(Finding::new(
+            format!("The message would be routed to {count}{colon}{some}."),
+            "",
+        ));
         for name in names.iter().take(LOOKED_AT_MAX) {
             // Queues that the session may not inspect are omitted.
             findings.extend(
@@ -314,22 +332,18 @@ impl SubscriptionReport {
 /// Describes why otherwise ready messages are blocked by their keys.
 fn held_up(queue: &ListedQueue) -> &'static str {
     if queue.policies.fair_share {
-        "waits for its key, which has as many messages open as key_concurrency allows, or had its \
-         key_rate for this second"
+        "waiting because its key has reached the key_concurrency or key_rate limit"
     } else {
-        "waits until an earlier message with the same ordering key is settled"
+        "waiting for an earlier message with the same ordering key to be acknowledged"
     }
 }
 
 /// Returns a finding about a queue's retained messages.
 fn explain_retained(counts: &QueueCounts) -> Option<Finding> {
     let QueueCounts { retained, retained_bytes, .. } = *counts;
-    let messages = plural(retained, "message is", "messages are");
-    let sentence = || {
-        format!(
-            "{messages} kept that were handled, with {retained_bytes} bytes: they can come again."
-        )
-    };
+    let messages = plural(retained, "acknowledged message", "acknowledged messages");
+    let bytes = plural(retained_bytes, "byte", "bytes");
+    let sentence = || format!("The queue retains {messages} ({bytes}) for replay.");
     (retained > 0).then(|| Finding::new(sentence(), ""))
 }
 
@@ -338,7 +352,7 @@ fn published_by((user, client_id): (&str, &str)) -> Option<Finding> {
     let names = [("user", user), ("client", client_id)].into_iter();
     let names = names.filter(|(_, name)| !name.is_empty());
     let names: Vec<_> = names.map(|(kind, name)| format!("{kind} {name}")).collect();
-    let sentence = || format!("It was published by {}.", names.join(", "));
+    let sentence = || format!("The message was published by {}.", names.join(", "));
     (!names.is_empty()).then(|| Finding::new(sentence(), ""))
 }
 
@@ -352,11 +366,12 @@ fn explain_dead(place: &str, queue: &ListedQueue) -> Option<Finding> {
     let messages = plural(dead, "message", "messages");
     if queue.policies.dead_letters() == DeadLetters::None {
         let sentence = format!(
-            "{messages} left it without being handled since the broker was started, and are gone."
+            "Since the broker started, the queue has discarded {messages} without an ack. It has \
+             no dead-letter destination."
         );
         return Some(Finding::new(sentence, format!("courant show {place}")));
     }
-    let sentence = format!("{messages} became dead letters since the broker was started.");
+    let sentence = format!("Since the broker started, the queue has dead-lettered {messages}.");
     Some(Finding::new(sentence, format!("courant dlq ls {place}")))
 }
 
@@ -371,11 +386,11 @@ fn full(name: &str, place: &str, queue: &ListedQueue) -> Option<Finding> {
         _ => return None,
     };
     let then = match policies.overflow {
-        Overflow::Block => "publishers wait",
-        Overflow::DropOldest => "for each new message the oldest one leaves",
-        Overflow::Reject => "new messages are refused",
+        Overflow::Block => "Publishers are blocked",
+        Overflow::DropOldest => "Each new message displaces the oldest one",
+        Overflow::Reject => "New messages are rejected",
     };
-    let sentence = format!("Queue {name} is full, with {held} of {most} ({policy}): {then}.");
+    let sentence = format!("Queue {name} is full ({held} of {most}, set by {policy}). {then}.");
     let command = format!("courant set {place} {policy}={}", most.saturating_mul(2));
     Some(Finding::new(sentence, command))
 }

@@ -112,7 +112,7 @@ impl Session {
         let (what, after, count) = (wanted.what, wanted.after, wanted.count);
         let is_about_clients = matches!(what, Collection::Subscriptions | Collection::Sessions);
         if wanted.is_slow && !is_about_clients {
-            return Err(Refused::about(Refusal::BadOption, "slow:"));
+            return Err(Refused::bad_option("slow: applies only to subscriptions and sessions"));
         }
         let of = wanted.of.map(Resource::bind_to);
         let page = match what {
@@ -157,7 +157,9 @@ impl Session {
             Some(Resource::Queue(name)) => name.to_owned(),
             Some(Resource::Subscriber(topic, name)) => subscriber_queue(topic, name),
             _ => {
-                return Err(Refused::about(Refusal::BadOption, "messages of anything but a queue"));
+                return Err(Refused::bad_option(
+                    "only the messages of a queue or a subscriber can be listed",
+                ));
             }
         };
         let after = read(wanted.after, |text| text.parse().ok());

@@ -163,14 +163,15 @@ impl Shard {
         let mut problems = Vec::new();
         if self.is_poisoned.load(Ordering::Acquire) {
             problems.push(
-                "the log cannot be written any more: look at the server's log, and start it again",
+                "the write-ahead log has failed: check the server's log for the cause, then \
+                 restart the server",
             );
         }
         let on = self.alarms.on();
         problems.extend(Alarm::ALL.into_iter().filter(|alarm| on.has(*alarm)).map(|alarm| {
             match alarm {
                 Alarm::Memory => {
-                    "memory is short: consume messages, or raise limits.memory_max_bytes"
+                    "memory is low: consume messages, or raise limits.memory_max_bytes"
                 }
                 Alarm::Disk => "the disk is nearly full: consume messages, or free some space",
             }

@@ -219,7 +219,12 @@ impl Session {
             let moved = match self.move_messages(&queue, some, None).await {
                 Ok(results) => results.iter().filter(|result| result.is_ok()).count(),
                 Err(refusal) => {
-                    tracing::warn!(queue, left, %refusal, "dead letters are not sent back");
+                    tracing::warn!(
+                        queue,
+                        remaining = left,
+                        error = %refusal,
+                        "redrive stopped because of an error"
+                    );
                     return;
                 }
             };
@@ -231,7 +236,7 @@ impl Session {
             }
         }
         let sent = messages.len() - left - stayed;
-        tracing::info!(queue, sent, stayed, "dead letters were sent back");
+        tracing::info!(queue, moved = sent, not_moved = stayed, "redrive finished");
     }
 }
 

@@ -24,13 +24,16 @@ pub enum BackupError {
         source: io::Error,
     },
     /// The file is not a Courant backup.
-    #[error("{file} is no backup of Courant; if it is compressed or encrypted, undo that first")]
+    #[error(
+        "{file} is not a Courant backup. If it is compressed or encrypted, decompress or decrypt \
+         it first"
+    )]
     Foreign {
         /// The file.
         file: String,
     },
     /// The backup was written by a newer version.
-    #[error("{file} was written by Courant {version}: restore it with that version or a later one")]
+    #[error("{file} was written by Courant {version}. Restore it with that version or a later one")]
     Newer {
         /// The backup file.
         file: String,
@@ -38,15 +41,15 @@ pub enum BackupError {
         version: String,
     },
     /// The backup is truncated.
-    #[error("{file} is only a part of a backup: it was cut off or is damaged. Take another one")]
+    #[error("{file} is truncated or corrupt. Use another backup")]
     CutOff {
         /// The backup file.
         file: String,
     },
     /// The backup is incremental, and an earlier backup that it depends on is missing.
     #[error(
-        "{file} needs {count} segments of earlier backups that are not there: put the files that \
-         were written before it into the same folder"
+        "{file} depends on earlier backups that are missing (missing segments: {count}). Put the \
+         earlier backup files in the same directory"
     )]
     Incomplete {
         /// The backup file.
@@ -56,15 +59,17 @@ pub enum BackupError {
     },
     /// The configuration file in the backup does not match its checksum.
     #[error(
-        "{file} in the backup is damaged: take another backup, or unpack this one with tar and \
-         correct that file"
+        "{file} in the backup is corrupt. Use another backup, or unpack this one with tar and \
+         correct the file"
     )]
     DamagedConfig {
         /// The file's name in the backup.
         file: String,
     },
     /// The target directory is not empty.
-    #[error("{folder} is not empty: a backup is restored into a new folder")]
+    #[error(
+        "cannot restore into {folder}: the directory is not empty. Choose a new or empty directory"
+    )]
     NotEmpty {
         /// The target directory.
         folder: String,

@@ -86,7 +86,7 @@ impl<'a> NewFolder<'a> {
         watch: &'a mut dyn FnMut(Progress),
     ) -> Result<Self, BackupError> {
         let made = fs::DirBuilder::new().recursive(true).mode(0o750).create(path);
-        made.map_err(failed("making", path))?;
+        made.map_err(failed("creating", path))?;
         let mut entries = fs::read_dir(path).map_err(failed("reading", path))?;
         // A new volume contains `lost+found`.
         if !entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")) {
@@ -113,7 +113,7 @@ impl<'a> NewFolder<'a> {
     fn put(&mut self, name: &str, bytes: u64, mut reader: impl Read) -> Result<(), BackupError> {
         let path = self.path_of(name)?;
         let file = fs::File::options().write(true).create_new(true).mode(0o640).open(&path);
-        let mut file = file.map_err(failed("making", &path))?;
+        let mut file = file.map_err(failed("creating", &path))?;
         self.files.push(path.clone());
         // Only root can do this, and only root needs to. The broker runs as the directory's owner.
         let _ = fchown(&file, Some(self.owner.0), Some(self.owner.1));

@@ -161,7 +161,7 @@ impl<'a> Backup<'a> {
 /// Returns a random ID for a new backup.
 fn id() -> Result<String, BackupError> {
     let number = getrandom::u64().map_err(|error| io::Error::other(error.to_string()));
-    Ok(format!("{:016x}", number.map_err(failed("asking for", "a random number"))?))
+    Ok(format!("{:016x}", number.map_err(failed("generating", "a random number"))?))
 }
 
 struct Copy<'a> {

@@ -89,7 +89,12 @@ impl Pipe {
                 Item::Refused(refusal) if self.waiting.items.is_empty() => {
                     self.outlet.refused(refusal);
                 }
-                Item::Cancelled(..) | Item::Refused(_) => self.waiting.items.push_back(item),
+                Item::ClosedByAdmin if self.waiting.items.is_empty() => {
+                    self.outlet.closed_by_admin();
+                }
+                Item::Cancelled(..) | Item::Refused(_) | Item::ClosedByAdmin => {
+                    self.waiting.items.push_back(item);
+                }
             }
         }
         self.queue.bytes.clear();
@@ -171,6 +176,7 @@ impl Pipe {
                 }
                 Item::Cancelled(tag, cause) => self.outlet.cancelled(*tag, *cause),
                 Item::Refused(refusal) => self.outlet.refused(*refusal),
+                Item::ClosedByAdmin => self.outlet.closed_by_admin(),
                 // These never wait.
                 Item::Bytes(_) | Item::Blocked(_) | Item::Unblocked => {}
             }
@@ -187,6 +193,7 @@ impl Pipe {
             match item {
                 Item::Cancelled(tag, cause) => self.outlet.cancelled(tag, cause),
                 Item::Refused(refusal) => self.outlet.refused(refusal),
+                Item::ClosedByAdmin => self.outlet.closed_by_admin(),
                 Item::Run(..) | Item::Bytes(_) | Item::Blocked(_) | Item::Unblocked => {}
             }
         }
@@ -243,6 +250,6 @@ fn hand(outlet: &mut dyn Outlet, shard: u16, tag: Tag, placed: &Placed, body: &[
     if let Some(message) = Message::new(shard, delivery, body) {
         outlet.deliver(tag, &message);
     } else {
-        tracing::error!(seq = delivery.seq, "a message without an envelope was skipped");
+        tracing::error!(seq = delivery.seq, "skipped a message whose envelope is invalid");
     }
 }

@@ -259,7 +259,7 @@ impl Inspection {
     /// other data stays in the data directory.
     pub fn set_aside(self, report: &Report, into: &Path) -> Result<SetAside, CheckError> {
         let failed =
-            |source| CheckError::Io { what: "making", file: into.display().to_string(), source };
+            |source| CheckError::Io { what: "creating", file: into.display().to_string(), source };
         let aside = RealDisk::new(into).map_err(failed)?;
         self.set_aside_on(report, &aside)
     }

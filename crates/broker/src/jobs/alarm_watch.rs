@@ -148,17 +148,17 @@ fn log(alarm: Alarm, is_on: bool, found: Found) {
     match (alarm, is_on) {
         (Alarm::Memory, true) => tracing::warn!(
             used_bytes,
-            "memory is short: nothing can be published; consume messages, or raise \
+            "memory alarm raised, so publishing is blocked; consume messages, or raise \
              limits.memory_max_bytes"
         ),
-        (Alarm::Memory, false) => tracing::info!(used_bytes, "there is enough memory again"),
+        (Alarm::Memory, false) => tracing::info!(used_bytes, "memory alarm cleared"),
         (Alarm::Disk, true) => tracing::warn!(
             free_bytes,
             is_full,
-            "the disk is short: no durable message can be published; consume messages, free some \
-             space, or lower limits.disk_free_min_bytes"
+            "disk alarm raised, so publishing of durable messages is blocked; consume messages, \
+             free some space, or lower limits.disk_free_min_bytes"
         ),
-        (Alarm::Disk, false) => tracing::info!(free_bytes, "there is room on the disk again"),
+        (Alarm::Disk, false) => tracing::info!(free_bytes, "disk alarm cleared"),
     }
 }
 

@@ -116,8 +116,8 @@ impl Upkeep {
         let before = &self.shard.stats.dedup_keys_forgotten;
         if count > 0 && before.load(Ordering::Relaxed) == 0 {
             tracing::warn!(
-                "more deduplication keys came than are remembered: the oldest are forgotten before \
-                 their time; a shorter dedup_window keeps fewer"
+                "too many deduplication keys, so the oldest are evicted before their window ends; \
+                 shorten dedup_window to store fewer keys"
             );
         }
         Stats::add(before, count);
@@ -215,7 +215,7 @@ impl Upkeep {
         self.reclaimed_at = None;
         Stats::add(&shard.stats.snapshots, 1);
         let ((pages, root_bytes), ms) = (writing.size(), watch.passed_ms());
-        tracing::info!(pages, root_bytes, covers = writing.covers, ms, "snapshot");
+        tracing::info!(pages, root_bytes, covers = writing.covers, ms, "snapshot written");
         Ok(())
     }
 
@@ -237,7 +237,7 @@ impl Upkeep {
                 Ok(ticket) => self.await_committed(ticket)?,
                 Err(AppendError::Full { .. }) => self.look_again()?,
                 Err(error) => {
-                    tracing::warn!(%error, "a snapshot was not finished");
+                    tracing::warn!(%error, "cannot finish a snapshot");
                     return Err(GivenUp);
                 }
             }
@@ -265,7 +265,7 @@ impl Upkeep {
             (state_lane(shard.number), Seq(writing.root_seq)),
         ];
         shard.store.raise_origins(&origins).map_err(|error| {
-            tracing::error!(%error, "a snapshot was written and could not be made to count");
+            tracing::error!(%error, "a snapshot was written but cannot be committed");
             GivenUp
         })
     }
@@ -296,7 +296,7 @@ impl Upkeep {
         self.since_reclaim = Stopwatch::start();
         match done {
             Ok(_) => self.reclaimed_at = Some(freeing),
-            Err(error) => tracing::error!(%error, "the log could not give space back"),
+            Err(error) => tracing::error!(%error, "cannot reclaim space in the write-ahead log"),
         }
         let Reclaimed { removed_segments, rewritten_segments, freed_bytes, .. } = total;
         let Reclaimed { live_bytes, used_bytes, .. } = total;
@@ -312,7 +312,7 @@ impl Upkeep {
                 live_bytes,
                 used_bytes,
                 ms,
-                "space given back"
+                "reclaimed space"
             );
         }
     }
@@ -341,7 +341,7 @@ impl Upkeep {
                         tracing::error!(
                             page,
                             %error,
-                            "no space is given back: a part of a queue cannot be read"
+                            "cannot reclaim space because a queue page is unreadable"
                         );
                         return false;
                     }
@@ -412,7 +412,7 @@ impl Upkeep {
                 }
             }
             Err(error) => {
-                tracing::error!(%error, "the log cannot be read");
+                tracing::error!(%error, "cannot read the write-ahead log");
                 self.scrub_pause_ms = MISSED_MS;
             }
         }

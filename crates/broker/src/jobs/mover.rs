@@ -199,7 +199,7 @@ impl Shard {
             // An I/O error may be temporary.
             Err(ReadError::Io { .. }) => Err(Refusal::DiskFull),
             Err(error) => {
-                tracing::error!(seq, %error, "a message cannot be read");
+                tracing::error!(seq, %error, "cannot read a message");
                 Err(Refusal::BodyUnreadable)
             }
         }

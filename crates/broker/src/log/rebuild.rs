@@ -43,15 +43,21 @@ pub(crate) fn take_in(
     let Some(rebuilt) = engine.rebuild_page(page, found, effects) else { return };
     let (queue, before, now) = (rebuilt.queue.as_str(), rebuilt.alive_before, rebuilt.alive);
     if rebuilt.is_known {
-        tracing::warn!(queue, page, why, "a part of a queue was damaged: built again from the log");
+        tracing::warn!(
+            queue,
+            page,
+            error = why,
+            "rebuilt a corrupt queue page from the write-ahead log"
+        );
     } else {
         tracing::error!(
             queue,
             page,
-            why,
+            error = why,
             before,
-            now,
-            "a part of a queue was damaged: built again from the log; messages may come again"
+            after = now,
+            "rebuilt a corrupt queue page from the write-ahead log; some messages may be \
+             redelivered"
         );
     }
 }

@@ -72,7 +72,7 @@ fn read_keys(engine: &mut Engine, store: &dyn Store, shard: u16) -> bool {
         engine.forget_missing_keys();
         tracing::warn!(
             pages = missing,
-            "deduplication keys cannot be read: a message with one of them may come twice"
+            "cannot read some deduplication keys, so duplicates with those keys may be accepted"
         );
     }
     missing == 0
@@ -186,7 +186,7 @@ impl<'s> Replay<'s> {
         let Replayed { records, messages, .. } = self.replayed;
         if records.is_multiple_of(RECORDS_PER_LOOK) && self.watch.passed_ms() >= PROGRESS_MS {
             self.watch = Stopwatch::start();
-            tracing::info!(records, messages, "reading the log");
+            tracing::info!(records, messages, "replaying the write-ahead log");
         }
     }
 }

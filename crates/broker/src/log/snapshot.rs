@@ -211,7 +211,7 @@ pub(crate) fn read_root(store: &dyn Store, shard: u16) -> Result<Option<Root>, O
                 break;
             };
             root.is_damaged = true;
-            tracing::warn!(part = nth, %error, "a part of the snapshot cannot be read");
+            tracing::warn!(part = nth, %error, "cannot read a part of the snapshot");
         }
         if let Some(error) = error {
             return Err(OpenError::Snapshot(error));

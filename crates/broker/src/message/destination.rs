@@ -1,6 +1,7 @@
 //! The destination of a message, in borrowed and owned forms.
 
-use courant_engine::Publish;
+use courant_engine::exchange::ALL_TOPICS;
+use courant_engine::{Publish, Refusal};
 
 /// The destination of a published message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -11,6 +12,27 @@ pub enum Destination<'a> {
     Topic(&'a str),
     /// An exchange and a routing key.
     Exchange(&'a str, &'a [u8]),
+}
+
+/// Describes an error that is about one of the queues behind a topic or an exchange, or returns
+/// `None` for any other error. The queue is not named, because the publisher may not be allowed to
+/// know it.
+pub(crate) fn bound_queue_problem(to: Publish<'_>, refusal: Refusal) -> Option<String> {
+    let queue = || match to {
+        Publish::Topic(name) => Some(format!("a queue bound to topic {name}")),
+        Publish::Exchange(ALL_TOPICS, key) => {
+            Some(format!("a queue bound to topic {}", String::from_utf8_lossy(key)))
+        }
+        Publish::Exchange("", _) | Publish::Queue(_) => None,
+        Publish::Exchange(name, _) => Some(format!("a queue bound to exchange {name}")),
+    };
+    match refusal {
+        Refusal::QueueFull => Some(format!("{} is full", queue()?)),
+        Refusal::MessageTooLargeForQueue => {
+            Some(format!("the message is too large for {}", queue()?))
+        }
+        _ => None,
+    }
 }
 
 /// An owned destination.

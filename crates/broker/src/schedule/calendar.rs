@@ -38,18 +38,20 @@ impl Calendar {
                 CronError::InvalidPattern(why)
                 | CronError::IllegalCharacters(why)
                 | CronError::ComponentError(why) => why.trim_end_matches('.'),
-                _ => "it makes no sense",
+                _ => "invalid syntax",
             };
             format!(
-                "`{cron}` is no cron line ({why}): write minute, hour, day, month and weekday, as \
-                 in `0 2 * * *` for two at night"
+                "`{cron}` is not a valid cron expression ({why}). Specify the minute, hour, day, \
+                 month and weekday, as in `0 2 * * *` for 02:00 every day"
             )
         })?;
         let zone = find_zone(zone.trim())?;
         let calendar = Self { cron: found, zone };
         // Any start time works, because the calendar repeats.
         if calendar.next(0).is_none() {
-            return Err(format!("`{cron}` is never due: no month has such a day"));
+            return Err(format!(
+                "`{cron}` is never due, because that day does not occur in the given months"
+            ));
         }
         Ok(calendar)
     }
@@ -105,8 +107,8 @@ impl Calendar {
 fn find_zone(name: &str) -> Result<TimeZone, String> {
     let unknown = || {
         format!(
-            "there is no time zone `{name}`: write an IANA name such as Europe/Berlin, \
-             America/New_York or UTC"
+            "unknown time zone `{name}`. Use an IANA name such as Europe/Berlin, America/New_York \
+             or UTC"
         )
     };
     if name.is_empty() {
@@ -188,7 +190,7 @@ mod tests {
     #[test]
     fn what_was_due_last_is_found() {
         let calendar = Calendar::new("0 2 * * *", "Europe/Berlin").expect("a calendar");
-        let last = calendar.last(ms("2026-07-01T00:00Z")).expect("there is one");
+        let last = calendar.last(ms("2026-07-01T00:00Z")).expect("a next time exists");
         assert_eq!(last, ms("2026-07-01T00:00Z"));
         assert_eq!(calendar.last(last - 1), Some(ms("2026-06-30T00:00Z")));
     }
@@ -197,13 +199,13 @@ mod tests {
     fn what_makes_no_sense_says_what_to_do() {
         for (cron, zone, says) in [
             ("0 0 30 2 *", "UTC", "never due"),
-            ("61 * * * *", "UTC", "no cron line"),
+            ("61 * * * *", "UTC", "not a valid cron expression"),
             ("soon", "UTC", "0 2 * * *"),
-            ("", "UTC", "no cron line"),
+            ("", "UTC", "not a valid cron expression"),
             ("0 2 * * *", "Europe/Atlantis", "Europe/Berlin"),
             ("0 2 * * *", "", "IANA"),
         ] {
-            let error = Calendar::new(cron, zone).expect_err("it is refused");
+            let error = Calendar::new(cron, zone).expect_err("it is rejected");
             assert!(error.contains(says), "{error}");
         }
         let spaces = Calendar::new("  0  2 * * MON-fri ", "europe/berlin").expect("a calendar");

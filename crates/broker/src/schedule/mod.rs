@@ -8,7 +8,7 @@ mod thread;
 
 use crate::error::Refused;
 use crate::message::confirm::ConfirmLevel;
-use crate::message::destination::{Destination, Target, name_of};
+use crate::message::destination::{Destination, Target, bound_queue_problem, name_of};
 use crate::message::envelope::{self, Envelope};
 use crate::session::Session;
 use crate::session::publish::Outgoing;
@@ -123,6 +123,28 @@ pub struct ScheduleReport {
     pub owner: Option<String>,
 }
 
+/// The message that a schedule publishes.
+#[derive(Debug, Clone)]
+pub struct ScheduleMessage {
+    body: Vec<u8>,
+}
+
+impl ScheduleMessage {
+    /// Returns the payload.
+    pub fn payload(&self) -> &[u8] {
+        envelope::decode(&self.body).map_or(b"", |envelope| envelope.payload)
+    }
+
+    /// Returns the message properties. The headers are decoded into the buffer `headers`.
+    pub fn properties<'a>(
+        &'a self,
+        headers: &'a mut Vec<courant_engine::Header<'a>>,
+    ) -> Properties<'a> {
+        let bytes = envelope::decode(&self.body).map_or(&b""[..], |envelope| envelope.properties);
+        envelope::decode_properties(bytes, headers)
+    }
+}
+
 /// The definition of a schedule, as stored in the WAL.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Definition {
@@ -165,12 +187,12 @@ impl Definition {
         }
     }
 
-    /// Returns the name that an error of a run is about.
-    fn subject(&self, refusal: Refusal) -> &str {
-        self.owner
-            .as_ref()
-            .filter(|_| refusal == Refusal::AccessRevoked)
-            .map_or(&self.name, |it| &it.user)
+    /// Describes the error of a run.
+    fn problem(&self, refusal: Refusal) -> String {
+        let owner = self.owner.as_ref().filter(|_| refusal == Refusal::AccessRevoked);
+        let subject = owner.map_or(&self.name, |it| &it.user);
+        bound_queue_problem(Target::from(self.to()).publish(b""), refusal)
+            .unwrap_or_else(|| refusal.sentence().replace("{}", subject))
     }
 
     fn set_to(&mut self, to: Destination<'_>) {
@@ -245,6 +267,14 @@ impl Session {
         let target = Target::from(to);
         let found = self.shard.lock().engine.resolve(self.id, target.publish(b""));
         found.map(drop).map_err(|refusal| Refused::about(refusal, name))
+    }
+
+    /// Returns the message that a schedule publishes. Requires the configure permission for the
+    /// schedule.
+    pub async fn schedule_message(&mut self, name: &str) -> Result<ScheduleMessage, Refusal> {
+        self.shard.lock().engine.namespace_for(self.id, name)?;
+        let (_, schedule) = self.schedule(name)?.ok_or(Refusal::NoSuchSchedule)?;
+        Ok(ScheduleMessage { body: self.template_of(&schedule).await? })
     }
 
     async fn template_of(&self, schedule: &Schedule) -> Result<Vec<u8>, Refusal> {
@@ -352,7 +382,7 @@ impl Session {
             let of = Definition::read(&schedule.definition)?;
             let calendar = Calendar::new(&of.cron, &of.zone).ok();
             let after_ms = now_ms.max(schedule.done_ms);
-            let problem = problem.map(|it| it.sentence().replace("{}", of.subject(it)));
+            let problem = problem.map(|it| of.problem(it));
             let next = calendar.as_ref().filter(|_| !of.paused);
             Some(ScheduleReport {
                 name: name.to_string(),
@@ -411,8 +441,10 @@ fn merge(
             ttl_ms: None,
             owner: None,
         },
-        (None, None, _) => return Err(refused("it has no cron line".to_owned())),
-        _ => return Err(refused("it does not say where the message goes".to_owned())),
+        (None, None, _) => {
+            return Err(refused("a new schedule needs a cron expression".to_owned()));
+        }
+        _ => return Err(refused("a new schedule needs a destination".to_owned())),
     };
     if let Some(cron) = change.cron {
         cron.trim().clone_into(&mut definition.cron);

@@ -199,9 +199,16 @@ pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession
 /// Records why a run has to be retried, and logs the reason if it is new.
 fn note_rejection(shard: &Shard, key: &Key, one: &Known, refusal: Refusal) {
     if shard.lock().late_schedules.insert(key.clone(), refusal) != Some(refusal) {
-        let (schedule, why) = (key.1.as_str(), refusal.explain(one.definition.subject(refusal)));
+        let remedy = refusal.remedy().replace("{}", &one.definition.name);
+        let (schedule, why) =
+            (key.1.as_str(), format!("{}; {remedy}", one.definition.problem(refusal)));
         let owner = one.definition.owner.as_ref().map(|owner| &owner.user);
-        tracing::warn!(schedule, owner, why, "a scheduled message has to wait");
+        tracing::warn!(
+            schedule,
+            owner,
+            reason = why,
+            "cannot publish a scheduled message; retrying"
+        );
     }
 }
 

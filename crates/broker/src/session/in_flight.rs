@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn what_landed_is_not_counted() {
         let mut flight = Flight::default();
-        assert_eq!(flight.has_to_land(1_000, 1), None, "one alone always may");
+        assert_eq!(flight.has_to_land(1_000, 1), None, "a single message is always admitted");
         for ticket in 1..=3 {
             flight.push(Ticket(ticket * 10), 100);
         }

@@ -4,6 +4,7 @@ use crate::session::route_cache::CachedRoute;
 use courant_engine::{Denial, Refusal};
 
 use crate::error::Refused;
+use crate::message::destination::bound_queue_problem;
 use crate::session::Session;
 use crate::session::publish::{DestinationId, Outgoing, Published};
 use crate::stats::losses::Reporter;
@@ -22,8 +23,17 @@ impl Session {
             Some(denial) if refusal == Refusal::NotAllowed => {
                 Refused { refusal, sentence: self.reporter.describe(denial) }
             }
-            _ => Refused::about(refusal, route.map_or("", |route| route.object())),
+            _ => self.bound_queue_rejection(to, refusal).unwrap_or_else(|| {
+                Refused::about(refusal, route.map_or("", |route| route.object()))
+            }),
         }
+    }
+
+    /// Returns the error text for a message that was published to a topic or an exchange and
+    /// exceeded a limit of a bound queue, or `None` for any other error.
+    pub fn bound_queue_rejection(&self, to: DestinationId, refusal: Refusal) -> Option<Refused> {
+        let problem = bound_queue_problem(self.known.get(to.0 as usize)?.publish(), refusal)?;
+        Some(Refused { refusal, sentence: format!("{problem}; {}", refusal.remedy()) })
     }
 
     /// Counts and logs a rejected message whose publisher cannot be told, because the protocol has

@@ -369,7 +369,7 @@ mod tests {
             number(&mut other, nth);
         }
         assert!(other.forget_some());
-        assert_eq!(other.len(), ROUTES_MIN, "nothing is left of what is shared");
+        assert_eq!(other.len(), ROUTES_MIN, "no shared entries remain");
         drop((known, other));
         assert_eq!(shared.load(Ordering::Relaxed), 0);
     }

@@ -22,7 +22,7 @@ impl Shard {
         for (deliveries, error) in failed {
             let Some(seq) = deliveries.first().map(|delivery| delivery.seq) else { continue };
             for _ in deliveries.iter().filter(|delivery| delivery.lease == Lease::NONE) {
-                tracing::error!(seq, %error, "a message that settles itself cannot be read: lost");
+                tracing::error!(seq, %error, "lost an auto-acked message that cannot be read");
                 Stats::add(&self.stats.corrupt, 1);
             }
             match error {
@@ -34,7 +34,7 @@ impl Shard {
                 ReadError::Rotten { file, offset } => {
                     self.park(seq, &format!("{file}, offset {offset}"));
                 }
-                ReadError::NotFound => self.park(seq, "not in the log"),
+                ReadError::NotFound => self.park(seq, "not in the write-ahead log"),
             }
         }
     }
@@ -55,11 +55,15 @@ impl Shard {
             tracing::error!(
                 seq,
                 queues,
-                place,
-                "a message is damaged: it left its queues as corrupt; run `courant check`"
+                location = place,
+                "removed a corrupt message from its queues; stop the broker and run `courant check`"
             );
         } else {
-            tracing::warn!(seq, place, "a message that no queue has any more cannot be read");
+            tracing::warn!(
+                seq,
+                location = place,
+                "cannot read a message that is no longer in any queue"
+            );
         }
     }
 
@@ -69,7 +73,7 @@ impl Shard {
         if lease == Lease::NONE {
             return;
         }
-        tracing::error!(seq, %error, "a message cannot be read now: it goes back to its queue");
+        tracing::error!(seq, %error, "requeued a message that cannot be read at the moment");
         if let Some(session) = session {
             let mut guard = self.lock();
             let state = &mut *guard;
@@ -100,16 +104,30 @@ impl Shard {
                 }
                 Damage::Body { lane, seq } if *lane == state_lane(self.number) => {
                     let seq = seq.0;
-                    tracing::error!(file, offset, seq, "a part of the snapshot is damaged");
+                    tracing::error!(file, offset, seq, "a part of the snapshot is corrupt");
                     self.is_mended.store(true, Ordering::Release);
                 }
                 what => tracing::error!(
                     file,
                     offset,
-                    ?what,
-                    "the log is damaged: stop the broker and run `courant check`"
+                    part = part_name(*what),
+                    "the write-ahead log is corrupt; stop the broker and run `courant check`"
                 ),
             }
         }
+    }
+}
+
+/// Returns the name of the corrupt part of the write-ahead log, for a log line.
+fn part_name(damage: Damage) -> &'static str {
+    match damage {
+        Damage::Manifest => "manifest",
+        Damage::Checkpoint => "checkpoint",
+        Damage::Index => "index",
+        Damage::Missing => "missing segment",
+        Damage::Segment => "segment",
+        Damage::Batch => "batch",
+        Damage::Head => "record header",
+        Damage::Body { .. } => "record body",
     }
 }

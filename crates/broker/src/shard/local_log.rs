@@ -36,7 +36,7 @@ impl Listener for LocalLog {
             let mut touched = Vec::new();
             for batch in batches {
                 if let Err(cause) = shard.apply(batch, &mut touched) {
-                    let what = "a record is not understood: nothing is confirmed any more";
+                    let what = "cannot decode a record, so no more messages are confirmed";
                     tracing::error!(%cause, "{what}");
                     shard.poison();
                     return;
@@ -54,11 +54,17 @@ impl Listener for LocalLog {
     }
 
     fn delayed(&self, cause: &Poison) {
-        tracing::error!(%cause, "the log waits, and nothing is confirmed until this works again");
+        tracing::error!(
+            %cause,
+            "writes to the write-ahead log are stalled; no messages are confirmed until they resume"
+        );
     }
 
     fn poisoned(&self, cause: &Poison) {
-        tracing::error!(%cause, "the log is poisoned: nothing is confirmed any more");
+        tracing::error!(
+            %cause,
+            "the write-ahead log has failed, so no more messages are confirmed"
+        );
         if let Some(shard) = self.shard.upgrade() {
             shard.poison();
         }

@@ -126,7 +126,7 @@ impl Reader {
                 tracing::error!(
                     page,
                     %error,
-                    "a part of a queue cannot be read: its consumers wait"
+                    "cannot read a queue page, so deliveries from that queue are stalled"
                 );
                 self.list().missed.push(page);
             }

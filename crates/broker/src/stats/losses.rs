@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use courant_engine::internal::is_internal;
 use courant_engine::{Denial, LastDenial, Operation};
 
 use crate::stats::Stats;
@@ -163,40 +164,20 @@ impl Line {
         let (user, namespace) = (given(&party.user), given(&party.namespace));
         let (protocol, client_id) = (given(party.protocol), given(&party.client_id));
         let source = party.source.map(tracing::field::display);
+        // `tracing` needs the level and the field names at compile time.
+        macro_rules! log {
+            ($level:ident, $cause:ident, $message:literal) => {
+                tracing::$level!(
+                    user, namespace, object, $cause, protocol, client_id, source, count, $message
+                )
+            };
+        }
         match *loss {
-            Loss::Denied { permission, .. } => tracing::warn!(
-                user,
-                namespace,
-                object,
-                permission,
-                protocol,
-                client_id,
-                source,
-                count,
-                "permission denied"
-            ),
-            Loss::Dropped { reason } if ORDINARY.contains(&reason) => tracing::info!(
-                user,
-                namespace,
-                object,
-                reason,
-                protocol,
-                client_id,
-                source,
-                count,
-                "messages dropped"
-            ),
-            Loss::Dropped { reason } => tracing::warn!(
-                user,
-                namespace,
-                object,
-                reason,
-                protocol,
-                client_id,
-                source,
-                count,
-                "messages dropped"
-            ),
+            Loss::Denied { permission, .. } => log!(warn, permission, "permission denied"),
+            Loss::Dropped { reason } if ORDINARY.contains(&reason) => {
+                log!(info, reason, "messages dropped");
+            }
+            Loss::Dropped { reason } => log!(warn, reason, "messages dropped"),
         }
     }
 }
@@ -243,29 +224,39 @@ impl Reporter {
         self.losses.note(loss, &self.party, denial.name.as_deref().unwrap_or("#"), count);
     }
 
+    /// Returns the error text for a denial: what failed, which permission is missing, and the fix.
     pub(crate) fn describe(&self, Denial { operation, kind, name, .. }: &Denial) -> String {
         let Party { user, namespace, .. } = &*self.party;
         let permission = operation.as_str();
-        let (object, pattern) = match name {
-            Some(name) if *kind == "namespace" => (format!("all names in namespace {name:?}"), "#"),
-            Some(name) => {
-                let object = format!("{kind} {name:?} in namespace {namespace:?}");
-                let is_internal = courant_engine::internal::is_internal(name);
-                (
-                    object.trim_start().to_owned(),
-                    if is_internal { "a pattern that begins with $mqtt/" } else { "it" },
-                )
-            }
-            None if *kind == "queue" && *operation == Operation::Publish => {
+        let lacks = format!("user {user:?} lacks the {permission} permission");
+        let fix = format!("to the {permission} patterns of the user's role.");
+        let (scope, pattern) = match (name, *kind) {
+            (None, "everywhere") => ("all names in all namespaces".to_owned(), "#"),
+            (None, "queue") if *operation == Operation::Publish => {
                 (format!("all queues in namespace {namespace:?}"), "$queue:#")
             }
-            None if *kind == "everywhere" => ("all names in all namespaces".to_owned(), "#"),
-            None => (format!("all names in namespace {namespace:?}"), "#"),
+            (None, _) | (Some(_), "namespace") => {
+                (format!("all names in namespace {:?}", name.as_ref().unwrap_or(namespace)), "#")
+            }
+            (Some(name), _) => {
+                let action = match operation {
+                    Operation::Publish => "publish to",
+                    Operation::Consume => "consume from",
+                    Operation::Configure | Operation::Inspect => permission,
+                };
+                let object = format!("{kind} {name:?} in namespace {namespace:?}");
+                let pattern = match *kind {
+                    _ if is_internal(name) => "a pattern that begins with $mqtt/".to_owned(),
+                    "" => "the name".to_owned(),
+                    kind => format!("the {kind}"),
+                };
+                return format!(
+                    "cannot {action} {}: {lacks}. Add {pattern} {fix}",
+                    object.trim_start()
+                );
+            }
         };
-        format!(
-            "user {user:?} lacks the {permission} permission for {object}; add {pattern} to the \
-             {permission} patterns of the user's role"
-        )
+        format!("cannot run this request: {lacks} for {scope}. Add \"{pattern}\" {fix}")
     }
 }
 

@@ -41,89 +41,89 @@ macro_rules! stats {
 }
 
 stats! {
-    /// Messages admitted.
+    /// Messages accepted from publishers.
     published,
-    /// Messages that were not published because one with their deduplication key was there already.
+    /// Messages that were not published because their deduplication key was already in use.
     deduplicated,
-    /// Deduplication keys that were forgotten before their time, since there were too many.
+    /// Deduplication keys evicted before their window ended because there were too many.
     dedup_keys_forgotten,
-    /// Messages handed over by queues.
+    /// Messages delivered from queues.
     delivered,
-    /// Frames handed to live subscribers.
+    /// Frames delivered to live subscribers.
     live_delivered,
-    /// Messages dropped on their way to live subscribers that read too slowly.
+    /// Messages dropped because a live subscriber read too slowly.
     live_dropped_slow,
-    /// The same where a subscriber held little, but all connections together too much.
+    /// Messages for live subscribers dropped because the shared buffer limit was reached.
     live_dropped_crowded,
-    /// Messages for live subscribers whose connections were ending.
+    /// Messages dropped because a live subscriber's connection was closing.
     live_dropped_closed,
-    /// Verdicts on deliveries that were carried out.
+    /// Deliveries that were acked, nacked or rejected.
     settled,
-    /// Messages that left their queue because a consumer rejected them.
+    /// Messages removed from a queue because a consumer rejected them.
     rejected,
-    /// Batches committed by the log.
+    /// Batches committed to the write-ahead log.
     batches_committed,
-    /// Messages that left their queue because they cannot be read any more.
+    /// Messages removed from a queue because they were corrupt.
     corrupt,
-    /// Messages that left their queue because it was full.
+    /// Messages removed from a queue because it was full.
     overflowed,
-    /// Messages that left their queue because they were handed over as often as it allows.
+    /// Messages removed from a queue because they reached its limit on attempts.
     attempts_spent,
-    /// Messages that left their queue because their time passed.
+    /// Messages removed from a queue because they expired.
     expired,
-    /// Messages that somebody moved into another queue.
+    /// Messages moved to another queue on request.
     moved,
-    /// Messages that became dead letters in another queue.
+    /// Messages dead-lettered to another queue.
     dead_lettered,
-    /// Dead letters that had nowhere to go.
+    /// Dead letters discarded because they could not be routed to any queue.
     dead_letters_lost,
-    /// Messages that were purged.
+    /// Messages removed by a purge.
     purged,
-    /// Messages that went with their queue.
+    /// Messages deleted together with their queue.
     queue_deleted,
-    /// Messages that were refused because the disk is full.
+    /// Messages rejected because the disk was full.
     disk_full,
-    /// Messages that were refused because of an alarm.
+    /// Messages rejected because of a memory or disk alarm.
     alarm_refused,
-    /// Since when memory is short, in milliseconds since 1970; 0: it is not.
+    /// Unix time at which the memory alarm was raised (0 if it is off), in milliseconds.
     memory_alarm_since,
-    /// Since when the disk is short, in milliseconds since 1970; 0: it is not.
+    /// Unix time at which the disk alarm was raised (0 if it is off), in milliseconds.
     disk_alarm_since,
-    /// Processor time that this process used since its start, in microseconds.
+    /// CPU time used by the process, in microseconds.
     cpu_us,
-    /// Bytes in memory when it was looked last.
+    /// Memory usage at the last check, in bytes.
     memory_bytes,
-    /// Bytes free on the disk when it was looked last; 0 where nobody knows.
+    /// Free disk space at the last check (0 if unknown), in bytes.
     disk_free_bytes,
-    /// Connections that were closed because they were silent.
+    /// Connections closed because the client sent nothing for too long.
     silent_closed,
-    /// Connections that were closed because they did not read.
+    /// Connections closed because the client stopped reading.
     slow_closed,
-    /// Connections that were closed because they held too much memory.
+    /// Connections closed because they used too much memory.
     memory_closed,
-    /// Snapshots that were finished.
+    /// Snapshots completed.
     snapshots,
-    /// Segments of the log that are gone because nothing in them was needed.
+    /// Segments of the write-ahead log deleted because they held no live data.
     segments_removed,
-    /// Segments of the log whose living frames were written again.
+    /// Segments of the write-ahead log rewritten to reclaim space.
     segments_rewritten,
-    /// Parts of queues that were read back.
+    /// Queue pages loaded from disk.
     pages_loaded,
-    /// Bytes that the parts of queues take that could be read back.
+    /// Memory used by queue pages that can be reloaded from disk, in bytes.
     chunk_bytes,
-    /// Damaged places that were found in the log.
+    /// Corrupt locations found in the write-ahead log.
     damaged,
-    /// Records for something that was gone already.
+    /// Records that had no effect because their target no longer existed.
     noops,
-    /// Spans of traces that found no room, or that the collector did not take.
+    /// Trace spans dropped because the buffer was full or the export failed.
     spans_dropped,
-/// Requests and messages that were denied because the user lacks a permission.
-denied,
-/// Messages that were dropped without an ack, a dead letter or an error for the publisher.
-dropped,
-/// When a non-durable queue reached its share of memory, in milliseconds since 1970; 0 if none is
-/// at it.
-transient_alarm_since,
+    /// Requests and messages denied because the user lacked a permission.
+    denied,
+    /// Messages dropped without an ack, a dead letter or an error for the publisher.
+    dropped,
+    /// Unix time at which a non-durable queue reached its share of memory (0 if none is at
+    /// its limit), in milliseconds.
+    transient_alarm_since,
 }
 
 impl Stats {
@@ -135,7 +135,7 @@ impl Stats {
         }
     }
 
-    /// Counts messages that left a queue otherwise than by being handled.
+    /// Counts messages that left a queue without an ack.
     pub(crate) fn note_left(&self, cause: Cause, count: u64) {
         match cause {
             Cause::Overflow => Self::add(&self.overflowed, count),

@@ -259,8 +259,8 @@ impl Directory {
         let run = {
             let mut oracle = self.oracle();
             let counts = oracle.counts_mut();
-            counts.snapshots += said.matches(": snapshot pages=").count() as u64;
-            counts.reclaims += said.matches(": space given back ").count() as u64;
+            counts.snapshots += said.matches(": snapshot written pages=").count() as u64;
+            counts.reclaims += said.matches(": reclaimed space ").count() as u64;
             oracle.run()
         };
         write!(log, "--- run {run}, {how}\n{said}")?;

@@ -290,7 +290,7 @@ impl Handler {
                 return Ok(Next::Close(End::Quit));
             }
             _ => {
-                let text = "a client does not send this packet, or not now";
+                let text = "a client must not send this packet type, or not at this point";
                 return Err(WireError { reason: reason::PROTOCOL, text }.into());
             }
         }
@@ -309,7 +309,7 @@ impl Handler {
         }
         if let Some(expiry_s) = said.session_expiry_s.filter(|wanted| *wanted != self.expiry_s) {
             if self.expiry_s == 0 {
-                let text = "a session that ends with its connection cannot be kept any more";
+                let text = "DISCONNECT cannot set a Session Expiry Interval if it was 0 in CONNECT";
                 return Err(WireError { reason: reason::PROTOCOL, text }.into());
             }
             self.expiry_s = expiry_s;

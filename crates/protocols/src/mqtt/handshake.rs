@@ -110,7 +110,7 @@ async fn listen(reader: &mut Reader, carry: &mut Vec<u8>) -> Result<Option<usize
                 return Ok(Some(packet.size));
             }
             Read::Packet(_) => {
-                let text = "the first packet is CONNECT";
+                let text = "the first packet must be CONNECT";
                 return Err(WireError { reason: reason::PROTOCOL, text }.into());
             }
             Read::Refused(error) => return Err(error.into()),
@@ -285,7 +285,8 @@ async fn log_in(
     (source, writer): (IpAddr, &Writer),
 ) -> Result<Arc<Principal>, Problem> {
     if connect.properties.has(id::AUTH_METHOD) {
-        let text = "there are passwords and certificates, and no other way to log in";
+        let text =
+            "enhanced authentication is not supported; use a password or a client certificate";
         return Err(WireError { reason: reason::AUTH_METHOD, text }.into());
     }
     let broker = &door.door.gate.broker;
@@ -310,12 +311,12 @@ fn client_id(door: &MqttDoor, connect: &Connect<'_>) -> Result<String, Problem> 
     let client_id = connect.client_id;
     if client_id.is_empty() {
         if connect.version < Version::V5 && !connect.is_clean {
-            return Err(wrong("a client without an id has a clean session"));
+            return Err(wrong("a client without a client ID must request a clean session"));
         }
         return Ok(door.new_client_id());
     }
     if client_id.chars().any(char::is_control) {
-        return Err(wrong("a client id has no control characters"));
+        return Err(wrong("a client ID must not contain control characters"));
     }
     if client_id.len() > CLIENT_ID_BYTES_MAX {
         return Err(wrong("a client ID must not be longer than 4,096 bytes"));

@@ -131,7 +131,10 @@ pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listenin
     let sys = Sys::default();
     let door = Arc::new(MqttDoor { door, will_turns, sys, last_id });
     if let Err(refusal) = will::recover(&door).await {
-        tracing::warn!(%refusal, "wills are not published before the next start");
+        tracing::warn!(
+            error = %refusal,
+            "cannot recover stored wills, so they are not published until the next start"
+        );
     }
     let background = Arc::clone(&door);
     tokio::spawn(async move {
@@ -140,7 +143,10 @@ pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listenin
         if let Err(refusal) = groups.and(state.limit_session_expiry().await)
             && refusal != courant::Refusal::Closing
         {
-            tracing::warn!(%refusal, "cannot update the lifetimes of MQTT sessions and groups");
+            tracing::warn!(
+                error = %refusal,
+                "cannot update the lifetimes of MQTT sessions and groups"
+            );
         }
     });
     Listening::begin(door, address).await

@@ -8,6 +8,7 @@ use super::share;
 use super::topic::topic_of;
 use crate::net::socket::Writer;
 use crate::net::write_buffer::Sending;
+use crate::refusal::CLOSED_BY_ADMIN;
 use courant::persistent::{DeadlineClock, MessageCopy, MqttExtension};
 use courant::{
     ALL_TOPICS, Alarm, Cause, Client, Flush, Handle, Message, Name, Operation, Outlet, Principal,
@@ -15,7 +16,7 @@ use courant::{
 };
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::reply::{self, Publication};
-use courant_wire::mqtt::{PacketKind, Value, Version};
+use courant_wire::mqtt::{PacketKind, Value, Version, reason};
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
@@ -139,6 +140,13 @@ struct Plan {
 }
 
 impl MqttOutlet {
+    /// Stops deliveries and writes a DISCONNECT, if the client's version has one.
+    fn disconnect(&mut self, reason: u8, text: &str) {
+        self.deliveries.lock().is_closed = true;
+        self.held = Held::default();
+        self.agreed.disconnect(&mut self.sending.out, reason, text);
+    }
+
     pub(super) fn new(
         socket: Arc<Writer>,
         deliveries: Arc<Deliveries>,
@@ -380,10 +388,11 @@ impl Outlet for MqttOutlet {
     fn unblocked(&mut self) {}
 
     fn refused(&mut self, refusal: Refusal) {
-        self.deliveries.lock().is_closed = true;
-        self.held = Held::default();
-        let text = refusal.sentence().replace("{}", "this client");
-        self.agreed.disconnect(&mut self.sending.out, reason_of(refusal), &text);
+        self.disconnect(reason_of(refusal), refusal.summary());
+    }
+
+    fn closed_by_admin(&mut self) {
+        self.disconnect(reason::ADMINISTRATIVE, CLOSED_BY_ADMIN);
     }
 
     fn bytes(&mut self, bytes: &mut Vec<u8>) {

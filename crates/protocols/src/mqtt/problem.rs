@@ -8,7 +8,7 @@ use courant_wire::mqtt::{Version, WireError, reason};
 pub(super) struct Problem {
     pub(super) reason: u8,
     pub(super) text: String,
-    /// What the log says.
+    /// The catalog error that is logged.
     pub(super) refusal: Refusal,
 }
 
@@ -25,7 +25,7 @@ impl From<WireError> for Problem {
 
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
-        Self::about(refusal, "this request")
+        Self::about(refusal, "")
     }
 }
 
@@ -45,15 +45,12 @@ impl Problem {
     pub(super) fn about(refusal: Refusal, subject: &str) -> Self {
         // The text has to fit into a packet of a client with a small maximum size.
         let subject = &subject[..subject.floor_char_boundary(100)];
-        Self {
-            reason: reason_of(refusal),
-            text: refusal.sentence().replace("{}", subject),
-            refusal,
-        }
+        let template = if subject.is_empty() { refusal.summary() } else { refusal.sentence() };
+        Self { reason: reason_of(refusal), text: template.replace("{}", subject), refusal }
     }
 }
 
-/// The number of version 5 for a refusal.
+/// Returns the MQTT 5 reason code of an error.
 pub(super) fn reason_of(refusal: Refusal) -> u8 {
     match refusal {
         Refusal::NotAllowed

@@ -318,8 +318,10 @@ impl Handler {
                         Err(refusal) => {
                             if refusal == Refusal::QueueFull {
                                 self.session.reporter().dropped("retained-limit", topic, 1);
+                                let text = RETAINED_FULL.to_owned();
+                                return Err(Problem { text, ..refusal.into() });
                             }
-                            return Err(Problem::about(refusal, "of retained messages"));
+                            return Err(Problem::about(refusal, topic));
                         }
                     }
                     if publish.qos > 0 {
@@ -337,7 +339,11 @@ impl Handler {
     }
 }
 
-/// Returns true if it is tried again when there may be room.
+/// The error text for a message that would exceed the limit on retained messages.
+const RETAINED_FULL: &str =
+    "the size limit for retained messages has been reached; delete some of them first";
+
+/// Returns true if a message with this error is retried once there may be capacity.
 fn may_pass(refusal: Refusal) -> bool {
     matches!(refusal, Refusal::MemoryAlarm | Refusal::MemoryFull | Refusal::DiskFull)
 }

@@ -25,7 +25,7 @@ impl Handler {
         async move {
             if let Some(work) = work {
                 let refusal = work.await;
-                tracing::debug!(%refusal, "cannot store a QoS 2 delivery");
+                tracing::debug!(error = %refusal, "cannot store a QoS 2 delivery");
             }
             std::future::pending().await
         }

@@ -29,7 +29,7 @@ impl Handler {
         for (filter, wanted) in stored {
             let Err(refusal) = self.want(&filter, wanted).await else { continue };
             let (client_id, reason) = (self.client_id.clone(), self.explain(&filter, refusal).text);
-            tracing::warn!(%client_id, filter, reason, "a subscription is suspended");
+            tracing::warn!(%client_id, filter, reason, "subscription suspended");
             self.subscriptions.insert(filter.as_str().into(), (Way::Suspended, wanted));
             self.deliveries.lock().has_suspended = true;
             if uses_queue(&filter, wanted) {
@@ -61,7 +61,7 @@ impl Handler {
             let mut context = Context::from_waker(Waker::noop());
             let started = Box::pin(self.want(&filter, wanted)).as_mut().poll(&mut context);
             if started == Poll::Ready(Ok(())) {
-                tracing::info!(client_id = %self.client_id, %filter, "a subscription is resumed");
+                tracing::info!(client_id = %self.client_id, %filter, "subscription resumed");
             }
         }
         self.settle();
@@ -84,8 +84,8 @@ impl Handler {
             Refusal::NotAllowed if filter.starts_with(sys::PREFIX) => {
                 reporter.denied(Operation::Consume, filter);
                 format!(
-                    "user {user:?} lacks the consume permission for topic {filter:?}; add {} to \
-                     the consume patterns of the user's role",
+                    "cannot consume from topic {filter:?}: user {user:?} lacks the consume \
+                     permission. Add {} to the consume patterns of the user's role.",
                     sys::EXCHANGE
                 )
             }

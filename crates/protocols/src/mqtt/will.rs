@@ -176,11 +176,11 @@ impl Will {
                         tokio::time::sleep(PAUSE).await;
                     }
                     Err(refusal) => {
-                        let reason = refusal.explain("the will's topic");
+                        let reason = refusal.explain("");
                         return tracing::warn!(
                             client_id,
                             reason,
-                            "cannot publish a will before the next start"
+                            "cannot publish a will; it will be retried at the next start"
                         );
                     }
                 }
@@ -191,7 +191,7 @@ impl Will {
             {
                 tracing::warn!(
                     client_id,
-                    reason = refusal.explain("the will"),
+                    reason = refusal.explain(""),
                     "a will may be published again at the next start"
                 );
             }

@@ -2,7 +2,7 @@
 
 use courant::{
     AdminAnswer, AppliedPolicies, ApplyTo, ExchangeExtras, ExchangeKind, Item, ListedQueue, Name,
-    Policy, PolicyRule, PolicyValue, Refusal, Session,
+    Policy, PolicyRule, PolicyValue, QueuePolicies, QueueType, Refusal, Session,
 };
 use courant_wire::Excerpt;
 use courant_wire::text::{Key, Line, Options};
@@ -37,13 +37,13 @@ pub(super) async fn declare(
     for (word, value) in words(options)? {
         let shown = Excerpt::from(value.as_bytes());
         let wrong = |expected: &str| {
-            invalid(format!("{word}:{shown} is not valid: {word} takes {expected}"))
+            invalid(format!("{word}:{shown} is not valid: {word} must be {expected}"))
         };
         match (word, Policy::find(word)) {
             ("pattern", _) => pattern = Some(value.clone()),
             ("priority", _) => rule.priority = value.parse().map_err(|_| wrong("an integer"))?,
             ("apply_to", _) => {
-                let all = || ApplyTo::ALL.map(ApplyTo::as_str).join(", ");
+                let all = || format!("one of {}", ApplyTo::ALL.map(ApplyTo::as_str).join(", "));
                 rule.apply_to = ApplyTo::from_word(&value).ok_or_else(|| wrong(&all()))?;
             }
             ("definition", _) => {
@@ -52,14 +52,18 @@ pub(super) async fn declare(
                 define_policy(&mut rule, &definition).map_err(invalid)?;
             }
             (_, Some(setting)) => {
-                rule.settings
-                    .push((setting, setting.parse(&value).map_err(|_| wrong(setting.takes))?));
+                // A policy has the ranges of a classic queue.
+                let mut classic = QueuePolicies::default();
+                classic.queue_type = QueueType::Classic;
+                let value =
+                    setting.parse(&value).map_err(|_| wrong(&setting.accepted(&classic)))?;
+                rule.settings.push((setting, value));
             }
             (_, None) => {
                 let word = Excerpt::from(word.as_bytes());
                 return Err(invalid(format!(
-                    "a policy has no option {word}. It has pattern, priority, apply_to, operator, \
-                     alternate, definition and the queue settings"
+                    "unknown policy option {word}. Use pattern, priority, apply_to, operator, \
+                     alternate, definition or a queue setting"
                 )));
             }
         }
@@ -159,7 +163,7 @@ pub(super) fn extras(
     for (word, value) in words(options)? {
         let flag = || match &*value {
             "yes" | "no" => Ok(value == "yes"),
-            _ => Err(invalid(format!("{word} takes yes or no"))),
+            _ => Err(invalid(format!("{word} must be yes or no"))),
         };
         let name =
             || Name::new(value.as_bytes()).map_err(|_| Refused::about(Refusal::BadName, word));
@@ -173,7 +177,7 @@ pub(super) fn extras(
             }
             "hash_property" => {
                 return Err(invalid(format!(
-                    "{word} takes message_id, correlation_id or timestamp"
+                    "{word} must be message_id, correlation_id or timestamp"
                 )));
             }
             _ => {}
@@ -182,7 +186,7 @@ pub(super) fn extras(
     let hashed = extras.hash_header.iter().chain(&extras.hash_property).count();
     if hashed > usize::from(kind == ExchangeKind::Hash) {
         return Err(invalid(
-            "only a hash exchange takes hash_header or hash_property, and only one of them"
+            "hash_header and hash_property apply only to a hash exchange, and cannot be combined"
                 .to_owned(),
         ));
     }

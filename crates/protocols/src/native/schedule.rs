@@ -10,7 +10,7 @@ use courant_wire::Excerpt;
 use courant_wire::text::{self as wire, Key, Line, Options};
 
 /// What DECLARE says of a schedule beside `key`, `ttl` and `content_type`.
-const WORDS: &str = "cron, zone, missed, paused, to and body";
+const WORDS: &str = "cron, zone, missed, paused, clear_ttl, to and body";
 
 /// DECLARE of a schedule: makes it, or changes what is said.
 pub(crate) async fn declare(
@@ -43,17 +43,24 @@ pub(crate) async fn declare(
             "to" => change.to = Some(place(value, key.as_bytes()).map_err(wrong)?),
             "missed" => {
                 let missed = Missed::from_word(value);
-                let missed = missed.ok_or_else(|| wrong("missed takes once, all or skip".into()));
+                let missed = missed.ok_or_else(|| wrong("missed must be once, all or skip".into()));
                 change.missed = Some(missed?);
+            }
+            "clear_ttl" if value == "yes" && change.ttl_ms.is_none() => change.ttl_ms = Some(0),
+            "clear_ttl" if value == "no" => {}
+            "clear_ttl" => {
+                return Err(wrong("clear_ttl must be yes or no, and yes excludes ttl".into()));
             }
             "paused" => match &value[..] {
                 "yes" => change.paused = Some(true),
                 "no" => change.paused = Some(false),
-                _ => return Err(wrong("paused takes yes or no".into())),
+                _ => return Err(wrong("paused must be yes or no".into())),
             },
             _ => {
                 let word = Excerpt::from(word.as_bytes());
-                return Err(wrong(format!("a schedule has no option {word}; it has {WORDS}")));
+                return Err(wrong(format!(
+                    "unknown schedule option {word}. The options are {WORDS}"
+                )));
             }
         }
     }

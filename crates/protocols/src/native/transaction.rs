@@ -5,13 +5,13 @@ use crate::refusal::Refused;
 use courant::{Outgoing, Selector, Session, TransactionError, Verdict};
 use courant_wire::MessageId;
 
-/// Operations that may be done together.
+/// The most operations in one transaction.
 pub(crate) const OPERATIONS_MAX: usize = 10_000;
-/// Bytes of commands that may.
+/// The largest total size of a transaction's commands, in bytes.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 
-/// Does it, and waits until it is on disk. Gives the words of the answer: how many messages and
-/// verdicts there were, and the id of each message in order.
+/// Commits a transaction and waits until it is on disk. Returns the fields of the reply: the number
+/// of messages and of acks, and the ID of each message in order.
 pub(crate) async fn commit(
     session: &mut Session,
     messages: &[Outgoing<'_>],
@@ -19,14 +19,15 @@ pub(crate) async fn commit(
 ) -> Result<Vec<u8>, Refused> {
     let committed = session.commit(messages, verdicts).await;
     committed.map_err(|TransactionError { place, refusal }| {
-        let subject =
-            match (messages.get(place), verdicts.get(place.saturating_sub(messages.len()))) {
-                (Some(message), _) => session.name_of(message.to).to_owned(),
-                (None, Some(_)) => "one of these deliveries".to_owned(),
-                (None, None) => "this".to_owned(),
-            };
-        let refused = Refused::about(refusal, &subject);
-        Refused { sentence: format!("nothing was done: {}", refused.sentence), ..refused }
+        let to = messages.get(place).map(|message| message.to);
+        let refused = match to.and_then(|to| session.bound_queue_rejection(to, refusal)) {
+            Some(refused) => refused.into(),
+            None => Refused::about(refusal, to.map_or("", |to| session.name_of(to))),
+        };
+        Refused {
+            sentence: format!("the transaction was rolled back: {}", refused.sentence),
+            ..refused
+        }
     })?;
     Ok(fields(|line| {
         let line = line.number("messages", messages.len() as u64);

@@ -16,7 +16,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
-const NO_CERTIFICATE: &str = "TLS is required, and there is no certificate";
+const NO_CERTIFICATE: &str = "TLS is required, but no certificate is configured";
 
 /// Options that every door has.
 #[derive(Debug, Clone)]
@@ -50,8 +50,8 @@ impl Gate {
     /// certificate.
     pub(crate) fn new(broker: Broker, options: &GateOptions) -> io::Result<Self> {
         if !options.address.ip().is_loopback() && !broker.has_credentials() {
-            let text =
-                "without users a door listens on loopback only: use 127.0.0.1, or add a user";
+            let text = "a broker without users can listen only on a loopback address. Use \
+                        127.0.0.1, or add a user";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
         let tls = (options.certificate.clone(), options.tls_required);

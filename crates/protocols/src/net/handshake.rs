@@ -76,7 +76,8 @@ pub(crate) async fn secure(
             };
         }
         (Ok(Ok(Some(TLS_FIRST_BYTE))), None) => {
-            Refused::about(Refusal::NotSupported, "TLS without a certificate")
+            let text = "the broker has no TLS certificate. Configure one, or connect without TLS";
+            Refused::with_text(Refusal::NotSupported, text)
         }
         (Ok(Ok(Some(_))), _) if is_required => Refused::about(Refusal::TlsRequired, ""),
         (Ok(Ok(Some(_))), _) => return Ok((Reader::Plain(reader), Writer::Plain(writer))),

@@ -79,11 +79,11 @@ mod tests {
             Poll::Ready(room) => Some(room),
             Poll::Pending => None,
         };
-        let first = room(600 << 10).expect("there is room");
+        let first = room(600 << 10).expect("there is capacity");
         assert!(room(600 << 10).is_none());
-        assert!(room(READ_BYTES).expect("it needs no room").is_none());
-        let second = room(300 << 10).expect("there is room");
+        assert!(room(READ_BYTES).expect("it needs no reservation").is_none());
+        let second = room(300 << 10).expect("there is capacity");
         drop((first, second));
-        assert!(room(1 << 30).expect("it comes alone").is_some());
+        assert!(room(1 << 30).expect("it is admitted alone").is_some());
     }
 }

@@ -55,7 +55,7 @@ pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
             match accepted {
                 Ok((stream, peer)) => admit(stream, peer.ip().to_canonical(), &door).await,
                 Err(error) => {
-                    tracing::warn!(%error, "no connection can be accepted now");
+                    tracing::warn!(%error, "cannot accept connections at the moment");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -69,7 +69,7 @@ async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
             .await;
     };
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "a connection went away at once");
+        tracing::debug!(%error, "a connection closed while it was being accepted");
         return;
     }
     if !door.gate().is_trusted(peer) {

@@ -2,6 +2,8 @@
 //!
 //! At most [`LINES_MAX`] lines of each kind are written per [`PERIOD`]. The rest are counted, and
 //! the count is logged at the end of the period.
+//!
+//! The field `door` repeats `protocol`, for scripts that read the logs of earlier releases.
 
 use courant::{Client, Refusal};
 use std::fmt;
@@ -9,17 +11,17 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Lines of one kind in a period.
+/// The most lines of one kind in a period.
 const LINES_MAX: usize = 50;
-/// After that the count begins again.
+/// The time after which the count restarts.
 pub(crate) const PERIOD: Duration = Duration::from_secs(10);
-/// Bytes of a name that a stranger sent.
+/// The most bytes that are logged of a name that an unauthenticated client sent.
 const NAME_BYTES_MAX: usize = 255;
 
 /// Why a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
-    /// The client said QUIT.
+    /// The client sent QUIT.
     Quit,
     /// The client closed the connection, or the network did.
     Disconnected,
@@ -37,7 +39,7 @@ impl fmt::Display for End {
     }
 }
 
-/// Somebody who is not let in, as far as it said who it is.
+/// A rejected client, with the identity that it claimed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stranger<'a> {
     pub(crate) source: IpAddr,
@@ -45,7 +47,7 @@ pub(crate) struct Stranger<'a> {
     pub(crate) client_id: Option<&'a str>,
 }
 
-/// Lines of one kind since the period began, written or not.
+/// The number of events of one kind in this period, including those that were not logged.
 #[derive(Debug, Default)]
 struct Lines(AtomicUsize);
 
@@ -61,7 +63,7 @@ impl Lines {
     }
 }
 
-/// The lines of one door.
+/// The connection log of one listener.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionLog {
     logged_in: Lines,
@@ -74,7 +76,7 @@ impl ConnectionLog {
         if self.logged_in.admit() {
             let Client { id, door, source, .. } = client;
             let source = source.map(tracing::field::display);
-            tracing::info!(user, source, door, client_id = cut(id), "logged in");
+            tracing::info!(user, source, protocol = door, client_id = cut(id), door, "logged in");
         }
     }
 
@@ -92,11 +94,12 @@ impl ConnectionLog {
             tracing::info!(
                 user,
                 source,
-                door,
+                protocol = door,
                 client_id = cut(id),
                 reason,
                 error,
                 seconds,
+                door,
                 "connection ended"
             );
         }
@@ -117,7 +120,7 @@ impl ConnectionLog {
             let Stranger { source, user, client_id } = stranger;
             let (user, client_id) = (user.map(cut), client_id.map(cut));
             let reason = End::Refused(refusal).to_string();
-            tracing::info!(user, %source, client_id, reason, error, "login refused");
+            tracing::info!(user, %source, client_id, reason, error, "login rejected");
         }
     }
 
@@ -134,7 +137,12 @@ impl ConnectionLog {
         let (logged_in, ended) = (self.logged_in.restart(), self.ended.restart());
         let refused = self.refused.restart();
         if logged_in + ended + refused > 0 {
-            tracing::info!(logged_in, ended, refused, "more connections, without a line for each");
+            tracing::info!(
+                logged_in,
+                ended,
+                rejected = refused,
+                "suppressed log lines about further connections"
+            );
         }
     }
 }

@@ -46,19 +46,19 @@ pub enum CertificateError {
         cause: std::io::Error,
     },
     /// A file is too long for what it should be.
-    #[error("{} is longer than a mebibyte: it is no PEM file of this kind", file.display())]
+    #[error("{} is larger than 1 MiB, the limit for a PEM file", file.display())]
     TooLong {
         /// Which.
         file: PathBuf,
     },
     /// A file has no certificate in it.
-    #[error("{} has no certificate in PEM (-----BEGIN CERTIFICATE-----)", file.display())]
+    #[error("{} contains no PEM certificate (-----BEGIN CERTIFICATE-----)", file.display())]
     NoCertificate {
         /// Which.
         file: PathBuf,
     },
     /// A certificate cannot be read.
-    #[error("certificate {ordinal} in {} is damaged: {cause}", file.display())]
+    #[error("certificate {ordinal} in {} is corrupt: {cause}", file.display())]
     Damaged {
         /// Which file.
         file: PathBuf,
@@ -69,7 +69,8 @@ pub enum CertificateError {
     },
     /// A certificate was not signed by the next one, whose name it has as its issuer's.
     #[error(
-        "certificate {ordinal} in {} is damaged, or certificate {} is: the signature does not fit",
+        "the signature of certificate {ordinal} in {} does not match certificate {}. One of them \
+         is corrupt",
         file.display(),
         ordinal + 1
     )]
@@ -81,7 +82,7 @@ pub enum CertificateError {
     },
     /// A file has no key in it.
     #[error(
-        "{} has no private key in PEM (-----BEGIN PRIVATE KEY-----, without a passphrase)",
+        "{} contains no unencrypted PEM private key (-----BEGIN PRIVATE KEY-----)",
         file.display()
     )]
     NoKey {
@@ -90,7 +91,8 @@ pub enum CertificateError {
     },
     /// The key is that of another certificate of the chain.
     #[error(
-        "the key {} belongs to certificate {ordinal} in {}, which has to come first",
+        "the key {} belongs to certificate {ordinal} in {}. Move that certificate to the top of \
+         the file",
         key.display(),
         certificate.display()
     )]
@@ -104,7 +106,7 @@ pub enum CertificateError {
     },
     /// The key is that of another certificate.
     #[error(
-        "the key {} does not belong to the certificate {}",
+        "the key {} does not match the certificate {}",
         key.display(),
         certificate.display()
     )]
@@ -115,7 +117,7 @@ pub enum CertificateError {
         key: PathBuf,
     },
     /// A file has no certificates of authorities, but others.
-    #[error("{} has no certificate of an authority that can be used: {cause}", file.display())]
+    #[error("{} contains no usable CA certificate: {cause}", file.display())]
     Authorities {
         /// Which.
         file: PathBuf,
@@ -124,7 +126,7 @@ pub enum CertificateError {
     },
     /// Certificate or key are of a kind that is not known.
     #[error(
-        "the certificate {} and the key {} cannot be used: {cause}",
+        "cannot use the certificate {} with the key {}: {cause}",
         certificate.display(),
         key.display()
     )]
@@ -395,7 +397,7 @@ fn invalid_certificate(cause: &Invalid) -> Option<&'static str> {
             "is not valid yet; check the clocks"
         }
         Invalid::UnknownIssuer | Invalid::BadSignature => {
-            "is not signed by a CA in tls.client_authorities"
+            "is not signed by a CA in tls.client_ca_file"
         }
         Invalid::InvalidPurpose | Invalid::InvalidPurposeContext { .. } => {
             "does not allow client authentication; reissue it with extendedKeyUsage=clientAuth"
@@ -423,7 +425,7 @@ fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateEr
         if let Err(rustls::Error::InvalidCertificate(Invalid::BadEncoding)) =
             ParsedCertificate::try_from(&certificate)
         {
-            return Err(damaged("it is no X.509 certificate".to_owned()));
+            return Err(damaged("it is not a valid X.509 certificate".to_owned()));
         }
         chain.push(certificate);
     }
@@ -439,7 +441,7 @@ fn check_chain(chain: &[CertificateDer<'_>], file: &Path) -> Result<(), Certific
     let Ok(own) = ParsedCertificate::try_from(&chain[0]) else {
         // A version 1 certificate cannot be verified here, but its date can be checked.
         if not_after(&chain[0]).is_some_and(|end| end < clock::unix_now().as_secs()) {
-            tracing::warn!(file = %file.display(), "clients reject this certificate: it expired");
+            tracing::warn!(file = %file.display(), "clients will reject this expired certificate");
         }
         return Ok(());
     };
@@ -462,13 +464,17 @@ fn check_chain(chain: &[CertificateDer<'_>], file: &Path) -> Result<(), Certific
             Invalid::UnknownIssuer if place > 0 => {
                 tracing::warn!(
                     file = %file.display(),
-                    "certificate {} did not sign the one before it: some clients refuse this order",
+                    "certificate {} did not sign the one before it; some clients reject a chain \
+                     in this order",
                     place + 1
                 );
                 return Ok(());
             }
             Invalid::ExpiredContext { .. } | Invalid::NotValidYetContext { .. } => {
-                tracing::warn!(file = %file.display(), "clients refuse this certificate: {cause}");
+                tracing::warn!(
+                    file = %file.display(),
+                    "clients will reject this certificate: {cause}"
+                );
                 return Ok(());
             }
             _ => {}

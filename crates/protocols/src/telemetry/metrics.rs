@@ -7,20 +7,20 @@ use courant::{Alarm, Broker};
 use courant::{Histogram, QueueMetrics};
 use std::rc::Rc;
 
-/// Queues that have samples of their own.
+/// The most queues that get their own samples.
 const QUEUES_MAX: usize = 10_000;
 
 /// The protocols whose connections are reported even if there are none.
 const PROTOCOLS: [&str; 5] = ["amqp", "binary", "http", "mqtt", "text"];
 
-/// Names and values; shared by the metrics of a queue.
+/// Label names and values. All metrics of a queue share one list.
 pub(crate) type Labels = Rc<[(&'static str, String)]>;
 
 /// One metric at one moment.
 pub(crate) struct Metric {
     pub(crate) name: String,
     pub(crate) help: String,
-    /// So many of the values make one of the unit in its name; a power of ten.
+    /// The power of ten by which values are divided to get the unit in the metric's name.
     pub(crate) scale: u64,
     pub(crate) samples: Vec<(Labels, u64)>,
     /// A histogram has this instead of samples.
@@ -47,7 +47,7 @@ impl Metric {
         Self { scale: 1_000_000, histogram: Some(histogram), ..Self::new(name, help, []) }
     }
 
-    /// Returns true if it only rises; all others are gauges.
+    /// Returns true for a counter, and false for a gauge or a histogram.
     pub(crate) fn is_counter(&self) -> bool {
         self.name.ends_with("_total")
     }
@@ -58,7 +58,11 @@ impl Metric {
 pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<Metric> {
     let label = |name, value: &str| Labels::from([(name, value.to_owned())]);
     let version = label("version", env!("CARGO_PKG_VERSION"));
-    let mut all = vec![Metric::new("build_info", "The version that runs.", [(version, 1)])];
+    let mut all = vec![Metric::new(
+        "build_info",
+        "Always 1. The label is the version of Courant.",
+        [(version, 1)],
+    )];
     let stats = broker.stats();
     all.extend(stats.explained().map(counter));
     let is_on = |alarm| u64::from(broker.alarms().any(|on| on == alarm));
@@ -68,17 +72,21 @@ pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<
         .chain([(label("of", "transient"), u64::from(stats.transient_alarm_since > 0))]);
     let (is_up, waiting) = (!broker.is_poisoned(), broker.outboxes_bytes() as u64);
     all.extend([
-        Metric::new("alarm", "1 while publishing is held back for want of this.", alarms),
-        Metric::single("up", "1 while the log can be written.", is_up.into()),
-        Metric::single("outboxes_bytes", "Bytes that wait for clients that read slowly.", waiting),
+        Metric::new(
+            "alarm",
+            "1 while the alarm for this resource blocks publishers, otherwise 0.",
+            alarms,
+        ),
+        Metric::single("up", "1 while the write-ahead log is writable, otherwise 0.", is_up.into()),
+        Metric::single("outboxes_bytes", "Bytes buffered for slow clients.", waiting),
     ]);
     if let Some(bytes) = courant::memory::resident_bytes() {
-        all.push(Metric::single("resident_bytes", "Memory that the process takes.", bytes));
+        all.push(Metric::single("resident_bytes", "Resident memory of the process.", bytes));
     }
     if let Some(expires_s) = broker.certificate_expiry() {
         all.push(Metric::single(
             "tls_certificate_expiry_timestamp_seconds",
-            "When the TLS certificate chain expires.",
+            "Unix time at which the TLS certificate chain expires.",
             expires_s,
         ));
     }
@@ -121,7 +129,7 @@ pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<
     all
 }
 
-/// One of the broker's own counters; times are seconds here.
+/// Converts one of the broker's counters to a metric. Times become seconds.
 fn counter((name, value, help): (&str, u64, &str)) -> Metric {
     // The unit is in the name.
     let help = help.trim().split(", in ").next().unwrap_or_default().trim_end_matches('.');
@@ -142,12 +150,14 @@ type PerQueue = (&'static str, &'static str, fn(&QueueMetrics) -> u64);
 
 const PER_QUEUE: [PerQueue; 9] = [
     ("queue_ready", "Messages that are ready for delivery.", |it| it.counts.ready),
-    ("queue_open", "Messages that are unacked.", |it| it.counts.leased),
+    ("queue_open", "Messages that are delivered but unacked.", |it| it.counts.leased),
     ("queue_bytes", "Bytes of all messages in the queue.", |it| it.counts.bytes),
     ("queue_subscriptions", "Subscriptions to the queue.", |it| it.counts.subscriptions.into()),
-    ("queue_consumers", "Subscriptions, or 1 if it was polled in the last minute.", |it| {
-        it.consumers
-    }),
+    (
+        "queue_consumers",
+        "Subscriptions to the queue, or 1 if it was only polled in the last minute.",
+        |it| it.consumers,
+    ),
     ("queue_published_total", "Messages that entered the queue.", |it| it.published),
     ("queue_delivered_total", "Deliveries, including redeliveries.", |it| it.delivered),
     ("queue_acked_total", "Messages that were acknowledged.", |it| it.acked),
@@ -155,7 +165,7 @@ const PER_QUEUE: [PerQueue; 9] = [
 ];
 
 fn queues(all: &mut Vec<Metric>, mut queues: Vec<QueueMetrics>) {
-    all.push(Metric::single("queues", "Queues.", queues.len() as u64));
+    all.push(Metric::single("queues", "Number of queues.", queues.len() as u64));
     if queues.len() > QUEUES_MAX {
         queues.sort_unstable_by_key(|it| std::cmp::Reverse(it.counts.ready + it.counts.leased));
         queues.truncate(QUEUES_MAX);

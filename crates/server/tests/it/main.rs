@@ -1,7 +1,7 @@
 //! End-to-end tests of the `courant` binary, with `courant-e2e` as their harness.
 //!
 //! They start the binary that Cargo just built, unless `COURANT_BIN` names another one. They need
-//! only curl and a shell. Tests that need other tools are in `tests/external/`.
+//! only curl, OpenSSL 3 and a shell. Tests that need other tools are in `tests/external/`.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests panic and print their seed")]
 
@@ -19,18 +19,24 @@ mod caps;
 mod certificates;
 mod check;
 mod cli;
+mod cli_conveniences;
 mod client;
 mod commands;
 mod concepts;
 mod config;
+mod connections;
 mod consuming;
 mod crowd;
 mod dashboard;
 mod dead_letters;
 mod denials;
 mod drops;
+mod error_texts;
 mod explain;
+mod first_start;
+mod guides;
 mod http;
+mod http_aliases;
 mod http_conventions;
 mod http_guards;
 mod import;

@@ -174,8 +174,8 @@ impl Outbox {
         let source = source.map(tracing::field::display);
         let session = format!("{}.{}", session.0.index, session.0.generation);
         tracing::warn!(
-            session, client_id = %id, door, source, live_dropped = self.dropped(),
-            "closed: it read nothing for {} s", WRITE_PATIENCE.as_secs()
+            session, client_id = %id, protocol = door, source, live_dropped = self.dropped(), door,
+            "closed a connection that read nothing for {} seconds", WRITE_PATIENCE.as_secs()
         );
     }
 

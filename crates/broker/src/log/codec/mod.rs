@@ -47,7 +47,7 @@ const QUEUE_RENAMED: u8 = 0x2f;
 /// A part of a snapshot's root, in the state lane. The engine defines the types of pages.
 pub(crate) const SNAPSHOT_ROOT: u8 = 0x32;
 
-/// The version of every record type above, except for those in [`version`].
+/// The version of every record type above, except for those in [`newest_version`].
 pub(crate) const VERSION: u8 = 1;
 
 /// Bytes before the targets of a published record: flags, exchange, stamp.

@@ -19,7 +19,7 @@ impl Handler {
             let (command, consumed) = match decode(rest, &Limits::DEFAULT) {
                 Decoded::Command { command, consumed, .. } => (command, consumed),
                 Decoded::Refused { error, .. } => return Err(Refused::from(&error)),
-                Decoded::Incomplete { .. } => return Err(bad("a frame in it is not whole")),
+                Decoded::Incomplete { .. } => return Err(bad("COMMIT contains a truncated frame")),
             };
             at += consumed;
             match command {
@@ -31,10 +31,10 @@ impl Handler {
                 Command::Settle(settle) if !matches!(settle.verdict, Verdict::Extend { .. }) => {
                     settles.add(0, &settle);
                 }
-                _ => return Err(bad("it has other frames than PUBLISH and SETTLE")),
+                _ => return Err(bad("COMMIT can contain only PUBLISH and SETTLE frames")),
             }
             if messages.len() + settles.verdicts().len() > OPERATIONS_MAX {
-                return Err(bad("it has more than 10,000 messages and handles"));
+                return Err(bad("COMMIT contains more than 10,000 messages and handles"));
             }
         }
         let mut headers = Vec::with_capacity(messages.len());

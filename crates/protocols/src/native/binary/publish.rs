@@ -211,7 +211,14 @@ impl Handler {
                     Err(refusal) => {
                         let binary::Destination { kind, raw_name, .. } = frame.head.destination;
                         let refused = match batch.messages.get(place) {
-                            Some(message) if *refusal == Refusal::NotAllowed => {
+                            Some(message)
+                                if matches!(
+                                    refusal,
+                                    Refusal::NotAllowed
+                                        | Refusal::QueueFull
+                                        | Refusal::MessageTooLargeForQueue
+                                ) =>
+                            {
                                 session.rejection(message.to, *refusal).into()
                             }
                             _ => Refused::at(kind, *refusal, &String::from_utf8_lossy(raw_name)),

@@ -73,7 +73,7 @@ impl Handler {
                 match result {
                     Ok(count) => done += count,
                     Err(refusal) => {
-                        let refused = Refused::about(*refusal, "this delivery");
+                        let refused = Refused::about(*refusal, "");
                         write_refused(&mut self.replies, &refused, req, (index, 1));
                     }
                 }

@@ -57,13 +57,13 @@ impl Handler {
             }
             (Verb::Nack, None, None) => Verdict::Nack,
             (Verb::Nack, ..) if options.yes_no(Key::Requeue) == Some(false) => {
-                let subject = "requeue:no with a time to come again";
-                return Err(Refused::about(Refusal::BadOption, subject));
+                let sentence = "requeue:no cannot be combined with delay: or snooze:";
+                return Err(Refused::bad_option(sentence));
             }
             (Verb::Nack, Some(ms), None) => Verdict::NackFor(ms),
             (Verb::Nack, None, Some(ms)) => Verdict::Snooze(ms),
             (Verb::Nack, Some(_), Some(_)) => {
-                return Err(Refused::about(Refusal::BadOption, "delay: with snooze:"));
+                return Err(Refused::bad_option("delay: cannot be combined with snooze:"));
             }
             (Verb::Reject, ..) => Verdict::Reject,
             _ => Verdict::Extend(settle.options.number(Key::Ms)),
@@ -165,9 +165,9 @@ impl Handler {
                 Line::ok(&mut self.replies, req).end();
                 Ok(())
             }
-            Command::Begin { .. } if self.transaction.is_some() => {
-                Err(Refused::about(Refusal::BadOption, "BEGIN before COMMIT or ROLLBACK"))
-            }
+            Command::Begin { .. } if self.transaction.is_some() => Err(Refused::bad_option(
+                "a transaction is already open. Send COMMIT or ROLLBACK first",
+            )),
             Command::Begin { .. } => {
                 self.transaction = Some(Transaction::default());
                 self.write_ok(req);
@@ -175,7 +175,9 @@ impl Handler {
             }
             Command::Rollback { .. } => {
                 let there = self.transaction.take();
-                there.ok_or(Refused::about(Refusal::BadOption, "ROLLBACK without BEGIN"))?;
+                there.ok_or(Refused::bad_option(
+                    "there is no transaction to roll back. Send BEGIN first",
+                ))?;
                 self.write_ok(req);
                 Ok(())
             }

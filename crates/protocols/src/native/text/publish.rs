@@ -200,7 +200,7 @@ impl Handler {
         let delay_ms = options.number(Key::DelayMs);
         let deliver_at_ms = options.number(Key::DeliverAt);
         if delay_ms.is_some() && deliver_at_ms.is_some() {
-            return Err(Refused::about(Refusal::BadOption, "delay: with deliver_at:"));
+            return Err(Refused::bad_option("delay: cannot be combined with deliver_at:"));
         }
         let after_ms = delay_ms.map(|ms| self.session.now_ms().saturating_add(ms));
         carried.deliver_at_ms = deliver_at_ms.or(after_ms);

@@ -27,7 +27,7 @@ impl Transaction {
     /// Keeps a command as it came.
     pub(super) fn add(&mut self, command: &[u8]) -> Result<(), Refused> {
         if self.commands >= OPERATIONS_MAX || self.bytes.len() + command.len() > BYTES_MAX {
-            let sentence = "the transaction is too large: commit more often".to_owned();
+            let sentence = "the transaction is too large. Commit more often".to_owned();
             return Err(Refused { refusal: Refusal::TooManyInFlight, sentence, closes: false });
         }
         self.bytes.extend_from_slice(command);
@@ -40,7 +40,7 @@ impl Handler {
     /// Does what was kept, and gives the words of the answer.
     pub(super) async fn commit(&mut self) -> Result<Vec<u8>, Refused> {
         let Some(transaction) = self.transaction.take() else {
-            let sentence = "there is nothing to commit: say BEGIN first".to_owned();
+            let sentence = "there is no transaction to commit. Send BEGIN first".to_owned();
             return Err(Refused { refusal: Refusal::BadOption, sentence, closes: false });
         };
         let (mut at, mut publishes, mut settles) = (0, Vec::new(), SettleBatch::default());

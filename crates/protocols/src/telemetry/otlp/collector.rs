@@ -29,15 +29,15 @@ const SECRET_BYTES_MIN: usize = 4;
 pub enum CollectorError {
     /// Its URL.
     #[error(
-        "the endpoint must be a URL such as http://localhost:4318, without a user, a query, or \
-         /v1/… at its end"
+        "the endpoint must be a URL such as http://localhost:4318, without a user name, a query \
+         or a trailing /v1/… path"
     )]
     Endpoint,
     /// One of the headers; it is not shown, since it may be a secret.
-    #[error("a header has a character that HTTP does not allow")]
+    #[error("a header contains a character that HTTP does not allow")]
     Header,
     /// It wants TLS, and this machine trusts nobody.
-    #[error("{0}: install ca-certificates, or name the collector's authority in SSL_CERT_FILE")]
+    #[error("{0}. Install ca-certificates, or set SSL_CERT_FILE to the collector's CA certificate")]
     Authorities(std::io::Error),
 }
 

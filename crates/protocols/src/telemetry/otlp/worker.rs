@@ -61,7 +61,7 @@ impl Exporter {
     pub async fn stop(self, within: Duration) {
         self.stop.send_replace(true);
         if timeout(within, self.tasks.join_all()).await.is_err() {
-            tracing::warn!("the collector did not take the last spans or metrics in time");
+            tracing::warn!("timed out while exporting the last spans and metrics to the collector");
         }
     }
 }
@@ -90,7 +90,7 @@ impl Export {
         let (signal, endpoint) = (self.signal, &self.collector.endpoint);
         let Some(error) = error else {
             if self.logged_error.take().is_some() {
-                tracing::info!(signal, endpoint, "the collector takes exports again");
+                tracing::info!(signal, endpoint, "exports to the collector have resumed");
             }
             return;
         };
@@ -123,7 +123,8 @@ impl Export {
 
     /// Logs whether the collector rejected part of an accepted request.
     fn note_rejected(&mut self, count: i64, message: &str) {
-        let error = || format!("it rejected {count}: {}", self.collector.excerpt(message));
+        let error =
+            || format!("it rejected {count} of the items: {}", self.collector.excerpt(message));
         let error = (count > 0).then(error);
         self.note(error.as_deref());
     }

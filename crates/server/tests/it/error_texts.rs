@@ -1,0 +1,71 @@
+//! Error messages name the right object and give the values that it really accepts.
+
+use courant_e2e::broker::site::{ADMIN, Site, user};
+use courant_e2e::client::ClientError;
+use courant_wire::amqp::Field;
+
+/// Publishes over the text protocol, and returns the error message.
+fn rejection(site: &Site, user: &str, to: &str) -> String {
+    match site.text(user).put(to, b"xx") {
+        Err(ClientError::Refused(error)) => error.sentence,
+        other => panic!("{to}: {other:?}"),
+    }
+}
+
+#[test]
+fn a_full_queue_is_not_confused_with_its_topic_or_exchange() {
+    let site = Site::start("");
+    site.declare(
+        "DECLARE queue:full max_length:1 overflow:reject\nDECLARE queue:tiny max_message_bytes:1
+         DECLARE topic:news\nDECLARE exchange:events kind:fanout\nDECLARE topic:large
+         BIND topic:news queue:full\nBIND exchange:events queue:full\nBIND topic:large queue:tiny",
+    );
+    site.text(ADMIN).put("queue:full", b"x").unwrap();
+    for (to, expected) in [
+        ("queue:full", "queue full is full"),
+        ("topic:news", "a queue bound to topic news is full"),
+        ("exchange:events", "a queue bound to exchange events is full"),
+        ("topic:large", "the message is too large for a queue bound to topic large"),
+    ] {
+        let text = rejection(&site, ADMIN, to);
+        assert!(text.starts_with(expected), "{text}");
+    }
+}
+
+#[test]
+fn a_rabbitmq_argument_is_described_with_its_own_range() {
+    let site = Site::start("");
+    for (argument, value, expected) in [
+        ("x-max-length", -1, "from 0 to "),
+        ("x-max-length-bytes", -1, "from 0 to "),
+        ("x-message-ttl", -1, "from 0 to "),
+        ("x-expires", 0, "from 1 to "),
+        ("x-delivery-limit", 65_534, "at most 65533"),
+    ] {
+        let mut amqp = site.amqp(ADMIN);
+        let closed = amqp.declare("q", 2, |table| _ = table.add(argument, Field::Int(b'l', value)));
+        let text = closed.unwrap().text();
+        assert!(text.contains(expected), "{text}");
+    }
+    for command in [
+        "DECLARE policy:p pattern:q max_length:many",
+        "DECLARE policy:p pattern:q max_length:9999999999999999",
+        "DECLARE queue:q queue_type:classic max_length:many",
+    ] {
+        let text = site.text(ADMIN).refused(command).unwrap().sentence;
+        assert!(text.contains("from 0 to "), "{text}");
+    }
+    let native = site.text(ADMIN).refused("DECLARE queue:q max_length:0").unwrap().sentence;
+    assert!(native.contains("from 1 to "), "{native}");
+}
+
+#[test]
+fn a_denial_names_the_operation_the_user_and_the_fix() {
+    let site = Site::start(&user("app", "consume = ['#']"));
+    site.declare("DECLARE queue:orders");
+    assert_eq!(
+        rejection(&site, "app", "queue:orders"),
+        "cannot publish to queue \"orders\" in namespace \"/\": user \"app\" lacks the publish \
+         permission. Add the queue to the publish patterns of the user's role."
+    );
+}
