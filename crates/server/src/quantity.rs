@@ -5,7 +5,7 @@ use std::time::Duration;
 pub(crate) use courant_wire::quantity::bytes;
 use courant_wire::quantity::{SIZE_UNITS, duration};
 
-/// A size in the largest unit that leaves no rest.
+/// Formats a size in the largest unit that divides it exactly.
 pub(crate) fn bytes_text(bytes: u64) -> String {
     let fits = SIZE_UNITS.iter().find(|(_, factor)| bytes > 0 && bytes.is_multiple_of(*factor));
     let (unit, factor) = fits.copied().unwrap_or(("B", 1));
@@ -22,7 +22,7 @@ pub(crate) fn time(text: &str) -> Option<Duration> {
     u64::try_from(ms).ok().map(Duration::from_millis)
 }
 
-/// A time in the largest unit that leaves no rest.
+/// Formats a duration in the largest unit that divides it exactly.
 pub(crate) fn time_text(time: Duration) -> String {
     let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let fits = TIMES.iter().find(|(_, factor)| ms > 0 && ms.is_multiple_of(*factor));
@@ -35,22 +35,23 @@ pub(crate) fn parse_seconds(typed: &str, seconds_max: u64) -> Result<u64, String
     let with_unit = || time(typed).filter(|time| time.subsec_nanos() == 0);
     let seconds = typed.parse().ok().or_else(|| Some(with_unit()?.as_secs()));
     seconds.filter(|seconds| (1..=seconds_max).contains(seconds)).ok_or_else(|| {
-        format!("write whole seconds from 1 to {seconds_max}, as in 5, 30s or 1m30s")
+        format!("expected whole seconds from 1 to {seconds_max}, such as 5, 30s or 1m30s")
     })
 }
 
-/// A time of a flag, in milliseconds; the error is a sentence for its author.
+/// Parses a flag's duration into milliseconds.
 pub(crate) fn parse_ms(typed: &str) -> Result<u64, String> {
     let ms = time(typed).and_then(|time| u64::try_from(time.as_millis()).ok());
-    ms.filter(|ms| *ms > 0)
-        .ok_or_else(|| "write a time with its unit, as in 500ms, 30s, 5m, 7d".into())
+    ms.filter(|ms| *ms > 0).ok_or_else(|| {
+        "expected a duration above zero with a unit, such as 500ms, 30s, 5m or 7d".into()
+    })
 }
 
-/// A size of a flag, in bytes; the error is a sentence for its author.
+/// Parses a flag's size into bytes.
 pub(crate) fn parse_bytes(typed: &str) -> Result<u64, String> {
     bytes(typed)
         .filter(|bytes| *bytes > 0)
-        .ok_or_else(|| "write a size, as in 1000 or 64KiB".into())
+        .ok_or_else(|| "expected a size above zero, such as 1000 or 64KiB".into())
 }
 
 #[cfg(test)]

@@ -3,12 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
+use std::fmt;
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use courant::access::{HashError, hash_password};
 
 use super::fault::Fault;
-use super::options;
+use super::{admin, options};
 
-/// What all our variables begin with.
+/// The prefix of Courant's variables.
 pub(super) const PREFIX: &str = "COURANT_";
 
 /// Variables with our prefix that are not options of the broker: clients and tests use them.
@@ -29,20 +33,44 @@ const OTHERS: &[&str] = &[
     "COURANT_WRITE",
 ];
 
-/// Variables by name.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Environment(BTreeMap<OsString, OsString>);
+/// The environment variables.
+#[derive(Clone, Default)]
+pub(crate) struct Environment {
+    variables: BTreeMap<OsString, OsString>,
+    /// The results of [`Self::password_hash`], by password.
+    hashes: Arc<Mutex<BTreeMap<String, String>>>,
+}
+
+/// Leaves out the values, which can include a password.
+impl fmt::Debug for Environment {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Environment")
+    }
+}
 
 impl Environment {
-    /// That of this process.
+    /// Returns the environment of this process.
     pub(crate) fn read() -> Self {
-        Self(std::env::vars_os().collect())
+        Self { variables: std::env::vars_os().collect(), ..Self::default() }
     }
 
-    /// Made up.
+    /// Returns an environment with only these variables.
     #[cfg(test)]
     pub(crate) fn of(variables: &[(&str, &str)]) -> Self {
-        Self(variables.iter().map(|(name, value)| (name.into(), value.into())).collect())
+        let variables = variables.iter().map(|(name, value)| (name.into(), value.into())).collect();
+        Self { variables, ..Self::default() }
+    }
+
+    /// Hashes a password, and returns the same hash for it on every reload. A new salt would look
+    /// like a new credential, which closes the user's connections.
+    pub(super) fn password_hash(&self, password: &str) -> Result<String, HashError> {
+        let mut hashes = self.hashes.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(hash) = hashes.get(password) {
+            return Ok(hash.clone());
+        }
+        let hash = hash_password(password)?;
+        hashes.insert(password.to_owned(), hash.clone());
+        Ok(hash)
     }
 
     /// The path that an option names.
@@ -54,10 +82,10 @@ impl Environment {
 
     /// The value as it is.
     pub(crate) fn get(&self, name: impl AsRef<OsStr>) -> Option<&OsString> {
-        self.0.get(name.as_ref())
+        self.variables.get(name.as_ref())
     }
 
-    /// The value of an option. An empty one counts as not set: Compose and Helm leave them so.
+    /// Returns an option's value. An empty one counts as unset, as Compose and Helm produce them.
     pub(super) fn option(&self, name: &str) -> Result<Option<&str>, Fault> {
         Ok(self.text(name)?.map(tidied).filter(|value| !value.is_empty()))
     }
@@ -73,11 +101,15 @@ impl Environment {
     /// variables with any prefix.
     pub(crate) fn likely_typos(&self) -> Vec<(String, String)> {
         // Without the prefix, which makes all of them alike.
-        let known = options::OPTIONS.iter().map(options::Row::variable);
+        let known = options::OPTIONS.iter().map(|option| options::variable(option.key));
+        let known = known.chain(admin::VARIABLES.map(str::to_owned));
         let known: Vec<_> =
             known.filter_map(|name| Some(name.strip_prefix(PREFIX)?.to_owned())).collect();
-        let names = self.0.keys().filter_map(|name| name.to_str());
-        let names = names.filter(|name| !OTHERS.contains(name));
+        let names = self.variables.keys().filter_map(|name| name.to_str());
+        let older = options::OPTIONS.iter().filter_map(options::Row::older_key);
+        let older: Vec<_> = older.map(options::variable).collect();
+        let names =
+            names.filter(|name| !OTHERS.contains(name) && !older.iter().any(|it| it == name));
         let ours = names.filter_map(|name| name.strip_prefix(PREFIX));
         let unknown = ours.filter(|name| !known.iter().any(|known| known == name));
         let with_nearest = unknown.filter_map(|name| {

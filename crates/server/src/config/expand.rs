@@ -55,7 +55,7 @@ fn inside(
     }
 }
 
-/// One value; the error is a sentence.
+/// Expands one value. The error is a message for the user.
 pub(super) fn expanded(text: &str, environment: &Environment) -> Result<String, String> {
     let mut whole = String::with_capacity(text.len());
     let mut rest = text;
@@ -68,7 +68,7 @@ pub(super) fn expanded(text: &str, environment: &Environment) -> Result<String, 
         }
         whole.push_str(&rest[..at]);
         let inner = &rest[at + 2..];
-        let end = inner.find('}').ok_or("${ has no }; write $${ for the two characters alone")?;
+        let end = inner.find('}').ok_or("${ has no closing }. For a literal ${, write $${")?;
         whole.push_str(&one(&inner[..end], environment)?);
         rest = &inner[end + 1..];
     }
@@ -76,7 +76,7 @@ pub(super) fn expanded(text: &str, environment: &Environment) -> Result<String, 
     Ok(whole)
 }
 
-/// What stands between the braces.
+/// Expands the text between one pair of braces.
 fn one(inner: &str, environment: &Environment) -> Result<String, String> {
     if let Some(path) = inner.strip_prefix("file:") {
         let text = file::text(Path::new(path)).map_err(|fault| fault.to_string())?;
@@ -91,8 +91,8 @@ fn one(inner: &str, environment: &Environment) -> Result<String, String> {
     if !is_name {
         // The text is not repeated, because it may be part of a secret.
         return Err(
-            "${…} is neither ${VAR} nor ${VAR:-x} nor ${file:PATH}; write $${ for the two \
-                    characters alone"
+            "invalid reference: expected ${VAR}, ${VAR:-DEFAULT} or ${file:PATH}. For a literal \
+             ${, write $${"
                 .to_owned(),
         );
     }
@@ -100,7 +100,9 @@ fn one(inner: &str, environment: &Environment) -> Result<String, String> {
     let value = value.filter(|value| !value.is_empty() || instead.is_none());
     let value = value.or(instead).map(str::to_owned);
     value.ok_or_else(|| {
-        format!("the variable {name} is not set; ${{{name}:-x}} has a value instead")
+        format!(
+            "the variable {name} is not set. Set it, or give it a default with ${{{name}:-DEFAULT}}"
+        )
     })
 }
 
@@ -139,10 +141,10 @@ mod tests {
         let environment = Environment::default();
         for (text, part) in [
             ("${NONE}", "NONE is not set"),
-            ("${NONE", "has no }"),
-            ("${}", "neither"),
-            ("${1A}", "neither"),
-            ("${A B}", "neither"),
+            ("${NONE", "has no closing }"),
+            ("${}", "invalid reference"),
+            ("${1A}", "invalid reference"),
+            ("${A B}", "invalid reference"),
             ("${file:/nowhere/at/all}", "/nowhere/at/all"),
         ] {
             let reason = expanded(text, &environment).unwrap_err();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::visible::one_line;
 
-/// One thing that is wrong.
+/// One configuration error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
     /// The file can't be read.
@@ -24,14 +24,14 @@ pub(crate) enum Fault {
         /// What it is, and what to do.
         reason: crate::encoding::NotUtf8,
     },
-    /// The file is too long to be meant.
+    /// The file exceeds the size limit.
     #[error("{} is longer than {} bytes", path.display(), super::FILE_BYTES_MAX)]
     TooLong {
         /// The file.
         path: PathBuf,
     },
-    /// The name of the file does not say what is in it.
-    #[error("{}: the name has to end in .toml, .json, .yaml or .yml", path.display())]
+    /// The extension is not that of a supported format.
+    #[error("{}: the file name must end in .toml, .json, .yaml or .yml", path.display())]
     Extension {
         /// The file.
         path: PathBuf,
@@ -44,7 +44,7 @@ pub(crate) enum Fault {
         /// What its parser says, with line and column.
         reason: String,
     },
-    /// A key that nobody knows.
+    /// An unknown key.
     #[error("{place}: unknown key {}{}", one_line(key), meant(nearest.as_deref()))]
     UnknownKey {
         /// The file.
@@ -54,7 +54,7 @@ pub(crate) enum Fault {
         /// The known key that looks most like it.
         nearest: Option<String>,
     },
-    /// A value that its key does not take.
+    /// An invalid value.
     #[error("{place}: {key} = {}: must be {allowed}", one_line(value))]
     Value {
         /// Where it was set.
@@ -66,7 +66,7 @@ pub(crate) enum Fault {
         /// What is right.
         allowed: String,
     },
-    /// `${…}` in a value that leads nowhere.
+    /// A `${…}` reference that cannot be expanded.
     #[error("{}: {}: {}", path.display(), one_line(key), one_line(reason))]
     Expansion {
         /// The file.
@@ -84,8 +84,38 @@ pub(crate) enum Fault {
         /// What is wrong.
         reason: &'static str,
     },
-    /// What a start would open, and could not.
-    #[error("{key}: {what} cannot be used: {reason}")]
+    /// One source sets an option under both of its names.
+    #[error("{place}: {older} is an older name for {name}, and both are set. Remove {older}")]
+    BothNames {
+        /// The file, or the environment.
+        place: String,
+        /// The current key or variable.
+        name: String,
+        /// The older key or variable.
+        older: String,
+    },
+    /// An administrator outside the list of users is incomplete or invalid.
+    #[error("{name}: {}", one_line(reason))]
+    Admin {
+        /// The variable or key.
+        name: &'static str,
+        /// The problem, without any credential.
+        reason: String,
+    },
+    /// A broker without users would be reachable from other hosts.
+    #[error(
+        "{key}: cannot listen on {address}: a broker without users can use only loopback \
+         addresses, such as 127.0.0.1. Set COURANT_ADMIN_USER and COURANT_ADMIN_PASSWORD, or \
+         define a user in the configuration file"
+    )]
+    Exposed {
+        /// The key in full.
+        key: &'static str,
+        /// Its value.
+        address: String,
+    },
+    /// A directory or address that the broker could not open.
+    #[error("{key}: cannot use {what}: {reason}")]
     Unusable {
         /// The key in full.
         key: &'static str,
@@ -94,10 +124,10 @@ pub(crate) enum Fault {
         /// Why.
         reason: std::io::Error,
     },
-    /// A file that has lost what was in it.
+    /// A reload that looks like the result of a partly written file.
     #[error(
-        "{}: {what}. That is taken for a mistake, or for a file that is being written; if it is \
-         meant, restart the broker",
+        "{}: {what}. The file may be only partly written. If the change is intended, restart the \
+         broker",
         path.display()
     )]
     Lost {
@@ -106,13 +136,13 @@ pub(crate) enum Fault {
         /// What is missing.
         what: &'static str,
     },
-    /// A certificate that can't be shown to anybody.
+    /// A certificate that cannot be used.
     #[error("tls.certificate: {0}")]
     Certificate(#[from] courant_protocols::CertificateError),
-    /// A collector that can't be spoken to.
+    /// An invalid collector URL or header.
     #[error("otel: {0}")]
     Collector(#[from] courant_protocols::otlp::CollectorError),
-    /// Users and roles that don't go together.
+    /// Invalid users or roles.
     #[error("{}: {reason}", path.display())]
     Access {
         /// The file.
@@ -120,13 +150,13 @@ pub(crate) enum Fault {
         /// What is wrong, without any credential.
         reason: courant::AccessError,
     },
-    /// A variable that is no text.
+    /// A variable that is not UTF-8.
     #[error("environment {0}: the value is not UTF-8")]
     NotText(String),
 }
 
 impl Fault {
-    /// A key that is none of `known`.
+    /// Returns the error for a key that is not in `known`.
     pub(super) fn unknown<'a>(
         place: String,
         key: &str,
@@ -140,13 +170,13 @@ impl Fault {
 fn meant(nearest: Option<&str>) -> String {
     match nearest {
         Some(nearest) => format!("; did you mean {nearest}?"),
-        None => "; docs/reference/config.md has all of them".to_owned(),
+        None => ". Run `courant config show` to list the options".to_owned(),
     }
 }
 
 /// The known word that looks most like `word`, if one does.
 pub(crate) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    /// From here on two words look alike.
+    /// The lowest similarity that is worth a suggestion.
     const ALIKE: f64 = 0.75;
     let last = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();
     let alike = |known: &str| {
@@ -159,7 +189,7 @@ pub(crate) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> O
     scored.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, known)| known)
 }
 
-/// Everything that is wrong, a line each.
+/// All errors of a configuration, displayed one per line.
 #[derive(Debug)]
 pub(crate) struct Faults(pub(crate) Vec<Fault>);
 

@@ -4,6 +4,7 @@
 //! flag. [`Field::text`] gives each value one canonical form, so that different spellings compare
 //! as equal.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,12 +16,14 @@ use crate::quantity::{bytes, bytes_text, time, time_text};
 /// The type of an option, its bounds, and where its value is kept.
 #[derive(Clone, Copy)]
 pub(crate) enum Field {
-    /// A folder or a file.
+    /// A directory or a file.
     Path(fn(&mut Settings) -> &mut PathBuf),
     /// A file, or none.
     MaybePath(fn(&mut Settings) -> &mut Option<PathBuf>),
     /// True or false.
     Switch(fn(&mut Settings) -> &mut bool),
+    /// A host name or an IP address, without a port.
+    Host(fn(&mut Settings) -> &mut String),
     /// A host and a port.
     Address(fn(&mut Settings) -> &mut Address),
     /// A host and a port, or `off`.
@@ -33,7 +36,7 @@ pub(crate) enum Field {
     Url(fn(&mut Settings) -> &mut String),
     /// A size with a unit: `64 MiB`.
     Bytes(fn(&mut Settings) -> &mut u64, u64, u64),
-    /// A size, or a part of the memory there is: `60%`.
+    /// A size, or a percentage of the available memory: `60%`.
     Share(fn(&mut Settings) -> &mut Share, u64, u64),
     /// A number of things.
     Count(fn(&mut Settings) -> &mut u64, u64, u64),
@@ -45,11 +48,11 @@ pub(crate) enum Field {
     Format(fn(&mut Settings) -> &mut LogFormat),
 }
 
-/// The text is no value of this type.
+/// The text is not a valid value of this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wrong;
 
-/// Closes a door.
+/// Disables a listener.
 const OFF: &str = "off";
 /// Replaces a secret in output.
 const HIDDEN: &str = "(hidden)";
@@ -67,10 +70,11 @@ impl Field {
                 *at(to) = Some(text).filter(|text| !text.is_empty()).map(PathBuf::from);
             }
             Self::Switch(at) => *at(to) = switch(text).ok_or(Wrong)?,
+            Self::Host(at) => *at(to) = host(text).ok_or(Wrong)?,
             Self::Address(at) => *at(to) = Address::resolve(text).ok_or(Wrong)?,
             Self::MaybeAddress(at) => {
                 let is_off = text.trim().eq_ignore_ascii_case(OFF);
-                // So tools that speak YAML 1.1 write `off` again.
+                // Tools that use YAML 1.1 turn `off` into `false`.
                 let is_off = is_off || text == "false";
                 *at(to) = if is_off { None } else { Some(Address::resolve(text).ok_or(Wrong)?) };
             }
@@ -105,6 +109,7 @@ impl Field {
                 at(from).as_ref().map_or_else(String::new, |path| path.display().to_string())
             }
             Self::Switch(at) => at(from).to_string(),
+            Self::Host(at) => at(from).clone(),
             Self::Address(at) => at(from).to_string(),
             Self::MaybeAddress(at) => {
                 at(from).as_ref().map_or_else(|| OFF.to_owned(), ToString::to_string)
@@ -127,49 +132,51 @@ impl Field {
         }
     }
 
-    /// What a part comes to on this machine, in bytes.
+    /// Returns a percentage of memory as bytes on this machine, or `None` for any other value.
     pub(crate) fn part_bytes(self, from: &mut Settings) -> Option<u64> {
         let Self::Share(at, ..) = self else { return None };
         Some(*at(from)).filter(|share| matches!(share, Share::Percent(_))).map(Share::bytes)
     }
 
-    /// What is allowed, as the end of a sentence.
+    /// Describes the allowed values, to follow "must be".
     pub(crate) fn allowed(self) -> String {
         match self {
             Self::Path(_) => "a path".to_owned(),
-            Self::MaybePath(_) => "a path, or nothing".to_owned(),
+            Self::MaybePath(_) => "a path, or empty".to_owned(),
             Self::Switch(_) => "true or false".to_owned(),
+            Self::Host(_) => "an IP address or a known host name, without a port".to_owned(),
             Self::Address(_) => "HOST:PORT".to_owned(),
             Self::MaybeAddress(_) => "HOST:PORT, or off".to_owned(),
-            Self::Url(_) => "a URL, or nothing".to_owned(),
-            Self::List(_) | Self::Secrets(_) => "a list, with commas in between".to_owned(),
+            Self::Url(_) => "a URL, or empty".to_owned(),
+            Self::List(_) | Self::Secrets(_) => "a comma-separated list".to_owned(),
             Self::Bytes(_, least, max) => {
-                format!("a size from {} to {}, as in 64 MiB", bytes_text(least), bytes_text(max))
+                format!("a size from {} to {}, such as 64 MiB", bytes_text(least), bytes_text(max))
             }
             Self::Share(_, least, max) => {
                 let (least, max) = (bytes_text(least), bytes_text(max));
-                format!("a size from {least} to {max}, or a part of the memory there is: 60%")
+                format!("a size from {least} to {max}, or a percentage of memory such as 60%")
             }
             Self::Count(_, least, max) => format!("a number from {least} to {max}"),
             Self::Time(_, least, max) => {
-                format!("a time from {} to {}, as in 10s", time_text(least), time_text(max))
+                format!("a duration from {} to {}, such as 10s", time_text(least), time_text(max))
             }
             Self::Level(_) => one_of(LEVELS),
             Self::Format(_) => one_of(FORMATS),
         }
     }
 
-    /// The word that stands for a value in a help.
+    /// Returns the placeholder for a value in the help.
     pub(crate) fn value_name(self) -> &'static str {
         match self {
             Self::Path(_) | Self::MaybePath(_) => "PATH",
             Self::Switch(_) => "true|false",
             Self::Address(_) | Self::MaybeAddress(_) => "ADDR",
+            Self::Host(_) => "HOST",
             Self::Url(_) => "URL",
             Self::List(_) | Self::Secrets(_) => "LIST",
             Self::Bytes(..) | Self::Share(..) => "SIZE",
             Self::Count(..) => "NUMBER",
-            Self::Time(..) => "TIME",
+            Self::Time(..) => "DURATION",
             Self::Level(_) => "LEVEL",
             Self::Format(_) => "FORMAT",
         }
@@ -193,6 +200,20 @@ fn without_secrets(url: &str) -> String {
     }
 }
 
+/// Returns a host in the form that precedes `:PORT`, so with brackets around an IPv6 address.
+fn host(text: &str) -> Option<String> {
+    let text = text.trim();
+    let is_bare_ipv6 = text.contains(':') && !text.starts_with('[');
+    let host = if is_bare_ipv6 { format!("[{text}]") } else { text.to_owned() };
+    let address = format!("{host}:0");
+    // The resolver would take a number, such as a port given by mistake, for an IPv4 address.
+    let is_name = host.contains(|it: char| it.is_ascii_alphabetic())
+        && host.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
+    let is_valid =
+        address.parse::<SocketAddr>().is_ok() || is_name && Address::resolve(&address).is_some();
+    is_valid.then_some(host)
+}
+
 fn one_of(words: &[&str]) -> String {
     match words.split_last() {
         Some((last, others)) => format!("{} or {last}", others.join(", ")),
@@ -212,7 +233,7 @@ fn share(text: &str, (least, max): (u64, u64)) -> Option<Share> {
     within(bytes(text), &least, &max).ok().map(Share::Bytes)
 }
 
-/// As people and formats write it.
+/// Parses a boolean in any of its common spellings.
 fn switch(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Some(true),
@@ -223,7 +244,7 @@ fn switch(text: &str) -> Option<bool> {
 
 fn level(text: &str) -> Option<LevelFilter> {
     match text.trim().to_ascii_lowercase().as_str() {
-        // Tools that speak YAML 1.1 write `off` again as `false`.
+        // Tools that use YAML 1.1 turn `off` into `false`.
         "false" => Some(LevelFilter::OFF),
         "warning" => Some(LevelFilter::WARN),
         word if LEVELS.contains(&word) => word.parse().ok(),

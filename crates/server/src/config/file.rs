@@ -14,9 +14,9 @@ const DEPTH_MAX: usize = 64;
 
 /// A parsed file.
 pub(crate) struct Parsed {
-    /// Its keys; what they mean is not asked.
+    /// The keys and their values, not yet interpreted.
     pub(crate) table: Vec<(String, Node)>,
-    /// There is nothing in it, not even a comment.
+    /// Whether the file contains nothing, not even a comment.
     pub(crate) is_blank: bool,
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn read_with(
         Node::Table(table) => table,
         Node::Null => Vec::new(),
         other => {
-            return Err(syntax(format!("keys with values are expected, not {}", other.kind())));
+            return Err(syntax(format!("expected keys with values, but found {}", other.kind())));
         }
     };
     Ok(Parsed { table, is_blank: text.trim().is_empty() })
@@ -72,8 +72,8 @@ fn toml(text: &str) -> Result<Node, String> {
             _ if !is_bare || value.is_empty() => return error,
             "yes" | "on" => "write true".to_owned(),
             "no" | "off" => "write false".to_owned(),
-            _ if !is_public_assignment(line) => "text needs quotes".to_owned(),
-            value => format!("text, sizes and times need quotes: \"{value}\""),
+            _ if !is_public_assignment(line) => "strings need quotes".to_owned(),
+            value => format!("strings, sizes and durations need quotes: \"{value}\""),
         };
         format!("{error}\n{advice}")
     })
@@ -83,11 +83,12 @@ fn toml(text: &str) -> Result<Node, String> {
 fn is_public_assignment(line: &str) -> bool {
     let name = line.trim_end().trim_end_matches('=').rsplit('.').next().unwrap_or_default().trim();
     let is_secret = |field| matches!(field, Field::Url(_) | Field::Secrets(_));
-    OPTIONS.iter().any(|it| it.key.rsplit('.').next() == Some(name) && !is_secret(it.field))
+    let is_named = |key: &str| key.rsplit('.').next() == Some(name);
+    OPTIONS.iter().any(|it| it.keys().any(is_named) && !is_secret(it.field))
 }
 
-/// The parser's work grows with the square of the depth, so that is looked at first. Brackets in
-/// text count too; nobody opens so many and closes none.
+/// Parses YAML. The parser's time is quadratic in the depth, so the depth is checked first.
+/// Brackets in strings count too, but no real file leaves that many open.
 fn yaml(text: &str) -> Result<Node, String> {
     let mut depth = 0_usize;
     for byte in text.bytes() {
@@ -97,7 +98,9 @@ fn yaml(text: &str) -> Result<Node, String> {
             _ => {}
         }
         if depth > DEPTH_MAX {
-            return Err(format!("it nests deeper than {DEPTH_MAX} levels (recursion)"));
+            return Err(format!(
+                "recursion limit exceeded: values are nested more than {DEPTH_MAX} levels deep"
+            ));
         }
     }
     yaml_serde::from_str(text).map_err(|error| {
@@ -110,7 +113,7 @@ fn yaml(text: &str) -> Result<Node, String> {
     })
 }
 
-/// A file as text, at most so long as one may be.
+/// Reads a file as text, up to the size limit.
 pub(crate) fn text(path: &Path) -> Result<String, Fault> {
     let text = encoding::text(&bytes(path)?).map(str::to_owned);
     text.map_err(|reason| Fault::Encoding { path: path.to_owned(), reason })

@@ -7,20 +7,20 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
 use super::OPTIONS;
 use super::field::Field;
-use super::options::{FILE_VARIABLE, Row};
+use super::options::{self, FILE_VARIABLE, Row};
 use super::settings::Settings;
 
-/// What was typed, as it was typed: values by row of [`OPTIONS`].
+/// The flags on the command line, with their values as text.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flags {
     /// The file that was named.
     pub(super) file: Option<PathBuf>,
-    /// (row, value)
-    pub(super) values: Vec<(usize, String)>,
+    /// Each value, with the key that corresponds to its flag.
+    pub(super) values: Vec<(&'static str, String)>,
 }
 
 impl Flags {
-    /// Those of `--config FILE` alone.
+    /// Returns the flags for `--config FILE` alone.
     pub(crate) fn of_file(file: PathBuf) -> Self {
         Self { file: Some(file), values: Vec::new() }
     }
@@ -35,10 +35,15 @@ impl Args for Flags {
             .value_name("FILE")
             .value_parser(clap::value_parser!(PathBuf))
             .help(format!(
-                "Configuration file: .toml, .json or .yaml; none is read unless it is named \
+                "Configuration file (.toml, .json or .yaml). No file is read by default \
                  [env: {FILE_VARIABLE}]"
             ));
-        OPTIONS.iter().fold(command.arg(file), |command, option| command.arg(flag(option)))
+        let flags = OPTIONS.iter().flat_map(|option| {
+            let older = option.older_key().map(|key| flag(option, key));
+            let older = older.map(|older| older.hide(true).conflicts_with(option.key));
+            std::iter::once(flag(option, option.key)).chain(older)
+        });
+        command.arg(file).args(flags)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -46,26 +51,37 @@ impl Args for Flags {
     }
 }
 
-fn flag(option: &'static Row) -> Arg {
+/// Returns the flag for one of an option's keys.
+fn flag(option: &'static Row, key: &'static str) -> Arg {
     let about = option.about;
-    let (default, variable) = (option.default_shown(), option.variable());
-    let allowed = option.field.allowed();
+    let (default, variable) = (option.default_shown(), options::variable(key));
+    // For the other types, the placeholder and the description show what is allowed.
+    let allowed = match option.field {
+        Field::Bytes(..)
+        | Field::Share(..)
+        | Field::Count(..)
+        | Field::Time(..)
+        | Field::Level(_)
+        | Field::List(_)
+        | Field::Secrets(_) => format!(". Must be {}", option.field.allowed()),
+        _ => String::new(),
+    };
     let check = move |typed: String| match option.field.set(&mut Settings::default(), &typed) {
         Ok(()) => Ok(typed),
         Err(_) => Err(format!("must be {}", option.field.allowed())),
     };
-    let arg = Arg::new(option.key)
-        .long(option.flag())
+    let arg = Arg::new(key)
+        .long(options::flag(key))
         .value_name(option.field.value_name())
         .value_parser(clap::builder::StringValueParser::new().try_map(check))
-        .help(format!("{about}: {allowed} [default: {default}] [env: {variable}]"));
+        .help(format!("{about}{allowed} [default: {default}] [env: {variable}]"));
     let arg = match option.field {
         Field::Switch(_) => arg.num_args(0..=1).require_equals(true).default_missing_value("yes"),
         _ => arg,
     };
     let arg = match option.section() {
         "" => arg,
-        section => arg.help_heading(format!("Options of [{section}]")),
+        section => arg.help_heading(format!("Options in [{section}]")),
     };
     match option.alias {
         Some(alias) => arg.visible_alias(alias),
@@ -82,9 +98,10 @@ impl FromArgMatches for Flags {
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         self.file = matches.get_one::<PathBuf>(FILE).cloned();
-        let typed = OPTIONS.iter().enumerate().filter_map(|(index, option)| {
-            matches.get_one::<String>(option.key).map(|text| (index, text.clone()))
-        });
+        let typed = OPTIONS
+            .iter()
+            .flat_map(Row::keys)
+            .filter_map(|key| matches.get_one::<String>(key).map(|text| (key, text.clone())));
         self.values = typed.collect();
         Ok(())
     }

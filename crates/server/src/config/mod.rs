@@ -4,7 +4,8 @@
 //!    keys and `docs/reference/config.md` are all generated from it.
 //! 2. [`load`] starts with the defaults and applies the file (`file.rs`, `expand.rs`), the
 //!    environment and the flags, in that order. A later source overrides an earlier one.
-//! 3. Users and roles are two lists that only a file can contain (`people.rs`).
+//! 3. Users and roles are two lists that only a file can contain (`people.rs`). `admin.rs`
+//!    adds the built-in roles, and an administrator from the environment.
 //! 4. All errors are collected, and each names the source, the key, the value and what is allowed
 //!    (`fault.rs`). Any error makes the whole configuration invalid.
 //! 5. `crates/server/src/serve/prepared.rs` derives everything else that startup needs, for
@@ -12,6 +13,7 @@
 //!
 //! A file is read only if it is named explicitly. Its size is limited to [`FILE_BYTES_MAX`].
 
+mod admin;
 mod environment;
 mod expand;
 pub(crate) mod fault;
@@ -23,6 +25,7 @@ mod options;
 mod people;
 mod settings;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -51,12 +54,15 @@ pub(crate) enum Origin {
     Variable(String),
     /// A flag of the command line.
     Flag(String),
+    /// An address that follows from the `listen` option.
+    Listen,
 }
 
 impl fmt::Display for Origin {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => formatter.write_str("default"),
+            Self::Listen => formatter.write_str("listen"),
             Self::File(path) => write!(formatter, "{}", path.display()),
             Self::Variable(name) => write!(formatter, "environment {name}"),
             Self::Flag(name) => write!(formatter, "flag --{name}"),
@@ -73,14 +79,16 @@ pub(crate) struct Config {
     pub(crate) origins: Vec<Origin>,
     /// The file that was read.
     pub(crate) file: Option<PathBuf>,
-    /// There is nothing in the file, not even a comment.
+    /// Whether the file contains nothing, not even a comment.
     pub(crate) is_file_blank: bool,
+    /// The names of the roles in `settings` that are built in.
+    pub(crate) built_in_roles: Vec<String>,
 }
 
 impl Config {
-    /// Returns true if somebody set the option.
+    /// Returns true if the option itself was set.
     pub(crate) fn is_set(&self, key: &str) -> bool {
-        *self.origin(key) != Origin::Default
+        !matches!(self.origin(key), Origin::Default | Origin::Listen)
     }
 
     /// Returns where the option was set.
@@ -89,7 +97,7 @@ impl Config {
         row.map_or(&Origin::Default, |(_, origin)| origin)
     }
 
-    /// Users and roles, checked.
+    /// Validates the users and roles.
     pub(crate) fn access(&self) -> Result<Access, Fault> {
         let path = self.file.clone().unwrap_or_default();
         let options = self.settings.access.clone();
@@ -101,17 +109,17 @@ impl Config {
     }
 }
 
-/// What is read: the same places at the start and at each reload.
+/// The sources of a configuration, which are the same at startup and on every reload.
 #[derive(Clone, Debug)]
 pub(crate) struct Sources {
-    /// What was typed.
+    /// The command line.
     pub(crate) flags: Flags,
     /// The environment as it was at the start.
     pub(crate) environment: Environment,
 }
 
 impl Sources {
-    /// What a broker would read that is started here with no flag but `--config`.
+    /// Returns the sources of a broker that is started with no flag except `--config`.
     pub(crate) fn of_file(file: Option<PathBuf>) -> Self {
         let flags = file.map(Flags::of_file).unwrap_or_default();
         Self { flags, environment: Environment::read() }
@@ -125,7 +133,7 @@ impl Sources {
     /// Reads all of them.
     ///
     /// # Errors
-    /// With everything that is wrong; nothing of it holds then.
+    /// Returns every error that was found.
     pub(crate) fn load(&self) -> Result<Config, Faults> {
         let mut load = Load::new(&self.environment);
         if let Some(path) = self.file() {
@@ -149,14 +157,22 @@ struct Load<'a> {
     environment: &'a Environment,
     config: Config,
     faults: Vec<Fault>,
+    /// The keys that the current source has set, as it spells them.
+    keys: BTreeSet<String>,
 }
 
 impl<'a> Load<'a> {
     fn new(environment: &'a Environment) -> Self {
         let origins = vec![Origin::Default; OPTIONS.len()];
         let settings = Settings::default();
-        let config = Config { settings, origins, file: None, is_file_blank: false };
-        Self { environment, config, faults: Vec::new() }
+        let config = Config {
+            settings,
+            origins,
+            file: None,
+            is_file_blank: false,
+            built_in_roles: Vec::new(),
+        };
+        Self { environment, config, faults: Vec::new(), keys: BTreeSet::new() }
     }
 
     fn file(&mut self, path: &Path) {
@@ -166,6 +182,7 @@ impl<'a> Load<'a> {
                 self.config.is_file_blank = is_blank;
                 expand::all(&mut table, path, self.environment, &mut self.faults);
                 self.table(path, "", &table);
+                self.end_source(&path.display().to_string(), str::to_owned);
                 // Variables and flags are applied later, so their paths are not affected.
                 self.config.settings.resolve_tls_files(path.parent().unwrap_or(Path::new("")));
             }
@@ -173,7 +190,7 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Takes every key of a table; what is below `prefix` has its keys in full.
+    /// Applies every key of a table. `prefix` is the name of its section.
     fn table(&mut self, path: &Path, prefix: &str, table: &[(String, Node)]) {
         for (name, node) in table {
             let key = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
@@ -182,8 +199,8 @@ impl<'a> Load<'a> {
                 people::take(access, &key, node, path, &mut self.faults);
                 continue;
             }
-            let found = OPTIONS.iter().position(|option| option.key == key);
-            match (found, node) {
+            let origin = Origin::File(path.to_owned());
+            match (options::position(&key), node) {
                 // YAML's way to leave a value out, or all of a section's.
                 (Some(_), Node::Null) => {}
                 (None, Node::Null) if options::is_section(&key) => {}
@@ -191,16 +208,12 @@ impl<'a> Load<'a> {
                     if matches!(OPTIONS[index].field, Field::List(_) | Field::Secrets(_)) =>
                 {
                     let words: Vec<_> = words.iter().map(Node::to_text).collect();
-                    self.set(index, &words.join(","), Origin::File(path.to_owned()));
+                    self.set(&key, &words.join(","), origin);
                 }
                 (Some(index), Node::Table(_) | Node::List(_)) => {
-                    let what = node.kind();
-                    let origin = Origin::File(path.to_owned());
-                    self.faults.push(OPTIONS[index].fault(&origin, what));
+                    self.faults.push(OPTIONS[index].fault(&key, &origin, node.kind()));
                 }
-                (Some(index), node) => {
-                    self.set(index, &node.to_text(), Origin::File(path.to_owned()));
-                }
+                (Some(_), node) => self.set(&key, &node.to_text(), origin),
                 (None, Node::Table(inner)) if options::is_section(&key) => {
                     self.table(path, &key, inner);
                 }
@@ -213,34 +226,75 @@ impl<'a> Load<'a> {
     }
 
     fn variables(&mut self) {
-        for (index, option) in OPTIONS.iter().enumerate() {
-            let name = option.variable();
+        for key in OPTIONS.iter().flat_map(Row::keys) {
+            let name = options::variable(key);
             match self.environment.option(&name) {
-                Ok(Some(text)) => self.set(index, text, Origin::Variable(name)),
+                Ok(Some(text)) => self.set(key, text, Origin::Variable(name)),
                 Ok(None) => {}
                 Err(fault) => self.faults.push(fault),
             }
         }
+        self.end_source("environment", options::variable);
     }
 
     fn flags(&mut self, flags: &Flags) {
-        for (index, text) in &flags.values {
-            self.set(*index, text, Origin::Flag(OPTIONS[*index].flag()));
+        for (key, text) in &flags.values {
+            self.set(key, text, Origin::Flag(options::flag(key)));
         }
     }
 
-    fn set(&mut self, index: usize, text: &str, origin: Origin) {
+    /// Sets the option with this key or older key.
+    fn set(&mut self, key: &str, text: &str, origin: Origin) {
+        let Some(index) = options::position(key) else { return };
         let option = &OPTIONS[index];
+        self.keys.insert(key.to_owned());
         if option.field.set(&mut self.config.settings, text).is_ok() {
             self.config.origins[index] = origin;
         } else {
-            self.faults.push(option.fault(&origin, text));
+            self.faults.push(option.fault(key, &origin, text));
+        }
+    }
+
+    /// Reports the options that the source has set under both names. `spell` returns the source's
+    /// name for a key.
+    fn end_source(&mut self, place: &str, spell: fn(&str) -> String) {
+        let keys = std::mem::take(&mut self.keys);
+        for option in OPTIONS.iter().filter(|option| keys.contains(option.key)) {
+            if let Some(older) = option.older_key().filter(|older| keys.contains(*older)) {
+                let (name, older) = (spell(option.key), spell(older));
+                self.faults.push(Fault::BothNames { place: place.to_owned(), name, older });
+            }
+        }
+    }
+
+    /// Moves the listeners that have no address of their own to the host in `listen`.
+    fn listen(&mut self) {
+        if !self.config.is_set("listen") {
+            return;
+        }
+        let Config { settings, origins, .. } = &mut self.config;
+        let host = settings.listen.clone();
+        for (key, address) in settings.addresses_mut() {
+            let index = options::position(key).filter(|index| origins[*index] == Origin::Default);
+            let Some(index) = index else { continue };
+            let Some(moved) = Address::resolve(&format!("{host}:{}", address.first.port())) else {
+                self.faults
+                    .push(Fault::Conflict { key: "listen", reason: "cannot resolve the host" });
+                return;
+            };
+            (*address, origins[index]) = (moved, Origin::Listen);
         }
     }
 
     fn finish(mut self) -> Result<Config, Faults> {
+        self.listen();
         if let Some((key, reason)) = self.config.settings.conflict() {
             self.faults.push(Fault::Conflict { key, reason });
+        }
+        let Settings { access, admin_hash_file, .. } = &mut self.config.settings;
+        match admin::complete(access, self.environment, admin_hash_file.as_deref()) {
+            Ok(roles) => self.config.built_in_roles = roles,
+            Err(fault) => self.faults.push(fault),
         }
         if self.faults.is_empty()
             && let Err(fault) = self.config.access()
@@ -251,5 +305,7 @@ impl<'a> Load<'a> {
     }
 }
 
+#[cfg(test)]
+mod reference;
 #[cfg(test)]
 mod tests;

@@ -28,13 +28,13 @@ pub(crate) enum Node {
 }
 
 impl Node {
-    /// What it is, for a sentence.
+    /// Returns the type of the value, for an error message.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
-            Self::Null => "nothing",
-            Self::Switch(_) => "yes or no",
+            Self::Null => "null",
+            Self::Switch(_) => "a boolean",
             Self::Whole(_) | Self::Real(_) => "a number",
-            Self::Text(_) => "text",
+            Self::Text(_) => "a string",
             Self::List(_) => "a list",
             Self::Table(_) => "a table",
         }
@@ -112,10 +112,7 @@ impl<'de> Visitor<'de> for NodeVisitor {
         let mut names = std::collections::BTreeSet::new();
         while let Some((name, node)) = map.next_entry::<String, Node>()? {
             if !names.insert(name.clone()) {
-                return Err(A::Error::custom(format_args!(
-                    "the key {} is there twice",
-                    one_line(&name)
-                )));
+                return Err(A::Error::custom(format_args!("duplicate key {}", one_line(&name))));
             }
             table.push((name, node));
         }

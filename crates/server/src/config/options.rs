@@ -1,7 +1,7 @@
 //! The table of options. Every option is defined by one row here.
 //!
-//! An option's other names are derived from its key: `native.ping_every` has the flag
-//! `--native-ping-every` and the variable `COURANT_NATIVE_PING_EVERY`. The defaults come from
+//! An option's other names are derived from its key: `native.ping_interval` has the flag
+//! `--native-ping-interval` and the variable `COURANT_NATIVE_PING_INTERVAL`. The defaults come from
 //! [`Settings::default`].
 
 use std::sync::LazyLock;
@@ -25,7 +25,7 @@ pub(crate) enum Change {
 
 /// One option.
 pub(crate) struct Row {
-    /// Its place in a file, section and name.
+    /// The section and name in a configuration file.
     pub(crate) key: &'static str,
     /// A shorter flag that means the same.
     pub(crate) alias: Option<&'static str>,
@@ -33,7 +33,7 @@ pub(crate) struct Row {
     pub(crate) field: Field,
     /// When a new value takes effect.
     pub(crate) change: Change,
-    /// What it is, in one sentence.
+    /// The description for the help and the reference, without a final period.
     pub(crate) about: &'static str,
 }
 
@@ -50,44 +50,60 @@ pub(crate) const OPTIONS: &[Row] = &[
         alias: None,
         field: Field::Path(|settings| &mut settings.data),
         change: Change::Restart,
-        about: "Data folder; created if it does not exist",
+        about: "Data directory, created if missing",
+    },
+    Row {
+        key: "listen",
+        alias: None,
+        field: Field::Host(|settings| &mut settings.listen),
+        change: Change::Restart,
+        about: "Host for all listeners that have no address of their own, such as `0.0.0.0` for \
+                IPv4 or `::` for IPv6 and IPv4. A broker without users can listen only on loopback",
+    },
+    Row {
+        key: "admin_hash_file",
+        alias: None,
+        field: Field::MaybePath(|settings| &mut settings.admin_hash_file),
+        change: Change::Reload,
+        about: "File with the output of `courant user hash`, which defines an administrator named \
+                `admin`. The file may be missing if there are other users",
     },
     Row {
         key: "drain",
         alias: None,
         field: Field::Time(|settings| &mut settings.drain, Duration::ZERO, HOUR),
         change: Change::Restart,
-        about: "How long a stop waits for consumers to settle what they hold; a second signal ends \
-                the wait",
+        about: "How long a shutdown waits for consumers to acknowledge their messages. A second \
+                signal ends the wait",
     },
     Row {
         key: "log.level",
         alias: Some("log"),
         field: Field::Level(|settings| &mut settings.log_level),
         change: Change::Reload,
-        about: "How much is logged to stderr",
+        about: "Minimum level of the lines that are logged to stderr",
     },
     Row {
         key: "log.format",
         alias: None,
         field: Field::Format(|settings| &mut settings.log_format),
         change: Change::Restart,
-        about: "Log format: `human` is for reading, `json` is one JSON object per line",
+        about: "Log format: `human` for plain text, or `json` for one JSON object per line",
     },
     Row {
         key: "native.address",
         alias: Some("native"),
         field: Field::Address(|settings| &mut settings.native_address),
         change: Change::Restart,
-        about: "Where the native door listens. A name stands for all its addresses; port 0 picks \
-                a free port",
+        about: "Address of the listener for the native protocol. A host name selects all of its \
+                addresses, and port 0 selects a free port",
     },
     Row {
         key: "native.connections_max",
         alias: None,
         field: Field::Count(|settings| &mut settings.native_connections_max, 1, 1_000_000),
         change: Change::Restart,
-        about: "Maximum number of connections; more are refused",
+        about: "Maximum number of connections per listener. Further connections are rejected",
     },
     Row {
         key: "native.connections_per_source_max",
@@ -98,7 +114,7 @@ pub(crate) const OPTIONS: &[Row] = &[
             1_000_000,
         ),
         change: Change::Reload,
-        about: "Maximum number of connections from one IPv4 address or one /64 network of IPv6",
+        about: "Maximum number of connections from one IPv4 address or one IPv6 /64 network",
     },
     Row {
         key: "native.unauthenticated_per_source_max",
@@ -109,10 +125,10 @@ pub(crate) const OPTIONS: &[Row] = &[
             1_000_000,
         ),
         change: Change::Reload,
-        about: "How many of those connections may not have logged in yet",
+        about: "Maximum number of connections from one such source that have not logged in yet",
     },
     Row {
-        key: "native.handshake_within",
+        key: "native.handshake_timeout",
         alias: None,
         field: Field::Time(
             |settings| &mut settings.native_handshake_within,
@@ -120,45 +136,47 @@ pub(crate) const OPTIONS: &[Row] = &[
             HOUR,
         ),
         change: Change::Restart,
-        about: "A connection that has not sent CONNECT within this time is closed",
+        about: "How long a new connection may take to complete its handshake before it is closed",
     },
     Row {
-        key: "native.ping_every",
+        key: "native.ping_interval",
         alias: None,
         field: Field::Time(|settings| &mut settings.native_ping_every, MS.saturating_mul(10), HOUR),
         change: Change::Restart,
-        about: "A connection that is silent for this long is pinged; after twice that it is closed",
+        about: "Idle time after which the broker pings a connection. It closes the connection \
+                after twice this time",
     },
     Row {
         key: "native.tls_required",
         alias: None,
         field: Field::Switch(|settings| &mut settings.native_tls_required),
         change: Change::Reload,
-        about: "Refuse clients without TLS; by default, a certificate lets in both kinds",
+        about: "Reject plaintext clients on all protocols. By default, a broker with a certificate \
+                accepts both TLS and plaintext",
     },
     Row {
         key: "amqp.address",
         alias: Some("amqp"),
         field: Field::MaybeAddress(|settings| &mut settings.amqp_address),
         change: Change::Restart,
-        about: "Where clients of RabbitMQ find the broker, by AMQP 0-9-1; `off` closes that door. \
-                If the default port is taken, the broker starts without it",
+        about: "Address of the AMQP 0-9-1 listener, or `off` to disable it. If this is not set and \
+                the default port is in use, the broker starts without AMQP",
     },
     Row {
-        key: "amqp.says_courant",
+        key: "amqp.identify_as_courant",
         alias: None,
         field: Field::Switch(|settings| &mut settings.amqp_says_courant),
         change: Change::Restart,
-        about: "Call the broker Courant in AMQP's greeting; by default it says RabbitMQ 3.13, \
-                since some clients work in another way with what they do not know",
+        about: "Identify the broker as Courant in the AMQP handshake. By default it reports \
+                RabbitMQ 3.13, because some clients behave differently with an unknown server",
     },
     Row {
         key: "mqtt.address",
         alias: Some("mqtt"),
         field: Field::MaybeAddress(|settings| &mut settings.mqtt_address),
         change: Change::Restart,
-        about: "Where devices find the broker, by MQTT 3.1, 3.1.1 and 5; `off` closes that door. \
-                If the default port is taken, the broker starts without it",
+        about: "Address of the listener for MQTT 3.1, 3.1.1 and 5, or `off` to disable it. If this \
+                is not set and the default port is in use, the broker starts without MQTT",
     },
     Row {
         key: "mqtt.session_expiry_max",
@@ -169,15 +187,15 @@ pub(crate) const OPTIONS: &[Row] = &[
             HOUR.saturating_mul(87_600),
         ),
         change: Change::Restart,
-        about: "Maximum time for which a session outlives its connection, also in MQTT 3; 0 means \
-                no limit",
+        about: "Maximum time for which a session is kept after its client disconnects, including \
+                MQTT 3 sessions. `0ms` means no limit",
     },
     Row {
         key: "mqtt.session_max_length",
         alias: None,
         field: Field::Count(|settings| &mut settings.mqtt_session_max_length, 1, 1_000_000_000),
         change: Change::Restart,
-        about: "Maximum number of queued messages of a new persistent session; above it, the \
+        about: "Maximum number of queued messages in a new persistent session. Above it, the \
                 oldest are dropped",
     },
     Row {
@@ -185,23 +203,25 @@ pub(crate) const OPTIONS: &[Row] = &[
         alias: Some("http"),
         field: Field::MaybeAddress(|settings| &mut settings.http_address),
         change: Change::Restart,
-        about: "Where the HTTP door listens; `off` closes it. If the default port is taken, the \
-                broker starts without it",
+        about: "Address of the listener for the HTTP API and the dashboard, or `off` to disable \
+                it. If this is not set and the default port is in use, the broker starts without \
+                HTTP",
     },
     Row {
         key: "http.hosts",
         alias: None,
         field: Field::List(|settings| &mut settings.http_hosts),
         change: Change::Restart,
-        about: "Names by which HTTP clients may call the broker, beside addresses and localhost; \
-                `*` allows all, as does having users and no list",
+        about: "Host names that HTTP clients may use, in addition to IP addresses and localhost. \
+                `*` allows any name, and so does an empty list if the broker has users",
     },
     Row {
         key: "http.origins",
         alias: None,
         field: Field::List(|settings| &mut settings.http_origins),
         change: Change::Restart,
-        about: "Origins such as https://example.com whose pages may use the broker; `*` allows all",
+        about: "Origins, such as `https://example.com`, whose web pages may call the API (CORS). \
+                `*` allows any origin",
     },
     Row {
         key: "http.base_path",
@@ -219,21 +239,23 @@ pub(crate) const OPTIONS: &[Row] = &[
             HOUR,
         ),
         change: Change::Restart,
-        about: "Closes idle HTTP connections; keep it above the idle timeout of a load balancer",
+        about: "Time after which an idle HTTP connection is closed. Keep it above the idle timeout \
+                of your load balancer",
     },
     Row {
         key: "http.requests_per_second",
         alias: None,
         field: Field::Count(|settings| &mut settings.http_requests_per_second, 0, 1_000_000),
         change: Change::Restart,
-        about: "HTTP requests that one address may send in a second, health apart; 0: no bound",
+        about: "Maximum HTTP requests per second from one address, not counting health checks. 0 \
+                means no limit",
     },
     Row {
         key: "tls.certificate",
         alias: None,
         field: Field::MaybePath(|settings| &mut settings.tls_certificate),
         change: Change::Reload,
-        about: "PEM file with the certificate of the broker and its chain",
+        about: "PEM file with the broker's certificate, followed by its chain",
     },
     Row {
         key: "tls.key",
@@ -243,63 +265,67 @@ pub(crate) const OPTIONS: &[Row] = &[
         about: "PEM file with the private key of the certificate",
     },
     Row {
-        key: "tls.client_authorities",
+        key: "tls.client_ca_file",
         alias: None,
         field: Field::MaybePath(|settings| &mut settings.tls_client_authorities),
         change: Change::Reload,
-        about: "PEM file with the authorities that sign certificates of clients. Clients are asked \
-                for one then, and its common name is a user who needs no password",
+        about: "PEM file with the CAs that sign client certificates. If it is set, a client can \
+                log in without a password as the user in its certificate's common name",
     },
     Row {
         key: "tls.client_certificate_required",
         alias: None,
         field: Field::Switch(|settings| &mut settings.tls_client_certificate_required),
         change: Change::Reload,
-        about: "Refuse clients with TLS that have no such certificate; see also \
-                native.tls_required",
+        about: "Reject TLS clients that have no client certificate. To reject plaintext clients \
+                too, set `native.tls_required`",
     },
     Row {
         key: "storage.segment_bytes",
         alias: None,
         field: Field::Bytes(|settings| &mut settings.storage_segment_bytes, 64 * KIB, 1 << 30),
         change: Change::Restart,
-        about: "Size of a log segment; disk space is freed in whole segments",
+        about: "Size of a segment of the write-ahead log (WAL). Disk space is reclaimed one \
+                segment at a time",
     },
     Row {
         key: "memory.cache_bytes",
         alias: None,
         field: Field::Bytes(|settings| &mut settings.memory_cache_bytes, 0, TIB),
         change: Change::Restart,
-        about: "How much of the end of the log stays in memory; older messages are read from disk",
+        about: "Memory for caching the most recent part of the WAL. Older messages are read from \
+                disk",
     },
     Row {
         key: "memory.in_flight_bytes",
         alias: None,
         field: Field::Bytes(|settings| &mut settings.memory_in_flight_bytes, MIB, 256 * MIB),
         change: Change::Restart,
-        about: "How much may be waiting for its commit before publishers are slowed down",
+        about: "Maximum size of the data that is waiting to be written to disk. Above it, the \
+                broker applies backpressure to publishers",
     },
     Row {
-        key: "memory.outboxes_bytes",
+        key: "memory.send_buffers_bytes",
         alias: None,
         field: Field::Bytes(|settings| &mut settings.memory_outboxes_bytes, MIB, TIB),
         change: Change::Restart,
-        about: "How much may be waiting for all clients together before each is limited to a \
-                small share",
+        about: "Total size of the data that is waiting to be sent to clients. Above it, each \
+                client is limited to a small share",
     },
     Row {
         key: "memory.transient_bytes",
         alias: None,
         field: Field::Bytes(|settings| &mut settings.memory_transient_bytes, MIB, TIB),
         change: Change::Restart,
-        about: "Maximum size of the messages in all transient queues together; more are refused",
+        about: "Maximum total size of the messages in all transient queues. Further messages are \
+                rejected",
     },
     Row {
-        key: "memory.chunk_bytes",
+        key: "memory.queue_index_bytes",
         alias: None,
         field: Field::Bytes(|settings| &mut settings.memory_chunk_bytes, MIB, TIB),
         change: Change::Restart,
-        about: "How much memory the indexes of long queues take; the rest of them stays on disk",
+        about: "Memory for the indexes of long queues. The parts that do not fit stay on disk",
     },
     Row {
         key: "limits.sessions_per_namespace_max",
@@ -310,21 +336,21 @@ pub(crate) const OPTIONS: &[Row] = &[
             1_000_000,
         ),
         change: Change::Reload,
-        about: "Maximum number of sessions in one namespace; more are refused",
+        about: "Maximum number of sessions in one namespace. Further sessions are rejected",
     },
     Row {
         key: "limits.sessions_per_user_max",
         alias: None,
         field: Field::Count(|settings| &mut settings.limits_sessions_per_user_max, 1, 1_000_000),
         change: Change::Reload,
-        about: "Maximum number of sessions of one user, in all namespaces together",
+        about: "Maximum number of sessions per user, across all namespaces",
     },
     Row {
         key: "limits.queues_per_namespace_max",
         alias: None,
         field: Field::Count(|settings| &mut settings.limits_queues_per_namespace_max, 1, 1_000_000),
         change: Change::Reload,
-        about: "Maximum number of queues in one namespace; a lower value deletes none",
+        about: "Maximum number of queues in one namespace. Lowering it does not delete queues",
     },
     Row {
         key: "limits.exchanges_per_namespace_max",
@@ -357,7 +383,7 @@ pub(crate) const OPTIONS: &[Row] = &[
             TIB,
         ),
         change: Change::Reload,
-        about: "Memory that one connection may take before it is closed",
+        about: "Maximum memory for one connection. A connection that exceeds it is closed",
     },
     Row {
         key: "limits.memory_per_namespace_max_bytes",
@@ -368,28 +394,30 @@ pub(crate) const OPTIONS: &[Row] = &[
             TIB,
         ),
         change: Change::Reload,
-        about: "Memory that one namespace may take before its transient queues refuse messages",
+        about: "Maximum memory for one namespace. Above it, the namespace's transient queues \
+                reject messages",
     },
     Row {
         key: "limits.memory_max_bytes",
         alias: None,
         field: Field::Share(|settings| &mut settings.limits_memory_max_bytes, MIB, TIB),
         change: Change::Reload,
-        about: "Memory of the broker above which nothing can be published; consumers go on",
+        about: "Memory use above which the broker blocks publishers. Consumers are not affected",
     },
     Row {
         key: "limits.disk_free_min_bytes",
         alias: None,
         field: Field::Bytes(|settings| &mut settings.limits_disk_free_min_bytes, 0, 1024 * TIB),
         change: Change::Reload,
-        about: "Free disk space below which durable messages are refused",
+        about: "Free disk space below which durable messages are rejected",
     },
     Row {
-        key: "limits.live_wait",
+        key: "limits.slow_subscriber_timeout",
         alias: None,
         field: Field::Time(|settings| &mut settings.limits_live_wait, Duration::ZERO, HOUR),
         change: Change::Reload,
-        about: "How long publishers wait for a live subscriber that lags; 0ms: they never do",
+        about: "How long publishers wait for a slow live subscriber before its messages are \
+                dropped. With `0ms`, they never wait",
     },
     Row {
         key: "proxy.trusted",
@@ -404,23 +432,23 @@ pub(crate) const OPTIONS: &[Row] = &[
         alias: None,
         field: Field::Url(|settings| &mut settings.otel_endpoint),
         change: Change::Restart,
-        about: "OpenTelemetry collector for traces and metrics, by OTLP over HTTP, as in \
-                `http://localhost:4318`",
+        about: "URL of the OpenTelemetry collector that receives traces and metrics by OTLP over \
+                HTTP, such as `http://localhost:4318`",
     },
     Row {
         key: "otel.headers",
         alias: None,
         field: Field::Secrets(|settings| &mut settings.otel_headers),
         change: Change::Restart,
-        about: "Headers for each request to the collector, each as `NAME=VALUE`. Values are \
-                percent-decoded, and never shown",
+        about: "Headers to send to the collector, each as `NAME=VALUE`. Values are percent-decoded \
+                and never printed",
     },
     Row {
         key: "otel.attributes",
         alias: None,
         field: Field::List(|settings| &mut settings.otel_attributes),
         change: Change::Restart,
-        about: "Resource attributes, each as `NAME=VALUE`, as in `service.name=shop`. Values are \
+        about: "Resource attributes, each as `NAME=VALUE`, such as `service.name=shop`. Values are \
                 percent-decoded",
     },
     Row {
@@ -428,29 +456,57 @@ pub(crate) const OPTIONS: &[Row] = &[
         alias: None,
         field: Field::Switch(|settings| &mut settings.otel.has_traces),
         change: Change::Restart,
-        about: "Whether messages with a sampled `traceparent` get spans",
+        about: "Export spans for messages that have a sampled `traceparent` header",
     },
     Row {
-        key: "otel.metrics_every",
+        key: "otel.metrics_interval",
         alias: None,
         field: Field::Time(|settings| &mut settings.otel.metrics_every, Duration::ZERO, HOUR),
         change: Change::Restart,
-        about: "How often metrics are sent; 0ms: never",
+        about: "Interval between metric exports. `0ms` disables them",
     },
 ];
 
+/// The options that have a second, older name: (key, older key). The older key, its flag and its
+/// variable keep working, and `config show --json` reports it as `key`.
+const OLDER_KEYS: &[(&str, &str)] = &[
+    ("native.handshake_timeout", "native.handshake_within"),
+    ("native.ping_interval", "native.ping_every"),
+    ("amqp.identify_as_courant", "amqp.says_courant"),
+    ("tls.client_ca_file", "tls.client_authorities"),
+    ("memory.send_buffers_bytes", "memory.outboxes_bytes"),
+    ("memory.queue_index_bytes", "memory.chunk_bytes"),
+    ("limits.slow_subscriber_timeout", "limits.live_wait"),
+    ("otel.metrics_interval", "otel.metrics_every"),
+];
+
+/// Returns the flag for a key, without the leading dashes.
+pub(super) fn flag(key: &str) -> String {
+    key.replace(['.', '_'], "-")
+}
+
+/// Returns the environment variable for a key.
+pub(super) fn variable(key: &str) -> String {
+    format!("{PREFIX}{}", key.replace('.', "_").to_uppercase())
+}
+
+/// Returns the index in [`OPTIONS`] of the option with this key or older key.
+pub(super) fn position(key: &str) -> Option<usize> {
+    OPTIONS.iter().position(|option| option.keys().any(|own| own == key))
+}
+
 impl Row {
-    /// Its flag, without the dashes.
-    pub(crate) fn flag(&self) -> String {
-        self.key.replace(['.', '_'], "-")
+    /// Returns the option's older key, if it has one.
+    pub(crate) fn older_key(&self) -> Option<&'static str> {
+        OLDER_KEYS.iter().find(|(key, _)| *key == self.key).map(|(_, older)| *older)
     }
 
-    /// Its variable.
-    pub(crate) fn variable(&self) -> String {
-        format!("{PREFIX}{}", self.key.replace('.', "_").to_uppercase())
+    /// Returns the key, followed by the older key if there is one.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &'static str> + use<> {
+        std::iter::once(self.key).chain(self.older_key())
     }
 
-    /// Its section; empty for the options that stand before all sections.
+    /// Returns the section, which is empty for a top-level key.
     pub(crate) fn section(&self) -> &'static str {
         self.key.split_once('.').map_or("", |(section, _)| section)
     }
@@ -462,16 +518,16 @@ impl Row {
         self.field.text(&mut DEFAULTS.clone())
     }
 
-    /// The default as a word of a sentence.
+    /// Returns the default for display, with `none` in place of an empty value.
     pub(crate) fn default_shown(&self) -> String {
         Some(self.default_text()).filter(|text| !text.is_empty()).unwrap_or("none".to_owned())
     }
 
-    /// That a value is none for it.
-    pub(super) fn fault(&self, origin: &Origin, value: &str) -> Fault {
+    /// Returns the error for an invalid value. `key` is the spelling that was used.
+    pub(super) fn fault(&self, key: &str, origin: &Origin, value: &str) -> Fault {
         Fault::Value {
             place: origin.to_string(),
-            key: self.key.to_owned(),
+            key: key.to_owned(),
             value: value.to_owned(),
             allowed: self.field.allowed(),
         }
@@ -486,96 +542,4 @@ pub(super) fn known_keys() -> impl Iterator<Item = &'static str> {
 /// Returns true if some key begins with it and a dot.
 pub(super) fn is_section(name: &str) -> bool {
     OPTIONS.iter().any(|option| option.section() == name && !name.is_empty())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-    use std::fmt::Write as _;
-
-    use super::super::people::{self, Cell, Column};
-    use super::*;
-
-    /// The page `docs/reference/config.md`.
-    fn page() -> String {
-        let mut page = String::from(HEAD);
-        let mut section = None;
-        for option in OPTIONS {
-            if section != Some(option.section()) {
-                section = Some(option.section());
-                let title = match option.section() {
-                    "" => "Before all sections".to_owned(),
-                    name => format!("`[{name}]`"),
-                };
-                let columns = "| key | default | allowed | new value | what it is |\n\
-                               |---|---|---|---|---|";
-                let _ = write!(page, "\n### {title}\n\n{columns}\n");
-            }
-            let (_, name) = option.key.split_once('.').unwrap_or(("", option.key));
-            let change = match option.change {
-                Change::Reload => "SIGHUP",
-                Change::Restart => "restart",
-            };
-            let (default, allowed) = (option.default_shown(), option.field.allowed());
-            let about = option.about;
-            let _ = writeln!(page, "| `{name}` | `{default}` | {allowed} | {change} | {about} |");
-        }
-        page.push_str(PEOPLE);
-        columns(&mut page, "users", people::USERS);
-        columns(&mut page, "roles", people::ROLES);
-        page
-    }
-
-    fn columns<T>(page: &mut String, list: &str, columns: &[Column<T>]) {
-        let _ = write!(page, "\n### `[[{list}]]`\n\n| key | value | what it is |\n|---|---|---|\n");
-        for Column { name, cell, about } in columns {
-            let value = match cell {
-                Cell::Text(_) | Cell::Maybe(_) => "text",
-                Cell::List(_) => "a list of text",
-            };
-            let _ = writeln!(page, "| `{name}` | {value} | {about} |");
-        }
-    }
-
-    const PEOPLE: &str = "\n## Users and roles\n\nTwo lists that only a file has. A new list takes \
-        effect with SIGHUP: sessions may at once do what their user may do now, and are closed \
-        where the credential that they came with is gone. Without users everybody on this machine \
-        may do everything, and nobody else anything.\n";
-
-    const HEAD: &str = include_str!("page.md");
-
-    #[test]
-    fn the_page_is_current() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/config.md");
-        if std::env::var_os("COURANT_WRITE").is_some() {
-            std::fs::write(path, page()).expect("docs/reference/config.md is writable");
-        }
-        let there = std::fs::read_to_string(path).expect("docs/reference/config.md exists");
-        assert_eq!(there, page(), "run `cargo xtask fix` to write docs/reference/config.md again");
-    }
-
-    #[test]
-    fn names_differ_and_sections_stand_together() {
-        let mut flags = BTreeSet::new();
-        let mut variables = BTreeSet::new();
-        for option in OPTIONS {
-            assert!(flags.insert(option.flag()), "{}", option.key);
-            assert!(variables.insert(option.variable()), "{}", option.key);
-            assert!(option.alias.is_none_or(|alias| flags.insert(alias.to_owned())));
-        }
-        let mut sections: Vec<_> = OPTIONS.iter().map(Row::section).collect();
-        sections.dedup();
-        let count = sections.len();
-        assert_eq!(sections.into_iter().collect::<BTreeSet<_>>().len(), count);
-    }
-
-    #[test]
-    fn defaults_are_allowed_and_shown_as_they_are_read() {
-        let usual = Settings::default();
-        for option in OPTIONS {
-            let mut settings = usual.clone();
-            assert_eq!(option.field.set(&mut settings, &option.default_text()), Ok(()));
-            assert_eq!(format!("{settings:?}"), format!("{usual:?}"), "{}", option.key);
-        }
-    }
 }

@@ -26,7 +26,7 @@ pub(super) struct Column<T> {
     pub(super) name: &'static str,
     /// How it is written.
     pub(super) cell: Cell<T>,
-    /// What it is, in one sentence.
+    /// The description for the reference.
     #[cfg_attr(not(test), allow(dead_code))] // the page is made from it
     pub(super) about: &'static str,
 }
@@ -36,22 +36,22 @@ pub(super) const USERS: &[Column<UserOptions>] = &[
     Column {
         name: "name",
         cell: Cell::Text(|user| &mut user.name),
-        about: "What the user is called at login; needed, and unique",
+        about: "Login name. Required, and must be unique",
     },
     Column {
         name: "password_hash",
         cell: Cell::Maybe(|user| &mut user.password_hash),
-        about: "What `courant user hash` makes of the password, or a hash of RabbitMQ or Mosquitto",
+        about: "Password hash from `courant user hash`, or one imported from RabbitMQ or Mosquitto",
     },
     Column {
         name: "token_hashes",
         cell: Cell::List(|user| &mut user.token_hashes),
-        about: "What `courant user token` says beside each token",
+        about: "Token hashes from `courant user token`",
     },
     Column {
         name: "roles",
         cell: Cell::List(|user| &mut user.roles),
-        about: "Names of roles: what the user may do",
+        about: "Names of the roles that grant the user's permissions",
     },
 ];
 
@@ -60,32 +60,33 @@ pub(super) const ROLES: &[Column<RoleOptions>] = &[
     Column {
         name: "name",
         cell: Cell::Text(|role| &mut role.name),
-        about: "What users name it by; needed, and unique",
+        about: "Name of the role. Required, and must be unique",
     },
     Column {
         name: "namespace",
         cell: Cell::Maybe(|role| &mut role.namespace),
-        about: "The only namespace that it is about; every one if it is missing",
+        about: "Namespace that the role applies to. If it is omitted, the role applies to all \
+                namespaces",
     },
     Column {
         name: "publish",
         cell: Cell::List(|role| &mut role.publish),
-        about: "Patterns of names to publish to",
+        about: "Name patterns that the role may publish to",
     },
     Column {
         name: "consume",
         cell: Cell::List(|role| &mut role.consume),
-        about: "Patterns of names to consume from, purge and rewind",
+        about: "Name patterns that the role may consume from, purge and rewind",
     },
     Column {
         name: "configure",
         cell: Cell::List(|role| &mut role.configure),
-        about: "Patterns of names to declare, bind and delete",
+        about: "Name patterns that the role may declare, bind and delete",
     },
     Column {
         name: "inspect",
         cell: Cell::List(|role| &mut role.inspect),
-        about: "Patterns of names whose counts and options may be looked at",
+        about: "Name patterns whose counts and settings the role may view",
     },
 ];
 
@@ -161,11 +162,13 @@ impl Entries<'_> {
                 });
                 match texts.collect() {
                     Some(texts) => *at(entry) = texts,
-                    None => self.wrong(key, "a list with something else in it", "a list of text"),
+                    None => self.wrong(key, "a list with other values", "a list of strings"),
                 }
             }
-            (Cell::List(_), _) => self.wrong(key, node.kind(), "a list of text"),
-            (Cell::Text(_) | Cell::Maybe(_), _) => self.wrong(key, node.kind(), "text in quotes"),
+            (Cell::List(_), _) => self.wrong(key, node.kind(), "a list of strings"),
+            (Cell::Text(_) | Cell::Maybe(_), _) => {
+                self.wrong(key, node.kind(), "a string in quotes");
+            }
         }
     }
 
@@ -208,14 +211,14 @@ mod tests {
     fn faults_name_the_entry_and_no_credential() {
         for (content, part) in [
             ("users: {name: a}", "users = a table: must be a list of tables"),
-            ("users: [a]", "users[0] = text: must be a table"),
+            ("users: [a]", "users[0] = a string: must be a table"),
             ("users: [{nme: a}]", "unknown key users[0].nme; did you mean users[0].name?"),
-            ("roles: [{name: 5}]", "roles[0].name = a number: must be text in quotes"),
-            ("roles: [{name: r, publish: x}]", "publish = text: must be a list of text"),
-            ("users: [{name: u, token_hashes: [53cret]}]", "token hash 1 of the user"),
-            ("users: [{name: u, password_hash: 53cret}]", "the password hash of the user"),
-            ("users: [{name: u, password_hash: [53cret]}]", "= a list: must be text"),
-            ("users: [{name: u, roles: [r]}]", "neither a password hash nor"),
+            ("roles: [{name: 5}]", "roles[0].name = a number: must be a string in quotes"),
+            ("roles: [{name: r, publish: x}]", "publish = a string: must be a list of strings"),
+            ("users: [{name: u, token_hashes: [53cret]}]", "token hash 1"),
+            ("users: [{name: u, password_hash: 53cret}]", "password hash"),
+            ("users: [{name: u, password_hash: [53cret]}]", "= a list: must be a string"),
+            ("users: [{name: u, roles: [r]}]", "user \"u\""),
         ] {
             let faults = checked(content).unwrap_err();
             assert!(faults.contains(part), "{content}: {faults}");

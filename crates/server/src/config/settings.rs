@@ -20,13 +20,13 @@ use tracing_subscriber::filter::LevelFilter;
 /// How lines of the log are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LogFormat {
-    /// For eyes.
+    /// Plain text.
     Human,
     /// One JSON object a line.
     Json,
 }
 
-/// So much memory, or so much of what there is.
+/// An amount of memory, absolute or as a percentage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Share {
     /// Bytes.
@@ -36,7 +36,7 @@ pub(crate) enum Share {
 }
 
 impl Share {
-    /// What that is on this machine.
+    /// Returns the amount in bytes on this machine.
     pub(crate) fn bytes(self) -> u64 {
         match self {
             Self::Bytes(bytes) => bytes,
@@ -45,7 +45,7 @@ impl Share {
     }
 }
 
-/// Where a door listens: one address, or all those of a name.
+/// The address of a listener: one socket address, or all those of a host name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     /// As it is shown: a name is not replaced by its addresses.
@@ -91,17 +91,21 @@ impl fmt::Display for Address {
 /// All settings of a broker.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// The data folder.
+    /// The data directory.
     pub(crate) data: PathBuf,
-    /// How long a stop waits for consumers.
+    /// The host of the listeners that have no address of their own.
+    pub(crate) listen: String,
+    /// The file with the password hash of the user `admin`.
+    pub(crate) admin_hash_file: Option<PathBuf>,
+    /// How long a shutdown waits for consumers.
     pub(crate) drain: Duration,
-    /// What is logged.
+    /// The log level.
     pub(crate) log_level: LevelFilter,
-    /// How it is.
+    /// The log format.
     pub(crate) log_format: LogFormat,
-    /// Where the native door listens.
+    /// The address of the native listener.
     pub(crate) native_address: Address,
-    /// Connections of the native door at a time.
+    /// The connection limit of each listener.
     pub(crate) native_connections_max: u64,
     /// Connections of one source at a time.
     pub(crate) native_connections_per_source_max: u64,
@@ -109,19 +113,19 @@ pub(crate) struct Settings {
     pub(crate) native_unauthenticated_per_source_max: u64,
     /// How long a connection may take to send CONNECT.
     pub(crate) native_handshake_within: Duration,
-    /// When a quiet connection is asked whether it is there.
+    /// The idle time before a connection is pinged.
     pub(crate) native_ping_every: Duration,
-    /// Whether the native door refuses clients without TLS.
+    /// Whether plaintext clients are rejected.
     pub(crate) native_tls_required: bool,
-    /// Where the door for AMQP listens, if it does.
+    /// The address of the AMQP listener, unless it is off.
     pub(crate) amqp_address: Option<Address>,
-    /// Whether the broker calls itself by its own name there.
+    /// Whether the AMQP handshake reports Courant instead of `RabbitMQ`.
     pub(crate) amqp_says_courant: bool,
     pub(crate) mqtt_address: Option<Address>,
     /// The limit on the session expiry, or zero for none.
     pub(crate) mqtt_session_expiry_max: Duration,
     pub(crate) mqtt_session_max_length: u64,
-    /// Where the HTTP door listens, if it does.
+    /// The address of the HTTP listener, unless it is off.
     pub(crate) http_address: Option<Address>,
     /// Names by which the broker may be called there.
     pub(crate) http_hosts: Vec<String>,
@@ -135,7 +139,7 @@ pub(crate) struct Settings {
     pub(crate) tls_certificate: Option<PathBuf>,
     /// Its key.
     pub(crate) tls_key: Option<PathBuf>,
-    /// Who signs the certificates of clients.
+    /// The CAs that sign client certificates.
     pub(crate) tls_client_authorities: Option<PathBuf>,
     /// Whether clients with TLS need one.
     pub(crate) tls_client_certificate_required: bool,
@@ -189,7 +193,9 @@ impl Default for Settings {
         let limits = broker.limits;
         Self {
             data: PathBuf::from("./courant-data"),
-            // The most with which a stop ends within ten seconds.
+            listen: native.address.ip().to_string(),
+            admin_hash_file: None,
+            // The longest wait with which a shutdown takes less than ten seconds.
             drain: Duration::from_secs(4),
             log_level: LevelFilter::INFO,
             log_format: LogFormat::Human,
@@ -241,7 +247,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// What the broker is told.
+    /// Returns the options of the broker.
     pub(crate) fn broker(&self) -> Options {
         // A build with the feature `testing` has one field more.
         #[allow(clippy::needless_update)]
@@ -285,7 +291,7 @@ impl Settings {
         }
     }
 
-    /// What the native door is told.
+    /// Returns the options of the native listener.
     pub(crate) fn native(&self, certificate: Option<Certificate>) -> NativeOptions {
         NativeOptions {
             address: self.native_address.first,
@@ -298,7 +304,7 @@ impl Settings {
         }
     }
 
-    /// What the door for AMQP is told: what holds for the native one holds there too.
+    /// Returns the options of the AMQP listener, which shares those of the native one.
     pub(crate) fn amqp(
         &self,
         address: SocketAddr,
@@ -308,7 +314,7 @@ impl Settings {
         AmqpOptions { address, common, says_courant }
     }
 
-    /// What the door for MQTT is told: what holds for the native one holds there too.
+    /// Returns the options of the MQTT listener, which shares those of the native one.
     pub(crate) fn mqtt(
         &self,
         address: SocketAddr,
@@ -328,7 +334,7 @@ impl Settings {
         limits
     }
 
-    /// What the HTTP door is told: what holds for connections to the native one holds there too.
+    /// Returns the options of the HTTP listener, which shares the limits of the native one.
     pub(crate) fn http(
         &self,
         address: SocketAddr,
@@ -346,13 +352,24 @@ impl Settings {
         }
     }
 
-    /// Where the doors listen.
+    /// Returns the key and address of each enabled listener.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = (&'static str, &Address)> {
         let amqp = self.amqp_address.iter().map(|address| ("amqp.address", address));
         let mqtt = self.mqtt_address.iter().map(|address| ("mqtt.address", address));
         let http = self.http_address.iter().map(|address| ("http.address", address));
         let native = std::iter::once(("native.address", &self.native_address));
         native.chain(amqp).chain(mqtt).chain(http)
+    }
+
+    /// Returns the address of each enabled listener for modification, with its key.
+    pub(super) fn addresses_mut(&mut self) -> impl Iterator<Item = (&'static str, &mut Address)> {
+        let all = [
+            ("native.address", Some(&mut self.native_address)),
+            ("amqp.address", self.amqp_address.as_mut()),
+            ("mqtt.address", self.mqtt_address.as_mut()),
+            ("http.address", self.http_address.as_mut()),
+        ];
+        all.into_iter().filter_map(|(key, address)| Some((key, address?)))
     }
 
     /// Returns the files from which [`Self::certificate`] is loaded.
@@ -387,19 +404,19 @@ impl Settings {
         .map(Some)
     }
 
-    /// What does not go together: a key, and why.
+    /// Returns a key that conflicts with another setting, and the reason.
     pub(super) fn conflict(&self) -> Option<(&'static str, &'static str)> {
         match (&self.tls_certificate, &self.tls_key) {
-            (Some(_), None) => Some(("tls.key", "it is needed beside tls.certificate")),
-            (None, Some(_)) => Some(("tls.certificate", "it is needed beside tls.key")),
+            (Some(_), None) => Some(("tls.key", "must be set together with tls.certificate")),
+            (None, Some(_)) => Some(("tls.certificate", "must be set together with tls.key")),
             (None, None) if self.native_tls_required => {
-                Some(("native.tls_required", "it needs tls.certificate and tls.key"))
+                Some(("native.tls_required", "requires tls.certificate and tls.key"))
             }
             (None, None) if self.tls_client_authorities.is_some() => {
-                Some(("tls.client_authorities", "it needs tls.certificate and tls.key"))
+                Some(("tls.client_ca_file", "requires tls.certificate and tls.key"))
             }
             _ if self.tls_client_certificate_required && self.tls_client_authorities.is_none() => {
-                Some(("tls.client_certificate_required", "it needs tls.client_authorities"))
+                Some(("tls.client_certificate_required", "requires tls.client_ca_file"))
             }
             _ => None,
         }

@@ -18,7 +18,7 @@ impl Folder {
 }
 
 fn index(key: &str) -> usize {
-    OPTIONS.iter().position(|option| option.key == key).unwrap()
+    options::position(key).unwrap()
 }
 
 fn text(config: &Config, key: &str) -> String {
@@ -42,7 +42,7 @@ fn the_later_source_wins() {
         ("COURANT_NATIVE_PING_EVERY", "2s"),
         ("COURANT_DATA", "from-environment"),
     ]);
-    let values = vec![(index("data"), "from-flag".to_owned())];
+    let values = vec![("data", "from-flag".to_owned())];
     let sources = Sources { flags: Flags { file: Some(file.clone()), values }, environment };
     let config = sources.load().unwrap();
     for (key, value, origin) in [
@@ -97,8 +97,8 @@ fn an_unknown_key_names_the_nearest() {
         ("dta = \"x\"", "unknown key dta; did you mean data?"),
         ("[native]\nadress = \"x\"", "unknown key native.adress; did you mean native.address?"),
         ("[nativ]\naddress = \"x\"", "unknown key nativ"),
-        ("ping_every = \"1s\"", "did you mean native.ping_every?"),
-        ("zzz = 1", "unknown key zzz; docs/reference/config.md"),
+        ("ping_interval = \"1s\"", "did you mean native.ping_interval?"),
+        ("zzz = 1", "unknown key zzz. Run `courant config show`"),
         ("[native.address]\nx = 1", "native.address = a table: must be HOST:PORT"),
     ] {
         let faults = faults("a.toml", content);
@@ -112,7 +112,7 @@ fn a_wrong_value_names_place_key_value_and_what_is_allowed() {
     for (content, part) in [
         ("[log]\nlevel = \"loud\"", "log.level = loud: must be off, error, warn"),
         ("[log]\nlevel = 3", "log.level = 3: must be off"),
-        ("[native]\nping_every = 15", "native.ping_every = 15: must be a time from 10ms to 1h"),
+        ("[native]\nping_every = 15", "native.ping_every = 15: must be a duration from 10ms to 1h"),
         ("[native]\nconnections_max = -1", "= -1: must be a number from 1 to 1000000"),
         ("[native]\nconnections_max = [1]", "= a list: must be a number"),
         ("[storage]\nsegment_bytes = \"1 KiB\"", "must be a size from 64 KiB to 1 GiB"),
@@ -137,20 +137,20 @@ fn all_faults_are_named_at_once() {
 #[test]
 fn what_is_no_file_of_its_kind_is_refused() {
     for (name, content, part) in [
-        ("a.ini", "", "has to end in .toml"),
-        ("a", "", "has to end in .toml"),
+        ("a.ini", "", "must end in .toml"),
+        ("a", "", "must end in .toml"),
         ("a.toml", "data = ", "line 1"),
         ("a.toml", "log.level = info", "need quotes: \"info\""),
         ("a.toml", "storage.segment_bytes = 64 MiB # x", "need quotes: \"64 MiB\""),
         ("a.toml", "native.tls_required = no", "write false"),
         ("a.json", "{\"data\": 1,}", "line 1"),
-        ("a.json", "[]", "not a list"),
+        ("a.json", "[]", "found a list"),
         ("a.yaml", "data: [", "line"),
-        ("a.yaml", "- a", "not a list"),
+        ("a.yaml", "- a", "found a list"),
         ("a.toml", "data = \"a\"\ndata = \"b\"", "duplicate"),
-        ("a.json", "{\"data\": \"a\", \"data\": \"b\"}", "the key data is there twice"),
-        ("a.yaml", "data: a\ndata: b", "the key data is there twice"),
-        ("a.yaml", "log: {level: info, level: warn}", "the key level is there twice"),
+        ("a.json", "{\"data\": \"a\", \"data\": \"b\"}", "duplicate key data"),
+        ("a.yaml", "data: a\ndata: b", "duplicate key data"),
+        ("a.yaml", "log: {level: info, level: warn}", "duplicate key level"),
     ] {
         let faults = faults(name, content);
         assert!(faults.contains(part), "{name} {content}: {faults}");
@@ -182,6 +182,8 @@ fn a_variable_that_is_nearly_ours_is_noticed() {
     let environment = Environment::of(&[
         ("COURANT_LOG_LEVL", "debug"),
         ("COURANT_ADDR", "x"),
+        ("COURANT_NATIVE_PING_EVERY", "1s"),
+        ("COURANT_ADMIN_USER", "admin"),
         ("COURANT_DATA", "d"),
         ("COURANT_PORT_7530_TCP_PROTO", "tcp"),
     ]);

@@ -20,19 +20,19 @@ use tokio::time::timeout;
 use crate::config::{Address, Settings};
 use crate::serve::prepared::Prepared;
 
-/// Where clients of a protocol look for it, in the clear and with TLS.
+/// The conventional ports of AMQP and MQTT, for plaintext and for TLS.
 const PORTS: [(u16, u16); 2] = [(5672, 5671), (1883, 8883)];
 
-/// How long sessions may go on with what they have begun.
+/// How long sessions may take to finish their requests at shutdown.
 const GRACE: Duration = Duration::from_secs(4);
-/// What they have left for that, however long consumers were waited for.
+/// The part of that time that remains after even the longest drain.
 const GRACE_MIN: Duration = Duration::from_secs(1);
-/// How long the log may take to be written out and sealed.
+/// The timeout for flushing and sealing the WAL.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(4);
-/// How long a collector may take meanwhile for what is left to export.
+/// The timeout for the final export to the collector, which runs concurrently.
 const EXPORT_TIME_MAX: Duration = Duration::from_secs(2);
 
-// What a door lets in, the broker takes: the wire's bounds are within the engine's.
+// The protocol limits are within those of the engine.
 const _: () = {
     let wire = Limits::DEFAULT;
     let message_bytes = wire.body_bytes_max + wire.headers_bytes_max;
@@ -40,16 +40,18 @@ const _: () = {
     assert!(courant_wire::limits::NAME_BYTES_MAX == courant::limits::NAME_BYTES_MAX);
 };
 
-/// Where a broker listens.
-#[derive(Debug, Clone, Copy)]
+/// The addresses on which a broker listens.
+#[derive(Debug, Clone)]
 pub(crate) struct Addresses {
     pub(crate) native: SocketAddr,
     pub(crate) amqp: Option<SocketAddr>,
     pub(crate) mqtt: Option<SocketAddr>,
     pub(crate) http: Option<SocketAddr>,
+    /// TLS ports and the other addresses of host names, each with the name of its protocol.
+    pub(crate) additional: Vec<(&'static str, SocketAddr)>,
 }
 
-/// A broker that serves.
+/// A running broker and its listeners.
 pub(crate) struct Assembly {
     broker: Broker,
     native: Listening,
@@ -57,10 +59,11 @@ pub(crate) struct Assembly {
     mqtt: Option<Listening>,
     http: Option<Listening>,
     exporter: Option<Exporter>,
+    additional: Vec<(&'static str, SocketAddr)>,
 }
 
 impl Assembly {
-    /// Opens the data folder, which is made if it is not there, and listens.
+    /// Opens or creates the data directory, and starts the listeners.
     pub(crate) async fn start(settings: &Settings, prepared: Prepared) -> anyhow::Result<Self> {
         let (data, options) = (settings.data.as_path(), settings.broker());
         let Prepared { access, certificate, needed, export } = prepared;
@@ -69,20 +72,29 @@ impl Assembly {
         #[cfg(not(feature = "testing"))]
         let opened = Broker::open(data, options).await;
         let broker =
-            opened.with_context(|| format!("cannot open the data folder {}", data.display()))?;
+            opened.with_context(|| format!("cannot open the data directory {}", data.display()))?;
         broker.set_live_wait(settings.limits_live_wait);
         broker.persistent().set_session_limits(settings.mqtt_session_limits());
         if !settings.access.users.is_empty() {
             broker.set_access(access);
         }
         let exporter = export.map(|(to, options)| Exporter::start(&broker, &to, &options));
-        match listen(&broker, settings, certificate, &needed).await {
+        let mut binder = Binder { needed: &needed, additional: Vec::new() };
+        match binder.listen(&broker, settings, certificate).await {
             Ok([native, amqp, mqtt, http]) => {
-                let native = native.context("the native door is always open")?;
-                Ok(Self { broker, native, amqp, mqtt, http, exporter })
+                let native = native.context("the native listener did not start")?;
+                Ok(Self {
+                    broker,
+                    native,
+                    amqp,
+                    mqtt,
+                    http,
+                    exporter,
+                    additional: binder.additional,
+                })
             }
             Err(error) => {
-                // The folder was opened for nothing; it is left as clean as it was.
+                // Close the directory cleanly, so that the next start needs no crash recovery.
                 let _ = timeout(CLOSE_TIME_MAX, broker.close()).await;
                 Err(error)
             }
@@ -94,30 +106,35 @@ impl Assembly {
         &self.broker
     }
 
-    /// All doors.
-    pub(crate) fn doors(&self) -> impl Iterator<Item = &Listening> {
+    /// Returns all listeners.
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = &Listening> {
         std::iter::once(&self.native).chain(&self.amqp).chain(&self.mqtt).chain(&self.http)
     }
 
-    /// Where the doors listen.
+    /// Returns the addresses of the listeners.
     pub(crate) fn addresses(&self) -> Addresses {
-        let address = |door: &Option<Listening>| door.as_ref().map(Listening::local_addr);
+        let address = |listener: &Option<Listening>| listener.as_ref().map(Listening::local_addr);
         let (amqp, mqtt) = (address(&self.amqp), address(&self.mqtt));
-        Addresses { native: self.native.local_addr(), amqp, mqtt, http: address(&self.http) }
+        Addresses {
+            native: self.native.local_addr(),
+            amqp,
+            mqtt,
+            http: address(&self.http),
+            additional: self.additional.clone(),
+        }
     }
 
-    /// Lets sessions finish, closes the doors, seals the log. `drained` is how long consumers were
-    /// waited for before.
+    /// Lets sessions finish, closes the listeners and seals the WAL. `drained` is the time already
+    /// spent waiting for consumers.
     pub(crate) async fn stop(self, drained: Duration) -> anyhow::Result<()> {
         let grace = GRACE.saturating_sub(drained).max(GRACE_MIN);
-        let doors = std::iter::once(self.native).chain(self.amqp).chain(self.mqtt);
-        let doors = doors.chain(self.http);
+        let listeners = std::iter::once(self.native).chain(self.amqp).chain(self.mqtt);
         let mut stopping = JoinSet::new();
-        for door in doors {
-            stopping.spawn(door.stop(grace));
+        for listener in listeners.chain(self.http) {
+            stopping.spawn(listener.stop(grace));
         }
         if timeout(grace + Duration::from_secs(1), stopping.join_all()).await.is_err() {
-            tracing::warn!("a door did not close in time");
+            tracing::warn!("timed out while waiting for a listener to close its connections");
         }
         let exported = async {
             if let Some(exporter) = self.exporter {
@@ -126,113 +143,142 @@ impl Assembly {
         };
         let (closed, ()) = tokio::join!(timeout(CLOSE_TIME_MAX, self.broker.close()), exported);
         match closed {
-            Ok(closed) => closed.context("the data folder was not closed cleanly"),
-            Err(_) => bail!("the data folder was not closed within {CLOSE_TIME_MAX:?}"),
+            Ok(closed) => closed.context("cannot close the data directory"),
+            Err(_) => bail!(
+                "closing the data directory timed out after {} seconds",
+                CLOSE_TIME_MAX.as_secs()
+            ),
         }
     }
 }
 
-/// Opens the doors: the native one, which there always is, and those for AMQP, MQTT and HTTP.
-async fn listen(
-    broker: &Broker,
-    settings: &Settings,
-    certificate: Option<Certificate>,
-    needed: &[&str],
-) -> anyhow::Result<[Option<Listening>; 4]> {
-    let Address { first, others, .. } = &settings.native_address;
-    let proxies = settings.trusted_proxies()?;
-    let trust = |door: &Listening| door.set_trusted_proxies(proxies.clone());
-    let native =
-        native::listen(broker.clone(), settings.native(certificate.clone())).await.inspect(trust);
-    let native = native.map_err(|error| describe(error, *first, "--native"))?;
-    listen_also(&native, others, "--native").await?;
-    let mut doors = [Some(native), None, None, None];
-    if let Some(address) = &settings.amqp_address {
-        let options = settings.amqp(address.first, certificate.clone());
-        let has_certificate = options.common.certificate.is_some();
-        let opened = amqp::listen(broker.clone(), options).await.inspect(trust);
-        if has_certificate && let Ok(door) = &opened {
-            listen_for_tls(door).await;
-        }
-        doors[1] =
-            finish(opened, address, (("AMQP", "--amqp"), needed.contains(&"amqp.address"))).await?;
-    }
-    if let Some(address) = &settings.mqtt_address {
-        let options = settings.mqtt(address.first, certificate.clone());
-        let has_certificate = options.common.certificate.is_some();
-        let opened = mqtt::listen(broker.clone(), options).await.inspect(trust);
-        if has_certificate && let Ok(door) = &opened {
-            listen_for_tls(door).await;
-        }
-        doors[2] =
-            finish(opened, address, (("MQTT", "--mqtt"), needed.contains(&"mqtt.address"))).await?;
-    }
-    if let Some(address) = &settings.http_address {
-        let options = settings.http(address.first, certificate);
-        let others = ["courant", "amqp", "mqtt"].into_iter().zip(&doors);
-        let others: Vec<_> =
-            others.filter_map(|(name, door)| Some((name, door.as_ref()?))).collect();
-        let opened = http::listen_behind_proxy(
-            broker.clone(),
-            options,
-            settings.http_proxy.clone(),
-            &others,
-        )
-        .await
-        .inspect(trust);
-        doors[3] =
-            finish(opened, address, (("HTTP", "--http"), needed.contains(&"http.address"))).await?;
-    }
-    Ok(doors)
+/// A protocol's name in messages, and the flag and key that set its address.
+#[derive(Clone, Copy)]
+struct Protocol {
+    name: &'static str,
+    flag: &'static str,
+    key: &'static str,
 }
 
-/// Clients that want TLS look for another port than the others, unless they are told one.
-async fn listen_for_tls(door: &Listening) {
-    let address = door.local_addr();
-    let Some((_, port)) = PORTS.into_iter().find(|(plain, _)| *plain == address.port()) else {
-        return;
-    };
-    let address = SocketAddr::new(address.ip(), port);
-    match door.listen_also(address).await {
-        Ok(()) => tracing::info!(%address, "the door listens there too, for TLS"),
-        Err(error) => tracing::warn!(%address, %error, "TLS has the other port only"),
-    }
+const NATIVE: Protocol = Protocol { name: "Native", flag: "--native", key: "native.address" };
+const AMQP: Protocol = Protocol { name: "AMQP", flag: "--amqp", key: "amqp.address" };
+const MQTT: Protocol = Protocol { name: "MQTT", flag: "--mqtt", key: "mqtt.address" };
+const HTTP: Protocol = Protocol { name: "HTTP", flag: "--http", key: "http.address" };
+
+/// Starts the listeners, and collects the addresses that they have in addition to their first.
+struct Binder<'a> {
+    /// The keys of the listeners without which the broker must not start.
+    needed: &'a [&'static str],
+    additional: Vec<(&'static str, SocketAddr)>,
 }
 
-/// Goes on without a door that nobody asked for, if its port is taken.
-async fn finish(
-    opened: std::io::Result<Listening>,
-    Address { first, others, .. }: &Address,
-    ((name, flag), is_needed): ((&str, &str), bool),
-) -> anyhow::Result<Option<Listening>> {
-    match opened.map_err(|error| describe(error, *first, flag)) {
-        Ok(door) => {
-            listen_also(&door, others, flag).await?;
-            Ok(Some(door))
-        }
-        Err(error) if is_needed => Err(error),
-        Err(error) => {
-            tracing::warn!("no {name} door: {error:#}");
-            Ok(None)
-        }
-    }
-}
-
-/// Opens a door on the other addresses of its name.
-async fn listen_also(door: &Listening, others: &[SocketAddr], flag: &str) -> anyhow::Result<()> {
-    for other in others {
-        // A free port was found for the first one.
-        let address = SocketAddr::new(other.ip(), door.local_addr().port());
-        match door.listen_also(address).await {
-            Ok(()) => tracing::info!(%address, "the door listens there too"),
-            // `localhost` stands for ::1 on machines without IPv6 too.
-            Err(error) if is_missing(&error) => {
-                tracing::debug!(%address, "this machine does not have the address");
+impl Binder<'_> {
+    /// Starts the listeners for the native protocol, AMQP, MQTT and HTTP, in that order.
+    async fn listen(
+        &mut self,
+        broker: &Broker,
+        settings: &Settings,
+        certificate: Option<Certificate>,
+    ) -> anyhow::Result<[Option<Listening>; 4]> {
+        let Address { first, others, .. } = &settings.native_address;
+        let proxies = settings.trusted_proxies()?;
+        let trust = |listener: &Listening| listener.set_trusted_proxies(proxies.clone());
+        let options = settings.native(certificate.clone());
+        let native = native::listen(broker.clone(), options).await.inspect(trust);
+        let native = native.map_err(|error| describe(error, *first, NATIVE))?;
+        self.listen_also(&native, others, NATIVE).await?;
+        let mut listeners = [Some(native), None, None, None];
+        if let Some(address) = &settings.amqp_address {
+            let options = settings.amqp(address.first, certificate.clone());
+            let opened = amqp::listen(broker.clone(), options).await.inspect(trust);
+            if certificate.is_some()
+                && let Ok(listener) = &opened
+            {
+                self.listen_for_tls(listener, AMQP).await;
             }
-            Err(error) => return Err(describe(error, address, flag)),
+            listeners[1] = self.finish(opened, address, AMQP).await?;
+        }
+        if let Some(address) = &settings.mqtt_address {
+            let options = settings.mqtt(address.first, certificate.clone());
+            let opened = mqtt::listen(broker.clone(), options).await.inspect(trust);
+            if certificate.is_some()
+                && let Ok(listener) = &opened
+            {
+                self.listen_for_tls(listener, MQTT).await;
+            }
+            listeners[2] = self.finish(opened, address, MQTT).await?;
+        }
+        if let Some(address) = &settings.http_address {
+            let (options, proxy) =
+                (settings.http(address.first, certificate), settings.http_proxy.clone());
+            let others = ["courant", "amqp", "mqtt"].into_iter().zip(&listeners);
+            let others: Vec<_> =
+                others.filter_map(|(name, listener)| Some((name, listener.as_ref()?))).collect();
+            let opened = http::listen_behind_proxy(broker.clone(), options, proxy, &others).await;
+            listeners[3] = self.finish(opened.inspect(trust), address, HTTP).await?;
+        }
+        Ok(listeners)
+    }
+
+    /// Adds the conventional TLS port to a listener that is on its protocol's default port.
+    async fn listen_for_tls(&mut self, listener: &Listening, Protocol { name, .. }: Protocol) {
+        let address = listener.local_addr();
+        let Some((_, port)) = PORTS.into_iter().find(|(plain, _)| *plain == address.port()) else {
+            return;
+        };
+        let address = SocketAddr::new(address.ip(), port);
+        match listener.listen_also(address).await {
+            Ok(()) => self.additional.push((name, address)),
+            Err(error) => tracing::warn!(
+                %address,
+                %error,
+                "cannot listen on the {name} TLS port. TLS clients must use the main port"
+            ),
         }
     }
-    Ok(())
+
+    /// Completes a listener. If it failed and its address was not configured, the broker continues
+    /// without it.
+    async fn finish(
+        &mut self,
+        opened: std::io::Result<Listening>,
+        Address { first, others, .. }: &Address,
+        protocol: Protocol,
+    ) -> anyhow::Result<Option<Listening>> {
+        match opened.map_err(|error| describe(error, *first, protocol)) {
+            Ok(listener) => {
+                self.listen_also(&listener, others, protocol).await?;
+                Ok(Some(listener))
+            }
+            Err(error) if self.needed.contains(&protocol.key) => Err(error),
+            Err(error) => {
+                tracing::warn!("starting without {}: {error:#}", protocol.name);
+                Ok(None)
+            }
+        }
+    }
+
+    /// Adds the other addresses of a listener's host name.
+    async fn listen_also(
+        &mut self,
+        listener: &Listening,
+        others: &[SocketAddr],
+        protocol: Protocol,
+    ) -> anyhow::Result<()> {
+        for other in others {
+            // With port 0, the first address has determined the port.
+            let address = SocketAddr::new(other.ip(), listener.local_addr().port());
+            match listener.listen_also(address).await {
+                Ok(()) => self.additional.push((protocol.name, address)),
+                // `localhost` resolves to ::1 even on machines without IPv6.
+                Err(error) if is_missing(&error) => {
+                    tracing::debug!(%address, "skipped an address that this host does not have");
+                }
+                Err(error) => return Err(describe(error, address, protocol)),
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Returns true if this machine does not have the address, or its whole family.
@@ -241,9 +287,18 @@ fn is_missing(error: &std::io::Error) -> bool {
     error.kind() == ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(no_family)
 }
 
-fn describe(error: std::io::Error, address: SocketAddr, flag: &str) -> anyhow::Error {
+fn describe(error: std::io::Error, address: SocketAddr, protocol: Protocol) -> anyhow::Error {
+    let Protocol { flag, key, .. } = protocol;
     if error.kind() == ErrorKind::AddrInUse {
-        anyhow!("cannot listen on {address}: another program, perhaps a broker, does; see {flag}")
+        anyhow!(
+            "cannot listen on {address}: address in use. Stop the other process, or change {flag} \
+             ({key})"
+        )
+    } else if is_missing(&error) {
+        anyhow!(
+            "cannot listen on {address}: this host does not have that address. Change --listen or \
+             {flag} ({key})"
+        )
     } else {
         anyhow!(error).context(format!("cannot listen on {address}"))
     }

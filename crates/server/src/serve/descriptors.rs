@@ -2,13 +2,13 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What the broker has open beside its connections, with room to spare.
+/// The descriptors that are reserved for everything except connections.
 const OWN_MAX: u64 = 160;
 
 /// Raises the limit of this process as far as it may, and returns it.
 pub(crate) fn raise_limit() -> u64 {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    // Where that is refused, the limit stays as it is.
+    // If this fails, the limit stays as it is.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
@@ -21,7 +21,8 @@ pub(crate) fn for_connections(wanted: u64) -> u64 {
         tracing::warn!(
             connections_max = most,
             wanted,
-            "fewer connections than configured: the limit of open files (ulimit -n) is {limit}"
+            "accepting fewer connections than configured, because the open file limit is {limit}. \
+             Raise it with ulimit -n, or with LimitNOFILE in systemd"
         );
     }
     wanted.min(most)

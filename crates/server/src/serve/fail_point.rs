@@ -53,7 +53,7 @@ enum What {
     Other,
 }
 
-/// Opens the folder on a disk with the fail point that the environment names.
+/// Opens the directory on a disk with the fail point that the environment names.
 pub(crate) async fn open(data: &Path, mut options: Options) -> Result<Broker, OpenError> {
     let data = data.to_owned();
     options.testing.clocks = crate::serve::test_clock::clocks();
@@ -101,7 +101,7 @@ impl FromStr for FailPoint {
 
     fn from_str(text: &str) -> Result<Self, io::Error> {
         parse(text).ok_or_else(|| {
-            let sentence = format!("{VARIABLE} is no fail point: {text:?}");
+            let sentence = format!("{VARIABLE} is not a valid fail point: {text:?}");
             io::Error::new(io::ErrorKind::InvalidInput, sentence)
         })
     }

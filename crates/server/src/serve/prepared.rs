@@ -11,18 +11,18 @@ use courant_protocols::Certificate;
 use courant_protocols::otlp::{Collector, OtlpOptions};
 use rustix::fs::{Access as Permission, access};
 
-use crate::config::{Config, Fault, Faults};
+use crate::config::{Address, Config, Fault, Faults, Origin};
 
-/// What a broker needs besides plain values.
+/// The objects that are built from a configuration.
 #[derive(Debug)]
 pub(crate) struct Prepared {
     /// Users and roles.
     pub(crate) access: Access,
     /// The certificate for clients with TLS.
     pub(crate) certificate: Option<Certificate>,
-    /// Keys of the doors that the broker must not start without: somebody asked for them.
+    /// The keys of the listeners whose addresses were set. The broker fails if they cannot start.
     pub(crate) needed: Vec<&'static str>,
-    /// Where spans and metrics go, and which.
+    /// The OpenTelemetry collector and what to export to it.
     pub(crate) export: Option<(Collector, OtlpOptions)>,
 }
 
@@ -33,13 +33,8 @@ impl Config {
         let settings = &self.settings;
         let access = self.access().map_err(|fault| faults.push(fault));
         let certificate = settings.certificate().map_err(|error| faults.push(error.into()));
-        let is_open = settings.access.users.is_empty();
-        for (key, address) in settings.addresses() {
-            if is_open && !address.all().all(|address| address.ip().is_loopback()) {
-                let reason =
-                    "without users only loopback addresses, such as 127.0.0.1, are allowed";
-                faults.push(Fault::Conflict { key, reason });
-            }
+        if settings.access.users.is_empty() {
+            faults.extend(self.exposed());
         }
         if let Err(error) = settings.trusted_proxies() {
             faults.push(Fault::Unusable {
@@ -55,18 +50,38 @@ impl Config {
         {
             faults.push(Fault::Conflict {
                 key: "http.base_path",
-                reason: "it must be a path such as /mq, with only letters, digits and -_.~",
+                reason: "must be a path such as /mq, with only letters, digits and -_.~",
             });
         }
         let export = self.export().map_err(|fault| faults.push(fault));
         match (access, certificate, export) {
             (Ok(access), Ok(certificate), Ok(export)) if faults.is_empty() => {
-                let doors = ["amqp.address", "mqtt.address", "http.address"].into_iter();
-                let needed = doors.filter(|key| self.is_set(key)).collect();
+                let keys = ["amqp.address", "mqtt.address", "http.address"].into_iter();
+                let needed = keys.filter(|key| self.is_set(key)).collect();
                 Ok(Prepared { access, certificate, needed, export })
             }
             _ => Err(Faults(faults)),
         }
+    }
+
+    /// Returns each address with the key that determines it and that key's value.
+    fn listeners(&self) -> impl Iterator<Item = (&'static str, String, &Address)> {
+        let mut has_listen = false;
+        self.settings.addresses().filter_map(move |(key, address)| {
+            if *self.origin(key) != Origin::Listen {
+                return Some((key, address.to_string(), address));
+            }
+            // These differ only in their ports, so one of them represents all.
+            let is_first = !std::mem::replace(&mut has_listen, true);
+            is_first.then(|| ("listen", self.settings.listen.clone(), address))
+        })
+    }
+
+    /// Returns an error for each option that makes the broker reachable from other hosts.
+    fn exposed(&self) -> impl Iterator<Item = Fault> {
+        let listeners = self.listeners();
+        let exposed = listeners.filter(|(_, _, it)| !it.all().all(|it| it.ip().is_loopback()));
+        exposed.map(|(key, address, _)| Fault::Exposed { key, address })
     }
 
     fn export(&self) -> Result<Option<(Collector, OtlpOptions)>, Fault> {
@@ -76,7 +91,7 @@ impl Config {
         }
         let headers = pairs("otel.headers", &settings.otel_headers)?;
         let mut options = settings.otel.clone();
-        // Without it the metrics of several brokers would be taken for those of one.
+        // The instance ID keeps the metrics of several brokers apart.
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let instance = format!("{host}:{}", settings.native_address.first.port());
         options.attributes = vec![("service.instance.id".to_owned(), instance)];
@@ -84,18 +99,18 @@ impl Config {
         Ok(Some((Collector::new(&settings.otel_endpoint, &headers)?, options)))
     }
 
-    /// Checks the data folder and the address that a start would open, without opening them.
+    /// Checks the data directory and the addresses without opening them.
     pub(crate) fn check_resources(&self) -> Result<(), Faults> {
         let mut faults = Vec::new();
         let mut unusable = |key, what: String, reason| {
             faults.push(Fault::Unusable { key, what, reason });
         };
         let data = &self.settings.data;
-        if let Err(reason) = check_data_folder(data) {
+        if let Err(reason) = check_data_directory(data) {
             unusable("data", data.display().to_string(), reason);
         }
-        // A port of another kind: a broker that runs with this very file is not disturbed.
-        for (key, address) in self.settings.addresses() {
+        // A UDP port does not conflict with a broker that is running with this configuration.
+        for (key, _, address) in self.listeners() {
             let address = address.first.ip();
             if let Err(reason) = UdpSocket::bind((address, 0)) {
                 unusable(key, address.to_string(), reason);
@@ -111,7 +126,9 @@ fn pairs(key: &'static str, list: &[String]) -> Result<Vec<(String, String)>, Fa
         let (name, value) = pair.split_once('=').filter(|(name, _)| !name.is_empty())?;
         Some((name.trim().to_owned(), percent_decoded(value.trim())))
     });
-    pairs.collect::<Option<_>>().ok_or(Fault::Conflict { key, reason: "write each as NAME=VALUE" })
+    pairs
+        .collect::<Option<_>>()
+        .ok_or(Fault::Conflict { key, reason: "each entry must have the form NAME=VALUE" })
 }
 
 /// Returns the value unchanged if it is not validly encoded, so that `100%` keeps its meaning.
@@ -121,9 +138,9 @@ fn percent_decoded(value: &str) -> String {
     decoded.and_then(|()| String::from_utf8(bytes).ok()).unwrap_or_else(|| value.to_owned())
 }
 
-/// Fails if the folder can be neither written to nor created.
-fn check_data_folder(path: &Path) -> std::io::Result<()> {
-    let there = path.ancestors().find(|folder| folder.exists()).unwrap_or(Path::new("."));
+/// Fails if the directory can be neither written to nor created.
+fn check_data_directory(path: &Path) -> std::io::Result<()> {
+    let there = path.ancestors().find(|directory| directory.exists()).unwrap_or(Path::new("."));
     if !there.is_dir() {
         return Err(std::io::ErrorKind::NotADirectory.into());
     }

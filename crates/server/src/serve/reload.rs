@@ -19,7 +19,7 @@ use crate::serve::log::Log;
 use crate::serve::prepared::Prepared;
 use crate::serve::tls_files::TlsFiles;
 
-/// A configuration in force, and where it is read again.
+/// The current configuration, and the sources to reload it from.
 #[derive(Debug)]
 pub(crate) struct Reload {
     sources: Sources,
@@ -29,7 +29,7 @@ pub(crate) struct Reload {
     tls_files: TlsFiles,
 }
 
-/// What a new configuration differs in: rows, with the old and the new text.
+/// The options that a reload has changed, and those that need a restart, with both values.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Differences {
     changed: Vec<String>,
@@ -37,7 +37,7 @@ struct Differences {
 }
 
 impl Reload {
-    /// With the configuration that the broker was started with.
+    /// Starts from the configuration that the broker was started with.
     pub(crate) fn new(sources: Sources, in_force: Config, log: Log, tls_files: TlsFiles) -> Self {
         Self { sources, in_force, log, tls_files }
     }
@@ -65,12 +65,15 @@ impl Reload {
     /// Applies the certificate to all listeners. Returns false after an error, which it logs.
     fn set_tls(&self, assembly: &Assembly, certificate: Option<&Certificate>) -> bool {
         let is_required = self.in_force.settings.native_tls_required;
-        let set = assembly.doors().try_for_each(|it| it.set_tls(certificate.cloned(), is_required));
-        set.inspect_err(|error| tracing::error!(%error, "configuration: TLS was not changed"))
-            .is_ok()
+        let set =
+            assembly.listeners().try_for_each(|it| it.set_tls(certificate.cloned(), is_required));
+        set.inspect_err(
+            |error| tracing::error!(%error, "configuration: cannot apply the TLS settings"),
+        )
+        .is_ok()
     }
 
-    /// Everything that can fail.
+    /// Runs all steps that can fail.
     fn read(&self) -> Result<(Config, Prepared, TlsFiles), Faults> {
         let new = self.sources.load()?;
         if let Some(what) = lost(&self.in_force, &new) {
@@ -82,7 +85,7 @@ impl Reload {
         Ok((new, prepared, tls_files))
     }
 
-    /// Reads again. Says in the log what became of it.
+    /// Reloads the configuration and logs the result.
     pub(crate) fn run(&mut self, assembly: &Assembly) {
         let (new, Prepared { access, certificate, .. }, tls_files) = match self.read() {
             Ok(read) => read,
@@ -90,32 +93,33 @@ impl Reload {
                 for fault in &faults.0 {
                     tracing::error!("configuration: {fault}");
                 }
-                tracing::error!("configuration: nothing was changed");
+                tracing::error!("configuration: reload failed, so nothing was changed");
                 return;
             }
         };
         let level = self.in_force.settings.log_level;
         let differences = take(&mut self.in_force, &new);
         self.in_force.is_file_blank = new.is_file_blank;
-        // A log that becomes quieter still says that it does.
+        self.in_force.built_in_roles = new.built_in_roles;
+        // Keep the more verbose level until the changes have been logged.
         self.log.set_level(level.max(self.in_force.settings.log_level));
         if self.in_force.settings.access != new.settings.access {
             self.in_force.settings.access = new.settings.access;
             let Revoked { changed, closed } = assembly.broker().set_access(access);
             let AccessOptions { users, roles } = &self.in_force.settings.access;
             let (users, roles) = (users.len(), roles.len());
-            tracing::info!(users, roles, changed, closed, "configuration: users and roles");
+            tracing::info!(users, roles, changed, closed, "configuration: users and roles updated");
         }
         self.tls_files = tls_files;
         if self.set_tls(assembly, certificate.as_ref()) && certificate.is_some() {
-            tracing::info!("configuration: read the certificate");
+            tracing::info!("configuration: certificate reloaded");
         }
         assembly.broker().set_limits(self.in_force.settings.limits());
         assembly.broker().set_live_wait(self.in_force.settings.limits_live_wait);
         let caps = self.in_force.settings.native_per_source();
-        assembly.doors().for_each(|door| door.set_source_caps(caps));
+        assembly.listeners().for_each(|it| it.set_source_caps(caps));
         let proxies = self.in_force.settings.trusted_proxies().unwrap_or_default();
-        assembly.doors().for_each(|door| door.set_trusted_proxies(proxies.clone()));
+        assembly.listeners().for_each(|it| it.set_trusted_proxies(proxies.clone()));
         for line in &differences.changed {
             tracing::info!("configuration: {line}");
         }
@@ -123,24 +127,30 @@ impl Reload {
             tracing::warn!("configuration: {line} needs a restart");
         }
         let (changed, waiting) = (differences.changed.len(), differences.waiting.len());
-        tracing::info!(changed, waiting, "configuration: read again");
+        tracing::info!(changed, waiting, "configuration: reloaded");
         self.log.set_level(self.in_force.settings.log_level);
     }
 }
 
-/// What a file has lost that nobody takes away by halves.
+/// Returns the reason why `new` looks like a partly written file.
 fn lost(in_force: &Config, new: &Config) -> Option<&'static str> {
     let has_users = |config: &Config| !config.settings.access.users.is_empty();
+    let is_own_role = |name: &String| {
+        !in_force.built_in_roles.contains(name)
+            && in_force.settings.access.roles.iter().any(|role| role.name == *name)
+    };
     if new.is_file_blank && !in_force.is_file_blank {
         Some("the file is empty")
     } else if has_users(in_force) && !has_users(new) {
         Some("no users are left")
+    } else if new.built_in_roles.iter().any(is_own_role) {
+        Some("its own admin or monitor role is gone, so users would get the built-in role instead")
     } else {
         None
     }
 }
 
-/// Takes into `in_force` what may be changed while the broker runs.
+/// Copies the options that can change at run time into `in_force`.
 fn take(in_force: &mut Config, new: &Config) -> Differences {
     let mut differences = Differences::default();
     let mut wanted = new.settings.clone();

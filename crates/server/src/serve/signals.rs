@@ -4,7 +4,7 @@
 use anyhow::Context;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Listens from its making on, so that no signal falls between two waits.
+/// Receives SIGINT and SIGTERM from its creation on, so that none is missed between two waits.
 #[derive(Debug)]
 pub(crate) struct Signals {
     interrupt: Signal,
@@ -14,12 +14,14 @@ pub(crate) struct Signals {
 impl Signals {
     /// Starts to listen.
     pub(crate) fn listen() -> anyhow::Result<Self> {
-        let interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
-        let terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
+        let interrupt =
+            signal(SignalKind::interrupt()).context("cannot install a handler for SIGINT")?;
+        let terminate =
+            signal(SignalKind::terminate()).context("cannot install a handler for SIGTERM")?;
         Ok(Self { interrupt, terminate })
     }
 
-    /// Waits for either. Nothing is lost when the wait is given up.
+    /// Waits for either. This is cancel safe.
     pub(crate) async fn wait(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -28,17 +30,17 @@ impl Signals {
     }
 }
 
-/// Listens from its making on, so that no SIGHUP ends the process.
+/// Receives SIGHUP from its creation on, so that the signal does not terminate the process.
 #[derive(Debug)]
 pub(crate) struct Hangups(Signal);
 
 impl Hangups {
     /// Starts to listen.
     pub(crate) fn listen() -> anyhow::Result<Self> {
-        Ok(Self(signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?))
+        Ok(Self(signal(SignalKind::hangup()).context("cannot install a handler for SIGHUP")?))
     }
 
-    /// Waits for one, or for several that came at once. Nothing is lost when the wait is given up.
+    /// Waits for one, or for several that came at once. This is cancel safe.
     pub(crate) async fn wait(&mut self) {
         self.0.recv().await;
     }

@@ -15,12 +15,18 @@ use crate::config::{self, Change, Config, Environment, Flags, OPTIONS, Sources};
 use crate::import::{http_brokers, polestar};
 
 const HELP: &str = "\
-docs/reference/config.md describes the options and the format of a file.
+`courant serve --help` describes every option. The flag --http-idle-timeout, for
+example, corresponds to the key idle_timeout in the file's [http] section.
+
+Examples:
+  courant config show --config courant.toml
+  courant config check courant.toml
+  courant config import mosquitto /etc/mosquitto/mosquitto.conf > courant.toml
 
 Exit codes:
-  0  done; the configuration is valid
-  1  it is not; every fault is on stderr
-  2  wrong usage";
+  0  The configuration is valid
+  1  The configuration is invalid. All errors are printed to stderr
+  2  Invalid usage";
 
 /// Show, check or import the configuration of a broker
 #[derive(Debug, Args)]
@@ -32,13 +38,13 @@ pub(crate) struct Configuration {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print the values that `courant serve` would use with these flags, and where each is set
+    /// Print the values that `courant serve` would use with these flags, and their sources
     #[command(after_help = HELP)]
     Show(Show),
     /// Check whether `courant serve --config FILE` would start here, without starting it
     #[command(after_help = HELP)]
     Check(Check),
-    /// Convert another broker's configuration; the result is printed
+    /// Convert another broker's configuration and print the result
     #[command(subcommand, after_help = HELP)]
     Import(Import),
 }
@@ -47,16 +53,16 @@ enum Command {
 enum Import {
     /// Convert the JSON file of a Polestar hub, publisher or consumer
     #[command(after_help = HELP)]
-    Polestar(Check),
-    /// Convert the YAML file of the broker blockqueue
+    Polestar(Input),
+    /// Convert the YAML configuration of a blockqueue broker
     #[command(name = "blockqueue", after_help = HELP)]
-    BlockQueue(Check),
-    /// Convert mosquitto.conf, with the password files and access lists that it names
+    BlockQueue(Input),
+    /// Convert mosquitto.conf and its password and ACL files
     #[command(after_help = HELP)]
-    Mosquitto(Check),
-    /// Convert the `.env` file of a pub-sub
+    Mosquitto(Input),
+    /// Convert the `.env` file of a pub-sub broker
     #[command(after_help = HELP)]
-    PubSub(Check),
+    PubSub(Input),
 }
 
 #[derive(Debug, Args)]
@@ -71,13 +77,20 @@ struct Show {
 
 #[derive(Debug, Args)]
 struct Check {
-    /// A file whose name ends in .toml, .json, .yaml or .yml
+    /// Configuration file (.toml, .json, .yaml or .yml)
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+}
+
+#[derive(Debug, Args)]
+struct Input {
+    /// The other broker's configuration file
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
 
 impl Configuration {
-    /// Looks, and prints.
+    /// Runs the subcommand.
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let environment = Environment::read();
         match self.command {
@@ -99,12 +112,12 @@ impl Configuration {
             }
             Command::Import(import) => {
                 let (file, text) = match import {
-                    Import::Polestar(Check { file }) => (file.clone(), polestar::import(&file)),
-                    Import::BlockQueue(Check { file }) => {
+                    Import::Polestar(Input { file }) => (file.clone(), polestar::import(&file)),
+                    Import::BlockQueue(Input { file }) => {
                         (file.clone(), http_brokers::import_blockqueue(&file))
                     }
-                    Import::Mosquitto(Check { file }) => return import_mosquitto(&file),
-                    Import::PubSub(Check { file }) => {
+                    Import::Mosquitto(Input { file }) => return import_mosquitto(&file),
+                    Import::PubSub(Input { file }) => {
                         (file.clone(), http_brokers::import_pub_sub(&file))
                     }
                 };
@@ -125,7 +138,10 @@ fn lines(config: &Config) -> String {
     let mut settings = config.settings.clone();
     let lines = rows(config).map(|(option, value, origin)| {
         let reload = option.change == Change::Reload;
-        let mut row = json!({"key": option.key, "value": value, "from": origin, "reload": reload});
+        // Scripts select options by `key`, so it keeps the older name.
+        let key = option.older_key().unwrap_or(option.key);
+        let mut row = json!({"key": key, "name": option.key, "value": value, "from": origin,
+            "reload": reload});
         if let Some(bytes) = option.field.part_bytes(&mut settings) {
             row["bytes"] = json!(bytes);
         }
@@ -140,7 +156,8 @@ fn lines(config: &Config) -> String {
     });
     let roles = roles.iter().map(|role| {
         json!({"role": role.name, "namespace": role.namespace, "publish": role.publish,
-            "consume": role.consume, "configure": role.configure, "inspect": role.inspect})
+            "consume": role.consume, "configure": role.configure, "inspect": role.inspect,
+            "built_in": config.built_in_roles.contains(&role.name)})
         .to_string()
     });
     lines.chain(users).chain(roles).map(|line| line + "\n").collect()
@@ -154,7 +171,7 @@ fn table(config: &Config) -> String {
     let mut settings = config.settings.clone();
     let rows = rows(config).map(|(option, mut value, origin)| {
         if let Some(bytes) = option.field.part_bytes(&mut settings) {
-            let _ = write!(value, " ({} here)", size(bytes));
+            let _ = write!(value, " ({} on this host)", size(bytes));
         }
         [option.key.to_owned(), value, origin]
     });
@@ -175,7 +192,9 @@ fn table(config: &Config) -> String {
             list("configure", &role.configure),
             list("inspect", &role.inspect),
         ];
-        let _ = writeln!(text, "role {}: namespace {namespace}; {}", role.name, lists.join("; "));
+        let (name, lists) = (&role.name, lists.join("; "));
+        let mark = if config.built_in_roles.contains(name) { " (built in)" } else { "" };
+        let _ = writeln!(text, "role {name}{mark}: namespace {namespace}; {lists}");
     }
     text
 }

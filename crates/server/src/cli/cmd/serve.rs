@@ -1,9 +1,9 @@
 //! `courant serve`: runs the broker until a signal stops it.
 //!
-//! Once the broker is ready, stdout shows one line per listener and a command to try next.
-//! Everything else is logged to stderr.
+//! Once the broker is ready, it prints a banner on stdout. Everything else is logged to stderr.
 
 use std::ffi::OsString;
+use std::io::IsTerminal as _;
 use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -16,27 +16,36 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::{Environment, Flags, Sources};
-use crate::serve::assemble::{Addresses, Assembly};
+use crate::serve::assemble::Assembly;
+use crate::serve::banner::Banner;
 use crate::serve::descriptors;
 use crate::serve::log::Log;
 use crate::serve::reload::Reload;
 use crate::serve::signals::{Hangups, Signals};
 use crate::serve::tls_files::{self, TlsFiles};
-use crate::shell;
 
 const HELP: &str = "\
-A flag overrides the environment, which overrides the file (docs/reference/config.md).
-SIGHUP reads them again.
+Flags override environment variables, which override the configuration file.
+SIGHUP reloads the file.
 
-On SIGTERM or SIGINT the broker hands out no more messages, lets consumers settle
-what they hold, closes the log and ends: within 10 seconds, unless you give them
-longer with --drain. A second signal ends the wait for consumers.
+A broker without users allows everything and listens only on loopback. To accept
+remote clients, set COURANT_ADMIN_USER and either COURANT_ADMIN_PASSWORD or
+COURANT_ADMIN_PASSWORD_FILE, or define users in the file. Then use --listen.
+
+On SIGTERM or SIGINT, the broker stops delivering, waits for consumers to
+acknowledge their messages, and exits. This takes at most 10 seconds, unless you
+increase --drain. A second signal ends the wait for consumers.
+
+Examples:
+  courant serve
+  courant serve --config /etc/courant/courant.toml
+  COURANT_ADMIN_USER=admin COURANT_ADMIN_PASSWORD_FILE=password.txt \\
+    courant serve --listen 0.0.0.0
 
 Exit codes:
-  0  ended by a signal
-  1  could not start, could not write the data folder any more, or could not
-     close it cleanly; the reason is on stderr
-  2  wrong usage";
+  0  Stopped by a signal
+  1  Could not start, or could not write or close the data directory
+  2  Invalid usage";
 
 /// Run a broker
 #[derive(Debug, Args)]
@@ -45,13 +54,13 @@ pub(crate) struct Serve {
     #[command(flatten)]
     flags: Flags,
 
-    /// End when stdin does: for a broker that must not outlive the program that started it
+    /// Exit when stdin is closed, so that the broker does not outlive its parent process
     #[arg(long, hide = true)]
     until_stdin_ends: bool,
 }
 
 impl Serve {
-    /// Serves until a signal comes.
+    /// Runs the broker until a signal stops it.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let sources = Sources { flags: self.flags, environment: Environment::read() };
         let config = sources.load().context("invalid configuration")?;
@@ -64,19 +73,21 @@ impl Serve {
             descriptors::for_connections(settings.native_connections_max);
         let (mut signals, mut hangups) = (Signals::listen()?, Hangups::listen()?);
         for (unknown, meant) in sources.environment.likely_typos() {
-            tracing::warn!("unknown variable {unknown}; did you mean {meant}?");
+            tracing::warn!("ignored unknown variable {unknown}; did you mean {meant}?");
         }
         let assembly = tokio::select! {
             started = Assembly::start(&settings, prepared) => started?,
             () = signals.wait() => return Ok(()),
         };
         report(&settings.data, assembly.broker().opened());
-        // Without systemd nobody listens.
+        let banner = Banner { settings: &settings, addresses: &assembly.addresses() };
+        banner.log();
+        // This does nothing without systemd.
         let _ = sd_notify::notify(&[NotifyState::Ready]);
         let mut reload = Reload::new(sources, config, log, tls_files);
         let mut tls_checks = tokio::time::interval(tls_files::CHECK_EVERY);
         tls_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut announced = pin!(announce(assembly.addresses()));
+        let mut announced = pin!(announce(banner.output(std::io::stdout().is_terminal())));
         let mut owner = pin!(owner_gone(self.until_stdin_ends));
         let is_failed = loop {
             tokio::select! {
@@ -88,7 +99,7 @@ impl Serve {
                 _ = tls_checks.tick() => reload.check_tls_files(&assembly),
             }
         };
-        tracing::info!("closing");
+        tracing::info!("shutting down");
         let _ = sd_notify::notify(&[NotifyState::Stopping]);
         let stopping = Instant::now();
         if !is_failed {
@@ -97,14 +108,18 @@ impl Serve {
                 () = signals.wait() => {}
             }
         }
-        assembly.stop(stopping.elapsed()).await.context("could not end cleanly")?;
-        anyhow::ensure!(!is_failed, "the log failed");
-        tracing::info!("closed");
+        assembly.stop(stopping.elapsed()).await.context("the shutdown was not clean")?;
+        anyhow::ensure!(
+            !is_failed,
+            "the broker stopped after a storage failure or an internal error. See the log for the \
+             cause, and then restart it"
+        );
+        tracing::info!("stopped");
         Ok(())
     }
 }
 
-/// Waits for consumers to settle what they hold, at most so long.
+/// Waits up to `patience` for consumers to acknowledge their messages.
 async fn drain(broker: &Broker, patience: Duration) {
     // systemd would kill a broker whose drain is longer than its unit allows.
     let needed_us = (patience + Duration::from_secs(10)).as_micros();
@@ -112,11 +127,11 @@ async fn drain(broker: &Broker, patience: Duration) {
     let _ = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(needed_us)]);
     let count = broker.finish_deliveries(patience).await;
     if count > 0 {
-        tracing::warn!(count, "messages were not settled within `drain`: they go back");
+        tracing::warn!(count, "requeued the messages that were still unacked when `drain` expired");
     }
 }
 
-/// Waits until stdin has ended; for ever, if that means nothing.
+/// Waits until stdin is closed, or forever if `is_owned` is false.
 async fn owner_gone(is_owned: bool) {
     if !is_owned {
         return std::future::pending().await;
@@ -124,71 +139,44 @@ async fn owner_gone(is_owned: bool) {
     let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await;
 }
 
-/// Logs what the folder held, and what it did not hold any more.
+/// Logs the result of recovery.
 fn report(data: &Path, opened: &Opened) {
     let Opened { records, messages, ready, has_snapshot, ms, term, log } = opened;
     let data = data.display();
-    tracing::info!(%data, has_snapshot, records, messages, ready, term, ms, "opened");
+    tracing::info!(%data, has_snapshot, records, messages, ready, term, ms, "opened the data \
+        directory");
     let Some(log) = log else {
         return;
     };
     if !log.clean {
-        tracing::warn!("the last run was cut short; all that it confirmed is here");
+        tracing::warn!("recovered from an unclean shutdown");
     }
     if let Some(torn) = &log.torn {
         let (file, offset, bytes) = (&torn.file, torn.offset, torn.bytes);
-        tracing::warn!(file, offset, bytes, "dropped an unfinished, unconfirmed end of the log");
+        tracing::warn!(
+            file,
+            offset,
+            bytes,
+            "discarded an incomplete write at the end of the WAL, which was never confirmed"
+        );
     }
     for body in &log.rotten_bodies {
-        tracing::error!(?body, "a message is damaged");
+        let (file, offset, lane, seq) = (&body.file, body.offset, body.lane.0, body.seq.0);
+        tracing::error!(file, offset, lane, seq, "a message body is corrupt");
     }
     if log.rotten_bodies_count > 0 {
-        tracing::error!(count = log.rotten_bodies_count, "damaged messages in the log");
+        tracing::error!(
+            count = log.rotten_bodies_count,
+            "found corrupt messages. To list them, stop the broker and run `courant check`"
+        );
     }
 }
 
-/// Never ends: nobody reading stdout is no reason not to serve, nor not to end.
-async fn announce(addresses: Addresses) {
+/// Prints the text and never returns. A blocked stdout must not prevent serving or shutting down.
+async fn announce(text: String) {
     let mut stdout = tokio::io::stdout();
-    if stdout.write_all(announcement(addresses).as_bytes()).await.is_ok() {
+    if stdout.write_all(text.as_bytes()).await.is_ok() {
         let _ = stdout.flush().await;
     }
     std::future::pending::<()>().await;
-}
-
-fn announcement(Addresses { native, amqp, mqtt, http }: Addresses) -> String {
-    let address = native.to_string();
-    let option = if address == crate::cli::endpoint::ADDRESS_DEFAULT {
-        String::new()
-    } else {
-        format!(" --addr {}", shell::word(&address))
-    };
-    let http = http.map(|http| format!("http door ready on {http}: see http://{http}/docs\n"));
-    let http = http.unwrap_or_default();
-    let amqp = amqp.map(|amqp| format!("amqp door ready on {amqp}\n")).unwrap_or_default();
-    let mqtt = mqtt.map(|mqtt| format!("mqtt door ready on {mqtt}\n")).unwrap_or_default();
-    format!(
-        "native door ready on {native} (text)\n{amqp}{mqtt}{http}\
-         try: courant pub queue:hello \"first message\" --declare{option}\n"
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_to_type_next_reaches_the_door() {
-        for (native, typed) in [
-            ("127.0.0.1:7530", "--declare\n"),
-            ("127.0.0.1:4000", "--declare --addr 127.0.0.1:4000\n"),
-            ("[::1]:7530", "--declare --addr '[::1]:7530'\n"),
-        ] {
-            let native_address = native.parse().unwrap();
-            let (amqp, mqtt, http) = (None, None, None);
-            let text = announcement(Addresses { native: native_address, amqp, mqtt, http });
-            assert!(text.starts_with(&format!("native door ready on {native} (text)\n")), "{text}");
-            assert!(text.ends_with(typed), "{text}");
-        }
-    }
 }

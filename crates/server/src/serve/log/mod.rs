@@ -23,10 +23,10 @@ mod worker;
 
 use crate::serve::log::worker::Lines;
 
-/// How long the end of the process waits for whoever reads stderr.
+/// How long the process waits at exit for stderr to be read.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(1);
 
-/// A log in JSON was started: whoever reads it expects the last line to be JSON, too.
+/// Whether the log is JSON, in which case the final error must be JSON too.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// The log of this process. Waiting lines are written when it is dropped.
@@ -48,17 +48,18 @@ impl Log {
             // Straight to stderr: this is the thread that writes there anyway.
             let note = tracing_subscriber::registry().with(layer(format, is_colored, io::stderr));
             tracing::subscriber::with_default(note, || {
-                tracing::warn!(count, "lines of the log were left out: stderr was not read");
+                tracing::warn!(count, "dropped log lines because stderr was not read fast enough");
             });
         };
-        let lines = Lines::start(io::stderr(), report).context("cannot start the log")?;
+        let lines =
+            Lines::start(io::stderr(), report).context("cannot start the logging thread")?;
         let (filter, level) = reload::Layer::new(level);
         let writer = lines.clone();
         tracing_subscriber::registry()
             .with(filter)
             .with(layer(format, is_colored, move || writer.clone()))
             .try_init()
-            .map_err(|error| anyhow::anyhow!("cannot set up the log: {error}"))?;
+            .map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))?;
         IS_JSON.store(matches!(format, LogFormat::Json), Ordering::Relaxed);
         Ok(Self { level, lines })
     }
@@ -76,7 +77,7 @@ impl Drop for Log {
     }
 }
 
-/// What turns events into lines, each written at once.
+/// Returns the layer that formats each event as one line and writes it in one call.
 fn layer<S, W>(format: LogFormat, is_colored: bool, writer: W) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: tracing::Subscriber + for<'a> tracing_subscriber::registry::LookupSpan<'a>,
@@ -99,7 +100,9 @@ pub(crate) fn print_error(error: &str) {
     }
     if IS_JSON.load(Ordering::Relaxed) {
         let line = tracing_subscriber::registry().with(layer(LogFormat::Json, false, io::stderr));
-        tracing::subscriber::with_default(line, || tracing::error!(error, "the broker ends"));
+        tracing::subscriber::with_default(line, || {
+            tracing::error!(error, "exiting because of an error");
+        });
     } else {
         let _ = writeln!(stderr.lock(), "courant: {}", crate::visible::lines(error));
     }

@@ -14,7 +14,9 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use courant_load::machine::file_system;
 
-/// How often it is looked whether it has ended, and how many times before it is killed.
+use crate::serve::banner::READY_ON;
+
+/// The interval between checks for the broker's exit, and their number before it is killed.
 const LOOK: (Duration, u32) = (Duration::from_millis(10), 1000);
 
 /// A running broker.
@@ -33,7 +35,7 @@ impl Folder {
     fn new(parent: &Path) -> anyhow::Result<Self> {
         let tag = RandomState::new().hash_one(std::process::id());
         let path = parent.join(format!("courant-bench-{tag:016x}"));
-        fs::create_dir(&path).with_context(|| format!("cannot make {}", path.display()))?;
+        fs::create_dir(&path).with_context(|| format!("cannot create {}", path.display()))?;
         Ok(Self(path))
     }
 }
@@ -49,7 +51,8 @@ impl OwnBroker {
     pub(super) fn start(parent: &Path) -> anyhow::Result<Self> {
         let folder = Folder::new(parent)?;
         let log = folder.0.join("log");
-        let mut command = Command::new(std::env::current_exe().context("which program is this?")?);
+        let mut command =
+            Command::new(std::env::current_exe().context("cannot find the courant executable")?);
         command
             .args(["serve", "--until-stdin-ends", "--native", "127.0.0.1:0", "--log", "warn"])
             .args(["--amqp", "off", "--mqtt", "off"])
@@ -62,17 +65,17 @@ impl OwnBroker {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(File::create(&log)?);
-        let mut child = command.spawn().context("cannot start a broker")?;
+        let mut child = command.spawn().context("cannot start a temporary broker")?;
         let mut line = String::new();
         if let Some(stdout) = child.stdout.take() {
             BufReader::new(stdout).read_line(&mut line)?;
         }
-        let ready = line.strip_prefix("native door ready on ");
+        let ready = line.split_once(READY_ON).map(|(_, rest)| rest);
         let address = ready.and_then(|rest| rest.split(' ').next()).unwrap_or_default().to_owned();
         let broker = Self { child, folder, address };
         if broker.address.is_empty() {
             let reason = fs::read_to_string(&log).unwrap_or_default();
-            bail!("the broker did not start: {}", reason.trim());
+            bail!("the temporary broker did not start: {}", reason.trim());
         }
         Ok(broker)
     }

@@ -1,0 +1,179 @@
+//! The text that the broker prints on stdout when it is ready.
+//!
+//! A terminal gets the banner. A pipe or a file first gets the ready lines, which scripts parse
+//! and which must therefore never change. With JSON logs, a log event replaces the banner there.
+
+use std::fmt::Write as _;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use crate::cli::endpoint::ADDRESS_DEFAULT;
+use crate::config::{LogFormat, Settings};
+use crate::serve::assemble::Addresses;
+use crate::shell;
+use crate::visible::one_line;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The text between the protocol and the address in a ready line. Its first word is a serialized
+/// name that scripts match on.
+pub(crate) const READY_ON: &str = concat!(" ", "door", " ready on ");
+
+/// The facts about a broker that has started.
+#[derive(Debug)]
+pub(crate) struct Banner<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) addresses: &'a Addresses,
+}
+
+impl Banner<'_> {
+    /// Returns everything to print on stdout.
+    pub(crate) fn output(&self, is_terminal: bool) -> String {
+        if is_terminal {
+            return format!("\n{}\n{}\n", self.text(), self.first_command());
+        }
+        match self.settings.log_format {
+            LogFormat::Human => format!("{}\n{}\n", self.ready_lines(), self.text()),
+            LogFormat::Json => self.ready_lines(),
+        }
+    }
+
+    /// Logs the banner as one event if the log is JSON.
+    pub(crate) fn log(&self) {
+        if self.settings.log_format != LogFormat::Json {
+            return;
+        }
+        let [native, amqp, mqtt, http] = self.listeners().map(|(_, addresses)| addresses);
+        let (data, dashboard) = (self.data(), self.dashboard());
+        tracing::info!(version = VERSION, data, native, amqp, mqtt, http, dashboard, "ready");
+    }
+
+    fn text(&self) -> String {
+        let settings = self.settings;
+        let mut rows = vec![("Data directory", self.data())];
+        rows.extend(self.listeners().map(|(name, it)| (name, it.unwrap_or("off".to_owned()))));
+        let tls = match (&settings.tls_certificate, settings.native_tls_required) {
+            (None, _) => "off",
+            (Some(_), false) => "optional",
+            (Some(_), true) => "required",
+        };
+        let users = match settings.access.users.len() {
+            0 => "none (local clients have full access)".to_owned(),
+            count => format!("{count} (login required)"),
+        };
+        rows.extend([("TLS", tls.to_owned()), ("Users", users)]);
+        rows.extend(self.dashboard().map(|url| ("Dashboard", url)));
+        let mut text = format!("Courant {VERSION} is ready.\n\n");
+        for (name, value) in rows {
+            let _ = writeln!(text, "  {name:<16}{}", one_line(&value));
+        }
+        text
+    }
+
+    fn data(&self) -> String {
+        let data = &self.settings.data;
+        std::path::absolute(data).as_ref().unwrap_or(data).display().to_string()
+    }
+
+    /// Returns each protocol with all of its addresses, or `None` if it has no listener.
+    fn listeners(&self) -> [(&'static str, Option<String>); 4] {
+        let Addresses { native, amqp, mqtt, http, additional } = self.addresses;
+        [("Native", Some(*native)), ("AMQP", *amqp), ("MQTT", *mqtt), ("HTTP", *http)].map(
+            |(name, first)| {
+                let others = additional.iter().filter(|it| it.0 == name).map(|it| it.1);
+                let all: Vec<_> =
+                    first.into_iter().chain(others).map(|it| it.to_string()).collect();
+                (name, first.map(|_| all.join(", ")))
+            },
+        )
+    }
+
+    /// Returns a URL that a browser on this host can open.
+    fn dashboard(&self) -> Option<String> {
+        let address = self.addresses.http?;
+        let scheme = if self.settings.native_tls_required { "https" } else { "http" };
+        let host = if address.ip().is_unspecified() {
+            format!("localhost:{}", address.port())
+        } else {
+            address.to_string()
+        };
+        Some(match self.settings.http_proxy.base_path.trim_matches('/') {
+            "" => format!("{scheme}://{host}/"),
+            path => format!("{scheme}://{host}/{path}/"),
+        })
+    }
+
+    /// Returns a command that publishes a message to this broker from this host.
+    fn publish_command(&self) -> String {
+        let mut address = self.addresses.native;
+        if address.ip().is_unspecified() {
+            // A listener on `[::]` accepts IPv4 too.
+            address = SocketAddr::from((Ipv4Addr::LOCALHOST, address.port()));
+        }
+        let mut command = "courant pub queue:hello \"first message\" --declare".to_owned();
+        if address.to_string() != ADDRESS_DEFAULT {
+            let _ = write!(command, " --addr {}", shell::word(&address));
+        }
+        command
+    }
+
+    fn first_command(&self) -> String {
+        let login = if self.settings.access.users.is_empty() {
+            ""
+        } else {
+            "COURANT_USER=NAME COURANT_PASSWORD=PASSWORD "
+        };
+        let tls = if self.settings.native_tls_required { " --ca CA_FILE" } else { "" };
+        format!("To publish a message, run:\n\n  {login}{}{tls}\n", self.publish_command())
+    }
+
+    fn ready_lines(&self) -> String {
+        let Addresses { native, amqp, mqtt, http, .. } = self.addresses;
+        let mut text = format!("native{READY_ON}{native} (text)\n");
+        for (name, address) in [("amqp", amqp), ("mqtt", mqtt)] {
+            if let Some(address) = address {
+                let _ = writeln!(text, "{name}{READY_ON}{address}");
+            }
+        }
+        if let Some(http) = http {
+            let _ = writeln!(text, "http{READY_ON}{http}: see http://{http}/docs");
+        }
+        let _ = writeln!(text, "try: {}", self.publish_command());
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn output(address: &str, settings: &Settings, is_terminal: bool) -> String {
+        let native = address.parse().unwrap();
+        let (amqp, mqtt, http, additional) = (None, None, Some(native), Vec::new());
+        let addresses = Addresses { native, amqp, mqtt, http, additional };
+        Banner { settings, addresses: &addresses }.output(is_terminal)
+    }
+
+    #[test]
+    fn the_url_and_the_command_reach_the_broker() {
+        for (address, url, command) in [
+            ("127.0.0.1:7530", " http://127.0.0.1:7530/\n", "--declare\n"),
+            ("0.0.0.0:7530", " http://localhost:7530/\n", "--declare\n"),
+            ("[::]:4000", " http://localhost:4000/\n", "--declare --addr 127.0.0.1:4000\n"),
+            ("[::1]:7530", " http://[::1]:7530/\n", "--declare --addr '[::1]:7530'\n"),
+        ] {
+            for is_terminal in [false, true] {
+                let text = output(address, &Settings::default(), is_terminal);
+                assert!(text.contains(url) && text.contains(command), "{text}");
+                let ready = format!("native{READY_ON}{address} (text)\n");
+                assert_eq!(text.starts_with(&ready), !is_terminal, "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_url_follows_tls_and_the_base_path() {
+        let mut settings = Settings { native_tls_required: true, ..Settings::default() };
+        settings.http_proxy.base_path = "/mq".to_owned();
+        let text = output("0.0.0.0:7531", &settings, true);
+        assert!(text.contains(" https://localhost:7531/mq/\n"), "{text}");
+    }
+}
