@@ -34,7 +34,7 @@ pub(crate) fn plural(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-/// The policies of a queue that are not the usual ones, in the words of DECLARE.
+/// Returns the settings of a queue that differ from the defaults, as DECLARE spells them.
 pub(crate) fn policies(options: &QueuePolicies) -> Vec<(&'static str, String)> {
     options.chosen().map(|(policy, value)| (policy.name, policy.text(&value))).collect()
 }
@@ -56,7 +56,7 @@ pub(crate) fn warn(sentence: &str) {
     let _ = writeln!(io::stderr(), "courant: warning: {}", visible::one_line(sentence));
 }
 
-/// A reader that leaves has seen enough.
+/// Ignores the error from a closed pipe.
 pub(crate) fn unless_left(written: io::Result<()>) -> anyhow::Result<()> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -64,19 +64,19 @@ pub(crate) fn unless_left(written: io::Result<()>) -> anyhow::Result<()> {
     }
 }
 
-/// What a damaged place concerns, a line each.
+/// Describes the data that a corrupt range affects, one item per line.
 pub(crate) fn concerned(report: &Report, fault: &Fault) -> Vec<String> {
     if let Damage::Body { lane, seq } = fault.at.what {
         if lane.0 & 0x8000 != 0 {
-            return vec![format!("part {} of the state (a snapshot)", seq.0)];
+            return vec![format!("snapshot page {}", seq.0)];
         }
         let message = id(MessageId { shard: lane.0, seq: seq.0 });
         let queues = report.queues_of(fault);
         return vec![match queues.as_slice() {
             [] if report.unknown.is_some() => format!("message {message}"),
-            [] => format!("message {message}, which no queue needs any more"),
-            [one] => format!("message {message} of queue {one}"),
-            many => format!("message {message} of queues {}", many.join(", ")),
+            [] => format!("message {message}, which is no longer in any queue"),
+            [one] => format!("message {message} in queue {one}"),
+            many => format!("message {message} in queues {}", many.join(", ")),
         }];
     }
     if fault.gaps.is_empty() {
@@ -96,7 +96,7 @@ fn gap(gap: &Gap) -> String {
     let name = |seq: u64| {
         if of_state { seq.to_string() } else { id(MessageId { shard, seq }) }
     };
-    let what = if of_state { "parts of the state" } else { "records and messages" };
+    let what = if of_state { "snapshot pages" } else { "records and messages" };
     match (gap.above.0, gap.below) {
         (0, Some(below)) => format!("{what} before {} may be missing", name(below.0)),
         (above, Some(below)) => {
@@ -106,7 +106,7 @@ fn gap(gap: &Gap) -> String {
     }
 }
 
-/// All of a report.
+/// Returns the complete report as JSON.
 pub(crate) fn json(report: &Report) -> Value {
     let segments = report.log.segments.iter().zip(&report.live_bytes).map(|(segment, live)| {
         let lanes = segment.lanes.iter().map(|span| {

@@ -11,10 +11,10 @@ use crate::import::output::quoted;
 use crate::import::polestar::ImportError;
 use crate::visible::one_line;
 
-const DATABASE: &str = "messages are in the data folder, without a database";
-const ENGINE: &str = "it is not needed here";
+const DATABASE: &str = "messages are stored in the data directory, so no database is needed";
+const ENGINE: &str = "Courant has no worker pool to configure";
 
-/// The file of a `BlockQueue`, as the text of a file in TOML.
+/// Converts a `BlockQueue` configuration to TOML.
 pub(crate) fn import_blockqueue(path: &Path) -> Result<String, ImportError> {
     let mut keys = Vec::new();
     flatten("", file::read(path)?.table, &mut keys);
@@ -26,26 +26,29 @@ pub(crate) fn import_blockqueue(path: &Path) -> Result<String, ImportError> {
             ("logging.type", kind) if kind.eq_ignore_ascii_case("json") => {
                 page.log.push(("format", "json".to_owned()));
             }
-            ("logging.type", _) => page.leave(&key, "the usual format is for reading"),
-            ("http.shutdown", _) => page.leave(&key, "it ends within ten seconds"),
+            ("logging.type", _) => page.leave(&key, "the default log format is plain text"),
+            ("http.shutdown", _) => page.leave(
+                &key,
+                "a shutdown takes at most ten seconds by default. See the drain option",
+            ),
             ("http.driver", _) => page.leave(&key, DATABASE),
             (other, _) => {
                 let of_storage = ["sqlite.", "turso.", "pgsql.", "etcd.", "metric."];
                 let is_known = of_storage.iter().any(|section| other.starts_with(section));
-                page.leave(&key, if is_known { DATABASE } else { "no key of BlockQueue" });
+                page.leave(&key, if is_known { DATABASE } else { "not a BlockQueue key" });
             }
         }
     }
     page.finish()
 }
 
-/// The environment of a pub-sub, as the text of a file in TOML.
+/// Converts a pub-sub `.env` file to TOML.
 pub(crate) fn import_pub_sub(path: &Path) -> Result<String, ImportError> {
     let mut page = Page::new(path, "pub-sub");
     for (number, line) in file::lines(path)? {
         let line = line.strip_prefix("export ").unwrap_or(&line);
         let Some((key, value)) = line.split_once('=') else {
-            let reason = format!("line {number}: NAME=VALUE is expected");
+            let reason = format!("line {number}: expected NAME=VALUE");
             return Err(Fault::Syntax { path: path.to_owned(), reason }.into());
         };
         let (key, value) = (key.trim(), unquoted(value));
@@ -57,11 +60,11 @@ pub(crate) fn import_pub_sub(path: &Path) -> Result<String, ImportError> {
             }
             "DATABASE_NAME" | "DO_MIGRATIONS" => page.leave(key, DATABASE),
             "CHECKPOINT_IN_SECONDS" => {
-                page.leave(key, "a message is on disk before it is confirmed");
+                page.leave(key, "durable messages are written to disk before they are confirmed");
             }
             "MAX_WORKERS_ALLOWED_CONCURRENTLY_FOR_REAL_TIME_UPDATES"
             | "WORKERS_ALLOWED_FOR_SYNC" => page.leave(key, ENGINE),
-            _ => page.leave(key, "no variable of pub-sub"),
+            _ => page.leave(key, "not a pub-sub variable"),
         }
     }
     page.finish()
@@ -90,7 +93,7 @@ fn unquoted(value: &str) -> &str {
     value.split_once(" #").map_or(value, |(value, _)| value).trim_end()
 }
 
-/// A file of ours as it is written.
+/// The configuration that is being generated.
 struct Page {
     text: String,
     http: Vec<(&'static str, String)>,
@@ -101,12 +104,14 @@ struct Page {
 impl Page {
     fn new(path: &Path, from: &str) -> Self {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let text = format!("# Made from {} by `courant config import {from}`.\n", one_line(&name));
+        let text =
+            format!("# Generated from {} by `courant config import {from}`.\n", one_line(&name));
         Self { text, http: Vec::new(), log: Vec::new(), left: String::new() }
     }
 
     fn port(&mut self, key: &'static str, port: &str) -> Result<(), ImportError> {
-        let invalid = |_| ImportError::Value { key, what: "other text", expected: "a port number" };
+        let invalid =
+            |_| ImportError::Value { key, what: "another value", expected: "a port number" };
         let port: u16 = port.trim().parse().map_err(invalid)?;
         self.http.push(("address", format!("127.0.0.1:{port}")));
         Ok(())
@@ -129,8 +134,7 @@ impl Page {
             let _ = write!(text, "\n[{section}]\n");
             if section == "http" {
                 text.push_str(
-                    "# Other machines are let in only where there are users: \
-                 see docs/reference/config.md.\n",
+                    "# To accept remote clients, define a user and change this address.\n",
                 );
             }
             // If a variable is set twice, its last value counts.
@@ -139,7 +143,7 @@ impl Page {
             }
         }
         if !left.is_empty() {
-            let _ = write!(text, "\n# Not taken:\n{left}");
+            let _ = write!(text, "\n# Not imported:\n{left}");
         }
         Ok(text)
     }
@@ -173,7 +177,7 @@ mod tests {
         let address = config.settings.http_address.map(|address| address.to_string());
         assert_eq!(address.as_deref(), Some("127.0.0.1:8080"));
         assert_eq!(config.settings.log_level.to_string(), "debug");
-        for part in ["http.shutdown: it ends", "sqlite.db_name: messages are"] {
+        for part in ["http.shutdown: a shutdown", "sqlite.db_name: messages are"] {
             assert!(text.contains(part), "{text}");
         }
     }
@@ -205,7 +209,7 @@ mod tests {
             (config.settings.http_hosts, config.settings.http_origins),
             (vec!["*".to_owned()], vec!["*".to_owned()])
         );
-        for part in ["DO_MIGRATIONS: messages are", "OTHER: no variable"] {
+        for part in ["DO_MIGRATIONS: messages are", "OTHER: not a pub-sub variable"] {
             assert!(text.contains(part), "{text}");
         }
     }

@@ -14,7 +14,7 @@ use crate::config::{Fault, file};
 use crate::import::output::quoted;
 use crate::visible::one_line;
 
-/// Whose file it is.
+/// The type of Polestar process that a file configures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Hub,
@@ -22,25 +22,26 @@ enum Role {
     Consumer,
 }
 
-/// What becomes of a key.
+/// How a key is imported.
 #[derive(Clone, Copy)]
 enum Fate {
-    /// It is needed, and taken.
+    /// The key is required and imported.
     Needed,
-    /// It is taken where it is there.
+    /// The key is optional and imported.
     Taken,
-    /// It is not taken.
+    /// The key is not imported, for this reason.
     Left(&'static str),
 }
 
 use Fate::{Left, Needed, Taken};
 
 const PER_QUEUE: &str = "each queue has its own limit: courant declare queue NAME --max-length N";
-const NO_WORKERS: &str = "messages are handed over where they arrive, without workers";
-const NO_DIAL: &str = "consumers connect to the broker, and not the reverse";
-const NO_WRITE: &str = "what waits for a slow reader is limited in bytes: memory.outboxes_bytes";
-const IN_CLIENT: &str = "the client library decides it";
-const OVERFLOW: &str = "each queue has its own: courant declare queue NAME --overflow MODE";
+const NO_WORKERS: &str = "Courant has no worker pool to configure";
+const NO_DIAL: &str = "consumers connect to the broker, so the broker never dials them";
+const NO_WRITE: &str =
+    "data for slow clients is limited by size instead. See memory.send_buffers_bytes";
+const IN_CLIENT: &str = "set this in the client library";
+const OVERFLOW: &str = "this is a queue setting: courant declare queue NAME --overflow MODE";
 const ATTEMPTS: &str = "each queue has its own limit: courant declare queue NAME --max-attempts N";
 
 const HUB: &[(&str, Fate)] = &[
@@ -77,14 +78,14 @@ const CONSUMER: &[(&str, Fate)] = &[
     ("topics", Needed),
     ("address", Left(NO_DIAL)),
     ("port", Left(NO_DIAL)),
-    ("queueSize", Left("messages wait in the broker")),
+    ("queueSize", Left("messages are queued in the broker")),
     ("dialTimeout", Left(IN_CLIENT)),
     ("writeTimeout", Left(IN_CLIENT)),
     ("maxRetries", Left(IN_CLIENT)),
     ("queueFullBehaviour", Left(OVERFLOW)),
 ];
 
-/// Port of a hub, where a publisher does not say.
+/// The hub's port if a publisher's file does not specify one.
 const PORT_DEFAULT: &str = "24353";
 
 /// Why a file can't be imported.
@@ -96,14 +97,17 @@ pub(crate) enum ImportError {
     /// It contains no settings, as after a failed export.
     #[error("the file contains no settings")]
     Empty,
-    /// It has none of the keys that say whose it is.
-    #[error("no hub's file (ip), no consumer's (hubAddress) and no publisher's (address)")]
+    /// It has none of the keys that identify the type of process.
+    #[error(
+        "not a Polestar file: expected the key ip (hub), hubAddress (consumer) or address \
+         (publisher)"
+    )]
     Nobody,
     /// A key is missing that its role can't do without.
     #[error("the required key {0} is missing")]
     Missing(&'static str),
     /// A key has a value that means nothing.
-    #[error("{key}: {what} where {expected} is expected")]
+    #[error("{key}: expected {expected}, but found {what}")]
     Value {
         /// The key.
         key: &'static str,
@@ -114,7 +118,7 @@ pub(crate) enum ImportError {
     },
 }
 
-/// The file at `path`, as the text of a file in TOML.
+/// Converts the file at `path` to TOML.
 pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
     let keys = Keys(file::read_with(path, json_with_comments)?.table);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -130,7 +134,7 @@ pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
         }
     }
     let mut text =
-        format!("# Made from {} by `courant config import polestar`.\n", one_line(&name));
+        format!("# Generated from {} by `courant config import polestar`.\n", one_line(&name));
     let also_left = match role {
         Role::Hub => hub(&keys, &mut text)?,
         Role::Publisher => {
@@ -179,14 +183,14 @@ impl Keys {
             None => Ok(String::new()),
             Some(node @ (Node::Text(_) | Node::Whole(_) | Node::Real(_))) => Ok(node.to_text()),
             Some(other) => {
-                let expected = "text or a number";
+                let expected = "a string or a number";
                 Err(ImportError::Value { key, what: other.kind(), expected })
             }
         }
     }
 }
 
-/// Writes a hub's options; a key that turned out not to fit, and why.
+/// Writes a hub's options. Returns a key whose value could not be imported, with the reason.
 fn hub(
     keys: &Keys,
     text: &mut String,
@@ -194,19 +198,18 @@ fn hub(
     let address = joined(&keys.plain("ip")?, &keys.port("port")?);
     let _ = write!(text, "\n[native]\n# ip and port\naddress = {}\n", quoted(&address));
     if !address.starts_with("127.") && !address.starts_with("[::1]") {
-        text.push_str(
-            "# Other machines are let in only where there are users: \
-                 see docs/reference/config.md.\n",
-        );
+        text.push_str("# This address requires at least one user.\n");
     }
     match keys.get("readTimeout").map(|node| node.to_text().trim().parse::<u64>()) {
         None => Ok(None),
         Some(Ok(ms @ 20..=7_200_000)) => {
-            text.push_str("# readTimeout: a silent connection is closed after twice this\n");
-            let _ = writeln!(text, "ping_every = \"{}ms\"", ms / 2);
+            text.push_str(
+                "# readTimeout: an idle connection is closed after twice this interval\n",
+            );
+            let _ = writeln!(text, "ping_interval = \"{}ms\"", ms / 2);
             Ok(None)
         }
-        Some(_) => Ok(Some(("readTimeout", "it is no number of milliseconds from 20 to 7200000"))),
+        Some(_) => Ok(Some(("readTimeout", "must be a number of milliseconds from 20 to 7200000"))),
     }
 }
 
@@ -214,7 +217,7 @@ fn publisher(keys: &Keys, text: &mut String) -> Result<(), ImportError> {
     let port = keys.port("port")?;
     let port = if port.is_empty() { PORT_DEFAULT } else { port.as_str() };
     let address = joined(&keys.plain("address")?, port);
-    text.push_str("# A publisher needs no options of a broker. It publishes with:\n#\n");
+    text.push_str("# A publisher needs no broker configuration. To publish, run:\n#\n");
     let address = shell_word(&address);
     let _ = writeln!(text, "#   courant pub topic:NAME BODY --declare --addr {address}");
     Ok(())
@@ -224,16 +227,16 @@ fn consumer(keys: &Keys, text: &mut String) -> Result<(), ImportError> {
     let address = joined(&keys.plain("hubAddress")?, &keys.port("hubPort")?);
     let name = keys.plain("name")?;
     let (address, name) = (shell_word(&address), shell_word(&escaped(&name)));
-    let expected = "a list of text";
+    let expected = "a list of strings";
     let topics = match keys.get("topics") {
         Some(Node::List(topics)) => topics.as_slice(),
         other => {
-            let what = other.map_or("nothing", Node::kind);
+            let what = other.map_or("no value", Node::kind);
             return Err(ImportError::Value { key: "topics", what, expected });
         }
     };
     text.push_str(
-        "# A consumer needs no options of a broker. It reads with, each on its own:\n#\n",
+        "# A consumer needs no broker configuration. To subscribe, run one command per topic:\n#\n",
     );
     for topic in topics {
         let Node::Text(topic) = topic else {
@@ -248,7 +251,7 @@ fn consumer(keys: &Keys, text: &mut String) -> Result<(), ImportError> {
     Ok(())
 }
 
-/// Names every key that was not taken.
+/// Lists every key that was not imported.
 fn left(
     keys: &Keys,
     known: &[(&str, Fate)],
@@ -279,7 +282,7 @@ fn left(
         let _ = writeln!(lines, "#   {} = {}: {reason}", one_line(name), one_line(&value));
     }
     if !lines.is_empty() {
-        let _ = write!(text, "\n# Not taken:\n{lines}");
+        let _ = write!(text, "\n# Not imported:\n{lines}");
     }
 }
 
@@ -380,13 +383,13 @@ mod tests {
         let text = text.unwrap();
         let environment = Environment::default();
         assert_eq!(value(&text, "native.address", &environment), "127.0.0.1:24353");
-        assert_eq!(value(&text, "native.ping_every", &environment), "15s");
+        assert_eq!(value(&text, "native.ping_interval", &environment), "15s");
         for (key, _) in HUB.iter().filter(|(_, fate)| matches!(fate, Left(_))) {
             let is_named = text.to_lowercase().contains(&format!("#   {} = ", key.to_lowercase()));
             assert!(is_named || *key == "clientQueueFullBehaviour", "{key}: {text}");
         }
         assert!(text.contains("#   colour: not a Polestar key"), "{text}");
-        assert!(text.contains("workerCount = 100: messages are handed over"), "{text}");
+        assert!(text.contains("workerCount = 100: Courant has no worker pool"), "{text}");
     }
 
     #[test]
@@ -395,7 +398,7 @@ mod tests {
         let text = text.unwrap();
         let environment = Environment::of(&[("HUB_IP", "127.0.0.1"), ("HUB_PORT", "99")]);
         assert_eq!(value(&text, "native.address", &environment), "127.0.0.1:99");
-        assert!(text.contains("readTimeout = ${X}: it is no number"), "{text}");
+        assert!(text.contains("readTimeout = ${X}: must be a number"), "{text}");
     }
 
     #[test]
@@ -436,9 +439,9 @@ mod tests {
             (r#"{"ip": "127.0.0.1"}"#, "required key port"),
             (r#"{"hubAddress": "x", "hubPort": 1, "topics": []}"#, "required key name"),
             (r#"{"hubAddress": "x", "name": "n", "hubPort": 1}"#, "required key topics"),
-            (r#"{"hubAddress": "x", "name": "n", "hubPort": 1, "topics": 5}"#, "topics: a number"),
-            (r#"{"ip": [], "port": 1}"#, "ip: a list where text or a number"),
-            ("{}", "no hub's file"),
+            (r#"{"hubAddress": "x", "name": "n", "hubPort": 1, "topics": 5}"#, "found a number"),
+            (r#"{"ip": [], "port": 1}"#, "ip: expected a string or a number"),
+            ("{}", "not a Polestar file"),
             ("[", "line 1"),
         ] {
             let error = imported(json).unwrap_err();

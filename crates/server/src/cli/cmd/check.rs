@@ -15,28 +15,34 @@ use serde_json::json;
 use crate::cli::cmd::restore;
 use crate::cli::folder_report::{self, id, plural, size};
 use crate::cli::progress::Progress;
+use crate::shell;
 
 const HELP: &str = "\
-The broker must be stopped. Everything is read and verified, and nothing is
-changed unless you give --quarantine: it moves the damaged parts to
-DIR/quarantine-N, with a file that describes them, and keeps all the rest.
-A backup is checked in the same way, as the folder that it would become; of a
-folder with backups, the last one.
+Stop the broker first. This command reads and verifies all data, and changes
+nothing unless you pass --quarantine. That option moves the corrupt parts to
+DIR/quarantine-N, with a file that describes them, and keeps everything else.
+
+You can also check a backup file. For a directory of backups, the command checks
+the latest one.
+
+Examples:
+  courant check /var/lib/courant
+  courant check /backups
 
 Exit codes:
-  0  the folder is intact, or a broker starts on it after --quarantine
-  1  it is damaged, or could not be checked; the reason is on stderr
-  2  wrong usage";
+  0  The data is intact, or the broker can start after --quarantine
+  1  The data is corrupt or could not be checked
+  2  Invalid usage";
 
-/// Verify a data folder or a backup
+/// Verify a data directory or a backup
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Check {
-    /// The data folder of a stopped broker, or a backup
+    /// Data directory of a stopped broker, a backup file, or a directory of backups
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 
-    /// Move damaged parts away, so that a broker starts with the rest
+    /// Move corrupt data to a quarantine directory, so that the broker can start
     #[arg(long)]
     quarantine: bool,
 
@@ -46,11 +52,14 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    /// Checks and says what was found; damage is an error.
+    /// Checks the directory and prints the result. Corruption is an error.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let cannot = || format!("cannot check {}", self.folder.display());
         if self.quarantine && backup_at(&self.folder).with_context(cannot)?.is_some() {
-            bail!("a backup is never changed: restore it, and check the folder");
+            bail!(
+                "--quarantine cannot modify a backup. Restore it first, and then check the \
+                 restored directory"
+            );
         }
         let mut inspection = begin(&self.folder).with_context(cannot)?;
         let mut report = read(&mut inspection).with_context(cannot)?;
@@ -60,7 +69,7 @@ impl Check {
             let set = inspection.set_aside(&report, &into).with_context(cannot)?;
             set_aside = Some((into, set));
             if !self.json {
-                folder_report::print(&summary(&report))?;
+                folder_report::print(&summary(&report, None))?;
             }
             inspection = Inspection::begin(&self.folder).with_context(cannot)?;
             report = read(&mut inspection).with_context(cannot)?;
@@ -71,7 +80,11 @@ impl Check {
             return Ok(());
         }
         let places = report.log.faults.len() as u64;
-        bail!("{} is damaged: {}", self.folder.display(), plural(places, "place", "places"));
+        let directory = self.folder.display();
+        if places == 0 {
+            bail!("{directory} is corrupt: its queues cannot be recovered");
+        }
+        bail!("{directory} is corrupt in {}", plural(places, "place", "places"));
     }
 
     fn show(&self, report: &Report, set: Option<&(PathBuf, SetAside)>) -> anyhow::Result<()> {
@@ -88,25 +101,25 @@ impl Check {
         if let Some((into, set)) = set {
             let _ = writeln!(
                 text,
-                "\nset aside in {}: {}, {}\nmessages that were acked near them may come again, \
-                 as redelivered: maybe\n\nnow:\n",
+                "\nquarantined in {}: {}, {}\nmessages whose acks were in these ranges may be \
+                 redelivered\n\nafter the quarantine:\n",
                 into.display(),
                 plural(set.files.len() as u64, "range", "ranges"),
                 size(set.bytes)
             );
         }
-        text.push_str(&summary(report));
+        text.push_str(&summary(report, Some(&self.folder)));
         folder_report::print(&text)
     }
 
-    /// The first `quarantine-N` that is not there.
+    /// Returns the first `quarantine-N` that does not exist.
     fn free_folder(&self) -> PathBuf {
         let named = |number: u32| self.folder.join(format!("quarantine-{number}"));
         (1..u32::MAX).map(named).find(|folder| !folder.exists()).unwrap_or_else(|| named(0))
     }
 }
 
-/// The backup in a file, or the last one in a folder that holds no log.
+/// Returns the backup in a file, or the latest one in a directory that has no WAL.
 fn backup_at(path: &Path) -> anyhow::Result<Option<Archive>> {
     if path.is_file() {
         return Ok(Some(Archive::open(path)?));
@@ -117,11 +130,11 @@ fn backup_at(path: &Path) -> anyhow::Result<Option<Archive>> {
         return Ok(None);
     }
     let mut series = Series::read(path)?;
-    // It may be the newest: that an older one is whole would be a false comfort.
+    // An unusable file may be the latest backup, so checking an older one would mislead.
     series.unusable.pop().map_or_else(|| Ok(series.archives.pop()), |error| Err(error.into()))
 }
 
-/// Takes a data folder, or the one that is in a backup.
+/// Opens a data directory, or the one inside a backup.
 pub(crate) fn begin(path: &Path) -> anyhow::Result<Inspection> {
     crate::serve::descriptors::raise_limit();
     let Some(archive) = backup_at(path)? else { return Ok(Inspection::begin(path)?) };
@@ -139,9 +152,13 @@ pub(crate) fn read(inspection: &mut Inspection) -> anyhow::Result<Report> {
     Ok(report?)
 }
 
-fn summary(report: &Report) -> String {
+/// Formats a report. It ends with advice if `path`, which was checked, is given.
+fn summary(report: &Report, path: Option<&Path>) -> String {
     let mut text = String::new();
     let _ = write_summary(&mut text, report);
+    if let Some(path) = path.filter(|_| !report.is_whole()) {
+        let _ = write_remedy(&mut text, report, path);
+    }
     text
 }
 
@@ -149,11 +166,11 @@ fn write_summary(text: &mut String, report: &Report) -> std::fmt::Result {
     let bytes = report.log.segments.iter().map(|segment| segment.used_bytes).sum();
     let segments = plural(report.log.segments.len() as u64, "segment", "segments");
     let records = plural(report.records, "record", "records");
-    writeln!(text, "log       {segments}, {}, {records}, {}", size(bytes), ending(report))?;
+    writeln!(text, "WAL       {segments}, {}, {records}, {}", size(bytes), ending(report))?;
     match &report.snapshot {
         Some(snapshot) => {
             let pages = plural(snapshot.pages, "page", "pages");
-            writeln!(text, "snapshot  {pages}, covers the log up to {}", id(snapshot.covers))?;
+            writeln!(text, "snapshot  {pages}, covers the WAL up to {}", id(snapshot.covers))?;
         }
         None => writeln!(text, "snapshot  none")?,
     }
@@ -165,24 +182,25 @@ fn write_summary(text: &mut String, report: &Report) -> std::fmt::Result {
     if let Some(torn) = &report.log.torn {
         writeln!(
             text,
-            "note      {}, offset {}: an unfinished write of {} bytes, never confirmed; a start \
-             drops it",
-            torn.file, torn.offset, torn.bytes
+            "note      {}, offset {}: an incomplete write of {} was never confirmed and will be \
+             discarded at startup",
+            torn.file,
+            torn.offset,
+            plural(torn.bytes, "byte", "bytes")
         )?;
     }
     if report.is_whole() {
-        return writeln!(text, "\nwhole: nothing is damaged");
+        return writeln!(text, "\nintact: no corruption found");
     }
     for fault in &report.log.faults {
         writeln!(text)?;
         write_fault(text, report, fault)?;
     }
-    write_lost(text, report)?;
-    write_remedy(text, report)
+    write_lost(text, report)
 }
 
 fn ending(report: &Report) -> &'static str {
-    if report.log.clean { "closed in order" } else { "not closed in order" }
+    if report.log.clean { "clean shutdown" } else { "unclean shutdown" }
 }
 
 fn write_fault(text: &mut String, report: &Report, fault: &Fault) -> std::fmt::Result {
@@ -193,17 +211,19 @@ fn write_fault(text: &mut String, report: &Report, fault: &Fault) -> std::fmt::R
         writeln!(text, "    {line}")?;
     }
     let outcome = match fault.outcome {
-        Outcome::Mended => "a start mends it; nothing is lost",
-        Outcome::Unseen => "a start does not look there; it is found when it is read",
-        Outcome::Reported => "a start goes on, and parks the message as corrupt",
-        Outcome::Refused => "a start is refused",
+        Outcome::Mended => "the broker repairs this at startup, and nothing is lost",
+        Outcome::Unseen => "the broker starts, and detects this only when it reads the data",
+        Outcome::Reported => {
+            "the broker starts, and removes the message from its queues as corrupt"
+        }
+        Outcome::Refused => "the broker cannot start",
     };
     writeln!(text, "    {outcome}")
 }
 
 fn write_lost(text: &mut String, report: &Report) -> std::fmt::Result {
     if let Some(unknown) = &report.unknown {
-        writeln!(text, "\nwhat the queues hold is not known: {unknown}")?;
+        writeln!(text, "\ncannot determine the contents of the queues: {unknown}")?;
     }
     let is_hurt = |queue: &&QueueSeen| queue.lost_count > 0 || queue.unread.is_some();
     for queue in report.queues.iter().filter(is_hurt) {
@@ -217,24 +237,28 @@ fn write_lost(text: &mut String, report: &Report) -> std::fmt::Result {
         }
         if let Some(unread) = &queue.unread {
             let ready = plural(queue.ready, "message", "messages");
-            writeln!(text, "queue {}: which {ready} it has is not known: {unread}", queue.name)?;
+            writeln!(text, "queue {}: cannot read the index of its {ready}: {unread}", queue.name)?;
         }
     }
     Ok(())
 }
 
-fn write_remedy(text: &mut String, report: &Report) -> std::fmt::Result {
+fn write_remedy(text: &mut String, report: &Report, path: &Path) -> std::fmt::Result {
     let is_mended = |fault: &Fault| fault.outcome == Outcome::Mended;
     if report.unknown.is_none() && report.log.faults.iter().all(is_mended) {
-        return writeln!(text, "\na broker may be started");
+        return writeln!(text, "\nthe broker can start");
     }
     if !report.needs_quarantine() {
-        let what = "what cannot be read is parked as corrupt";
-        return writeln!(text, "\na broker may be started: {what}");
+        let effect = "It removes unreadable messages and counts them as corrupt.";
+        return writeln!(text, "\nthe broker can start. {effect}");
     }
-    writeln!(
-        text,
-        "\nrestore the folder from a backup if there is one; else set the damage aside:"
-    )?;
-    writeln!(text, "    courant check DIR --quarantine")
+    if !matches!(backup_at(path), Ok(None)) {
+        writeln!(
+            text,
+            "\nuse another backup if you have one. Otherwise, restore this one and run:"
+        )?;
+        return writeln!(text, "    courant check DIR --quarantine");
+    }
+    writeln!(text, "\nrestore a backup if you have one. Otherwise, quarantine the corrupt data:")?;
+    writeln!(text, "    courant check {} --quarantine", shell::path(path))
 }

@@ -32,19 +32,19 @@ over the native protocol. It then needs a login, except with --live. --config
 takes precedence over COURANT_ADDR.
 
 Exit codes:
-  0  the broker takes messages
-  1  it does not, or does not answer; the reason is on stderr
-  2  wrong usage";
+  0  The broker is healthy
+  1  The broker is unhealthy or does not respond
+  2  Invalid usage";
 
 /// Check whether a broker is healthy
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Health {
-    /// The configuration of the broker
+    /// The broker's configuration file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// Ask /livez: only a broker that needs a restart fails, not one that is full
+    /// Check liveness (/livez), which fails if the broker needs a restart but not during an alarm
     #[arg(long)]
     live: bool,
 
@@ -99,7 +99,12 @@ impl Health {
     async fn check_http(&self, sources: &Sources) -> anyhow::Result<Vec<String>> {
         let config = sources.load().context("invalid configuration")?;
         let listener = config.settings.http_address;
-        let mut address = listener.context("the HTTP door is off: see http.address")?.first;
+        let mut address = listener
+            .context(
+                "cannot check the broker because http.address is off. \
+            Use --addr to check it over the native protocol",
+            )?
+            .first;
         match address.ip() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
@@ -107,7 +112,7 @@ impl Health {
         }
         let path = if self.live { "/livez" } else { "/readyz" };
         let answer = in_time(ask(address, path)).await;
-        Ok(answer.with_context(|| format!("cannot ask {address}"))?.problems)
+        Ok(answer.with_context(|| format!("the health check of {address} failed"))?.problems)
     }
 
     async fn check_native(&self) -> anyhow::Result<Vec<String>> {
@@ -131,10 +136,11 @@ impl Health {
 
 async fn in_time<T>(request: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let response = tokio::time::timeout(ANSWER_WITHIN, request).await;
-    response.unwrap_or_else(|_| Err(anyhow!("no answer within {ANSWER_WITHIN:?}")))
+    response
+        .unwrap_or_else(|_| Err(anyhow!("no response within {} seconds", ANSWER_WITHIN.as_secs())))
 }
 
-/// In HTTP/1.0, whose answer ends with the connection.
+/// Sends an HTTP/1.0 request, so the response ends when the connection closes.
 async fn ask(address: SocketAddr, path: &str) -> anyhow::Result<Answer> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n").as_bytes()).await?;
@@ -142,5 +148,5 @@ async fn ask(address: SocketAddr, path: &str) -> anyhow::Result<Answer> {
     stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
     let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
     let status = answer.lines().next().unwrap_or_default();
-    serde_json::from_str(body).map_err(|_| anyhow!("it answers {status:?}"))
+    serde_json::from_str(body).map_err(|_| anyhow!("unexpected response {status:?}"))
 }

@@ -20,13 +20,13 @@ use crate::import::rabbitmq::users;
 use crate::visible::one_line;
 
 const HELP: &str = "\
-On RabbitMQ, 'rabbitmqctl export_definitions FILE' writes the file; its management page
-has it under \"Export definitions\". Virtual hosts become namespaces. Policies are
-imported as policies, so they also apply to existing queues and to those declared later.
-Identical objects that already exist are left unchanged.
+To export the definitions from RabbitMQ, run 'rabbitmqctl export_definitions FILE'
+or use \"Export definitions\" in its management UI. Virtual hosts become namespaces.
+Policies are imported as policies, so they also apply to existing queues and to
+those declared later. Identical objects that already exist are left unchanged.
 
-Users belong into the configuration of this broker: --users writes them there. Their
-passwords go on, but for those that are hashed with MD5 or SHA-512.
+Courant defines users in its configuration file, and --users writes such a file.
+Users keep their passwords, unless those are hashed with MD5 or SHA-512.
 
 Examples:
   courant import rabbitmq definitions.json --dry-run
@@ -34,10 +34,10 @@ Examples:
   courant import mosquitto /etc/mosquitto/mosquitto.conf > courant.toml
 ";
 
-/// Definitions larger than this are no definitions.
+/// The size limit of a definitions file.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// Take over queues, exchanges, bindings and users from another broker
+/// Import queues, exchanges, bindings and users from another broker
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Import {
@@ -47,26 +47,26 @@ pub(crate) struct Import {
 
 #[derive(Debug, Subcommand)]
 enum From {
-    Rabbitmq(Rabbitmq),
+    Rabbitmq(Box<Rabbitmq>),
     Mosquitto(Mosquitto),
 }
 
-/// Convert mosquitto.conf, with the password files and access lists that it names
+/// Convert mosquitto.conf and its password and ACL files
 ///
-/// The result is printed: a configuration of this broker, with users who keep their passwords.
-/// `courant config import mosquitto` does the same.
+/// Prints a Courant configuration in which users keep their passwords. This is the same as
+/// `courant config import mosquitto`.
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Mosquitto {
-    /// The file
+    /// Path of mosquitto.conf
     file: PathBuf,
 }
 
-/// Read a definitions.json of `RabbitMQ`
 #[derive(Debug, Args)]
+#[command(about = "Import a RabbitMQ definitions file into a running broker")]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 struct Rabbitmq {
-    /// The file, as `RabbitMQ` exported it
+    /// Path of the exported definitions.json
     file: PathBuf,
 
     /// Write the users, roles and limits to this new configuration file
@@ -77,7 +77,7 @@ struct Rabbitmq {
     #[arg(long)]
     dry_run: bool,
 
-    /// Print a JSON object: how much was taken over, and a list of what was not
+    /// Print the report as one JSON object
     #[arg(long)]
     json: bool,
 
@@ -86,7 +86,7 @@ struct Rabbitmq {
 }
 
 impl Import {
-    /// Takes everything over, and says what has no equal.
+    /// Runs the import and reports what is not supported.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.from {
             From::Rabbitmq(import) => import.run().await,
@@ -117,7 +117,9 @@ impl Rabbitmq {
             }
         } else if !definitions.users.is_empty() {
             let users = plural(definitions.users.len() as u64, "user", "users");
-            plan.left_out.push(format!("{users}: --users FILE writes them as configuration"));
+            plan.left_out.push(format!(
+                "{users}: add --users FILE to write users and roles to a configuration file"
+            ));
         }
         if self.dry_run {
             plan.policies.append(&mut plan.without_policy);
@@ -127,8 +129,8 @@ impl Rabbitmq {
         self.report(&plan)?;
         match plan.refused.len() {
             0 => Ok(()),
-            1 => bail!("1 definition was refused"),
-            count => bail!("{count} definitions were refused"),
+            1 => bail!("the broker rejected 1 definition"),
+            count => bail!("the broker rejected {count} definitions"),
         }
     }
 
@@ -136,7 +138,7 @@ impl Rabbitmq {
         let file = self.file.display();
         let size = std::fs::metadata(&self.file).with_context(|| format!("cannot read {file}"))?;
         if size.len() > FILE_BYTES_MAX {
-            bail!("{file} has more than 256 MiB: it is no definitions.json");
+            bail!("cannot read {file}: a definitions file can be at most 256 MiB");
         }
         let bytes = std::fs::read(&self.file).with_context(|| format!("cannot read {file}"))?;
         let text = encoding::text(&bytes).with_context(|| format!("cannot read {file}"))?;
@@ -148,13 +150,16 @@ impl Rabbitmq {
             )
         })?;
         if definitions.is_empty() {
-            bail!("{file} defines nothing: is it a definitions.json of RabbitMQ?");
+            bail!(
+                "{file} contains no definitions. Export them with `rabbitmqctl export_definitions \
+                 FILE`"
+            );
         }
         Ok(definitions)
     }
 
-    /// Sends every command, those of a namespace over one session. What is refused is named, and
-    /// the others go on.
+    /// Sends the commands, with one session per namespace. A rejected command is recorded and does
+    /// not stop the import.
     async fn carry_out(&self, plan: &mut Plan) -> anyhow::Result<()> {
         let style = ProgressStyle::with_template("{bar:40} {pos}/{len} {msg}");
         let bar = ProgressBar::new(plan.steps.len() as u64);
@@ -179,9 +184,9 @@ impl Rabbitmq {
             let asked = open.ask(|out| out.extend_from_slice(&step.line)).await;
             session = Some((step.namespace.clone(), open));
             if let Err(error) = asked {
-                // Without a connection nothing goes on.
-                let Some(refusal) = error.downcast_ref::<Refused>() else { return Err(error) };
-                refused.push(format!("{}: {refusal}", step.what));
+                // Any other error means that the connection is lost.
+                let Some(rejected) = error.downcast_ref::<Refused>() else { return Err(error) };
+                refused.push(format!("{}: {rejected}", step.what));
                 if step.is_policy() {
                     without_policies = Some(step.namespace);
                 }
@@ -218,8 +223,8 @@ impl Rabbitmq {
         let mut text = format!("{verb} {}\n", counts.join(", "));
         let sections = [
             ("policies", &plan.policies),
-            ("left out", &plan.left_out),
-            ("refused", &plan.refused),
+            ("not imported exactly", &plan.left_out),
+            ("rejected", &plan.refused),
         ];
         for (title, lines) in sections {
             if !lines.is_empty() {
@@ -234,7 +239,7 @@ impl Rabbitmq {
     }
 }
 
-/// Writes a file that only its owner can read, and that was not there.
+/// Creates a file that only its owner can read. Fails if it exists.
 fn write_new(file: &Path, text: &str) -> anyhow::Result<()> {
     use std::io::Write as _;
     use std::os::unix::fs::OpenOptionsExt;

@@ -10,29 +10,33 @@ use clap::Args;
 use courant::inspect::{Inspection, QueueSeen, RecordSeen, Report};
 
 use crate::cli::cmd::check;
-use crate::cli::folder_report::{self, id, size};
+use crate::cli::folder_report::{self, id, plural, size};
 use crate::cli::item;
 use crate::cli::table::{Align, Table};
 use crate::visible::one_line;
 
 const HELP: &str = "\
-The broker must be stopped; nothing is changed. To find all damage, use courant
-check.
+Stop the broker first. This command changes nothing. To find corruption, use
+`courant check`.
+
+Examples:
+  courant inspect /var/lib/courant
+  courant inspect /var/lib/courant --records
 
 Exit codes:
-  0  shown
-  1  the folder could not be read; the reason is on stderr
-  2  wrong usage";
+  0  Success
+  1  The data could not be read
+  2  Invalid usage";
 
-/// Show the contents of a data folder
+/// Show the contents of a data directory or a backup
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Inspect {
-    /// The data folder of a stopped broker, or a backup
+    /// Data directory of a stopped broker, a backup file, or a directory of backups
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 
-    /// List every record of the log
+    /// List every record in the write-ahead log (WAL)
     #[arg(long)]
     records: bool,
 
@@ -55,7 +59,7 @@ impl Inspect {
         folder_report::print(&text)
     }
 
-    /// Lists records until there are no more, or nobody reads them.
+    /// Lists the records, and stops early if stdout is closed.
     fn list(&self, inspection: &mut Inspection) -> anyhow::Result<()> {
         let mut out = BufWriter::new(io::stdout().lock());
         let mut outcome = Ok(());
@@ -81,7 +85,7 @@ fn line(record: &RecordSeen) -> String {
         let _ = write!(line, " {name}={value}");
     }
     if record.body_bytes > 0 {
-        let state = if record.body_is_intact { "" } else { " DAMAGED" };
+        let state = if record.body_is_intact { "" } else { " CORRUPT" };
         let _ = write!(line, " body={}{state}", record.body_bytes);
     }
     line
@@ -134,16 +138,16 @@ fn tables(report: &Report) -> String {
     text.push('\n');
     match &report.snapshot {
         Some(snapshot) => {
-            let (pages, covers) = (snapshot.pages, id(snapshot.covers));
-            let _ = writeln!(text, "snapshot: {pages} pages, covers the log up to {covers}");
+            let (pages, covers) = (plural(snapshot.pages, "page", "pages"), id(snapshot.covers));
+            let _ = writeln!(text, "snapshot: {pages}, covers the WAL up to {covers}");
         }
         None => text.push_str("snapshot: none\n"),
     }
     if let Some(unknown) = &report.unknown {
-        let _ = writeln!(text, "what the queues hold is not known: {unknown}");
+        let _ = writeln!(text, "cannot determine the contents of the queues: {unknown}");
     }
     if !report.is_whole() {
-        text.push_str("damaged: courant check says where\n");
+        text.push_str("some data is corrupt. Run `courant check` for details\n");
     }
     text
 }
@@ -158,7 +162,7 @@ fn queues(text: &mut String, report: &Report) {
         [queue.name.clone(), ready, bytes, oldest, policies.join(" ")]
     };
     let aligns = [Align::Left, Align::Right, Align::Right, Align::Right, Align::Left];
-    let titles = ["queue", "messages", "bytes", "oldest", "policies"].into_iter().zip(aligns);
+    let titles = ["queue", "messages", "bytes", "oldest", "settings"].into_iter().zip(aligns);
     Table::new(titles).write(text, &report.queues.iter().map(row).collect::<Vec<_>>());
 }
 

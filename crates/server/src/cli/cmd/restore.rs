@@ -16,30 +16,31 @@ use crate::cli::progress::Progress;
 use crate::shell;
 
 const HELP: &str = "\
-The folder must be new or empty. Everything in it is verified before this says
-that it is restored.
+The data directory must be new or empty. The command verifies all restored data
+before it reports success.
 
+Examples:
   courant restore /backups --data ./courant-data
   courant restore /backups --before \"yesterday 14:00\" --data ./courant-data
 
 Exit codes:
-  0  restored, and whole
-  1  not restored, or damaged; the reason is on stderr
-  2  wrong usage";
+  0  The backup was restored and is intact
+  1  The restore failed or the backup is corrupt
+  2  Invalid usage";
 
-/// Make a data folder from a backup
+/// Restore a backup into a new data directory
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Restore {
-    /// A backup, a folder with some, of which the last is taken, or - for stdin
+    /// Backup file, directory of backups (the latest is used), or - for stdin
     #[arg(value_name = "FILE")]
     from: PathBuf,
 
-    /// The folder to make
+    /// Data directory to restore into, which must be new or empty
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
 
-    /// Take the last backup before this moment, as in 14:05 or 2026-12-20 14:05
+    /// Restore the latest backup before this time, such as 14:05 or "2026-12-20 14:05"
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     before: Option<u64>,
 
@@ -49,7 +50,7 @@ pub(crate) struct Restore {
 }
 
 impl Restore {
-    /// Restores, verifies, and says what there is.
+    /// Restores and verifies the backup, and prints a summary.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let restored = self.unpack()?;
         let cannot = || format!("cannot check {}", self.data.display());
@@ -60,7 +61,7 @@ impl Restore {
         }
         if !report.is_whole() {
             let data = shell::path(&self.data);
-            bail!("the backup is damaged; `courant check {data}` says what can be saved of it");
+            bail!("the backup is corrupt. Run `courant check {data}` to see what can be recovered");
         }
         Ok(())
     }
@@ -73,7 +74,9 @@ impl Restore {
             return Ok(backup::restore(self.chosen(&all)?, &all, &self.data, watch)?);
         }
         if self.before.is_some() {
-            bail!("--before chooses among the backups of a folder: name the folder");
+            bail!(
+                "--before selects one of several backups. Pass their directory instead of a file"
+            );
         }
         if self.from.as_os_str() == "-" {
             return Ok(backup::restore_from(&mut io::stdin().lock(), &self.data, watch)?);
@@ -85,15 +88,15 @@ impl Restore {
     fn chosen<'a>(&self, all: &'a [Archive]) -> anyhow::Result<&'a Archive> {
         let is_in_time =
             |archive: &&Archive| self.before.is_none_or(|before| archive.created_ms() <= before);
-        let folder = self.from.display();
+        let directory = self.from.display();
         match (all.iter().rfind(is_in_time), all.first(), self.before) {
             (Some(archive), ..) => Ok(archive),
             (None, Some(first), Some(before)) => bail!(
-                "no backup in {folder} is from before {}: the first is of {}",
+                "{directory} has no backup from before {}. The oldest is from {}",
                 moment_text(before),
                 moment_text(first.created_ms())
             ),
-            _ => bail!("there is no whole backup in {folder}"),
+            _ => bail!("{directory} contains no complete backup"),
         }
     }
 
@@ -110,28 +113,28 @@ impl Restore {
         let (data, argument) = (self.data.display(), shell::path(&self.data));
         let with = match config {
             Some(config) => format!(
-                "its configuration is {}; look at it, then start the broker:\n    \
+                "review the restored configuration in {}, and then start the broker:\n    \
                  courant serve --config {} --data {argument}\n",
                 config.display(),
                 shell::path(config)
             ),
             None => format!("start the broker:\n    courant serve --data {argument}\n"),
         };
-        format!("restored the backup of {created} into {data}: {queues}, {messages}\n{with}")
+        format!("restored the backup from {created} into {data}: {queues}, {messages}\n{with}")
     }
 }
 
-/// The backups of a folder, the oldest first. Says which files it passes over: one of them may be
-/// the backup that somebody counts on.
+/// Returns the backups in a directory, oldest first. It reports the files that it skips, because
+/// one of them may be the backup that the user wants.
 pub(crate) fn series(folder: &Path) -> anyhow::Result<Vec<Archive>> {
     let series = Series::read(folder)?;
     for error in &series.unusable {
-        writeln!(io::stderr(), "courant: passed over: {error}")?;
+        writeln!(io::stderr(), "courant: skipped an unusable backup: {error}")?;
     }
     Ok(series.archives)
 }
 
-/// The backups that may have what this one leaves out.
+/// Returns the backups that an incremental backup may depend on.
 pub(crate) fn earlier_than(archive: &Archive) -> anyhow::Result<Vec<Archive>> {
     if !archive.is_incremental() {
         return Ok(Vec::new());

@@ -12,20 +12,30 @@ use rustix::termios::{
 use crate::encoding;
 
 const HELP: &str = "\
+These commands only print credentials. To add a user, put the hash in the
+configuration file and send SIGHUP to the broker:
+
+  [[users]]
+  name = \"ann\"
+  password_hash = \"HASH\"
+  roles = [\"admin\"]
+
+The roles admin (full access) and monitor (read-only) are built in.
+
 Examples:
   courant user hash
   printf '%s' \"$PASSWORD\" | courant user hash
   courant user token
 
 Exit codes:
-  0  done
-  1  failed; the reason is on stderr
-  2  wrong usage";
+  0  Success
+  1  The command failed. The error is printed to stderr
+  2  Invalid usage";
 
-/// A longer line is no password.
+/// The longest line that is read from stdin.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// Hash a password or create a token, for the configuration
+/// Hash a password or create a token for the configuration file
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct User {
@@ -35,7 +45,7 @@ pub(crate) struct User {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Print the hash of a password, which is the first line of stdin
+    /// Read a password from the first line of stdin and print its hash
     #[command(after_help = HELP)]
     Hash,
     /// Print a new token for a client, and its hash for the configuration
@@ -81,12 +91,12 @@ fn read_password() -> anyhow::Result<String> {
     let password = encoding::text(&line).context("cannot read the password")?;
     let password = password.trim_end_matches(['\n', '\r']);
     if password.is_empty() {
-        bail!("no password on stdin");
+        bail!("the password is empty. Type it at the prompt, or pipe it to stdin");
     }
     Ok(password.to_owned())
 }
 
-/// What comes up to the end of a line, or up to `end`.
+/// Reads up to and including a line feed or `end`.
 fn read_line(input: &mut impl BufRead, end: Option<u8>) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
     while line.len() <= LINE_BYTES_MAX {
@@ -111,7 +121,7 @@ struct Silence(Termios);
 
 impl Silence {
     fn begin() -> anyhow::Result<Self> {
-        let cannot = "cannot keep the terminal from showing the password";
+        let cannot = "cannot turn off the terminal's echo. Pipe the password to stdin instead";
         let before = tcgetattr(io::stdin()).context(cannot)?;
         let mut silent = before.clone();
         silent.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
@@ -121,7 +131,7 @@ impl Silence {
         Ok(Self(before))
     }
 
-    /// What the key that interrupts types.
+    /// Returns the terminal's interrupt character.
     fn interrupt(&self) -> u8 {
         self.0.special_codes[SpecialCodeIndex::VINTR]
     }

@@ -56,7 +56,7 @@ pub(crate) fn import(path: &Path) -> Result<Imported, ImportError> {
     let people = people(&source, main, &selection, &mut report)?;
 
     let name = one_line(&path.file_name().unwrap_or_default().to_string_lossy());
-    let mut text = format!("# Made from {name} by `courant config import mosquitto`.\n");
+    let mut text = format!("# Generated from {name} by `courant config import mosquitto`.\n");
     let limits = [main.connections_max, source.connections_max];
     let connections_max = limits.into_iter().flatten().min();
     if main.has_tls() || connections_max.is_some() {
@@ -72,7 +72,7 @@ pub(crate) fn import(path: &Path) -> Result<Imported, ImportError> {
     write_tls(&source, main, &selection, &mut text, &mut report);
     people.write(&mut text, &mut report);
     text.push_str(&comments("Warnings", &report.warnings));
-    text.push_str(&comments("Not taken", &report.ignored));
+    text.push_str(&comments("Not imported", &report.ignored));
     Ok(Imported { text, warnings: report.warnings })
 }
 
@@ -140,12 +140,12 @@ fn write_tls(
     let (certificate, key) = (path(&first.certificate), path(&first.key));
     let _ = write!(text, "\n[tls]\ncertificate = {certificate}\nkey = {key}\n");
     if let Some(verifier) = selection.verifier() {
-        let _ = writeln!(text, "client_authorities = {}", path(&verifier.ca_file));
+        let _ = writeln!(text, "client_ca_file = {}", path(&verifier.ca_file));
         if main.needs_certificate {
             text.push_str("client_certificate_required = true\n");
         }
         if verifier.ca_file.is_none() {
-            let consequence = "has no cafile. Set tls.client_authorities to one file with all CAs";
+            let consequence = "has no cafile. Set tls.client_ca_file to one file with all CAs";
             report.warn(&verifier.name(), consequence);
         }
         if !verifier.is_identity {
@@ -238,7 +238,7 @@ remotepassword 53cret
         let usual = "listener 1883\nallow_anonymous true\nlistener 8883\ncertfile a\nkeyfile b\n";
         let (text, settings) = imported(&[("m.conf", usual)]);
         assert_eq!(settings.mqtt_address.unwrap().to_string(), "127.0.0.1:1883", "no users");
-        assert!(!text.contains("Not taken"), "{text}");
+        assert!(!text.contains("Not imported"), "{text}");
     }
 
     #[test]
@@ -260,7 +260,7 @@ acl_file acl
         let user = &settings.access.users[0];
         assert_eq!((&*user.name, &user.password_hash), ("device-7", &None));
         assert_eq!(user.roles, ["topics of device-7"]);
-        assert!(!text.contains("Not taken"), "{text}");
+        assert!(!text.contains("Not imported"), "{text}");
     }
 
     #[test]
@@ -342,7 +342,7 @@ pattern read %c/x%u
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.conf");
         std::fs::write(&path, "server { listen 80; }\n").unwrap();
-        assert!(import(&path).unwrap_err().to_string().contains("no option of Mosquitto"));
+        assert!(import(&path).unwrap_err().to_string().contains("not a Mosquitto configuration"));
         std::fs::write(&path, "password_file nowhere\n").unwrap();
         assert!(import(&path).unwrap_err().to_string().contains("nowhere"));
     }

@@ -25,7 +25,7 @@ pub(super) const UNSUPPORTED: &[(&str, &str)] = &[
     ("auto_id_prefix", CLIENT_IDS),
     ("autosave_interval", STORAGE),
     ("autosave_on_changes", STORAGE),
-    ("capath", "put all CAs into the one file tls.client_authorities"),
+    ("capath", "put all CAs into one file, and set tls.client_ca_file to it"),
     ("check_retain_source", "permissions are checked only when a message is published"),
     ("ciphers", TLS),
     ("ciphers_tls1.3", TLS),

@@ -116,7 +116,10 @@ impl People {
                 );
                 report.warn(&place, &consequence);
             } else if !self.add(name, Login::PasswordHash(hash.to_owned())) {
-                report.warn(&place, &format!("user {name} is listed twice; the first line counts"));
+                report.warn(
+                    &place,
+                    &format!("user {name} is listed twice, so only the first entry is used"),
+                );
             }
         }
         Ok(())

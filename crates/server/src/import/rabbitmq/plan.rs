@@ -21,7 +21,7 @@ const POLICIES: &str = "policies";
 pub(crate) struct Step {
     pub(crate) namespace: String,
     pub(crate) line: Vec<u8>,
-    /// What it is about, for people.
+    /// The object that it creates, for the report.
     pub(crate) what: String,
     kind: &'static str,
 }
@@ -32,13 +32,13 @@ impl Step {
     }
 }
 
-/// All of it.
+/// The commands of an import, and its report.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) steps: Vec<Step>,
-    /// What has no equal.
+    /// The definitions that cannot be converted exactly.
     pub(crate) left_out: Vec<String>,
-    /// What the broker refused.
+    /// The definitions that the broker rejected.
     pub(crate) refused: Vec<String>,
     /// The policies that apply to each queue.
     pub(crate) policies: Vec<String>,
@@ -123,7 +123,8 @@ impl Plan {
             kind => kind,
         };
         let Some(kind) = ExchangeKind::from_word(word) else {
-            self.left_out.push(format!("exchange {name}: there is no type {kind}"));
+            self.left_out
+                .push(format!("exchange {name}: the exchange type {kind} is not supported"));
             self.skipped.insert(("exchange", vhost.clone(), name.clone()));
             return;
         };
@@ -206,7 +207,10 @@ impl Plan {
         }
         let filter = if is_headers { filter(arguments) } else { Some(Vec::new()) };
         let Some(filter) = filter else {
-            self.left_out.push(format!("{what}: a header with such a value cannot be matched"));
+            self.left_out.push(format!(
+                "{what}: a header value is a number that is not a 64-bit \
+                                        integer, which is not supported"
+            ));
             return;
         };
         self.add(vhost, (KINDS[3], what), |out| {
@@ -228,7 +232,7 @@ impl Plan {
     }
 }
 
-/// The headers that a binding wants, as commands have them.
+/// Returns the headers that a binding matches, in the form that commands use.
 fn filter(arguments: &Map<String, Value>) -> Option<Vec<(HeaderForm, &str, String)>> {
     let headers = arguments.iter().filter(|(name, _)| *name != "x-match");
     let headers = headers.map(|(name, value)| {

@@ -17,7 +17,8 @@ const DEFAULT_EXCHANGE: &str = "amq.default";
 /// The exchange whose routing keys are Courant's topics.
 const ALL_TOPICS: &str = "amq.topic";
 
-/// Returns the name of the role for a permission.
+/// Returns the name of the role for a permission. The `@` keeps it distinct from the built-in
+/// roles.
 pub(super) fn name_of(permission: &Permission) -> String {
     format!("{}@{}", permission.user, permission.vhost)
 }

@@ -9,7 +9,7 @@ use super::definitions::{Definitions, User};
 use super::{limits, role};
 use crate::import::output::{list, literal};
 
-/// `RabbitMQ`'s name for the only hash that goes on.
+/// `RabbitMQ`'s name for the only hash algorithm that can be imported.
 const SHA256: &str = "rabbit_password_hashing_sha256";
 /// Salt and hash.
 const HASH_BYTES: usize = 4 + 32;
@@ -21,7 +21,9 @@ pub(crate) fn configuration(definitions: &Definitions) -> (String, Vec<String>) 
         definitions.permissions.iter().partition(|it| limits::is_closed(definitions, &it.vhost));
     for permission in closed {
         let name = role::name_of(permission);
-        notes.push(format!("role {name}: its virtual host has max-connections 0"));
+        notes.push(format!(
+            "role {name}: not imported, because its virtual host has max-connections 0"
+        ));
     }
     for user in &definitions.users {
         let own = permissions.iter().filter(|permission| permission.user == user.name);
@@ -40,7 +42,10 @@ fn write_user(user: &User, roles: &[String], text: &mut String, notes: &mut Vec<
     let (name, hash) = (&user.name, hash_of(user));
     let notes_before = notes.len();
     if hash.is_none() {
-        notes.push(format!("the password of user {name}: make a hash with 'courant user hash'"));
+        notes.push(format!(
+            "the password of user {name}: it is missing or uses an unsupported hash \
+                            algorithm. Create a hash with `courant user hash`"
+        ));
     }
     if roles.is_empty() {
         notes.push(format!("user {name}: has no permissions in any virtual host"));
@@ -61,7 +66,11 @@ fn write_user(user: &User, roles: &[String], text: &mut String, notes: &mut Vec<
         list(roles)
     );
     if is_tagged(user) {
-        notes.push(format!("the tags of user {name}: only roles grant permissions"));
+        notes.push(format!(
+            "the tags of user {name}: only roles grant permissions. If the user \
+                            needs access to all namespaces, add the built-in role admin or \
+                            monitor"
+        ));
     }
     if user.limits.as_object().is_some_and(|limits| !limits.is_empty()) {
         notes.push(format!(
@@ -79,7 +88,7 @@ fn is_tagged(user: &User) -> bool {
     }
 }
 
-/// The hash as the configuration takes it.
+/// Returns the user's password hash in the format of the configuration.
 fn hash_of(user: &User) -> Option<String> {
     if let Some(password) = user.password.as_deref().filter(|it| !it.is_empty()) {
         return courant::access::hash_password(password).ok();

@@ -22,41 +22,40 @@ mod output;
 use crate::cli::cmd::backup::output::Output;
 
 const HELP: &str = "\
-The broker may run. Whatever it confirmed before is in the backup, and its file
-of configuration too. In a folder, each backup after the first holds only what
-is new; `courant restore` finds the rest in the others.
+The broker can keep running. The backup contains every durable message that was
+confirmed before it began, and the configuration file. In a directory, every
+backup after the first is incremental, and `courant restore` combines them.
 
+Examples:
   courant backup /backups/ --config /etc/courant/courant.toml
   courant backup - | zstd > courant.tar.zst
 
-docs/operations/backup.md has more.
-
 Exit codes:
-  0  the backup is whole
-  1  there is none, or it holds damaged places; the reason is on stderr
-  2  wrong usage";
+  0  The backup is complete and intact
+  1  The backup failed or contains corrupt data
+  2  Invalid usage";
 
-/// Back up a data folder, also of a running broker
+/// Back up a data directory, even while its broker is running
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Backup {
-    /// The file to write, a folder for a series of backups, or - for stdout
+    /// File to write, directory for a series of backups, or - for stdout
     #[arg(value_name = "FILE")]
     to: PathBuf,
 
-    /// The data folder; else the one of the configuration
+    /// Data directory [default: the one in the configuration]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
 
-    /// The configuration of the broker, which is taken along
+    /// The broker's configuration file, which is included in the backup
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// Bytes a second at most, as in 50MB
+    /// Maximum bytes to write per second, such as 50MB
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     rate: Option<u64>,
 
-    /// Begin a new series: the backup needs none of the others in the folder
+    /// Write a full backup that does not depend on earlier ones in the directory
     #[arg(long)]
     full: bool,
 
@@ -66,7 +65,7 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    /// Writes it, and says what is in it.
+    /// Writes the backup and prints a summary.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let sources = Sources::of_file(self.config.clone());
         let (data, config) = (self.data(&sources)?, sources.file());
@@ -97,10 +96,10 @@ impl Backup {
             None => io::stderr().write_all(text.as_bytes())?,
         }
         if let Some(first) = written.damaged.first() {
-            let places = plural(written.damaged.len() as u64, "damaged place", "damaged places");
+            let places = plural(written.damaged.len() as u64, "place", "places");
             bail!(
-                "the log has {places}, the first in {} at offset {}, and so has the backup: run \
-                 `courant check` on it",
+                "the backup was written, but the data is corrupt in {places}, starting in {} at \
+                 offset {}. Run `courant check` on the backup for details",
                 first.file,
                 first.offset
             );
@@ -108,19 +107,21 @@ impl Backup {
         Ok(())
     }
 
-    /// The data folder. With `--data` the configuration need not load: it may use variables that
+    /// Returns the data directory. With `--data` the configuration need not load: it may use
+    /// variables that
     /// only the broker has.
     fn data(&self, sources: &Sources) -> anyhow::Result<PathBuf> {
         let data = if let Some(data) = &self.data {
             data.clone()
         } else {
-            let why = "the configuration does not load here, so name the data folder with --data";
+            let why = "cannot load the configuration to find the data directory, so specify it \
+                       with --data";
             sources.load().context(why)?.settings.data
         };
         if !data.is_dir() {
             bail!(
-                "there is no data folder {}: name it with --data, or the broker's configuration \
-                 with --config",
+                "the data directory {} does not exist. Specify it with --data, or pass the \
+                 broker's configuration file with --config",
                 data.display()
             );
         }
@@ -149,10 +150,13 @@ impl Backup {
         };
         let config = match config {
             Some(config) => format!(
-                "with the configuration {}: users and limits, but no file that it names",
+                "includes the configuration {}, but not the files that it refers to",
                 config.display()
             ),
-            None => "without users and limits: name the configuration with --config".to_owned(),
+            None => {
+                "does not include users and limits. To include the configuration file, add --config"
+                    .to_owned()
+            }
         };
         let (data, bytes, seconds) =
             (data.display(), size(*bytes), started.elapsed().as_secs_f64());
@@ -160,7 +164,7 @@ impl Backup {
     }
 }
 
-/// The name that a configuration gets among the files of a data folder.
+/// Returns the name of the configuration file inside the backup.
 fn config_name(file: &Path) -> String {
     let extension = file.extension().map(|extension| extension.to_string_lossy());
     format!("courant.{}", extension.as_deref().unwrap_or("toml"))

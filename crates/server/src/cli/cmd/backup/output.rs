@@ -14,17 +14,17 @@ use crate::cli::moment::moment_text;
 
 /// Bytes that are written at a time.
 pub(super) const WRITE_BYTES: usize = 256 << 10;
-/// After so many bytes they are brought to the disk: a sync of the broker may wait behind them.
+/// The bytes between syncs. More unsynced data could delay the broker's own syncs.
 const SYNC_BYTES: u64 = 1 << 20;
 
-/// Writes no faster than it may. A file that is not finished is removed.
+/// A rate-limited writer. An unfinished file is removed on drop.
 pub(super) struct Output {
     file: File,
     /// None for stdout.
     names: Option<Names>,
     /// Bytes a second.
     rate: Option<u64>,
-    /// When what was written so far is paid for.
+    /// The time at which the rate limit permits the next write.
     due: Instant,
     unsynced_bytes: u64,
 }
@@ -35,11 +35,14 @@ struct Names {
 }
 
 impl Output {
-    /// `to` is a file, a folder, which is made if it ends with a slash, or `-`.
+    /// Opens a file, a directory or `-`. A path that ends with a slash is created as a directory.
     pub(super) fn open(to: &Path, now_ms: u64, rate: Option<u64>) -> anyhow::Result<Self> {
         let (file, names) = if to.as_os_str() == "-" {
             let stdout = io::stdout();
-            ensure!(!stdout.is_terminal(), "stdout is a terminal: redirect it, or name a file");
+            ensure!(
+                !stdout.is_terminal(),
+                "cannot write a backup to a terminal. Redirect stdout, or specify a file"
+            );
             (stdout.as_fd().try_clone_to_owned()?.into(), None)
         } else {
             let cannot = || format!("cannot write to {}", to.display());
@@ -70,7 +73,10 @@ impl Names {
         if !to.is_dir() {
             // The rename would replace a device or a link, not write to it.
             let is_other = to.symlink_metadata().is_ok_and(|there| !there.is_file());
-            ensure!(!is_other, "it is no plain file; write to - and redirect that");
+            ensure!(
+                !is_other,
+                "it is not a regular file. Use - as the destination and redirect stdout"
+            );
             return Ok(Self { part: to.with_added_extension("part"), whole: to.to_owned() });
         }
         let time = moment_text(now_ms).replace(':', "");
@@ -79,7 +85,7 @@ impl Names {
             number += 1;
             whole = to.join(format!("courant-{time}_{number}.tar"));
         }
-        // Always the same, so that what a killed backup left is used again.
+        // The name is fixed, so that the file left by a killed backup is reused.
         Ok(Self { part: to.join("courant.tar.part"), whole })
     }
 }
@@ -91,7 +97,7 @@ fn take(path: &Path) -> anyhow::Result<File> {
     // Whoever had it may have finished and renamed it between the opening and the lock.
     let inode = file.metadata()?.ino();
     if is_taken || !path.symlink_metadata().is_ok_and(|there| there.ino() == inode) {
-        bail!("another backup is being written there: wait until it ends");
+        bail!("another backup is being written there. Wait for it to finish");
     }
     file.set_len(0)?;
     Ok(file)

@@ -12,12 +12,12 @@ use crate::cli::folder_report::print;
 
 /// More columns do not fit a terminal.
 const FILES_MAX: usize = 8;
-/// A larger file is no report.
+/// The size limit of a report.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 const HELP: &str = "\
-Each file is compared with the first. Where the ranges of two overlap, no
-difference is shown, and a ≈ says so.
+Each report is compared with the first. If the ranges of two results overlap, the
+table shows ≈ instead of a difference.
 
 Examples:
   courant bench --save before.json
@@ -25,11 +25,11 @@ Examples:
   courant bench compare before.json after.json --html difference.html
 ";
 
-/// Compare reports that were saved
+/// Compare saved benchmark reports
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(super) struct Compare {
-    /// Files of --save, the first to compare the others with
+    /// Reports written by --save. The first one is the baseline
     #[arg(required = true, num_args = 2..=FILES_MAX, value_name = "FILE.json")]
     files: Vec<PathBuf>,
 
@@ -71,11 +71,18 @@ fn name(path: &Path) -> String {
 fn read(path: &Path) -> anyhow::Result<Report> {
     let shown = path.display();
     let length = std::fs::metadata(path).with_context(|| format!("cannot read {shown}"))?.len();
-    ensure!(length <= FILE_BYTES_MAX, "{shown} is too large for a report");
+    ensure!(
+        length <= FILE_BYTES_MAX,
+        "{shown} is not a benchmark report: it is larger than 16 MiB"
+    );
     let text = std::fs::read(path).with_context(|| format!("cannot read {shown}"))?;
     let report: Report = serde_json::from_slice(&text)
-        .with_context(|| format!("{shown} is no report of courant bench"))?;
+        .with_context(|| format!("{shown} is not a valid report from `courant bench --save`"))?;
     let format = report.format;
-    ensure!(format <= FORMAT, "{shown} is of a newer courant: format {format}, not {FORMAT}");
+    ensure!(
+        format <= FORMAT,
+        "{shown} has report format {format}, but this version reads up to format {FORMAT}. Use a \
+         newer version of courant"
+    );
     Ok(report)
 }

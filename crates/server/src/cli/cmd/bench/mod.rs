@@ -45,13 +45,13 @@ const RATES: [u64; 2] = [5_000, 50_000];
 const FILES_MAX: u64 = 8192;
 
 const HELP: &str = "\
-If no broker is running and you give no --addr, it starts one and removes it
-afterwards. At a running broker it only uses queues and topics whose names begin
-with bench., and deletes them at the end.
+If no broker is running and you do not pass --addr, the command starts a temporary
+one. On a running broker, it uses only queues and topics whose names begin with
+\"bench.\", and deletes them afterward.
 
-Without a LOAD it runs all of them in half a minute: live with 1→1, 1→100, 100→1
+By default, it runs all workloads in about 30 seconds: live with 1→1, 1→100, 100→1
 and 100→100 publishers and subscribers, then queue, durable, request and latency.
-Every message that arrives is checked.
+It verifies every message that it receives.
 
 Examples:
   courant bench
@@ -62,48 +62,49 @@ Examples:
   courant bench compare before.json now.json
 
 Exit codes:
-  0  done, even if SIGINT or SIGTERM ended it early
-  1  a message was lost, or something failed; the reason is on stderr
-  2  wrong usage";
+  0  Finished, or stopped early by SIGINT or SIGTERM
+  1  A message was lost or the benchmark failed
+  2  Invalid usage";
 
-/// Measure how fast a broker is
+/// Measure a broker's throughput and latency
 #[derive(Debug, Args)]
 #[command(after_help = HELP, args_conflicts_with_subcommands = true)]
 pub(crate) struct Bench {
     #[command(subcommand)]
     what: Option<What>,
 
-    /// What to measure; all of them if you name none
-    #[arg(value_name = "LOAD")]
+    /// Workloads to run [default: all]
+    #[arg(value_name = "WORKLOAD")]
     loads: Vec<Load>,
 
-    /// How many connections publish; not for latency
+    /// Number of publishing connections (not for latency)
     #[arg(long, value_name = "N", value_parser = count(CONNECTIONS_MAX))]
     publishers: Option<u64>,
 
-    /// How many connections subscribe; not for latency and request
+    /// Number of subscribing connections (not for latency or request)
     #[arg(long, value_name = "N", value_parser = count(CONNECTIONS_MAX))]
     subscribers: Option<u64>,
 
-    /// How large a message is, as in 64KiB [default: 16 bytes, for durable 256]
+    /// Message size, such as 64KiB [default: 256 bytes for durable, otherwise 16]
     #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
 
     #[arg(long, value_name = "N", value_parser = count(WINDOW_MAX))]
-    #[arg(help = "How many messages a publisher sends before it waits for a confirmation \
-                  [default: durable 1000, request 1], or may be on their way to consumers \
-                  [default: queue 16000, live as many as 1 MiB]")]
+    #[arg(help = "Maximum unconfirmed messages per publisher [default: 1000 for durable, 1 for \
+                request], or maximum messages in flight to consumers [default: 16000 for queue, 1 \
+                MiB of messages for live]")]
     window: Option<u64>,
 
-    /// Messages per second, as in 1000,100000 for two runs; for latency, durable and request
+    /// Messages per second for latency, durable and request. A list such as 1000,100000 runs once
+    /// per rate
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = count(RATE_MAX))]
     rate: Vec<u64>,
 
-    /// How many seconds a round takes
+    /// Duration of a round, in seconds
     #[arg(long, value_name = "S", default_value = "1", value_parser = parse_seconds)]
     seconds: f64,
 
-    /// How many rounds each load runs; medians and ranges are shown
+    /// Number of rounds per workload. The report shows medians and ranges
     #[arg(long, value_name = "N", default_value = "3", value_parser = count(100))]
     rounds: u64,
 
@@ -111,7 +112,7 @@ pub(crate) struct Bench {
     #[arg(long)]
     text: bool,
 
-    /// Start a broker with its data inside DIR, to measure that disk
+    /// Start a temporary broker with its data in DIR, to measure that disk
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
 
@@ -119,7 +120,7 @@ pub(crate) struct Bench {
     #[arg(long)]
     json: bool,
 
-    /// Write the report to a file as JSON, for compare
+    /// Write the report to a file as JSON, for `courant bench compare`
     #[arg(long, value_name = "FILE.json")]
     save: Option<PathBuf>,
 
@@ -143,13 +144,13 @@ enum What {
 enum Load {
     /// A topic with live subscribers, at full speed
     Live,
-    /// A queue in memory: messages are delivered and acknowledged
+    /// A transient queue, with acks
     Queue,
-    /// A queue on disk: messages are confirmed, delivered and acknowledged
+    /// A durable queue, with confirms and acks
     Durable,
     /// Requests and their replies
     Request,
-    /// How long live messages take to arrive at a steady rate
+    /// The latency of live messages at a steady rate
     Latency,
 }
 
@@ -159,13 +160,13 @@ fn count(max: u64) -> ValueParser {
 
 fn parse_size(typed: &str) -> Result<u64, String> {
     let bytes = parse_bytes(typed)?;
-    if bytes > SIZE_MAX { Err("a message has at most 16 MiB".to_owned()) } else { Ok(bytes) }
+    if bytes > SIZE_MAX { Err("the maximum message size is 16 MiB".to_owned()) } else { Ok(bytes) }
 }
 
 fn parse_seconds(typed: &str) -> Result<f64, String> {
     let seconds = typed.parse().ok().or_else(|| Some(time(typed)?.as_secs_f64()));
     let seconds = seconds.filter(|seconds| (0.05..=3600.0).contains(seconds));
-    seconds.ok_or_else(|| "write seconds, from 0.05 to 3600".to_owned())
+    seconds.ok_or_else(|| "expected a number of seconds from 0.05 to 3600".to_owned())
 }
 
 impl Load {
@@ -195,7 +196,7 @@ impl Load {
 }
 
 impl Bench {
-    /// Options that mean nothing for a load that was named.
+    /// Rejects options that do not apply to the selected workloads.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
         for load in &self.loads {
             let is_wrong = [
@@ -209,21 +210,24 @@ impl Bench {
             ];
             if let Some((_, option)) = is_wrong.iter().find(|(is_wrong, _)| *is_wrong) {
                 let hint = match *option {
-                    "--rate" => "; for a steady rate: courant bench latency --rate N",
+                    "--rate" => ". For a steady rate, run `courant bench latency --rate N`",
                     _ => "",
                 };
-                let sentence = format!("{option} is not for {}{hint}", load.name());
+                let sentence =
+                    format!("{option} does not apply to the {} workload{hint}", load.name());
                 return Err(crate::cli::cmd::usage("bench", &sentence));
             }
         }
         let threads = self.publishers.unwrap_or(1).max(self.subscribers.unwrap_or(1));
         let is_live = |load: &Load| *load == Load::Live;
         if threads > THREADS_MAX && (self.loads.is_empty() || !self.loads.iter().all(is_live)) {
-            let sentence = format!("only live has more than {THREADS_MAX} connections a side");
+            let sentence = format!(
+                "only the live workload supports more than {THREADS_MAX} publishers or subscribers"
+            );
             return Err(crate::cli::cmd::usage("bench", &sentence));
         }
         if self.data.is_some() && self.address_given.0 == Some(ValueSource::CommandLine) {
-            let sentence = "--data is for a broker that is started for this: it has no --addr";
+            let sentence = "--data starts a temporary broker, so it cannot be used with --addr";
             return Err(crate::cli::cmd::usage("bench", sentence));
         }
         Ok(())
@@ -235,7 +239,7 @@ impl Bench {
             return compare.run();
         }
         for path in [&self.save, &self.html].into_iter().flatten() {
-            check_folder(path)?;
+            check_output(path)?;
         }
         let loads = self.loads();
         let steps = loads.len() * usize::try_from(self.rounds)?;
@@ -329,7 +333,10 @@ impl Bench {
         let mut remarks = std::mem::take(&mut session.remarks);
         let data = own.as_ref().and_then(OwnBroker::file_system);
         if data.as_deref() == Some("tmpfs") && loads.iter().any(|load| load.kind == Kind::Durable) {
-            remarks.push("durable: the data is in memory, not on a disk; see --data".to_owned());
+            remarks.push(
+                "durable: the data directory is in memory (tmpfs). Use --data to measure a disk"
+                    .to_owned(),
+            );
         }
         let faults = session.faults.iter().map(|fault| match &own {
             None => format!("{}: {fault}", way.address),
@@ -364,11 +371,11 @@ impl Bench {
         }
         let folder = self.data.clone().unwrap_or_else(std::env::temp_dir);
         let own = OwnBroker::start(&folder)?;
-        let (folder, kind) = (folder.display(), own.file_system().unwrap_or_default());
-        // Nobody to read it is no reason not to measure.
+        let (directory, kind) = (folder.display(), own.file_system().unwrap_or_default());
+        // A closed stderr does not stop the benchmark.
         let _ = writeln!(
             io::stderr(),
-            "measuring a broker of its own, with its data in {folder} ({kind})"
+            "started a temporary broker with its data in {directory} ({kind})"
         );
         Ok((Way::open_to_all(own.address.clone()), Some(own)))
     }
@@ -409,11 +416,14 @@ fn raise_files() {
     }
 }
 
-/// A slip is better seen now than when everything was measured.
-fn check_folder(path: &Path) -> anyhow::Result<()> {
+/// Checks the path of an output file, so that a mistake is reported before the benchmark runs.
+fn check_output(path: &Path) -> anyhow::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    if folder.is_some_and(|folder| !folder.is_dir()) || path.is_dir() {
-        bail!("cannot write {}: no such folder, or it is one", path.display());
+    if folder.is_some_and(|folder| !folder.is_dir()) {
+        bail!("cannot write {}: its directory does not exist", path.display());
+    }
+    if path.is_dir() {
+        bail!("cannot write {}: it is a directory", path.display());
     }
     Ok(())
 }

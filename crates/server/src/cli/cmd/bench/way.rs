@@ -13,7 +13,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::cli::endpoint::Endpoint;
 
-/// Where it is, and who one is there.
+/// The address of the broker, and the credentials for it.
 #[derive(Debug)]
 pub(super) struct Way {
     pub(super) address: String,
@@ -22,7 +22,7 @@ pub(super) struct Way {
 }
 
 impl Way {
-    /// To a broker that the options name.
+    /// Connects to the broker that the options specify.
     pub(super) fn of(endpoint: &Endpoint, address: String) -> anyhow::Result<Self> {
         let login = endpoint.login("courant bench")?;
         let tls = match endpoint.tls_config().context("cannot set up TLS")? {
@@ -30,15 +30,16 @@ impl Way {
             Some(config) => {
                 let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
                 let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-                let name = ServerName::try_from(host.clone())
-                    .map_err(|_| anyhow!("{host} is no name that a certificate could have"))?;
+                let name = ServerName::try_from(host.clone()).map_err(|_| {
+                    anyhow!("cannot use TLS: {host:?} is not a valid host name or IP address")
+                })?;
                 Some((config, name))
             }
         };
         Ok(Self { address, login, tls })
     }
 
-    /// To one that lets everybody in from here.
+    /// Connects to a local broker that has no users.
     pub(super) fn open_to_all(address: String) -> Self {
         let client_id = Some("courant bench".to_owned());
         Self { address, login: Login { client_id, ..Login::default() }, tls: None }
@@ -54,7 +55,10 @@ impl Access for Way {
         let stream = match TcpStream::connect(&self.address) {
             Ok(stream) => stream,
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                bail!("no broker listens on {}", self.address)
+                bail!(
+                    "no broker is listening on {}. Start one with `courant serve`, or check --addr",
+                    self.address
+                )
             }
             Err(error) => {
                 return Err(error).context(format!("cannot connect to {}", self.address));

@@ -33,14 +33,15 @@ pub(super) async fn run<T: Send + 'static>(
         tokio::select! {
             done = &mut running => {
                 bar.finish_and_clear();
-                return done.context("the load panicked")?;
+                return done.context("the workload panicked")?;
             }
             () = signals.wait() => {
                 if watch.is_ended() {
-                    bail!("stopped at once: what the load had for itself may still be there");
+                    bail!("aborted. Queues and topics whose names begin with \"bench.\" may remain \
+                           on the broker");
                 }
                 watch.end();
-                bar.set_message("ending; once more to stop at once");
+                bar.set_message("stopping; press Ctrl-C again to abort");
             }
             _ = tick.tick() => {
                 let more = watch.arrived() - std::mem::replace(&mut arrived, watch.arrived());
