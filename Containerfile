@@ -13,7 +13,8 @@ USER 65532:65532
 VOLUME /var/lib/courant
 # Native, HTTP, AMQP, MQTT.
 EXPOSE 7530 7531 5672 1883
-# --live: a full broker needs its consumers, not a restart. A long log takes its time to open.
+# Use --live, because a restart does not help a broker that is short of memory or disk space. The
+# start period allows for the recovery of a large data directory.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=10m CMD ["courant", "health", "--live"]
 ENTRYPOINT ["courant"]
 CMD ["serve"]

@@ -1,4 +1,5 @@
-# One broker that only this machine reaches. It needs the file password-hash: docs/operations/containers.md.
+# One broker, reachable only from this host. Before you start it, save the output of
+# `courant user hash` as the file password-hash in this directory. Then log in as "admin".
 name: courant
 
 services:
@@ -22,7 +23,7 @@ services:
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     mem_limit: 1g
-    # A stop takes up to `drain` and 10 seconds more.
+    # A shutdown takes up to `drain` plus 10 seconds.
     stop_grace_period: 30s
 
 volumes:

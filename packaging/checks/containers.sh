@@ -73,6 +73,11 @@ image() {
     stop
     run --rm -i -v restored:/var/lib/courant localhost/courant \
         restore - --data /var/lib/courant/data <"$work/backup.tar"
+    start -e COURANT_ADMIN_USER=ann -e "COURANT_ADMIN_PASSWORD=$password"
+    engine healthcheck run broker
+    as ann pub queue:orders new --declare
+    refuses 301 as admin ls queues
+    stop
     for volume in data restored; do
         start "${secret[@]}" -v $volume:/var/lib/courant
         prints kept as admin sub queue:orders -n 1

@@ -1,6 +1,6 @@
 #!/bin/sh
-# root.sh BINARY FOLDER: lays out the files of the image. FOLDER/root will belong to root,
-# FOLDER/state to the broker.
+# root.sh BINARY DIR: lays out the files of the image. DIR/root will belong to root, and DIR/state
+# to the broker.
 set -eu
 umask 022
 here=$(dirname "$0")

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: courant
-description: A message broker for clients of AMQP, MQTT and HTTP
+description: A message broker for AMQP, MQTT and HTTP clients
 type: application
 version: 0.1.0
 appVersion: "0.1.0"

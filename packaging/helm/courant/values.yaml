@@ -1,16 +1,16 @@
 image:
-  # Required: where you pushed the image that the Containerfile builds.
+  # Required. The repository that you pushed the image to.
   repository: ""
-  # Empty: the appVersion of the chart.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
 auth:
-  # The user who may do everything.
+  # The name of the administrator.
   user: admin
-  # Required: a Secret whose key password-hash holds what `courant user hash` printed.
-  # Each of its keys is a file in /etc/courant-secrets.
+  # Required. A Secret whose key password-hash contains the output of `courant user hash`.
+  # Each of its keys is mounted as a file in /etc/courant-secrets.
   existingSecret: ""
 
 tls:
@@ -22,14 +22,14 @@ tls:
 # Use 0.0.0.0 if the kernel of your nodes has no IPv6 support.
 listenHost: "[::]"
 
-# Broker options (docs/reference/config.md). Users and roles are added to those of the chart, and the
+# Broker options, as in a configuration file. Users and roles are added to those of the chart, and the
 # chart sets data and drain itself. Container ports, Service ports and probes follow the listener
 # addresses, for example http: {address: "[::]:8080"} or mqtt: {address: "off"}.
 config:
   log:
     format: json
 
-# How long a stop waits for consumers. The pod's grace period is 20 seconds longer.
+# How long a shutdown waits for consumers. The pod's grace period is 20 seconds longer.
 drainSeconds: 10
 
 service:
@@ -38,7 +38,7 @@ service:
 
 persistence:
   size: 8Gi
-  # Empty: the default class of the cluster.
+  # Defaults to the cluster's default storage class.
   storageClass: ""
 
 resources:
@@ -49,12 +49,12 @@ resources:
     memory: 1Gi
 
 serviceMonitor:
-  # Adds the user prometheus, who may only inspect. The Secret then needs the keys metrics-token
+  # Adds the user prometheus, who has read-only access. The Secret then needs the keys metrics-token
   # and metrics-token-hash, from `courant user token`.
   enabled: false
   interval: 30s
   labels: {}
-  # As in a ServiceMonitor, with ca and serverName. If it is set, Prometheus asks over TLS.
+  # The ServiceMonitor's tlsConfig, with ca and serverName. If it is set, Prometheus uses TLS.
   tlsConfig: {}
 
 podSecurityContext:

@@ -1,8 +1,8 @@
-{{- /* Built as data and written as JSON, so that no value can change what the rest means. */ -}}
+{{- /* Built as data and written as JSON, so that values need no escaping. */ -}}
 {{- $config := deepCopy (.Values.config | default dict) }}
 {{- $_ := set $config "data" "/var/lib/courant/data" }}
 {{- if not (regexMatch "^[0-9]+$" (toString .Values.drainSeconds)) }}
-  {{- fail "drainSeconds is a number without a unit" }}
+  {{- fail "drainSeconds must be a whole number without a unit" }}
 {{- end }}
 {{- $_ = set $config "drain" (printf "%ds" (int .Values.drainSeconds)) }}
 {{- range $listener, $address := include "courant.addresses" . | fromJson }}
@@ -14,7 +14,7 @@
 {{- end }}
 
 {{- $all := list "#" }}
-{{- $name := required "auth.user is empty" .Values.auth.user | toString | replace "${" "$${" }}
+{{- $name := required "auth.user must not be empty" .Values.auth.user | toString | replace "${" "$${" }}
 {{- $hash := "${file:/etc/courant-secrets/password-hash}" }}
 {{- $users := list (dict "name" $name "password_hash" $hash "roles" (list "admin")) }}
 {{- $roles := list (dict "name" "admin" "publish" $all "consume" $all "configure" $all "inspect" $all) }}

@@ -11,7 +11,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # The alerts look for job="courant".
+  # The alert rules expect job="courant".
   jobLabel: app.kubernetes.io/name
   selector:
     matchLabels: {{- include "courant.selector" . | nindent 6 }}
@@ -19,13 +19,13 @@ spec:
     - port: http
       path: /metrics
       interval: {{ .Values.serviceMonitor.interval | quote }}
-      # The label `namespace` of a queue is the broker's, not that of Kubernetes.
+      # Keep the broker's `namespace` label instead of replacing it with the Kubernetes namespace.
       honorLabels: true
       {{- if .Values.serviceMonitor.tlsConfig }}
       scheme: https
       tlsConfig: {{- toYaml .Values.serviceMonitor.tlsConfig | nindent 8 }}
       {{- else if dig "native" "tls_required" false (.Values.config | default dict) }}
-        {{- fail "with native.tls_required, Prometheus needs serviceMonitor.tlsConfig" }}
+        {{- fail "set serviceMonitor.tlsConfig, because config.native.tls_required makes Prometheus use TLS" }}
       {{- end }}
       authorization:
         credentials:

@@ -1,4 +1,4 @@
-{{- $repository := required "set image.repository to where you pushed the image" .Values.image.repository }}
+{{- $repository := required "set image.repository to the repository that you pushed the image to" .Values.image.repository }}
 {{- $secret := required "there is no default password: set auth.existingSecret to a Secret with the key password-hash" .Values.auth.existingSecret -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -6,7 +6,7 @@ metadata:
   name: {{ include "courant.name" . }}
   labels: {{- include "courant.labels" . | nindent 4 }}
 spec:
-  # A second pod would be a second broker, with other messages.
+  # A second pod would be a separate broker with its own messages.
   replicas: 1
   # With the default policy, a pod that does not start is not replaced by a corrected one.
   podManagementPolicy: Parallel
@@ -23,7 +23,7 @@ spec:
         {{- end }}
     spec:
       automountServiceAccountToken: false
-      # They would be variables that begin with COURANT_.
+      # Service links would add unrelated variables that begin with COURANT_.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add .Values.drainSeconds 20 }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
@@ -43,7 +43,7 @@ spec:
             - name: {{ $listener }}
               containerPort: {{ $port }}
             {{- end }}
-          # A long log takes its time to open: ten minutes.
+          # Allow ten minutes for the recovery of a large data directory.
           startupProbe:
             {{- include "courant.probe" . | nindent 12 }}
             periodSeconds: 2
@@ -52,7 +52,7 @@ spec:
             {{- include "courant.probe" . | nindent 12 }}
             timeoutSeconds: 5
             failureThreshold: 6
-          # Not /readyz: a full broker would leave the Service, and no consumer could make room.
+          # With /readyz, an alarm would cut off the consumers that can clear it.
           readinessProbe:
             {{- include "courant.probe" . | nindent 12 }}
             timeoutSeconds: 5
