@@ -33,6 +33,8 @@ const NODE: &[&str] = &[
 ];
 /// No client, but linted with them.
 const COLLECTOR: &str = "crates/server/tests/external/collector.py";
+/// The page whose programs `first_worker.py` runs.
+const TUTORIAL: &str = "docs/getting-started/first-worker.md";
 /// How long a broker may take to listen.
 const START_WITHIN: Duration = Duration::from_secs(30);
 
@@ -83,6 +85,8 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
         place.run((name, door), command).with_context(|| format!("with {name}"))?;
     }
     place.manage(script(python(), "manage_rabbitmqadmin.py")).context("with rabbitmqadmin")?;
+    let mut tutorial = script(python(), "first_worker.py");
+    process::run(tutorial.arg(&place.binary).arg(root.join(TUTORIAL))).context(TUTORIAL)?;
     Ok(Outcome::Passed)
 }
 

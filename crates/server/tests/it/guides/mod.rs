@@ -1,0 +1,183 @@
+//! Runs the commands of the README, the quick start, the guides and the operations pages in order,
+//! and compares their output with the output that the pages show.
+//!
+//! `steps.rs` defines which parts of a page are run. Each test lists the commands that its page
+//! cannot run here, and supplies what the page leaves to the reader. The programs of
+//! `first-worker.md` need client libraries, so `cargo xtask external clients` runs them.
+
+mod page;
+mod sandbox;
+mod steps;
+
+use courant_e2e::{binary, markdown};
+use page::{Page, STOP};
+
+#[test]
+fn every_guide_has_a_test() {
+    for entry in std::fs::read_dir(binary::workspace().join("docs/guides")).unwrap() {
+        let path = entry.unwrap().path();
+        if path.extension().is_some_and(|extension| extension == "md") {
+            let call =
+                format!("Page::read(\"docs/guides/{}\")", path.file_name().unwrap().display());
+            assert!(include_str!("mod.rs").contains(&call), "add a test that calls {call}");
+        }
+    }
+}
+
+#[test]
+fn readme() {
+    Page::read("README.md").skip("cargo install --locked --path crates/server").run();
+}
+
+#[test]
+fn quickstart() {
+    Page::read("docs/getting-started/quickstart.md").run();
+}
+
+#[test]
+fn dashboard() {
+    Page::read("docs/guides/dashboard.md").run();
+}
+
+#[test]
+fn embedding() {
+    Page::read("docs/guides/embedding.md")
+        .skip("cargo add --git URL courant")
+        .skip("cargo add tokio --features full")
+        .run();
+}
+
+/// The guide's program is not compiled, but the example that it is adapted from is.
+#[test]
+fn the_program_of_the_embedding_guide_matches_the_example() {
+    let read = |path| std::fs::read_to_string(binary::workspace().join(path)).expect(path);
+    let example = read("crates/broker/examples/embedded.rs");
+    let program = markdown::fenced(&read("docs/guides/embedding.md"), "rust").concat();
+    for line in program.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
+        let code = line.trim_start_matches("println!(").trim_end_matches(';');
+        let code = code.rsplit("\"./courant-data\"").next().unwrap();
+        assert!(example.contains(code), "the example does not contain this line: {line}");
+    }
+}
+
+#[test]
+fn migrate_from_mosquitto() {
+    let files = [
+        r"printf 'listener 2000 127.0.0.1\npassword_file passwd\nacl_file acl\n' > mosquitto.conf",
+        r"printf 'user ann\ntopic read a/#\n' > acl",
+        r"printf 'ann:$6$%016d$%085dA==\n' 0 0 > passwd",
+    ];
+    Page::read("docs/guides/migrate-from-mosquitto.md").before("courant import", &files).run();
+}
+
+#[test]
+fn migrate_from_rabbitmq() {
+    let export = r#"echo '{
+        "vhosts": [{"name": "shop"}],
+        "queues": [{"vhost": "shop", "name": "orders", "durable": true}],
+        "users": [{"name": "shop", "password": "PASSWORD"}],
+        "permissions": [
+            {"user": "shop", "vhost": "shop", "configure": ".*", "write": ".*", "read": ".*"}
+        ]
+    }' > definitions.json"#;
+    let login = "export COURANT_USER=shop COURANT_PASSWORD=PASSWORD";
+    let without_users = ["export COURANT_USER= COURANT_PASSWORD=", "courant serve"];
+    Page::read("docs/guides/migrate-from-rabbitmq.md")
+        .skip("rabbitmqctl export_definitions definitions.json")
+        .skip("rabbitmqctl list_queues -p shop name messages_ready messages_unacknowledged")
+        .before("courant import", &[export])
+        .before("courant config check", &["cat users.toml >> courant.toml"])
+        .before("courant ls queues --namespace", &[login])
+        .before("courant health", &without_users)
+        .before("courant purge", &["courant declare queue NAME"])
+        .replace("JSON", r#"'{"max-length": 1000}'"#)
+        .run();
+}
+
+#[test]
+fn replay() {
+    let subscriber = ["courant declare topic events", "courant declare subscriber events audit"];
+    Page::read("docs/guides/replay.md").before("courant set events/audit", &subscriber).run();
+}
+
+#[test]
+fn retries() {
+    let reject_a_job = [
+        "courant pub queue:jobs report",
+        "curl -X POST localhost:7531/v1/queues/jobs/claim > claim.json",
+        r#"sed -E 's/.*"id":("[^"]*").*/{"reject": [\1], "reason": "timeout"}/' claim.json > body"#,
+        "curl -d @body localhost:7531/v1/queues/jobs/settle",
+    ];
+    Page::read("docs/guides/retries.md")
+        .before("courant dlq ls", &reject_a_job)
+        .replace("MSG_ID", "$(courant dlq ls queue:jobs | sed -n '2s/ .*//p')")
+        .run();
+}
+
+#[test]
+fn tls() {
+    Page::read("docs/guides/tls.md")
+        .skip(
+            "mosquitto_pub -h broker.example.com -p 8883 --cafile ca.pem   --cert device-7.pem \
+             --key device-7-key.pem -q 1 -t sensors/device-7/temperature -m 21.5",
+        )
+        .run();
+}
+
+#[test]
+fn topology() {
+    Page::read("docs/guides/topology.md")
+        .replace("ID", r"$(courant plan topology.toml | sed -nE 's/.*--plan (\w+).*/\1/p')")
+        .run();
+}
+
+#[test]
+fn users() {
+    Page::read("docs/guides/users.md")
+        .replace("HASH", "$(courant user token | sed -n 's/^hash: *//p')")
+        .run();
+}
+
+#[test]
+fn backup() {
+    let site = [
+        "mkdir /backups",
+        r#"echo 'data = "/var/lib/courant"' > /etc/courant/courant.toml"#,
+        "courant pub queue:orders hello --declare",
+    ];
+    Page::read("docs/operations/backup.md")
+        .before("courant backup", &site)
+        .replace("DIR", "$(echo restored-$$)")
+        .replace("FILE", "orders.tar")
+        .replace("2026-12-20 14:00", "0s")
+        .replace("zstd", "gzip")
+        .run();
+}
+
+#[test]
+fn data_recovery() {
+    Page::read("docs/operations/data-recovery.md")
+        .before("courant check", &["courant pub queue:orders hello --declare", STOP])
+        .replace("DIR", "courant-data")
+        .replace("less", "cat")
+        .run();
+}
+
+#[test]
+fn production() {
+    Page::read("docs/operations/production.md")
+        .skip("chown root:courant cert.pem key.pem *.hash")
+        .replace("systemctl restart courant", "courant serve --config /etc/courant/courant.toml")
+        // The outcome must not depend on the free space of this machine.
+        .replace("2 GiB", "2 MiB")
+        .run();
+}
+
+#[test]
+fn troubleshooting() {
+    let site = ["courant pub QUEUE hello --declare", r#"echo 'drain = "1s"' > courant.toml"#];
+    Page::read("docs/operations/troubleshooting.md")
+        .before("courant top", &site)
+        .replace("FILE", "courant.toml")
+        .run();
+}
