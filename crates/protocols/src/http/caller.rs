@@ -4,6 +4,7 @@
 //! can reuse it.
 
 use super::denial;
+use super::input::invalid_query;
 use super::mailbox::Unheard;
 use super::problem::Problem;
 use crate::net::acceptor::Gate;
@@ -20,7 +21,7 @@ use serde::Deserialize;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Base64 as it is met: with padding or without.
+/// Base64 with optional padding.
 pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::STANDARD,
     GeneralPurposeConfig::new()
@@ -30,15 +31,15 @@ pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 const NAMESPACE_DEFAULT: &str = "/";
 
-/// One connection, as its requests share it.
+/// The state that the requests of one connection share.
 pub(crate) struct Connection {
     pub(crate) gate: Arc<Gate>,
     pub(crate) source: IpAddr,
     pub(crate) is_tls: bool,
-    /// TLS is required, and it has none.
+    /// Whether the connection is plaintext although TLS is required.
     pub(crate) is_too_plain: bool,
     counted: Arc<Mutex<CountedConnection>>,
-    /// The session that is kept, and whose it is.
+    /// The cached session and its user.
     idle: Arc<Mutex<Option<Idle>>>,
 }
 
@@ -48,18 +49,18 @@ struct Idle {
     session: Session,
 }
 
-/// Who sent a request, and the namespace that it is about.
+/// The user and the namespace of a request.
 pub(crate) struct Caller {
     pub(crate) connection: Arc<Connection>,
     principal: Arc<Principal>,
     namespace: String,
 }
 
-/// What every route takes beside its own.
+/// The query parameters of every route.
 #[derive(Debug, Default, Deserialize)]
 struct Common {
     namespace: Option<String>,
-    /// For browsers, which can send no header with a WebSocket or an `EventSource`.
+    /// For browsers, which cannot set headers on a WebSocket or an `EventSource`.
     access_token: Option<String>,
 }
 
@@ -148,7 +149,7 @@ impl Caller {
         }
     }
 
-    /// The user's name; empty as long as there are no users.
+    /// Returns the user's name, which is empty if no users are configured.
     pub(crate) fn user(&self) -> &str {
         &self.principal.name
     }
@@ -158,22 +159,22 @@ impl Caller {
         self.principal.may_with_all(courant::Operation::Inspect, namespace)
     }
 
-    /// The namespace that the request is about.
+    /// Returns the namespace of the request.
     pub(crate) fn namespace(&self) -> &str {
         &self.namespace
     }
 
-    /// Who that is, for lists.
+    /// Describes the client for the lists of connections.
     pub(crate) fn client(&self) -> Client {
         Client { door: "http", source: Some(self.connection.source), ..Client::default() }
     }
 
-    /// A session that nothing is handed over to.
+    /// Starts a session that receives no deliveries.
     pub(crate) fn session(&self) -> Result<Session, Problem> {
         self.session_in(&self.namespace)
     }
 
-    /// The session that the connection kept, or a new one.
+    /// Returns the connection's cached session, or a new one.
     pub(crate) fn kept_session(&self) -> Result<Session, Problem> {
         let idle = self.connection.idle.lock().unwrap_or_else(PoisonError::into_inner).take();
         match idle {
@@ -190,8 +191,8 @@ impl Caller {
         }
     }
 
-    /// Keeps a session for the next request that publishes or settles. One whose request was given
-    /// up is not kept.
+    /// Caches a session for the next request that publishes or acknowledges. The session of a
+    /// canceled request is not cached.
     pub(crate) fn keep(self, session: Session) {
         let Self { connection, principal, namespace } = self;
         let idle = Idle { principal, namespace, session };
@@ -211,7 +212,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
         let common = match parts.uri.query() {
             Some(_) => {
                 axum::extract::Query::<Common>::try_from_uri(&parts.uri)
-                    .map_err(|error| Problem::bad(format!("the query: {}", error.body_text())))?
+                    .map_err(|error| invalid_query(&error))?
                     .0
             }
             None => Common::default(),

@@ -16,26 +16,26 @@ use axum::response::{IntoResponse, Response};
 use courant::Refusal;
 use std::net::IpAddr;
 
-/// Names and origins that were allowed.
+/// The allowed host names and origins.
 #[derive(Debug, Default)]
 pub(crate) struct Allowed {
     pub(crate) hosts: Vec<String>,
     pub(crate) origins: Vec<String>,
 }
 
-/// What an answer says to the page that asked.
+/// The origin that the CORS headers of a response allow, if it needs any.
 #[derive(Debug)]
 pub(crate) struct Origin(Option<HeaderValue>);
 
 impl Allowed {
-    /// Looks at where a request comes from. `is_open`: everybody may do everything.
+    /// Checks the host and origin of a request. `is_open` means that no users are configured.
     pub(crate) fn check<B>(&self, request: &Request<B>, is_open: bool) -> Result<Origin, Problem> {
         let said = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let host = said.or_else(|| Some(request.uri().authority()?.as_str())).unwrap_or_default();
         let name = name_of(host);
         let is_listed = self.hosts.iter().any(|one| one == "*" || one.eq_ignore_ascii_case(name));
         let has_rule = is_open || !self.hosts.is_empty();
-        // Without a name it is no browser.
+        // Browsers always send a host name.
         if has_rule && !is_listed && !host.is_empty() && !is_own(name) {
             return Err(Problem::about(Refusal::HostNotAllowed, name));
         }
@@ -57,7 +57,7 @@ impl Allowed {
 }
 
 impl Origin {
-    /// Lets the page read the answer.
+    /// Adds the CORS headers that let the page read the response.
     pub(crate) fn allow(self, headers: &mut HeaderMap) {
         let Some(origin) = self.0 else { return };
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
@@ -66,7 +66,7 @@ impl Origin {
     }
 }
 
-/// Answers a browser that asks what a page may send.
+/// Responds to a CORS preflight request.
 pub(crate) fn preflight<B>(request: &Request<B>) -> Option<Response> {
     let is_asked = request.method() == Method::OPTIONS
         && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
@@ -84,7 +84,7 @@ pub(crate) fn preflight<B>(request: &Request<B>) -> Option<Response> {
     })
 }
 
-/// The name in `name:port`, also that of `[::1]:7531`.
+/// Returns the host in `name:port` or `[::1]:7531`.
 fn name_of(host: &str) -> &str {
     match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_others_are_refused() {
+    fn foreign_hosts_and_origins_are_rejected() {
         let nobody = Allowed::default();
         for host in ["127.0.0.1:7531", "localhost:7531", "[::1]:7531", "a.localhost", "10.0.0.1"] {
             assert_eq!(check(&nobody, host, None, true), None, "{host}");

@@ -9,7 +9,7 @@ use axum::{Extension, Json, Router};
 use serde::Serialize;
 use std::sync::Arc;
 
-/// Where they are.
+/// The paths of the liveness and readiness checks.
 pub(crate) const PATHS: [&str; 2] = ["/livez", "/readyz"];
 
 pub(crate) fn routes() -> Router {
@@ -17,22 +17,22 @@ pub(crate) fn routes() -> Router {
     Router::new().route(livez, get(live)).route(readyz, get(ready))
 }
 
-/// How the broker is.
+/// The result of a health check.
 #[derive(Debug, Serialize)]
 struct Health {
     /// `ok`, or `failing`.
     status: &'static str,
-    /// What is wrong, and what to do about it.
+    /// The current problems, each with a suggested fix.
     problems: Vec<&'static str>,
 }
 
-/// A broker whose log has failed has to be started again.
+/// Fails if the WAL cannot be written, which requires a restart.
 async fn live(Extension(connection): Extension<Arc<Connection>>) -> impl IntoResponse {
     let broker = &connection.gate.broker;
     answer(if broker.is_poisoned() { broker.problems() } else { Vec::new() })
 }
 
-/// One that is full or short of memory lives, and takes no messages.
+/// Also fails while the broker rejects messages because it is low on disk space or memory.
 async fn ready(Extension(connection): Extension<Arc<Connection>>) -> impl IntoResponse {
     answer(connection.gate.broker.problems())
 }

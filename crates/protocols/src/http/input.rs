@@ -3,7 +3,7 @@
 use super::json;
 use super::problem::Problem;
 use axum::body::{Body, Bytes};
-use axum::extract::rejection::PathRejection;
+use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use axum::http::request::Parts;
@@ -17,13 +17,13 @@ use std::io::Read;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longest body of a request that is JSON; that of a single message may be as long as messages are.
+/// The size limit of a JSON request body. A raw payload is limited by the maximum message size.
 pub(crate) const JSON_BYTES_MAX: usize = 32 << 20;
-/// A body has so long, and a second more for each 4 KB of it that came.
+/// The time limit for receiving a body. It grows by one second for every 4 KB received.
 const BODY_WITHIN: Duration = Duration::from_secs(30);
 const BODY_BYTES_A_MS: usize = 4;
 
-/// A body in JSON. Its type does not matter: `curl -d` calls everything a form.
+/// A JSON body. The content type is ignored, because `curl -d` labels everything as a form.
 ///
 /// `PAYLOAD_DEPTH` is the nesting depth of the objects that have a message's `payload`.
 pub(crate) struct Json<T, const PAYLOAD_DEPTH: usize = 0>(pub(crate) T);
@@ -31,10 +31,10 @@ pub(crate) struct Json<T, const PAYLOAD_DEPTH: usize = 0>(pub(crate) T);
 /// Like [`Json`], with keys in any letter case.
 pub(crate) struct GoJson<T>(pub(crate) T);
 
-/// The query of the address.
+/// The query parameters.
 pub(crate) struct Query<T>(pub(crate) T);
 
-/// Names in the path, decoded.
+/// The decoded path parameters.
 pub(crate) struct Path<T>(pub(crate) T);
 
 impl<S: Send + Sync, T: DeserializeOwned, const DEPTH: usize> FromRequest<S> for Json<T, DEPTH> {
@@ -62,14 +62,14 @@ pub(crate) async fn json_body(request: Request) -> Result<Bytes, Problem> {
     unpack(&parts.headers, body)
 }
 
-/// Reads JSON, with a byte-order mark or without.
+/// Parses JSON, ignoring a byte-order mark.
 pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem> {
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
     serde_json::from_slice(text).map_err(|error| {
         let detail = if text.is_empty() {
-            "the body is empty, and has to be JSON".to_owned()
+            "the request body is empty; this route requires a JSON body".to_owned()
         } else {
-            format!("the body is not the JSON that is wanted here: {error}")
+            format!("invalid JSON in the request: {error}")
         };
         Problem::new(Refusal::BadJson, detail)
     })
@@ -81,11 +81,16 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         match axum::extract::Query::try_from_uri(&parts.uri) {
             Ok(axum::extract::Query(query)) => Ok(Self(query)),
-            Err(error) => {
-                Err(Problem::bad(format!("the query is not right: {}", error.body_text())))
-            }
+            Err(error) => Err(invalid_query(&error)),
         }
     }
+}
+
+/// Returns the error for a query that cannot be parsed.
+pub(crate) fn invalid_query(error: &QueryRejection) -> Problem {
+    let text = error.body_text();
+    let cause = text.trim_start_matches("Failed to deserialize query string: ");
+    Problem::bad(format!("invalid query: {cause}"))
 }
 
 impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
@@ -94,15 +99,16 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let path = axum::extract::Path::<T>::from_request_parts(parts, state).await;
         path.map(|axum::extract::Path(path)| Self(path)).map_err(|error: PathRejection| {
-            Problem::new(Refusal::BadName, format!("the path is not right: {}", error.body_text()))
+            Problem::new(Refusal::BadName, format!("invalid path: {}", error.body_text()))
         })
     }
 }
 
-/// Reads a body whole, which is refused as soon as it is known to be too long.
+/// Reads a complete body, and fails as soon as it is known to exceed `max` bytes.
 pub(crate) async fn read(headers: &HeaderMap, body: Body, max: usize) -> Result<Bytes, Problem> {
     let too_long = || {
-        let detail = format!("the body is longer than {max} bytes; send less at a time");
+        let detail =
+            format!("the request body exceeds the limit of {max} bytes; send a smaller one");
         Problem::new(Refusal::MessageTooLarge, detail)
     };
     let said = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
@@ -117,12 +123,13 @@ pub(crate) async fn read(headers: &HeaderMap, body: Body, max: usize) -> Result<
         let bonus = (first.len() + all.len()) / BODY_BYTES_A_MS;
         let deadline = begun + BODY_WITHIN + Duration::from_millis(bonus as u64);
         let Ok(frame) = tokio::time::timeout_at(deadline, body.frame()).await else {
-            let detail = "the body came too slowly: the whole of it is wanted".to_owned();
+            let detail = "timed out while receiving the request body; send it again".to_owned();
             return Err(Problem::new(Refusal::CommandTimeout, detail));
         };
         let Some(frame) = frame else { break };
         let frame = frame.map_err(|error| {
-            Problem::bad(format!("the body cannot be read: {error}")).with(StatusCode::BAD_REQUEST)
+            Problem::bad(format!("cannot read the request body: {error}"))
+                .with(StatusCode::BAD_REQUEST)
         })?;
         let Ok(data) = frame.into_data() else { continue };
         if first.len() + all.len() + data.len() > max {
@@ -143,14 +150,14 @@ pub(crate) async fn read(headers: &HeaderMap, body: Body, max: usize) -> Result<
     Ok(if all.is_empty() { first } else { all.into() })
 }
 
-/// The same without its compression.
+/// Decompresses a body according to its `Content-Encoding`.
 fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Problem> {
     let encoding = headers.get(CONTENT_ENCODING).map_or(&b""[..], |encoding| encoding.as_bytes());
     if encoding.is_empty() || encoding.eq_ignore_ascii_case(b"identity") {
         return Ok(body);
     }
     if !encoding.eq_ignore_ascii_case(b"gzip") && !encoding.eq_ignore_ascii_case(b"x-gzip") {
-        let detail = "of all encodings only gzip is understood here".to_owned();
+        let detail = "unsupported Content-Encoding; use gzip or no compression".to_owned();
         let problem = Problem::new(Refusal::NotSupported, detail);
         return Err(problem.with(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
@@ -158,10 +165,10 @@ fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Problem> {
     let max = JSON_BYTES_MAX as u64 + 1;
     let read = flate2::read::MultiGzDecoder::new(&body[..]).take(max).read_to_end(&mut unpacked);
     if let Err(error) = read {
-        return Err(Problem::bad(format!("the body is said to be gzip and is not: {error}")));
+        return Err(Problem::bad(format!("cannot decompress the gzip request body: {error}")));
     }
     if unpacked.len() > JSON_BYTES_MAX {
-        let detail = format!("the body is longer than {JSON_BYTES_MAX} bytes when it is unpacked");
+        let detail = format!("the decompressed body exceeds the limit of {JSON_BYTES_MAX} bytes");
         return Err(Problem::new(Refusal::MessageTooLarge, detail));
     }
     Ok(unpacked.into())
@@ -175,26 +182,28 @@ pub(crate) fn duration(text: &str) -> Option<Duration> {
     })
 }
 
-/// Reads a whole number of up to 63 bits, which is what most languages have; also one that is
-/// written as `5.0`, since for JSON that is the same.
+/// Reads a non-negative integer of up to 63 bits, which most languages can represent. JSON does not
+/// distinguish `5.0` from `5`, so both are accepted.
 pub(crate) fn whole(number: &serde_json::Number) -> Option<u64> {
     let float = || number.as_f64().filter(|float| float.fract() == 0.0 && *float >= 0.0);
-    // Above 2⁵³ a fraction cannot be told from a whole number.
+    // Above 2⁵³, a fraction cannot be distinguished from an integer.
     let whole = number.as_u64().or_else(|| format!("{:.0}", float()?).parse().ok());
     whole.filter(|whole| i64::try_from(*whole).is_ok())
 }
 
-/// The same for a field that may be missing.
+/// Like [`whole`], for an optional field.
 pub(crate) fn some_whole<'de, D: serde::Deserializer<'de>>(
     from: D,
 ) -> Result<Option<u64>, D::Error> {
     let number = Option::<serde_json::Number>::deserialize(from)?;
-    let read =
-        |number| whole(&number).ok_or_else(|| serde::de::Error::custom("it is no whole number"));
+    let read = |number: serde_json::Number| {
+        let invalid = || format!("expected a non-negative 63-bit integer, but found {number}");
+        whole(&number).ok_or_else(|| serde::de::Error::custom(invalid()))
+    };
     number.map(read).transpose()
 }
 
-/// An object in JSON: a list of its values in their order does not stand for it.
+/// A JSON object. Unlike serde's default, an array of its values is not accepted.
 #[derive(Debug, Default)]
 pub(crate) struct Object<T>(pub(crate) T);
 
@@ -218,7 +227,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-/// A time in a query or a body, as text or as a number of seconds.
+/// A duration in a query or a body, as text or as a number of seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Time(pub(crate) Duration);
 
@@ -231,20 +240,20 @@ impl Time {
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        #[serde(untagged)]
+        #[serde(untagged, expecting = "expected a duration such as 5s, 250ms or 1m30s")]
         enum Written {
             Seconds(f64),
             Text(String),
         }
         let time = match Written::deserialize(from)? {
-            // What is longer than a time can be is for ever.
+            // A duration that is too long to represent means forever.
             Written::Seconds(seconds) if seconds >= 0.0 => {
                 Some(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
             }
             Written::Seconds(_) => None,
             Written::Text(text) => duration(&text),
         };
-        let wrong = || serde::de::Error::custom("a time is written as in 5s, 250ms or 1m30s");
+        let wrong = || serde::de::Error::custom("expected a duration such as 5s, 250ms or 1m30s");
         time.map(Self).ok_or_else(wrong)
     }
 }
@@ -260,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_as_people_write_them() {
+    fn durations_accept_units_and_plain_seconds() {
         let ms = |text| duration(text).map(|time| time.as_millis());
         for (text, expected) in
             [("5s", 5_000), ("250ms", 250), ("1m30s", 90_000), ("1.5h", 5_400_000), ("3", 3_000)]

@@ -12,29 +12,29 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// With more than that in it the session hands over no more.
+/// Above this size, the session stops delivering.
 const FULL_BYTES: usize = 64 << 10;
 
-/// Which texts stand for what happens.
+/// Encodes messages and events as text.
 pub(crate) trait Format: Send + Sync + 'static {
-    /// A message of a subscription.
+    /// Encodes a message of a queue subscription.
     fn message(&self, out: &mut Vec<u8>, tag: Tag, message: &Message<'_>);
 
-    /// A message of a live subscription.
+    /// Encodes a message of a live subscription.
     fn live(&self, out: &mut Vec<u8>, tag: Tag, message: &LiveMessage<'_>, id: Option<MessageId>);
 
-    /// What distinguishes the texts of a live subscription from those of others: they are written
-    /// once for all that have the same.
+    /// Identifies the encoding of a live subscription. A message is encoded once for all
+    /// subscriptions with the same prefix.
     fn live_prefix(&self, tag: Tag) -> Vec<u8>;
 
-    /// The end of a subscription.
+    /// Encodes the end of a subscription.
     fn ended(&self, _: &mut Vec<u8>, _: Tag, _: Cause) {}
 
-    /// That publishing is held back, or goes on.
+    /// Encodes that publishing is blocked or has resumed.
     fn blocked(&self, _: &mut Vec<u8>, _: Option<Alarm>) {}
 }
 
-/// Appends a frame with that text.
+/// Appends a frame whose text `write` produces.
 pub(crate) fn frame(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -47,7 +47,7 @@ pub(crate) fn frame(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     }
 }
 
-/// The frames of a buffer, except empty ones.
+/// Returns the frames of a buffer, except empty ones.
 pub(crate) fn frames(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         loop {
@@ -65,11 +65,11 @@ pub(crate) fn frames(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 #[derive(Debug, Default)]
 struct Held {
     frames: Vec<u8>,
-    /// Bytes that were taken and that the client may not have.
+    /// The bytes that were taken but may not have reached the client.
     taken: usize,
     /// Why the session ended.
     refusal: Option<Refusal>,
-    /// Nobody takes anything any more.
+    /// Whether the receiving end has been dropped.
     is_abandoned: bool,
 }
 
@@ -86,11 +86,11 @@ impl Shared {
     }
 }
 
-/// The end from which frames are taken.
+/// The receiving end, from which the response task takes frames.
 #[derive(Debug)]
 pub(crate) struct Mailbox(Arc<Shared>);
 
-/// The end of the session.
+/// The sending end, which belongs to the session.
 struct Post<F> {
     shared: Arc<Shared>,
     format: Arc<F>,
@@ -98,14 +98,14 @@ struct Post<F> {
 }
 
 impl Mailbox {
-    /// A mailbox, and the outlet that fills it.
+    /// Creates a mailbox and the outlet that fills it.
     pub(crate) fn new<F: Format>(format: Arc<F>, client: Client) -> (Self, Box<dyn Outlet>) {
         let shared = Arc::new(Shared::default());
         (Self(Arc::clone(&shared)), Box::new(Post { shared, format, client }))
     }
 
-    /// Takes what there is, into an empty buffer. Waits until there is something; refused when the
-    /// session has ended. Taking says that what was taken before has reached the client.
+    /// Waits for frames and moves them into an empty buffer. Fails once the session has ended.
+    /// Calling this implies that the previous frames have reached the client.
     pub(crate) async fn take(&self, into: &mut Vec<u8>) -> Result<(), Refusal> {
         loop {
             let news = self.0.news.notified();
@@ -211,7 +211,7 @@ pub(crate) struct LiveFrames<F> {
     prefix: Vec<u8>,
 }
 
-/// The number of this door among live formats.
+/// Identifies HTTP among the formats of live messages.
 const DOOR: u8 = 3;
 
 impl<F: Format> LiveFrames<F> {
@@ -239,7 +239,7 @@ impl<F: Format> LiveFormat for LiveFrames<F> {
     }
 }
 
-/// The outlet of a session that nothing is handed over to.
+/// The outlet of a session that receives no deliveries.
 #[derive(Debug)]
 pub(crate) struct Unheard(pub(crate) Client);
 
@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_told_apart() {
+    fn a_buffer_splits_into_its_frames() {
         let mut out = Vec::new();
         for text in ["one", "", "three"] {
             frame(&mut out, |out| out.extend_from_slice(text.as_bytes()));

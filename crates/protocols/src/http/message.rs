@@ -19,70 +19,61 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// Begins the name of each header of a request that says something of a message.
+/// The prefix of the request headers that set message properties.
 const PREFIX: &str = "courant-";
-/// Begins the name of each header of a request that is one of the message.
+/// The prefix of the request headers that become message headers.
 const HEADER_PREFIX: &str = "courant-header-";
-/// The usual header for what a server is to do once.
+/// The standard header that makes a request safe to retry.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
-/// What `curl -d` calls every body.
+/// The content type that `curl -d` sends with every body.
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// What a publisher says of a message beside its payload.
+/// The properties of a message to publish.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 // Clients generated from the OpenAPI document use this name.
 #[schema(as = Said)]
 pub(crate) struct PublishProperties {
-    /// MIME type of the payload.
     #[schema(schema_with = schema::some_text, required = false)]
     pub(crate) content_type: Option<String>,
-    /// Encoding of the payload, such as `gzip`.
     #[schema(schema_with = schema::some_text, required = false)]
     pub(crate) content_encoding: Option<String>,
-    /// Matches a reply to its request.
     #[schema(schema_with = schema::some_text, required = false)]
     pub(crate) correlation_id: Option<String>,
-    /// Where a reply should go.
     #[schema(schema_with = schema::some_text, required = false)]
     pub(crate) reply_to: Option<String>,
-    /// The publishing application.
     #[schema(schema_with = schema::some_text, required = false)]
     pub(crate) app_id: Option<String>,
-    /// The publisher's own time, in milliseconds since 1970.
+    /// A timestamp set by the publisher, in Unix milliseconds.
     #[serde(deserialize_with = "super::input::some_whole")]
     pub(crate) timestamp: Option<u64>,
-    /// How long the message is of use, as in `30s`.
     #[schema(schema_with = schema::ttl, required = false)]
     pub(crate) ttl: Option<Time>,
-    /// How long it is not delivered yet, as in `30s`.
     #[schema(schema_with = schema::delay, required = false)]
     pub(crate) delay: Option<Time>,
-    /// Before that it is not delivered, in milliseconds since 1970.
+    /// The earliest delivery time, in Unix milliseconds.
     #[serde(deserialize_with = "super::input::some_whole")]
     pub(crate) deliver_at: Option<u64>,
-    /// Higher ones are delivered first, from 0 to 31; what is higher counts as 31.
+    /// The priority, from 0 to 31. Higher priorities are delivered first, and larger values count
+    /// as 31.
     #[serde(deserialize_with = "super::input::some_whole")]
     pub(crate) priority: Option<u64>,
-    /// Messages with the same one are handled one after the other.
     #[schema(schema_with = schema::some_text, required = false)]
     pub(crate) ordering_key: Option<String>,
-    /// A second message with the same one, to the same destination and within five minutes unless a
-    /// queue says otherwise, is not published: the answer names the first.
     #[schema(schema_with = schema::some_text, required = false)]
     pub(crate) dedup_key: Option<String>,
     /// The key that is derived from the request's `Idempotency-Key`, for a message without its own.
     #[serde(skip)]
     pub(crate) derived_key: Option<Vec<u8>>,
-    /// Headers: text, numbers, truth values or null.
     #[schema(schema_with = schema::headers, required = false)]
     pub(crate) headers: BTreeMap<String, serde_json::Value>,
-    /// False: durable queues keep it in memory only.
+    /// Set this to false to get the confirm before the message is synced to disk. The message can
+    /// then be lost in a crash.
     pub(crate) durable: Option<bool>,
 }
 
 impl PublishProperties {
-    /// What the head of a request says.
+    /// Reads the properties in the headers of a request.
     pub(crate) fn read(head: &HeaderMap) -> Result<Self, Problem> {
         let mut said = Self::default();
         let text = |name: &str, value: &axum::http::HeaderValue| {
@@ -127,22 +118,24 @@ impl PublishProperties {
     }
 
     fn set(&mut self, name: &str, value: String) -> Result<(), Problem> {
-        let wrong = |takes: &str| Problem::bad(format!("Courant-{name} takes {takes}"));
+        let wrong = |expected: &str| {
+            Problem::bad(format!("invalid header Courant-{name}: {value:?} is not {expected}"))
+        };
         match name {
             "correlation-id" => self.correlation_id = Some(value),
             "reply-to" => self.reply_to = Some(value),
             "app-id" => self.app_id = Some(value),
             "timestamp" => {
-                let time = value.parse().map_err(|_| wrong("milliseconds since 1970"))?;
+                let time = value.parse().map_err(|_| wrong("a time in Unix milliseconds"))?;
                 self.timestamp = Some(time);
             }
             "ttl" | "delay" => {
                 let time = super::input::duration(&value);
-                let time = Some(Time(time.ok_or_else(|| wrong("a time, as in 30s"))?));
+                let time = Some(Time(time.ok_or_else(|| wrong("a duration such as 30s"))?));
                 *(if name == "ttl" { &mut self.ttl } else { &mut self.delay }) = time;
             }
             "deliver-at" => {
-                let time = value.parse().map_err(|_| wrong("milliseconds since 1970"))?;
+                let time = value.parse().map_err(|_| wrong("a time in Unix milliseconds"))?;
                 self.deliver_at = Some(time);
             }
             "priority" => {
@@ -160,23 +153,24 @@ impl PublishProperties {
             _ => {
                 let known = "Correlation-Id, Reply-To, App-Id, Timestamp, Ttl, Delay, Deliver-At, \
                              Priority, Ordering-Key, Dedup-Key, Durable, Header-NAME";
-                let detail = format!("there is no header Courant-{name}; there are {known}");
+                let detail =
+                    format!("unknown header Courant-{name}; the Courant- headers are {known}");
                 return Err(Problem::bad(detail));
             }
         }
         Ok(())
     }
 
-    /// The headers as the broker takes them. Refused if the message says two times.
+    /// Converts the headers for the broker. Fails if the message has two delivery times.
     pub(crate) fn headers(&self) -> Result<Vec<Header<'_>>, Problem> {
         if self.delay.is_some() && self.deliver_at.is_some() {
-            return Err(Problem::bad("a message has delay or deliver_at, not both"));
+            return Err(Problem::bad("cannot set both delay and deliver_at; remove one of them"));
         }
         let headers = self.headers.iter();
         headers.map(|(name, value)| Ok(Header { name, value: header(name, value)? })).collect()
     }
 
-    /// All of it as the broker takes it.
+    /// Converts the properties for the broker.
     pub(crate) fn properties<'a>(
         &'a self,
         headers: &'a [Header<'a>],
@@ -202,13 +196,13 @@ impl PublishProperties {
     }
 }
 
-/// A text that may stand in quotes, as the draft of the IETF has it.
+/// Removes the quotes that the IETF draft of `Idempotency-Key` puts around the value.
 fn unquoted(text: String) -> String {
     let inner = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
     inner.map(str::to_owned).unwrap_or(text)
 }
 
-/// The value of a header.
+/// Converts the JSON value of a message header.
 pub(crate) fn header<'a>(name: &str, value: &'a serde_json::Value) -> Result<Value<'a>, Problem> {
     Ok(match value {
         serde_json::Value::Null => Value::Null,
@@ -220,21 +214,21 @@ pub(crate) fn header<'a>(name: &str, value: &'a serde_json::Value) -> Result<Val
             (None, None) => Value::Null,
         },
         _ => {
-            let detail = format!("the header {name} takes text, a number, true or false");
+            let detail = format!("header {name:?} must be a string, a number, a boolean or null");
             return Err(Problem::bad(detail));
         }
     })
 }
 
-/// A payload as it is sent: a JSON string stands for its text, anything else for itself.
+/// Returns the bytes of a payload: the text of a JSON string, or the JSON of any other value.
 pub(crate) fn payload(text: Option<&RawValue>, base64: Option<&str>) -> Result<Vec<u8>, Problem> {
     match (text.map(RawValue::get), base64) {
         (Some(_), Some(_)) => {
-            Err(Problem::bad("a message has payload or payload_base64, not both"))
+            Err(Problem::bad("cannot set both payload and payload_base64; remove one of them"))
         }
         (None, Some(base64)) => BASE64
             .decode(base64)
-            .map_err(|error| Problem::bad(format!("payload_base64 is not base64: {error}"))),
+            .map_err(|error| Problem::bad(format!("payload_base64 is not valid base64: {error}"))),
         (Some(text), None) if text.starts_with('"') => {
             let text: Result<String, _> = serde_json::from_str(text);
             text.map(String::into_bytes).map_err(|error| Problem::bad(error.to_string()))
@@ -244,21 +238,22 @@ pub(crate) fn payload(text: Option<&RawValue>, base64: Option<&str>) -> Result<V
     }
 }
 
-/// A message as it is handed over.
+/// A delivered message.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Received<'a> {
-    /// What settles it; none where nothing has to be settled.
+    /// The ID to acknowledge the message with. It is absent for live messages, which need no ack.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(crate) id: Option<Id>,
-    /// 1 for the first delivery.
+    /// The delivery attempt number, starting at 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) attempt: Option<u16>,
     /// `yes` if it has been delivered before, or `maybe` if that could have happened before a
     /// crash.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) redelivered: Option<&'static str>,
-    /// The exchange or topic it was published to; none for a queue.
+    /// The exchange or topic that the message was published to. It is absent if the message was
+    /// published directly to a queue.
     #[serde(skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
     pub(crate) exchange: &'a str,
@@ -266,37 +261,36 @@ pub(crate) struct Received<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
     pub(crate) key: &'a str,
-    /// The payload, if it is text.
+    /// The payload, if it is valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) payload: Option<&'a str>,
-    /// The payload in base64, if it is not.
+    /// The payload in base64, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) payload_base64: Option<String>,
-    /// MIME type of the payload.
+    /// The MIME type of the payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) content_type: Option<&'a str>,
-    /// Encoding of the payload.
+    /// The encoding of the payload, such as `gzip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) content_encoding: Option<&'a str>,
-    /// Matches a reply to its request.
+    /// An identifier that matches a reply to its request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) correlation_id: Option<String>,
-    /// Where a reply should go.
+    /// The destination for a reply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reply_to: Option<&'a str>,
-    /// The publishing application.
+    /// The name of the publishing application.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) app_id: Option<&'a str>,
-    /// The publisher's own time, in milliseconds since 1970.
+    /// A timestamp set by the publisher, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) timestamp: Option<u64>,
-    /// Headers.
     #[serde(skip_serializing_if = "Headers::is_empty")]
     #[schema(schema_with = schema::headers, required = false)]
     pub(crate) headers: Headers<'a>,
 }
 
-/// A message's id and perhaps the lease of a delivery, as text.
+/// A message ID with the optional lease of a delivery, serialized as text.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Id(Handle);
 
@@ -306,13 +300,13 @@ impl Id {
         Self(Handle { id, lease: (lease != Lease::NONE).then_some(lease.0) })
     }
 
-    /// Reads what was sent with a message.
+    /// Parses the `id` of a message.
     pub(crate) fn parse(text: &str) -> Result<Self, Problem> {
         let handle = Handle::parse(text.trim().as_bytes());
         handle.map(Self).map_err(|_| Problem::about(Refusal::BadHandle, text))
     }
 
-    /// The message, and the lease if it was said.
+    /// Returns the message ID and the lease, if there is one.
     pub(crate) fn parts(self) -> (MessageId, Option<Lease>) {
         let Handle { id, lease } = self.0;
         (MessageId { shard: id.shard, seq: id.seq }, lease.map(Lease))
@@ -327,7 +321,7 @@ impl<'de> Deserialize<'de> for Id {
             type Value = Id;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("the id that came with a message")
+                f.write_str("a message ID")
             }
 
             fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Id, E> {
@@ -405,35 +399,39 @@ impl<'a> Received<'a> {
     }
 }
 
-/// A message as it lies in its queue.
+/// A message in a queue, with its delivery state.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Waiting {
-    /// Names the message.
+    /// The message ID.
     #[schema(value_type = String)]
     id: Id,
-    /// `ready`, `delayed`, `blocked` by an earlier one of its ordering key, `delivered`, or
-    /// `leaving`.
+    /// `ready`, `delayed`, `blocked` (by an earlier message with the same ordering key),
+    /// `delivered` (unacked) or `leaving` (being moved or dead-lettered).
     state: &'static str,
-    /// Until when it is delayed, in milliseconds since 1970.
+    /// The time at which a delayed message becomes ready, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     until: Option<u64>,
-    /// How often it was delivered.
+    /// When the message entered the queue, in milliseconds since 1970. For a queue that is not
+    /// durable, this is an estimate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) enqueued: Option<u64>,
+    /// The number of times that the message was delivered.
     deliveries: u16,
-    /// How many of these were failed attempts.
+    /// The number of failed delivery attempts.
     failed: u16,
-    /// What a consumer said of it last.
+    /// The reason that a consumer gave for the latest failure.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schema(required = false)]
     reason: String,
-    /// The user who published it.
+    /// The user who published the message.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schema(required = false)]
     user: String,
-    /// The client that published it, as it calls itself.
+    /// The client ID of the publisher.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schema(required = false)]
     client_id: String,
-    /// The message.
+    /// The payload and properties.
     #[schema(value_type = Received)]
     message: serde_json::Value,
 }
@@ -453,6 +451,7 @@ impl Waiting {
             id: Id::new(message.id, Lease::NONE),
             state: message.state.as_str(),
             until,
+            enqueued: None,
             deliveries: message.deliveries,
             failed: message.failed,
             reason: message.reason.clone(),
@@ -463,7 +462,7 @@ impl Waiting {
     }
 }
 
-/// Shows a message that was handed over as it is sent.
+/// Passes the JSON representation of a delivered message to `show`.
 pub(crate) fn received<T>(message: &Message<'_>, show: impl FnOnce(Received<'_>) -> T) -> T {
     let mut room = Vec::new();
     // The headers live as long as this function.
@@ -477,7 +476,7 @@ pub(crate) fn received<T>(message: &Message<'_>, show: impl FnOnce(Received<'_>)
     show(Received { id, attempt, redelivered, ..Received::new(place, message.payload, &said) })
 }
 
-/// The same of a live message.
+/// Like [`received`], for a live message.
 pub(crate) fn received_live<T>(
     message: &LiveMessage<'_>,
     show: impl FnOnce(Received<'_>) -> T,

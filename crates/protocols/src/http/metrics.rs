@@ -15,7 +15,7 @@ pub(crate) fn routes() -> Router {
 }
 
 async fn metrics(caller: Caller) -> Result<impl IntoResponse, Problem> {
-    // Whoever may see how the broker is doing may see this.
+    // Metrics require the same permission as the broker's statistics.
     caller.session()?.stats().map_err(|refusal| Problem::about(refusal, "metrics"))?;
     let page = tokio::task::spawn_blocking(move || page(&caller)).await;
     let page = page.map_err(|_| Problem::from(Refusal::Closing))?;
@@ -60,7 +60,7 @@ fn write_histogram(page: &mut String, name: &str, histogram: &courant::Histogram
     let _ = writeln!(page, "{name}_sum {}\n{name}_count {count}", seconds(histogram.sum_us()));
 }
 
-/// Names are what users write.
+/// Escapes a label value, which users choose.
 fn escape(out: &mut String, name: &str) {
     for sign in name.chars() {
         match sign {

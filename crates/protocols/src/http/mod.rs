@@ -5,6 +5,7 @@
 //! `v1/` has Courant's routes, which `openapi.rs` describes, and `compat/` has those of other
 //! brokers. `tunnel.rs` carries AMQP and MQTT over a WebSocket.
 
+mod annotations;
 mod caller;
 pub(crate) mod compat;
 mod dashboard;
@@ -36,27 +37,27 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Options of the HTTP door.
+/// The options of the HTTP listener.
 #[derive(Debug, Clone)]
 pub struct HttpOptions {
-    /// Where it listens.
+    /// The address to listen on.
     pub address: SocketAddr,
-    /// Connections at a time.
+    /// The maximum number of open connections.
     pub connections_max: usize,
-    /// How many of them one source may have.
+    /// The connection limits for one source address.
     pub per_source: SourceCaps,
-    /// What is shown to clients that want TLS; without one they are refused.
+    /// The TLS certificate. Without one, TLS connections are rejected.
     pub certificate: Option<Certificate>,
-    /// Whether clients without TLS are refused.
+    /// Whether plaintext connections are rejected.
     pub tls_required: bool,
-    /// Names by which clients may call the broker, beside addresses and `localhost`; `*` stands for
-    /// all. Without any, all names are good as soon as there are users.
+    /// The host names that clients may use, in addition to IP addresses and `localhost`. `*` allows
+    /// any name. If the list is empty and users are configured, any name is allowed.
     pub hosts: Vec<String>,
-    /// Origins (`https://example.com`) whose pages may use the broker from a browser; `*` stands
-    /// for all. Pages that the broker itself serves always may.
+    /// The origins, such as `https://example.com`, whose pages may send requests from a browser.
+    /// `*` allows any origin. The broker's own pages are always allowed.
     pub origins: Vec<String>,
-    /// Requests that one source may send in a second, but for those about health; 0: as many as it
-    /// likes.
+    /// The maximum number of requests per second from one source address, excluding health checks.
+    /// 0 means no limit.
     pub requests_per_second: u64,
 }
 
@@ -91,17 +92,16 @@ impl Default for ProxyOptions {
     }
 }
 
-/// Opens the door.
+/// Starts the HTTP listener.
 ///
 /// # Errors
-/// If the address is taken; or is not loopback while no credential exists, since then nobody but
-/// this machine is let in.
+/// Fails if the address is in use, or if it is not a loopback address and no users are configured.
 pub async fn listen(broker: Broker, options: HttpOptions) -> io::Result<Listening> {
     listen_beside(broker, options, &[]).await
 }
 
-/// The same beside other doors of the broker, each with its protocol: it says where they listen,
-/// and browsers get to that of `amqp` by the path `/amqp`, to that of `mqtt` by `/mqtt`.
+/// Like [`listen`], with the broker's other listeners and their protocols. The management API
+/// reports their ports, and browsers can reach `amqp` at the path `/amqp` and `mqtt` at `/mqtt`.
 ///
 /// # Errors
 /// As [`listen`].

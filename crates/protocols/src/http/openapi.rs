@@ -1,17 +1,16 @@
-//! Registers the routes under `/v1`, and serves their `OpenAPI` description and a page that shows
-//! it.
+//! Registers the routes under `/v1`, and serves their `OpenAPI` document. The page at `/docs`,
+//! which `dashboard.rs` serves, displays it.
 
 use super::problem::Problem;
-use super::schema;
+use super::{annotations, schema};
 use crate::http::problem::Refusals;
 use crate::http::v1::{
     browse, claim, commit, dead_letters, overview, policies, publish, resources, rewind, schedules,
     search, sse, websocket,
 };
 use axum::Router;
-use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue};
+use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::routing::get;
-use serde_json::json;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{OpenApi as Document, RefOr, Required};
@@ -19,23 +18,36 @@ use utoipa::{Modify, OpenApi};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// The page that shows the document. It needs no network.
-const PAGE: &str = include_str!("page.html");
-
 #[derive(OpenApi)]
 #[openapi(
     info(
         title = "Courant",
-        description = "Queues, topics and exchanges over HTTP. Names in paths are encoded as in \
-                       any address: a slash as %2F. Every refusal has a number and a name, which \
-                       docs/reference/errors.md explains."
+        description = "Publish and consume messages, and manage queues, exchanges, policies and \
+                       schedules.\n\n\
+                       Percent-encode the names in paths: write a slash as `%2F`. Every route \
+                       accepts `?namespace=NAME`, which is `/` by default. If the broker has \
+                       users, send a password with Basic authentication or a token with Bearer \
+                       authentication. An error response has a stable `number` and `name`, and a \
+                       `detail` that suggests a fix."
+    ),
+    tags(
+        (name = "messages", description = "Publish, claim, acknowledge and inspect messages."),
+        (name = "queues", description = "Create, inspect, change and delete queues."),
+        (name = "exchanges", description = "Route messages to queues with exchanges and bindings."),
+        (name = "topics", description = "Deliver each message to every subscriber of a topic."),
+        (name = "streams", description = "Receive messages as server-sent events."),
+        (name = "dead letters", description = "Inspect and redrive messages that failed."),
+        (name = "policies", description = "Apply settings to queues and exchanges by name."),
+        (name = "schedules", description = "Publish messages at recurring times."),
+        (name = "namespaces", description = "Isolate applications, like AMQP virtual hosts."),
+        (name = "overview", description = "Monitor the broker, its clients and its users."),
     ),
     components(schemas(Problem), responses(Refusals)),
     modifiers(&Common)
 )]
 struct Api;
 
-/// What every route takes: a credential, and a namespace.
+/// Adds the authentication schemes that every route accepts.
 struct Common;
 
 impl Modify for Common {
@@ -55,7 +67,7 @@ impl Modify for Common {
     }
 }
 
-/// Adds what every operation takes to those that were collected.
+/// Adds the parameters, schemas and descriptions that all operations share.
 fn complete(api: &mut Document) {
     for item in api.paths.paths.values_mut() {
         let operations =
@@ -67,11 +79,16 @@ fn complete(api: &mut Document) {
 }
 
 fn complete_one(operation: &mut Operation) {
-    for answer in operation.responses.responses.values_mut() {
+    for (status, answer) in &mut operation.responses.responses {
         if let RefOr::T(answer) = answer
             && answer.description.is_empty()
         {
-            "Done".clone_into(&mut answer.description);
+            let description = match status.as_str() {
+                "201" => "The object was created.",
+                "204" => "The request succeeded. The response has no body.",
+                _ => "The request succeeded.",
+            };
+            description.clone_into(&mut answer.description);
         }
     }
     for parameter in operation.parameters.iter_mut().flatten() {
@@ -89,19 +106,20 @@ fn complete_one(operation: &mut Operation) {
     let namespace = ParameterBuilder::new()
         .name("namespace")
         .parameter_in(ParameterIn::Query)
-        .description(Some("The namespace that it is about"))
+        .description(Some("The namespace in which the request runs."))
         .schema(Some(schema::namespace()));
     operation.parameters.get_or_insert_default().push(namespace.build().into());
 }
 
-/// What the dashboard asks beside the rest.
-fn for_people() -> OpenApiRouter {
+/// Returns the routes for monitoring and troubleshooting.
+fn monitoring_routes() -> OpenApiRouter {
     OpenApiRouter::new()
         .routes(routes!(browse::route))
         .routes(routes!(browse::move_messages))
         .routes(routes!(browse::explain))
         .routes(routes!(dead_letters::groups))
         .routes(routes!(dead_letters::redrive))
+        .routes(routes!(super::v1::connections::close_connection))
         .routes(routes!(overview::users))
         .routes(routes!(overview::me))
         .routes(routes!(overview::overview))
@@ -110,8 +128,8 @@ fn for_people() -> OpenApiRouter {
         .routes(routes!(overview::history_of_queue))
 }
 
-/// What queues remember, and what schedules do.
-fn of_memory() -> OpenApiRouter {
+/// Returns the routes for rewinds, forks, schedules and transactions.
+fn replay_and_schedule_routes() -> OpenApiRouter {
     OpenApiRouter::new()
         .routes(routes!(rewind::rewind))
         .routes(routes!(rewind::fork))
@@ -120,24 +138,6 @@ fn of_memory() -> OpenApiRouter {
         .routes(routes!(schedules::run_schedule))
         .routes(routes!(schedules::upcoming))
         .routes(routes!(commit::commit))
-}
-
-/// Adds the rules that the library cannot express: a message has one payload and one time, and no
-/// key if it goes to a queue.
-fn add_exclusions(json: &mut serde_json::Value) {
-    let there = json!({"not": {"type": "null"}});
-    let both = |one: &str, other: &str| {
-        let properties = json!({one: there, other: there});
-        json!({"required": [one, other], "properties": properties})
-    };
-    let schemas = &mut json["components"]["schemas"];
-    schemas["Said"]["not"] = both("delay", "deliver_at");
-    schemas["Start"]["not"] = both("since", "message");
-    schemas["NewFork"]["not"] = both("since", "message");
-    let message = &mut schemas["NewMessage"];
-    message["not"] = both("payload", "payload_base64");
-    message["if"] = json!({"properties": {"to": {"pattern": "^queue:"}}});
-    message["then"] = json!({"properties": {"key": {"maxLength": 0}}});
 }
 
 pub(crate) fn routes() -> Router {
@@ -180,28 +180,17 @@ pub(crate) fn routes() -> Router {
                 std::sync::Arc::new(super::v1::sent::SentEvents::default()),
             )),
         )
-        .merge(for_people())
-        .merge(of_memory())
+        .merge(monitoring_routes())
+        .merge(replay_and_schedule_routes())
         .split_for_parts();
     complete(&mut api);
     let mut json = serde_json::to_value(&api).unwrap_or_default();
-    add_exclusions(&mut json);
+    annotations::add(&mut json);
     let json = json.to_string();
-    let page = [
-        (CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8")),
-        (
-            CONTENT_SECURITY_POLICY,
-            HeaderValue::from_static(
-                "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
-                 connect-src 'self'; frame-ancestors 'none'",
-            ),
-        ),
-    ];
     let kind = [(CONTENT_TYPE, HeaderValue::from_static("application/json"))];
     router
         .route("/v1/ws", get(websocket::open))
         .route("/openapi.json", get(async move || (kind, json)))
-        .route("/docs", get(async move || (page, PAGE)))
 }
 
 #[cfg(test)]

@@ -7,24 +7,24 @@ use courant::Refusal;
 use serde::Serialize;
 use utoipa::{ToResponse, ToSchema};
 
-/// Why a request was not done.
+/// An error, in the format of RFC 9457.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub(crate) struct Problem {
-    /// The status of the answer.
+    /// The HTTP status code.
     #[schema(minimum = 400, maximum = 599)]
     pub(crate) status: u16,
-    /// What the status stands for.
+    /// The reason phrase of the status code.
     pub(crate) title: &'static str,
-    /// The stable number of the refusal; see `docs/reference/errors.md`.
+    /// The error number, which is stable across versions.
     pub(crate) number: u16,
-    /// The stable name of the refusal.
+    /// The error name, which is stable across versions.
     pub(crate) name: &'static str,
-    /// What is wrong, and what to do about it.
+    /// A description of the error with a suggested fix. The wording can change between versions.
     pub(crate) detail: String,
 }
 
 impl Problem {
-    /// A refusal about something that can be named.
+    /// Returns the catalog's error for the object named `subject`.
     pub(crate) fn about(refusal: Refusal, subject: &str) -> Self {
         Self::new(refusal, refusal.explain(subject))
     }
@@ -49,12 +49,12 @@ impl Problem {
         }
     }
 
-    /// What was sent is not what the route takes.
+    /// Returns the error for an invalid request.
     pub(crate) fn bad(detail: impl Into<String>) -> Self {
         Self::new(Refusal::BadOption, detail.into())
     }
 
-    /// The same with another status.
+    /// Replaces the status.
     pub(crate) fn with(mut self, status: StatusCode) -> Self {
         self.status = status.as_u16();
         self.title = status.canonical_reason().unwrap_or_default();
@@ -74,7 +74,7 @@ impl From<courant::Refused> for Problem {
 
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
-        Self::about(refusal, "this")
+        Self::about(refusal, "")
     }
 }
 
@@ -93,41 +93,43 @@ impl IntoResponse for Problem {
         if matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
-        // For routes that say it in other words.
+        // The compatibility routes translate the error into their own format.
         response.extensions_mut().insert(self);
         response
     }
 }
 
-/// There is nothing under this path.
+/// Responds to a path that has no route.
 pub(crate) async fn no_route(uri: axum::http::Uri) -> Problem {
-    let detail = format!("there is nothing at {}; see /openapi.json for what there is", uri.path());
+    let detail =
+        format!("no route matches {}; see /docs or /openapi.json for the routes", uri.path());
     Problem::new(Refusal::UnknownVerb, detail).with(StatusCode::NOT_FOUND)
 }
 
-/// The path is there, with other methods, which the answer names in `Allow`.
+/// Responds to a method that the path does not support.
 pub(crate) async fn no_method(method: axum::http::Method, uri: axum::http::Uri) -> Response {
-    let detail = format!("{} does not take {method}; `Allow` says what it takes", uri.path());
+    let path = uri.path();
+    let detail = format!("{path} does not support {method}; use a method from the Allow header");
     let problem = Problem::new(Refusal::UnknownVerb, detail);
     let mut response = problem.with(StatusCode::METHOD_NOT_ALLOWED).into_response();
-    // The router adds the methods that there are.
+    // The router adds the supported methods.
     response.headers_mut().remove(ALLOW);
     response
 }
 
-/// What to do about it here, where the usual words are commands of another protocol.
+/// Returns the fix for an error whose catalog entry suggests a command of another protocol.
 fn remedy(refusal: Refusal) -> Option<&'static str> {
     Some(match refusal {
         Refusal::NoSuchQueue => "declare it first: PUT /v1/queues/NAME",
         Refusal::NoSuchTopic => "declare it first: PUT /v1/topics/NAME",
         Refusal::NoSuchExchange => "declare it first: PUT /v1/exchanges/NAME",
         Refusal::NoSuchSubscriber => "declare it first: PUT /v1/topics/TOPIC/subscribers/NAME",
-        Refusal::CredentialsRequired => "send them in the header `Authorization`",
+        Refusal::CredentialsRequired => "send them in the Authorization header",
         _ => return None,
     })
 }
 
-/// The status of a refusal.
+/// Returns the HTTP status of an error.
 fn status(refusal: Refusal) -> StatusCode {
     match refusal {
         Refusal::UnknownVerb
@@ -148,7 +150,7 @@ fn status(refusal: Refusal) -> StatusCode {
         Refusal::FrameTooLarge | Refusal::MessageTooLarge | Refusal::MessageTooLargeForQueue => {
             StatusCode::PAYLOAD_TOO_LARGE
         }
-        // The exchange is of another kind.
+        // The binding does not fit the type of the exchange.
         Refusal::BadBinding
         | Refusal::DeclaredOtherwise
         | Refusal::QueueExists
@@ -193,12 +195,12 @@ fn status(refusal: Refusal) -> StatusCode {
         | Refusal::LogPoisoned
         | Refusal::Closing
         | Refusal::BodyUnreadable => StatusCode::SERVICE_UNAVAILABLE,
-        // It was said wrongly.
+        // The request is malformed.
         _ => StatusCode::BAD_REQUEST,
     }
 }
 
-/// Why it was not done
+/// The request failed.
 #[derive(ToResponse)]
 #[response(content_type = "application/problem+json")]
 #[expect(dead_code, reason = "describes an answer")]

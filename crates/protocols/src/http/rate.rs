@@ -6,13 +6,13 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// Counts the requests of the running second.
+/// Counts the requests of the current second.
 #[derive(Debug)]
 pub(crate) struct Rate {
-    /// 0: no bound, and nothing is counted.
+    /// 0 means no limit, and disables counting.
     max: u64,
     begun: Instant,
-    /// The second since the beginning, and its requests.
+    /// The number of the current second, and the requests of each source in it.
     counts: Mutex<(u64, HashMap<Source, u64>)>,
 }
 
@@ -21,7 +21,7 @@ impl Rate {
         Self { max, begun: Instant::now(), counts: Mutex::default() }
     }
 
-    /// Counts a request. Returns false if it is one too many.
+    /// Counts a request. Returns false if it exceeds the limit.
     pub(crate) fn allows(&self, source: IpAddr) -> bool {
         self.max == 0 || self.count(source, self.begun.elapsed().as_secs()) <= self.max
     }
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_source_and_each_second_counts_by_itself() {
+    fn requests_are_counted_per_source_and_second() {
         let (rate, one, other) = (Rate::new(2), [10, 0, 0, 1].into(), [10, 0, 0, 2].into());
         let counts = [(one, 0), (one, 0), (other, 0), (one, 1), (one, 1)];
         assert_eq!(counts.map(|(source, second)| rate.count(source, second)), [1, 2, 1, 1, 2]);

@@ -3,7 +3,7 @@
 use utoipa::openapi::schema::{AdditionalProperties, ArrayBuilder, OneOfBuilder, SchemaType};
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 
-/// Names have up to 255 bytes; those with other letters than ASCII fewer characters.
+/// Names have up to 255 bytes, so names that are not ASCII have fewer characters.
 macro_rules! name {
     () => {
         r"([ -~]{1,255}|[^\x00-\x1f\x7f-\x9f]{1,63})"
@@ -17,7 +17,7 @@ fn text(pattern: &str, about: &str) -> ObjectBuilder {
         .description(Some(about).filter(|about| !about.is_empty()))
 }
 
-/// The same where `null` stands for leaving it out.
+/// Makes a string schema nullable. Null is the same as omitting the field.
 fn or_null(text: ObjectBuilder) -> Schema {
     text.schema_type(SchemaType::from_iter([Type::String, Type::Null])).build().into()
 }
@@ -29,47 +29,47 @@ pub(crate) fn name() -> Schema {
     text(NAME, "").build().into()
 }
 
-/// That of another exchange, or null.
+/// The name of an alternate exchange, or null.
 pub(crate) fn alternate() -> Schema {
-    or_null(text(NAME, "The exchange where messages go that find no other way"))
+    or_null(text(NAME, "The alternate exchange."))
 }
 
-/// That of a namespace, where the usual one can be left out.
+/// The name of a namespace, which is `/` by default.
 pub(crate) fn namespace() -> Schema {
     text(NAME, "").default(Some("/".into())).build().into()
 }
 
-/// `queue:NAME` and the like.
+/// A destination such as `queue:NAME`.
 pub(crate) fn place() -> Schema {
     let pattern = concat!("^(queue|topic|exchange):", name!(), "$");
-    text(pattern, "queue:NAME, topic:NAME or exchange:NAME").build().into()
+    text(pattern, "`queue:NAME`, `topic:NAME` or `exchange:NAME`.").build().into()
 }
 
-/// The same, or null.
+/// A destination, or null.
 pub(crate) fn some_place() -> Schema {
     let pattern = concat!("^(queue|topic|exchange):", name!(), "$");
-    or_null(text(pattern, "queue:NAME, topic:NAME or exchange:NAME"))
+    or_null(text(pattern, "`queue:NAME`, `topic:NAME` or `exchange:NAME`."))
 }
 
 const DIED_IN: &str = concat!("^queue:", name!(), "$");
 
-/// Where a message died.
+/// The original queue of a dead letter.
 pub(crate) fn died_in() -> Schema {
-    text(DIED_IN, "Only dead letters that died there: queue:NAME").build().into()
+    text(DIED_IN, "The original queue of the dead letters, as `queue:NAME`.").build().into()
 }
 
-/// The same, or null.
+/// The original queue of a dead letter, or null.
 pub(crate) fn some_died_in() -> Schema {
-    or_null(text(DIED_IN, "Only those that died there: queue:NAME"))
+    or_null(text(DIED_IN, "The original queue of the dead letters, as `queue:NAME`."))
 }
 
-/// What a binding leads from.
+/// The source of a binding.
 pub(crate) fn source() -> Schema {
     let pattern = concat!("^(topic|exchange):", name!(), "$");
-    text(pattern, "topic:NAME or exchange:NAME").build().into()
+    text(pattern, "`topic:NAME` or `exchange:NAME`.").build().into()
 }
 
-/// Where dead letters go.
+/// The destination of dead letters.
 pub(crate) const DEAD_LETTER: &str = concat!("^(none|(queue|topic|exchange):", name!(), ")$");
 
 /// A key and its weight.
@@ -79,7 +79,7 @@ macro_rules! weight {
     };
 }
 
-/// Some of them, as in `gold=5,silver=2`.
+/// A list of keys and weights, such as `gold=5,silver=2`.
 pub(crate) const KEY_WEIGHTS: &str = concat!("^", weight!(), "(,", weight!(), "){0,99}$");
 
 /// Short texts have up to 255 bytes.
@@ -87,7 +87,7 @@ pub(crate) const SHORT: &str = r"^([\x00-\x7f]{0,255}|[\s\S]{0,63})$";
 
 /// A routing key.
 pub(crate) fn key() -> Schema {
-    text(SHORT, "The routing key").build().into()
+    text(SHORT, "The routing key.").build().into()
 }
 
 /// A short text, or null.
@@ -95,40 +95,40 @@ pub(crate) fn some_text() -> Schema {
     or_null(text(SHORT, ""))
 }
 
-/// A number in the digits of ids, without a leading zero.
+/// A number in the alphabet of IDs, without a leading zero.
 macro_rules! number {
     ($more:literal) => {
         concat!("[1-9a-hjkmnp-tv-z][0-9a-hjkmnp-tv-z]{0,", $more, "}")
     };
 }
 
-/// Names a message, perhaps with the lease of its delivery.
+/// A message ID, optionally with the lease of a delivery.
 pub(crate) fn id() -> Schema {
     let pattern = concat!("^", number!(14), r"(\.", number!(11), ")?$");
-    text(pattern, "The id that came with the message").build().into()
+    text(pattern, "A message ID.").build().into()
 }
 
-/// The same, or null.
+/// A message ID, or null.
 pub(crate) fn some_id() -> Schema {
     let pattern = concat!("^", number!(14), r"(\.", number!(11), ")?$");
-    or_null(text(pattern, "The id that came with the message"))
+    or_null(text(pattern, "A message ID."))
 }
 
-/// Some of them.
+/// A list of message IDs.
 pub(crate) fn ids() -> Schema {
     let max = Some(crate::http::schema::SETTLE_MAX);
     ArrayBuilder::new().items(RefOr::T(id())).max_items(max).build().into()
 }
 
-/// Some of them, with the leases of their deliveries.
+/// A list of message IDs with the leases of their deliveries.
 pub(crate) fn claims() -> Schema {
     let pattern = concat!("^", number!(14), r"\.", number!(11), "$");
-    let id = text(pattern, "The id that came with the claim").build();
+    let id = text(pattern, "A message ID with the lease of its claim.").build();
     let max = Some(crate::http::schema::SETTLE_MAX);
     ArrayBuilder::new().items(RefOr::T(id.into())).max_items(max).build().into()
 }
 
-/// Some of them, or null.
+/// A list of message IDs, or null.
 pub(crate) fn some_ids() -> Schema {
     let max = Some(crate::http::schema::SETTLE_MAX);
     let kinds = SchemaType::from_iter([Type::Array, Type::Null]);
@@ -141,80 +141,85 @@ const LEASE: &str = "^([1-9][0-9]{2,6}ms|[1-9][0-9]{0,3}s?|[1-9][0-9]?m|[1-9]h)$
 
 /// How long to wait.
 pub(crate) fn wait() -> Schema {
-    text(TIME, "How long to wait, as in 20s").examples(["20s"]).build().into()
+    text(TIME, "A duration, such as `20s`.").examples(["20s"]).build().into()
 }
 
 /// How long a claim lasts.
 pub(crate) fn lease() -> Schema {
-    text(LEASE, "How long the claims last, as in 30s").examples(["30s"]).build().into()
+    text(LEASE, "A duration from 100ms to 12h, such as `30s`.").examples(["30s"]).build().into()
 }
 
-/// A time in JSON, where a number is seconds; or null.
+/// A duration in JSON: a string, a number of seconds, or null.
 fn some_time(time: ObjectBuilder) -> ObjectBuilder {
     time.schema_type(SchemaType::from_iter([Type::String, Type::Number, Type::Null]))
 }
 
-/// How long a message is of use.
+/// The time to live of a message.
 pub(crate) fn ttl() -> Schema {
-    let time = some_time(text(TIME, "How long the message is of use, as in 20s"));
+    let time = some_time(text(TIME, "The time to live, such as `20s`."));
     time.minimum(Some(0)).build().into()
 }
 
-/// How long a message is not delivered.
+/// The delay before a delivery.
 pub(crate) fn delay() -> Schema {
-    let time = some_time(text(TIME, "How long to wait before it is delivered, as in 20s"));
+    let time = some_time(text(TIME, "The delivery delay, such as `20s`."));
     time.minimum(Some(0)).build().into()
 }
 
-/// How long claims last from now on.
+/// The duration of an extended lease.
 pub(crate) fn new_lease() -> Schema {
-    let lease =
-        some_time(text(LEASE, "How long those in extend are claimed from now on, as in 30s"));
+    let lease = some_time(text(LEASE, "The new duration of the lease, such as `30s`."));
     lease.minimum(Some(1)).maximum(Some(43_200)).build().into()
 }
 
-/// Text, a number, a truth value or null, by names.
+/// Message headers, whose values are strings, numbers, booleans or null.
 pub(crate) fn headers() -> Schema {
     let kinds = [Type::String, Type::Number, Type::Boolean, Type::Null];
     let value = ObjectBuilder::new().schema_type(SchemaType::from_iter(kinds));
     ObjectBuilder::new()
         .property_names(Some(text(SHORT, "")))
         .additional_properties(Some(AdditionalProperties::RefOr(value.build().into())))
-        .description(Some("Text, numbers, truth values or null, by names"))
+        .description(Some("Headers by name. Each value is a string, a number, a boolean or null."))
         .build()
         .into()
 }
 
-/// A payload in JSON: anything.
+/// A payload, which can be any JSON value.
 pub(crate) fn payload() -> Schema {
     let any = ObjectBuilder::new().schema_type(SchemaType::AnyValue);
-    any.description(Some("Text; anything else is sent as its JSON")).build().into()
+    any.description(Some("A string is published as text, and any other value as JSON."))
+        .build()
+        .into()
 }
 
-/// Bytes in base64, with padding or without; or null.
+/// Base64 with optional padding, or null.
 pub(crate) fn base64() -> Schema {
     let pattern = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}(==)?|[A-Za-z0-9+/]{3}=?)?$";
-    or_null(text(pattern, "The payload in base64, instead"))
+    or_null(text(pattern, "The payload in base64."))
 }
 
-/// Which messages a binding leads on: by key, by weight, or by headers.
+/// The rule of a binding: a key, a weight or headers.
 pub(crate) fn rule() -> Schema {
     let closed =
         || ObjectBuilder::new().additional_properties(Some(AdditionalProperties::FreeForm(false)));
     let weight = ObjectBuilder::new().schema_type(Type::Integer);
     let weight = weight.minimum(Some(1)).maximum(Some(1000));
     let mode = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["all", "any"]));
-    let by_key = closed().property("key", some_text()).description(Some(
-        "Those with this key, or a key that matches it; with an empty one if it is not said.",
-    ));
+    let weight = weight.description(Some("The binding's weight relative to the other bindings."));
+    let mode = mode.description(Some("Whether `all` headers must match (the default), or `any`."));
+    let key = or_null(text(SHORT, "The binding key or pattern. The default is an empty key."));
+    let by_key = closed()
+        .property("key", key)
+        .description(Some("Selects messages by routing key, for `direct` and `topic` exchanges."));
     let by_weight = closed().property("weight", weight).required("weight");
-    let by_weight = by_weight.description(Some("A share of all; for the kind `hash`."));
+    let by_weight =
+        by_weight.description(Some("Selects a share of the messages, for `hash` exchanges."));
     let by_headers = closed().property("headers", headers()).property("match", mode);
     let by_headers = by_headers
         .required("headers")
-        .description(Some("Those with all or any of these headers; for the kind `headers`."));
+        .description(Some("Selects messages by their headers, for `headers` exchanges."));
     OneOfBuilder::new().item(by_key).item(by_weight).item(by_headers).build().into()
 }
 
-/// Most messages that one request settles.
+/// The maximum number of messages that one request acknowledges.
 pub(crate) const SETTLE_MAX: usize = 10_000;

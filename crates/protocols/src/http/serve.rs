@@ -41,12 +41,12 @@ use tower_service::Service;
 
 /// The longest TLS handshake, and the interval of HTTP/2 pings.
 const HEAD_WITHIN: Duration = Duration::from_secs(30);
-/// Longest head of a request.
+/// The size limit of a request's headers.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// Requests at a time on one connection of HTTP/2.
+/// The maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
 
-/// What all connections of the door share.
+/// The state that all connections of the listener share.
 pub(crate) struct Door {
     gate: Arc<Gate>,
     allowed: Allowed,
@@ -123,7 +123,7 @@ async fn serve(door: Arc<Door>, stream: TcpStream, source: IpAddr, counted: Coun
     if !is_tls {
         return answer(stream, &door, connection).await;
     }
-    // Without a certificate there is nothing that such a client would understand.
+    // Without a certificate, the broker cannot send anything that a TLS client understands.
     let Some(certificate) = door.gate.tls().0 else { return };
     let mut config = (*certificate.0).clone();
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
@@ -135,7 +135,7 @@ async fn serve(door: Arc<Door>, stream: TcpStream, source: IpAddr, counted: Coun
     }
 }
 
-/// Answers the requests of a connection.
+/// Serves the requests of a connection.
 async fn answer(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     door: &Arc<Door>,
@@ -198,7 +198,7 @@ async fn respond(
         Ok(origin) => origin,
         Err(problem) => return problem.into_response(),
     };
-    // A script has its own form for logging in; browsers open theirs if they see the ways.
+    // A script has its own login form. `WWW-Authenticate` would open the browser's dialog.
     let is_script = request.headers().get("x-requested-with").is_some();
     let is_health = health::PATHS.contains(&request.uri().path());
     let management_method = is_management_api(request.uri()).then(|| request.method().clone());

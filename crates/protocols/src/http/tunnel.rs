@@ -22,7 +22,7 @@ use courant::access::Source;
 use futures_util::{SinkExt, StreamExt};
 use std::sync::Arc;
 
-/// Leads the path with the name of a protocol to its door.
+/// Routes `/PROTOCOL` to the listener of that protocol.
 pub(crate) fn route(protocol: &str, door: Arc<dyn Serve>) -> Router {
     let path = format!("/{protocol}");
     let protocol = protocol.to_owned();
@@ -45,7 +45,7 @@ fn open(
     let permit = permit.map_err(|_| Problem::about(Refusal::TooManyConnections, ""))?;
     let counted = door.gate().sources.admit(Source::from(source));
     let counted = counted.map_err(|refusal| Problem::about(refusal, ""))?;
-    // Before there was a standard, MQTT's was called so.
+    // MQTT 3.1 clients use this subprotocol name.
     let upgrade = bounded(upgrade).protocols([protocol, "mqttv3.1".to_owned()]);
     let (pipe, far_end) = Pipe::new(connection.is_tls);
     let gate = Arc::clone(&connection.gate);

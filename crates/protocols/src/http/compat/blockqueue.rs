@@ -23,7 +23,7 @@ use courant::{
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Messages that a read gives at most.
+/// The maximum number of messages that one read returns.
 const READ_MAX: u32 = 10;
 
 /// The most messages in one request.
@@ -40,11 +40,11 @@ pub(crate) fn routes() -> Router {
         .route(subscriber, get(read).delete(delete_subscriber))
         .route(&format!("{subscriber}/messages/batch"), delete(delete_messages))
         .route(&format!("{subscriber}/messages/{{id}}"), delete(delete_message))
-        .layer(axum::middleware::map_response(in_its_words))
+        .layer(axum::middleware::map_response(translate_error))
 }
 
-/// What is wrong, in that broker's words.
-async fn in_its_words(response: Response) -> Response {
+/// Converts an error to `BlockQueue`'s format.
+async fn translate_error(response: Response) -> Response {
     let Some(Problem { title, detail, .. }) = response.extensions().get() else { return response };
     let words = serde_json::json!({ "error": detail, "message": title });
     (response.status(), axum::Json(words)).into_response()
@@ -90,7 +90,9 @@ impl Options {
             QueueOptions { max_attempts: self.max_attempts, ..QueueOptions::default() };
         if let Some(text) = &self.visibility_duration {
             let time = duration(text).ok_or_else(|| {
-                Problem::bad(format!("visibility_duration {text:?} is no time such as 5m"))
+                Problem::bad(format!(
+                    "visibility_duration must be a duration such as 5m, not {text:?}"
+                ))
             })?;
             policies.visibility_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         }
@@ -101,10 +103,10 @@ impl Options {
 async fn make_topic(caller: Caller, GoJson(new): GoJson<NewTopic>) -> Answer {
     let mut session = caller.session()?;
     if session.inspect_exchange(&new.name).is_ok() {
-        let problem = Problem::bad(format!("the topic {} exists", new.name));
+        let problem = Problem::bad(format!("topic {:?} already exists", new.name));
         return Err(problem.with(StatusCode::CONFLICT));
     }
-    // Nothing is made if one of them cannot be.
+    // Validate all subscribers before anything is created.
     let policies: Result<Vec<_>, _> =
         new.subscribers.iter().map(|it| it.option.policies()).collect();
     let policies = policies?;
@@ -128,7 +130,7 @@ async fn subscribe(
     Ok(())
 }
 
-/// A session, if the topic exists.
+/// Starts a session, and fails if the topic does not exist.
 fn with_topic(caller: &Caller, topic: &str) -> Result<Session, Problem> {
     let session = caller.session()?;
     match session.inspect_exchange(topic) {
@@ -188,7 +190,7 @@ async fn delete_topic(caller: Caller, Path(topic): Path<String>) -> Answer {
     Ok(success(None))
 }
 
-/// The names of a topic's subscribers, and of their queues.
+/// Returns the names of a topic's subscribers and of their queues.
 fn subscribers(session: &Session, topic: &str) -> Result<Vec<(String, String)>, Problem> {
     let of = Some(BindTo::Exchange(topic));
     let (mut found, mut after) = (Vec::new(), None);
@@ -205,7 +207,7 @@ fn subscribers(session: &Session, topic: &str) -> Result<Vec<(String, String)>, 
     }
 }
 
-/// How a subscriber is doing.
+/// The message counts of a subscriber.
 #[derive(Serialize)]
 struct Status {
     name: String,
@@ -217,7 +219,7 @@ async fn status(caller: Caller, Path(topic): Path<String>) -> Answer<Vec<Status>
     let session = with_topic(&caller, &topic)?;
     let mut all = Vec::new();
     for (name, queue) in subscribers(&session, &topic)? {
-        // One that was deleted meanwhile is not there any more.
+        // Skip a subscriber that was deleted in the meantime.
         let Ok(counts) = session.inspect(&queue) else { continue };
         let (unpublished_message, unacked_message) = (counts.ready, counts.leased);
         all.push(Status { name, unpublished_message, unacked_message });
@@ -340,8 +342,9 @@ async fn read(
 ) -> Result<Response, Problem> {
     with_topic(&caller, &topic)?;
     let wait = match &timeout {
-        Some(text) => duration(text)
-            .ok_or_else(|| Problem::bad(format!("timeout {text:?} is no time such as 5s")))?,
+        Some(text) => duration(text).ok_or_else(|| {
+            Problem::bad(format!("timeout must be a duration such as 5s, not {text:?}"))
+        })?,
         None => Duration::ZERO,
     };
     let queue = subscriber_queue(&topic, &subscriber);
@@ -351,7 +354,7 @@ async fn read(
     Ok(list("{\"message\":\"success\",\"data\":[", &claimed, "]}", write_message))
 }
 
-/// A queue that does not exist is a subscriber that does not.
+/// Reports a missing queue as a missing subscriber.
 fn unknown(problem: Problem, subscriber: &str) -> Problem {
     if problem.number == Refusal::NoSuchQueue.number() {
         return Problem::about(Refusal::NoSuchSubscriber, subscriber);
@@ -380,7 +383,7 @@ async fn acknowledge(caller: Caller, (topic, name): (&str, &str), ids: &[Id]) ->
     let results = settle(&mut session, &queue, ids, (Verdict::Ack, "")).await;
     let results = results.map_err(|problem| unknown(problem, name))?;
     session.sync_settles().await?;
-    // One that is gone already is what was asked for.
+    // Acknowledging a message that is already gone is not an error.
     let failed = results.into_iter().filter_map(Result::err);
     match failed.into_iter().find(|refusal| *refusal != Refusal::NoSuchMessage) {
         Some(refusal) => Err(Problem::about(refusal, &queue)),

@@ -48,7 +48,9 @@ async fn make_exchange(
 ) -> Result<StatusCode, Problem> {
     let word = new.kind.to_ascii_lowercase();
     let kind = ExchangeKind::from_word(&word);
-    let kind = kind.ok_or_else(|| Problem::bad("type is fanout or direct"))?;
+    let kind = kind.ok_or_else(|| {
+        Problem::bad(format!("unknown exchange type {word:?}; use fanout or direct"))
+    })?;
     let request = AdminRequest::DeclareExchange(&new.name, ExchangeOptions::of(kind));
     caller.session()?.admin(request).await?;
     Ok(StatusCode::OK)
@@ -94,7 +96,8 @@ struct NewMessage {
     payload: Option<Box<RawValue>>,
 }
 
-/// Text is kept as it is, so that other doors see it like that; anything else as its JSON.
+/// Publishes a string as text, so that other protocols receive it unquoted, and other values as
+/// JSON.
 async fn publish_one(
     caller: Caller,
     head: RequestHeaders,
@@ -123,7 +126,7 @@ async fn publish_one(
     Ok(StatusCode::OK)
 }
 
-/// Messages as that broker shows them.
+/// Encodes messages in the format of `pub-sub`.
 struct Updates;
 
 #[derive(Serialize)]
@@ -143,7 +146,7 @@ enum Body<'a> {
 }
 
 impl Format for Updates {
-    /// It has live subscriptions only.
+    /// `pub-sub` has only live subscriptions.
     fn message(&self, _: &mut Vec<u8>, _: Tag, _: &Message<'_>) {}
 
     fn live(
@@ -213,12 +216,12 @@ impl Listener for Client {
 }
 
 impl Client {
-    /// Shows what comes into a queue from now on; the queue keeps it.
+    /// Streams copies of a queue's new messages. The messages stay in the queue.
     async fn subscribe(&mut self, text: &[u8]) -> Result<(), Problem> {
         crate::http::denial::watch(&self.session);
         let asked: Asked = input::parse(&crate::http::json::with_lowercase_keys(text, 0)?)?;
         if !asked.kind.eq_ignore_ascii_case("SUBSCRIBE") {
-            return Err(Problem::bad("type is SUBSCRIBE"));
+            return Err(Problem::bad(format!("unknown type {:?}; use SUBSCRIBE", asked.kind)));
         }
         let queue = &asked.payload.queue_name;
         let frames = Arc::new(LiveFrames::new(Arc::clone(&self.updates), 0));

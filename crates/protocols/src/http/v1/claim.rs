@@ -17,14 +17,14 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 
-/// Longest wait for a message.
+/// The longest wait for a message.
 const WAIT_MAX: Duration = Duration::from_mins(5);
-/// Most messages in one answer.
+/// The maximum number of messages in one response.
 const CLAIM_MAX: u32 = 1_000;
-/// Longest time that a message waits: a hundred years. Whoever says more gets that.
+/// The longest delay, which is a hundred years. Longer delays are reduced to it.
 const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3600 * 1000;
 
-/// What is asked of a queue.
+/// The parameters of a claim.
 pub(crate) struct Wanted {
     pub(crate) wait: Duration,
     pub(crate) count: u32,
@@ -61,7 +61,7 @@ pub(crate) async fn claim(
     }
 }
 
-/// Settles messages of a queue, and waits until that is on disk.
+/// Acks, nacks or rejects messages of a queue by ID.
 pub(crate) async fn settle(
     session: &mut Session,
     queue: &str,
@@ -73,7 +73,7 @@ pub(crate) async fn settle(
     settled.map_err(|refusal| Problem::about(refusal, queue))
 }
 
-/// Messages as objects.
+/// Encodes messages as JSON objects.
 pub(crate) struct Objects;
 
 impl Format for Objects {
@@ -96,7 +96,7 @@ impl Format for Objects {
     }
 }
 
-/// Appends something as JSON.
+/// Appends a value as JSON.
 pub(crate) fn write(out: &mut Vec<u8>, what: &impl Serialize) {
     let start = out.len();
     if serde_json::to_writer(&mut *out, what).is_err() {
@@ -126,28 +126,32 @@ pub(crate) fn list(
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct HowToClaim {
-    /// How long to wait for a message, as in `20s`; at most five minutes.
+    /// How long to wait for a message, such as `20s`, up to five minutes. By default, the request
+    /// does not wait.
     #[param(schema_with = schema::wait, required = false)]
     timeout: Option<Time>,
-    /// Most messages to claim.
+    /// The maximum number of messages to claim.
     #[param(nullable = false, minimum = 1, maximum = 1000, default = 1)]
     max: Option<u32>,
-    /// How long they are claimed for, as in `30s`; the queue's `visibility` if it is not said.
+    /// The duration of the lease, such as `30s`. The default is the queue's `visibility` setting.
     #[param(schema_with = schema::lease, required = false)]
     lease: Option<Time>,
 }
 
-/// Messages that were claimed.
+/// The result of a claim.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Claimed<'a> {
-    /// None, if none came in time.
+    /// The claimed messages. The list is empty if none arrived before the timeout.
     messages: Vec<Received<'a>>,
 }
 
 /// Claim messages
 ///
-/// Waits until there is one. Who claims messages has to settle them within their lease, over
-/// whatever connection; else others get them.
+/// Returns ready messages and hides them from other consumers until their lease expires. With
+/// `timeout`, the request waits for the first message.
+///
+/// Acknowledge each message by its `id`, over any connection. A message that is not acknowledged
+/// within its lease is redelivered.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/claim", tag = "messages",
     params(("queue" = String, Path, description = "Name of the queue"), HowToClaim),
@@ -163,7 +167,7 @@ pub(crate) async fn claim_some(
 ) -> Result<Response, Problem> {
     let count = how.max.unwrap_or(1);
     if !(1..=CLAIM_MAX).contains(&count) {
-        return Err(Problem::bad(format!("max is a number from 1 to {CLAIM_MAX}")));
+        return Err(Problem::bad(format!("max must be from 1 to {CLAIM_MAX}, not {count}")));
     }
     let wait = how.timeout.map_or(Duration::ZERO, |time| time.0);
     let wanted = Wanted { wait, count, lease_ms: how.lease.map(Time::ms) };
@@ -171,53 +175,44 @@ pub(crate) async fn claim_some(
     Ok(list("{\"messages\":[", &claimed, "]}", |out, it| Objects.message(out, 0, it)))
 }
 
-/// Messages to be settled, by the ids that came with them.
+/// The messages to ack, nack, reject, snooze or extend, by the IDs that the claim returned.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Verdicts {
-    /// Handled: they leave the queue.
     #[schema(schema_with = schema::ids, required = false)]
     ack: Vec<Id>,
-    /// Not handled: they are delivered again, and it counts as a failed attempt.
     #[schema(schema_with = schema::ids, required = false)]
     nack: Vec<Id>,
-    /// To be handled later: they are delivered again after `delay`, and that is no failed attempt.
     #[schema(schema_with = schema::ids, required = false)]
     snooze: Vec<Id>,
-    /// When those in `nack` and `snooze` are delivered again; the queue's policies say when those
-    /// in `nack` are, if it is not said.
     #[schema(schema_with = schema::delay, required = false)]
     delay: Option<Time>,
-    /// Why those in `nack` and `reject` were not handled; kept with them, up to 512 bytes.
     #[schema(schema_with = schema::some_text, required = false)]
     reason: Option<String>,
-    /// Not to be handled: they become dead letters, or leave the queue and are counted.
     #[schema(schema_with = schema::ids, required = false)]
     reject: Vec<Id>,
-    /// Still in work: their lease begins again.
     #[schema(schema_with = schema::ids, required = false)]
     extend: Vec<Id>,
-    /// How long the lease of those is from now on.
     #[schema(schema_with = schema::new_lease, required = false)]
     lease: Option<Time>,
 }
 
-/// What became of them.
+/// The result of an ack, nack or reject request.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Settled {
-    /// How many were settled, or extended.
+    /// The number of messages for which the action succeeded.
     settled: usize,
-    /// Those that were not.
+    /// The messages for which the action failed.
     refused: Vec<NotSettled>,
 }
 
-/// A message that was not settled, and why.
+/// A message for which an action failed.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct NotSettled {
-    /// As it was sent.
+    /// The message ID from the request.
     #[schema(value_type = String)]
     id: Id,
-    /// Why.
+    /// The error.
     problem: Problem,
 }
 
@@ -229,10 +224,10 @@ impl NotSettled {
     }
 }
 
-/// Settle messages
+/// Ack, nack or reject messages
 ///
-/// Whoever may consume from the queue may settle its messages, claimed or not, over any connection.
-/// The answer comes when it is on disk.
+/// Any user who may consume from the queue can acknowledge its messages over any connection, even
+/// if they are not claimed. The broker responds once the result is on disk.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/settle", tag = "messages",
     params(("queue" = String, Path, description = "Name of the queue")),
@@ -251,11 +246,11 @@ pub(crate) async fn settle_some(
     let delay = delay.map(|delay| delay.ms().min(DELAY_MS_MAX));
     let reason = reason.unwrap_or_default();
     if ack.len() + nack.len() + reject.len() + extend.len() + snooze.len() > SETTLE_MAX {
-        return Err(Problem::bad(format!("settle at most {SETTLE_MAX} messages at a time")));
+        return Err(Problem::bad(format!("a request can have at most {SETTLE_MAX} message IDs")));
     }
     let lease = lease.map(Time::ms);
     if lease.is_some_and(|ms| !(VISIBILITY_MS_MIN..=VISIBILITY_MS_MAX).contains(&ms)) {
-        return Err(Problem::bad("lease is a time from 100ms to 12h"));
+        return Err(Problem::bad("the lease must be between 100ms and 12h"));
     }
     let mut session = caller.kept_session()?;
     let mut answer = Settled { settled: 0, refused: Vec::new() };
@@ -283,11 +278,13 @@ pub(crate) async fn settle_some(
 }
 
 /// Acknowledge a message
+///
+/// Removes the message from the queue. The broker responds once the ack is on disk.
 #[utoipa::path(
     delete, path = "/v1/queues/{queue}/messages/{id}", tag = "messages",
     params(
         ("queue" = String, Path, description = "Name of the queue"),
-        ("id" = String, Path, description = "The id that came with the message")
+        ("id" = String, Path, description = "The `id` that the claim returned")
     ),
     responses((status = 204), (status = "default", response = crate::http::problem::Refusals))
 )]

@@ -13,30 +13,28 @@ use courant::{ConfirmLevel, Handle, Outgoing, Refusal, Session, TransactionError
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Messages that were claimed, and what was made of them.
+/// The claims to acknowledge and the messages to publish in one transaction.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Transaction {
-    /// Claims of this queue that are handled: ids as they came, with their leases.
     #[serde(default)]
     #[schema(schema_with = schema::claims, required = false)]
     ack: Vec<Id>,
-    /// Claims that cannot be handled: they become dead letters.
     #[serde(default)]
     #[schema(schema_with = schema::claims, required = false)]
     reject: Vec<Id>,
-    /// Messages to publish.
+    /// The messages to publish.
     #[serde(default, deserialize_with = "super::publish::limited_messages")]
     #[schema(max_items = 10_000, required = false)]
     messages: Vec<NewMessage>,
 }
 
-/// What was done.
+/// The result of a transaction.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Committed {
-    /// How many messages were settled.
+    /// The number of messages that were acked or rejected.
     settled: usize,
-    /// The messages that were published, in their order.
+    /// The confirms of the published messages, in request order.
     messages: Vec<Confirmed>,
 }
 
@@ -47,7 +45,7 @@ pub(crate) struct Committed {
 /// duplicates. The broker responds once the transaction is on disk.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/commit", tag = "messages",
-    params(("queue" = String, Path, description = "Name of the queue of the claims")),
+    params(("queue" = String, Path, description = "Name of the queue that holds the claims")),
     request_body = Transaction,
     responses((status = 200, body = Committed), (status = "default", response = Refusals))
 )]
@@ -58,7 +56,9 @@ pub(crate) async fn commit(
     Json(Transaction { ack, reject, mut messages }): Json<Transaction, 3>,
 ) -> Result<Answer<Committed>, Problem> {
     if ack.len() + reject.len() + messages.len() > SETTLE_MAX {
-        return Err(Problem::bad(format!("do at most {SETTLE_MAX} things together")));
+        return Err(Problem::bad(format!(
+            "a transaction can have at most {SETTLE_MAX} acks, rejects and messages in total"
+        )));
     }
     head.check(messages.len())?;
     for (index, message) in messages.iter_mut().enumerate() {
@@ -69,7 +69,9 @@ pub(crate) async fn commit(
     let verdicts = verdicts.map(|(id, verdict)| {
         let (message, lease) = id.parts();
         let lease = lease.ok_or_else(|| {
-            Problem::bad(format!("{id} has no lease: send the id as it came with the claim"))
+            Problem::bad(format!(
+                "ID {id} has no lease; send the ID exactly as the claim returned it"
+            ))
         })?;
         Ok((Handle { seq: message.seq, lease }, verdict))
     });
@@ -101,7 +103,10 @@ pub(crate) async fn commit(
         let index = place.saturating_sub(messages.len());
         let problem = match (messages.get(place), ack.iter().chain(&reject).nth(index)) {
             (Some(NewMessage { to, .. }), _) => {
-                Problem::about(refusal, to.split_once(':').map_or("", |(_, name)| name))
+                let bound =
+                    batch.get(place).and_then(|it| session.bound_queue_rejection(it.to, refusal));
+                let name = to.split_once(':').map_or("", |(_, name)| name);
+                bound.map_or_else(|| Problem::about(refusal, name), Problem::from)
             }
             (None, Some(id)) if refusal == Refusal::NotOpen => {
                 ended_claim(*id, queued.get(index) == Some(&true))

@@ -11,37 +11,37 @@ use courant::{AdminRequest, Chosen, Died, MessageId, Resource};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Dead letters that lie in one queue and died of the same.
+/// The dead letters in one queue that have the same origin, cause and error.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Group {
-    /// The queue that holds them.
+    /// The queue that contains the dead letters.
     queue: String,
-    /// Where they died: `queue:NAME`.
+    /// The original queue, as `queue:NAME`.
     from: String,
     /// The cause: `rejected`, `max-attempts`, `expired` or `overflow`.
     cause: String,
-    /// What the last consumer said; may be empty.
+    /// The reason that the last consumer gave. It can be empty.
     error: String,
-    /// How many there are.
+    /// The number of messages in the group.
     messages: u64,
-    /// When the first died, in milliseconds since 1970.
+    /// The time at which the first message was dead-lettered, in Unix milliseconds.
     oldest: u64,
-    /// When the last did.
+    /// The time at which the last message was dead-lettered, in Unix milliseconds.
     newest: u64,
 }
 
-/// All groups.
+/// A summary of the dead letters.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Groups {
-    /// In order of their queues.
+    /// The groups, sorted by queue.
     groups: Vec<Group>,
-    /// Whether these are all: no more than 10,000 messages are looked at.
+    /// Whether the groups cover all dead letters. The broker examines at most 10,000 messages.
     is_complete: bool,
 }
 
-/// Group dead letters by what they died of
+/// List dead letters by cause
 #[utoipa::path(
-    get, path = "/v1/dead-letters", tag = "messages",
+    get, path = "/v1/dead-letters", tag = "dead letters",
     responses((status = 200, body = Groups), (status = "default", response = Refusals))
 )]
 pub(crate) async fn groups(caller: Caller) -> Result<Answer<Groups>, Problem> {
@@ -58,74 +58,75 @@ pub(crate) async fn groups(caller: Caller) -> Result<Answer<Groups>, Problem> {
     Ok(Answer(Groups { groups: groups.into_iter().map(group).collect(), is_complete }))
 }
 
-/// The highest rate, in messages a second.
+/// The highest rate, in messages per second.
 const RATE_MAX: u32 = 1_000_000;
 
-/// Which dead letters are sent back, and how fast.
+/// Selects the dead letters to redrive, and the rate.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Redrive {
-    /// The queue that holds them.
     #[schema(schema_with = schema::name)]
     queue: String,
-    /// Only those that died of this.
+    /// Selects only the messages with this cause: `rejected`, `max-attempts`, `expired` or
+    /// `overflow`.
     #[serde(default)]
     cause: Option<String>,
-    /// Only those of which the last consumer said this.
+    /// Selects only the messages for which the last consumer gave this reason.
     #[serde(default)]
     error: Option<String>,
-    /// Only those that died there: `queue:NAME`.
     #[serde(default)]
     #[schema(schema_with = schema::some_died_in, required = false)]
     from: Option<String>,
-    /// Only these.
     #[serde(default)]
     #[schema(schema_with = schema::some_ids, required = false)]
     ids: Option<Vec<Id>>,
-    /// At most so many a second.
+    /// The maximum number of messages per second.
     #[serde(default)]
     #[schema(minimum = 1, maximum = 1_000_000)]
     rate: Option<u32>,
-    /// Only say what would happen.
+    /// If true, the response previews the redrive and no messages are moved.
     #[serde(default)]
     #[schema(required = false)]
     dry_run: bool,
 }
 
-/// Reads where a message died: `queue:NAME`.
+/// Parses the original queue of a dead letter, which has the form `queue:NAME`.
 pub(crate) fn died_in(from: Option<&str>) -> Result<Option<&str>, Problem> {
     let Some(from) = from else { return Ok(None) };
     let name = from.strip_prefix("queue:");
-    name.map(Some).ok_or_else(|| Problem::bad("from is queue:NAME"))
+    name.map(Some)
+        .ok_or_else(|| Problem::bad(format!("from must have the form queue:NAME, not {from:?}")))
 }
 
-/// How many go where.
+/// One destination of a redrive.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Going {
-    /// `queue:NAME`.
+    /// The destination, as `queue:NAME`.
     to: String,
-    /// How many.
+    /// The number of messages for this destination.
     messages: u64,
 }
 
-/// What happens, or would.
+/// The result or the preview of a redrive.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Redriven {
-    /// How many dead letters that is.
+    /// The number of selected dead letters.
     messages: usize,
-    /// Where they go.
+    /// The destinations of the messages.
     to: Vec<Going>,
-    /// The number under which `/v1/workers` shows how far it is, until it is done; none if nothing
-    /// is sent.
+    /// The ID of the background job, which `/v1/workers` lists until it finishes. It is absent if
+    /// no messages are moved.
     #[serde(skip_serializing_if = "Option::is_none")]
     worker: Option<u32>,
 }
 
-/// Send dead letters back into the queue that they died in
+/// Redrive dead letters
 ///
-/// It goes on when the answer was given, and ends with the broker: what was not sent by then stays.
+/// Moves dead letters back to their original queues. The redrive continues in the background after
+/// the response. A broker restart stops it, and the remaining messages stay in the dead-letter
+/// queue.
 #[utoipa::path(
-    post, path = "/v1/dead-letters/redrive", tag = "messages",
+    post, path = "/v1/dead-letters/redrive", tag = "dead letters",
     request_body = Redrive,
     responses((status = 200, body = Redriven), (status = "default", response = Refusals))
 )]
@@ -134,13 +135,13 @@ pub(crate) async fn redrive(
     Json(wanted): Json<Redrive>,
 ) -> Result<Answer<Redriven>, Problem> {
     if wanted.rate.is_some_and(|rate| !(1..=RATE_MAX).contains(&rate)) {
-        return Err(Problem::bad("rate is a number from 1 to 1000000"));
+        return Err(Problem::bad(format!("rate must be from 1 to {RATE_MAX} messages per second")));
     }
     let Redrive { queue, cause, error, from, ids, rate, dry_run } = &wanted;
     let (cause, error) = (cause.as_deref(), error.as_deref());
     let died = Died { queue: died_in(from.as_deref())?, cause, error };
     let ids = ids.as_ref().map(|ids| ids.iter().map(|id| id.parts().0).collect::<Vec<MessageId>>());
-    // Also where none are chosen.
+    // The queue is checked even if no messages are selected.
     ask(&caller, AdminRequest::Check(Resource::Queue(queue))).await?;
     let mut session = caller.session()?;
     let refused = |refusal| Problem::about(refusal, queue);

@@ -30,7 +30,6 @@ pub(crate) struct Which {
 pub(crate) struct NewPolicy {
     /// A regular expression that is searched for in the names of queues and exchanges.
     pattern: String,
-    /// `all` (the default), `queues`, `exchanges`, `classic_queues` or `quorum_queues`.
     #[schema(schema_with = schema::some_text, required = false)]
     apply_to: Option<String>,
     /// If several policies match, the one with the highest priority applies.
@@ -42,15 +41,14 @@ pub(crate) struct NewPolicy {
     #[serde(default)]
     #[schema(required = false)]
     settings: Settings,
-    /// The alternate exchange for exchanges that have none.
     #[schema(schema_with = schema::some_text, required = false)]
     alternate: Option<String>,
 }
 
-/// A policy.
+/// A policy, which applies settings to the queues and exchanges whose names match a pattern.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Policy {
-    /// Its name.
+    /// The name of the policy.
     name: String,
     /// Whether it is an operator policy.
     operator: bool,
@@ -101,7 +99,7 @@ pub(crate) async fn list_policies(caller: Caller) -> Result<Answer<Page<Policy>>
     Ok(Answer(Page { items, next: None, total: None }))
 }
 
-/// Show a policy
+/// Get a policy
 #[utoipa::path(
     get, path = "/v1/policies/{policy}", tag = "policies",
     params(("policy" = String, Path, description = "Name of the policy"), Which),

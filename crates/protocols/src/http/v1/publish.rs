@@ -20,15 +20,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
 
-/// How far messages have to have come before they are confirmed.
+/// The confirm level: `memory` (in the broker's memory), `written` (passed to the operating system)
+/// or `committed` (synced to disk).
 #[derive(Debug, Clone, Copy, Default, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Confirm {
-    /// The broker has it in memory.
+    /// The message is in the broker's memory.
     Memory,
-    /// The operating system has it.
+    /// The message has been passed to the operating system.
     Written,
-    /// It is on disk.
+    /// The message is synced to disk.
     #[default]
     Committed,
 }
@@ -56,7 +57,8 @@ impl From<ConfirmLevel> for Confirm {
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct HowToPublish {
-    /// How far the message has to have come before the answer; `committed` if it is not said.
+    /// The level that a message must reach before the broker responds: `memory`, `written` (passed
+    /// to the operating system) or `committed` (synced to disk). The default is `committed`.
     #[serde(default)]
     #[param(inline, required = false)]
     confirm: Confirm,
@@ -65,38 +67,39 @@ pub(crate) struct HowToPublish {
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct HowToRoute {
-    /// How far the message has to have come before the answer; `committed` if it is not said.
+    /// The level that a message must reach before the broker responds: `memory`, `written` (passed
+    /// to the operating system) or `committed` (synced to disk). The default is `committed`.
     #[serde(default)]
     #[param(inline, required = false)]
     confirm: Confirm,
-    /// The routing key.
-    #[serde(default)]
+    /// The routing key. `routing_key` is an alias of this parameter.
+    #[serde(default, alias = "routing_key")]
     #[param(schema_with = schema::key, required = false)]
     key: String,
 }
 
-/// What became of a message.
+/// The confirm of a published message.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Confirmed {
-    /// Names the message.
+    /// The message ID.
     #[schema(value_type = String)]
     id: Id,
-    /// How far it has come.
+    /// The confirm level that the message reached.
     confirm: Confirm,
-    /// How many queues it reached.
+    /// The number of queues that received the message.
     queues: u32,
-    /// Whether a message with its deduplication key was there already: `id` is that one, and
-    /// nothing was published.
+    /// True if an earlier message had the same deduplication key. Nothing was published, and `id`
+    /// is the ID of the earlier message.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     duplicate: bool,
 }
 
-/// Messages to be published in order.
+/// A batch of messages.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewMessages {
-    /// The messages.
+    /// The messages to publish, in order.
     #[serde(deserialize_with = "limited_messages")]
     #[schema(max_items = 10_000)]
     messages: Vec<NewMessage>,
@@ -134,52 +137,48 @@ pub(crate) fn limited_messages<'de, D: Deserializer<'de>>(
     deserializer.deserialize_seq(Limited)
 }
 
-/// A message, and where it goes.
+/// A message and its destination.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewMessage {
-    /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
     #[schema(schema_with = schema::place)]
     pub(crate) to: String,
-    /// The routing key.
     #[serde(default)]
     #[schema(schema_with = schema::key, required = false)]
     pub(crate) key: String,
-    /// The payload. Anything but text is sent as its JSON.
     #[serde(default)]
     #[schema(schema_with = schema::payload, required = false)]
     pub(crate) payload: Option<Box<RawValue>>,
-    /// The payload in base64, instead.
     #[schema(schema_with = schema::base64, required = false)]
     pub(crate) payload_base64: Option<String>,
-    /// What else is said of it.
+    /// The properties and headers of the message.
     #[serde(default)]
     #[schema(value_type = PublishProperties, required = false)]
     pub(crate) properties: Object<PublishProperties>,
 }
 
-/// What became of many messages, in their order.
+/// The results of a batch.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Outcomes {
-    /// One for each message.
+    /// One result per message, in request order.
     outcomes: Vec<Outcome>,
 }
 
-/// What became of one of them.
+/// The result for one message: a confirm or an error.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 pub(crate) enum Outcome {
-    /// It was published.
+    /// The message was published.
     Confirmed(Confirmed),
-    /// It was refused.
+    /// The message was rejected.
     Refused(Problem),
 }
 
-/// Bytes that are published at a time: live subscribers get them in one piece, and are only
-/// waited for in between.
+/// The most bytes that are published at once. Live subscribers receive them together, and the
+/// publisher waits for slow subscribers only between pieces.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// How many of these messages are published next.
+/// Returns the number of messages in the next piece.
 fn piece(batch: &[Outgoing<'_>]) -> usize {
     let mut bytes = 0;
     let fits = |message: &&Outgoing<'_>| {
@@ -189,7 +188,7 @@ fn piece(batch: &[Outgoing<'_>]) -> usize {
     batch.iter().take_while(fits).count().max(1)
 }
 
-/// Publishes messages and waits until each has come as far as it should. One outcome a message.
+/// Publishes messages, waits until each reaches its confirm level, and returns one result for each.
 pub(crate) async fn publish(
     session: &mut Session,
     batch: &[Outgoing<'_>],
@@ -261,11 +260,14 @@ async fn publish_body(
 
 /// Publish a message to a queue
 ///
-/// The body is the payload, as it is. `Content-Type` and `Content-Encoding` go with the message,
-/// and so do the headers `Courant-Correlation-Id`, `-Reply-To`, `-App-Id`, `-Timestamp`, `-Ttl`,
-/// `-Delay`, `-Deliver-At`, `-Priority`, `-Ordering-Key`, `-Durable`, and any
-/// `Courant-Header-NAME`. With an `Idempotency-Key` the request can be sent again: the message is
-/// published once.
+/// The request body is the payload. `Content-Type` and `Content-Encoding` are stored with the
+/// message. The headers `Courant-Correlation-Id`, `Courant-Reply-To`, `Courant-App-Id`,
+/// `Courant-Timestamp`, `Courant-Ttl`, `Courant-Delay`, `Courant-Deliver-At`, `Courant-Priority`,
+/// `Courant-Ordering-Key` and `Courant-Durable` set the properties of the same names, and
+/// `Courant-Header-NAME` sets the message header `NAME`.
+///
+/// Send an `Idempotency-Key` header to make the request safe to retry. A repeated request with the
+/// same key publishes nothing.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/messages", tag = "messages",
     params(("queue" = String, Path, description = "Name of the queue"), HowToPublish),
@@ -285,6 +287,9 @@ pub(crate) async fn to_queue(
 }
 
 /// Publish a message to a topic
+///
+/// The request body is the payload. Request headers set the message's properties, as when you
+/// publish to a queue.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/messages", tag = "messages",
     params(("topic" = String, Path, description = "Name of the topic"), HowToPublish),
@@ -304,6 +309,9 @@ pub(crate) async fn to_topic(
 }
 
 /// Publish a message to an exchange
+///
+/// The request body is the payload. Request headers set the message's properties, as when you
+/// publish to a queue.
 #[utoipa::path(
     post, path = "/v1/exchanges/{exchange}/messages", tag = "messages",
     params(("exchange" = String, Path, description = "Name of the exchange"), HowToRoute),
@@ -323,7 +331,7 @@ pub(crate) async fn to_exchange(
     publish_body(caller, (to, &exchange), how.confirm, request).await
 }
 
-/// What a text such as `queue:orders` stands for.
+/// Parses a destination such as `queue:orders`.
 pub(crate) fn destination<'a>(to: &'a str, key: &'a str) -> Result<Destination<'a>, Problem> {
     crate::publish::place(to, key.as_bytes()).map_err(Problem::bad)
 }
@@ -360,10 +368,10 @@ impl<'a> Prepared<'a> {
     }
 }
 
-/// Publish many messages
+/// Publish a batch of messages
 ///
-/// They are published in order. Each has an outcome of its own: some may be refused and the others
-/// published.
+/// The messages are published in order. Each has its own result, so check `outcomes`: the status is
+/// 200 even if some messages are rejected.
 #[utoipa::path(
     post, path = "/v1/publish", tag = "messages", params(HowToPublish),
     request_body = NewMessages,

@@ -26,17 +26,18 @@ pub(crate) async fn ask(
     Ok(caller.session()?.admin(request).await?)
 }
 
-/// Where a list begins, and how long it is.
+/// The pagination parameters of a list.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct Place {
-    /// `next` of the page before.
+    /// The `next` value of the previous page.
     #[param(nullable = false)]
     pub(crate) after: Option<String>,
-    /// At most how many.
+    /// The maximum number of items on the page.
     #[param(nullable = false, minimum = 1, maximum = 1000, default = 100)]
     pub(crate) count: Option<usize>,
-    /// Only those of this `queue:NAME` or `exchange:NAME`; for bindings and subscriptions.
+    /// Lists only the bindings or subscriptions of this `queue:NAME`, `topic:NAME` or
+    /// `exchange:NAME`.
     #[param(schema_with = schema::place, required = false)]
     pub(crate) of: Option<String>,
     #[serde(skip)]
@@ -44,14 +45,14 @@ pub(crate) struct Place {
     pub(crate) internal: bool,
 }
 
-/// A part of a list.
+/// One page of a list.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Page<T> {
-    /// In order of their names; fewer than were asked for does not mean that it is the last page.
+    /// The items, in name order by default. A short page is not necessarily the last one.
     pub(crate) items: Vec<T>,
-    /// Where the next page begins; none after the last.
+    /// The value of `after` for the next page. It is null on the last page.
     pub(crate) next: Option<String>,
-    /// How many there are on all pages, where something is searched or sorted.
+    /// The number of items on all pages. It is present only for a search or a sorted list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) total: Option<usize>,
 }
@@ -64,7 +65,7 @@ pub(crate) async fn list<T: Listed>(
     list_of(caller, what, place, None).await
 }
 
-/// The same; of messages perhaps only dead letters that died so.
+/// Like [`list`]. For messages, `died` selects dead letters by their origin and cause.
 pub(crate) async fn list_of<T: Listed>(
     caller: &Caller,
     what: Collection,
@@ -96,15 +97,15 @@ pub(crate) async fn list_of<T: Listed>(
     Ok(Answer(Page { items, next: page.next, total: None }))
 }
 
-/// What to look at before something is deleted.
+/// The conditions of a deletion.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(default)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct Conditions {
-    /// Only if it holds no message.
+    /// Deletes a queue only if it has no messages.
     #[param(required = false)]
     if_empty: bool,
-    /// Only if nobody uses it.
+    /// Deletes a queue only if it has no consumers, or an exchange only if it has no bindings.
     #[param(required = false)]
     if_unused: bool,
 }
@@ -126,35 +127,33 @@ async fn show<T: Listed>(caller: &Caller, what: Resource<'_>) -> Result<Answer<T
     Ok(Answer(shown.ok_or(Refusal::Closing)?))
 }
 
-/// What an exchange is to be like.
+/// The definition of an exchange.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct NewExchange {
-    /// How it routes.
+    /// The exchange type.
+    #[serde(alias = "type")]
     #[schema(required = false)]
     kind: Kind,
-    /// Only other exchanges can send to it.
+    /// If true, only other exchanges can route messages to this exchange.
     #[schema(required = false)]
     internal: bool,
-    /// It goes with its last binding.
+    /// If true, the exchange is deleted when its last binding is removed.
     #[schema(required = false)]
     auto_delete: bool,
-    /// The exchange where messages go that find no other way.
     #[schema(schema_with = schema::alternate, required = false)]
     alternate: Option<String>,
 }
 
-/// A binding to be made or ended.
+/// A binding to create or delete.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewBinding {
-    /// `topic:NAME` or `exchange:NAME`.
     #[schema(schema_with = schema::source)]
     from: String,
-    /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
     #[schema(schema_with = schema::place)]
     to: String,
-    /// Which messages it leads on; all with an empty key if it is not said.
+    /// Selects the messages to route. The default is an empty binding key.
     #[serde(default)]
     #[schema(required = false)]
     rule: Rule,
@@ -178,38 +177,38 @@ async fn bind(caller: &Caller, binding: &NewBinding, is_made: bool) -> Result<St
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The name of a queue that the broker chose.
+/// The queue that was created.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Named {
-    /// The name.
+    /// The name of the queue.
     name: String,
 }
 
-/// How many messages were removed.
+/// The result of a purge.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Purged {
-    /// Their number.
+    /// The number of messages that were removed.
     messages: u64,
 }
 
-/// Looks at how many somebody wants.
+/// Validates the `count` parameter.
 pub(crate) fn count(wanted: Option<usize>) -> Result<Option<usize>, Problem> {
     match wanted {
         Some(count) if !(1..=1000).contains(&count) => {
-            Err(Problem::bad("count is a number from 1 to 1000"))
+            Err(Problem::bad(format!("count must be from 1 to 1000, not {count}")))
         }
         wanted => Ok(wanted),
     }
 }
 
 pub(crate) fn no_page() -> Problem {
-    let detail = "after is `next` of the page before, and this list has no such page";
+    let detail = "this list has no such page; set after to the next value of the previous page";
     Problem::bad(detail).with(StatusCode::NOT_FOUND)
 }
 
-/// List exchanges, topics among them
+/// List exchanges and topics
 #[utoipa::path(
-    get, path = "/v1/exchanges", tag = "lists",
+    get, path = "/v1/exchanges", tag = "exchanges",
     params(Place),
     responses((status = 200, body = Page<Exchange>), (status = "default", response = Refusals))
 )]
@@ -225,7 +224,7 @@ pub(crate) async fn list_exchanges(
 
 /// List bindings
 #[utoipa::path(
-    get, path = "/v1/bindings", tag = "lists",
+    get, path = "/v1/bindings", tag = "exchanges",
     params(Place),
     responses((status = 200, body = Page<Binding>), (status = "default", response = Refusals))
 )]
@@ -238,7 +237,7 @@ pub(crate) async fn list_bindings(
 
 /// List sessions
 #[utoipa::path(
-    get, path = "/v1/sessions", tag = "lists",
+    get, path = "/v1/sessions", tag = "overview",
     params(Place),
     responses((status = 200, body = Page<Session>), (status = "default", response = Refusals))
 )]
@@ -246,12 +245,15 @@ pub(crate) async fn list_sessions(
     caller: Caller,
     Query(place): Query<Place>,
 ) -> Result<Answer<Page<Session>>, Problem> {
-    list(&caller, Collection::Sessions, &place).await
+    let Answer(mut page) = list::<Session>(&caller, Collection::Sessions, &place).await?;
+    let session = caller.session()?;
+    page.items.iter_mut().for_each(|connection| connection.add_channels(&session));
+    Ok(Answer(page))
 }
 
-/// List subscriptions
+/// List consumers
 #[utoipa::path(
-    get, path = "/v1/subscriptions", tag = "lists",
+    get, path = "/v1/subscriptions", tag = "overview",
     params(Place),
     responses((status = 200, body = Page<Consumer>), (status = "default", response = Refusals))
 )]
@@ -262,9 +264,11 @@ pub(crate) async fn list_subscriptions(
     list(&caller, Collection::Subscriptions, &place).await
 }
 
-/// List work that the broker does in the background
+/// List background jobs
+///
+/// Returns the jobs that are running, which are purges and redrives, with their progress.
 #[utoipa::path(
-    get, path = "/v1/workers", tag = "lists",
+    get, path = "/v1/workers", tag = "overview",
     params(Place),
     responses((status = 200, body = Page<Worker>), (status = "default", response = Refusals))
 )]
@@ -277,7 +281,7 @@ pub(crate) async fn list_workers(
 
 /// List namespaces
 #[utoipa::path(
-    get, path = "/v1/namespaces", tag = "lists",
+    get, path = "/v1/namespaces", tag = "namespaces",
     params(Place),
     responses((status = 200, body = Page<Namespace>), (status = "default", response = Refusals))
 )]
@@ -288,9 +292,11 @@ pub(crate) async fn list_namespaces(
     list(&caller, Collection::Namespaces, &place).await
 }
 
-/// Make a namespace, or see that it is there
+/// Create a namespace
+///
+/// The request also succeeds if the namespace already exists.
 #[utoipa::path(
-    put, path = "/v1/namespaces/{namespace}", tag = "lists",
+    put, path = "/v1/namespaces/{namespace}", tag = "namespaces",
     params(("namespace" = String, Path, description = "Name of the namespace")),
     responses((status = 204), (status = "default", response = Refusals))
 )]
@@ -302,7 +308,7 @@ pub(crate) async fn make_namespace(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Make a queue whose name the broker chooses
+/// Create a queue with a generated name
 #[utoipa::path(
     post, path = "/v1/queues", tag = "queues",
     request_body = Policies,
@@ -318,7 +324,10 @@ pub(crate) async fn make_some_queue(
     }
 }
 
-/// Make a queue, or see that it is there like this
+/// Create a queue
+///
+/// The request also succeeds if the queue already exists with the same settings. If its settings
+/// differ, the request fails with status 409.
 #[utoipa::path(
     put, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "Name of the queue")),
@@ -334,9 +343,10 @@ pub(crate) async fn make_queue(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Change policies of a queue, in place
+/// Change the settings of a queue
 ///
-/// Those that are left out stay as they are; null stands for the usual value.
+/// Omitted settings keep their values. Null resets a setting to its default. The queue keeps its
+/// messages and consumers.
 #[utoipa::path(
     patch, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "Name of the queue")),
@@ -352,7 +362,9 @@ pub(crate) async fn change_queue(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Show a queue: its messages, its policies, and what left it
+/// Get a queue
+///
+/// Returns the queue's message counts, rates and settings.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "Name of the queue")),
@@ -367,7 +379,9 @@ pub(crate) async fn queue(
     Ok(Answer(shown.seen_in(&session, &session.view()?)))
 }
 
-/// Delete a queue and what is in it
+/// Delete a queue
+///
+/// The queue's messages are deleted with it.
 #[utoipa::path(
     delete, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "Name of the queue"), Conditions),
@@ -381,7 +395,9 @@ pub(crate) async fn delete_queue(
     delete(&caller, Resource::Queue(&queue), conditions).await
 }
 
-/// Remove all messages of a queue that wait
+/// Purge a queue
+///
+/// Deletes all ready messages. Unacked messages are not affected.
 #[utoipa::path(
     delete, path = "/v1/queues/{queue}/messages", tag = "queues",
     params(("queue" = String, Path, description = "Name of the queue")),
@@ -397,7 +413,10 @@ pub(crate) async fn purge(
     }
 }
 
-/// Make an exchange, or see that it is there like this
+/// Create an exchange
+///
+/// The request also succeeds if the exchange already exists with the same definition. If its
+/// definition differs, the request fails with status 409.
 #[utoipa::path(
     put, path = "/v1/exchanges/{exchange}", tag = "exchanges",
     params(("exchange" = String, Path, description = "Name of the exchange")),
@@ -419,7 +438,7 @@ pub(crate) async fn make_exchange(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Show an exchange
+/// Get an exchange
 #[utoipa::path(
     get, path = "/v1/exchanges/{exchange}", tag = "exchanges",
     params(("exchange" = String, Path, description = "Name of the exchange")),
@@ -434,7 +453,9 @@ pub(crate) async fn exchange(
     Ok(Answer(shown))
 }
 
-/// Delete an exchange and its bindings
+/// Delete an exchange
+///
+/// The exchange's bindings are deleted with it.
 #[utoipa::path(
     delete, path = "/v1/exchanges/{exchange}", tag = "exchanges",
     params(("exchange" = String, Path, description = "Name of the exchange"), Conditions),
@@ -448,7 +469,9 @@ pub(crate) async fn delete_exchange(
     delete(&caller, Resource::Exchange(&exchange), conditions).await
 }
 
-/// Make a topic, or see that it is there
+/// Create a topic
+///
+/// The request also succeeds if the topic already exists.
 #[utoipa::path(
     put, path = "/v1/topics/{topic}", tag = "topics",
     params(("topic" = String, Path, description = "Name of the topic")),
@@ -463,7 +486,7 @@ pub(crate) async fn make_topic(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Show a topic
+/// Get a topic
 #[utoipa::path(
     get, path = "/v1/topics/{topic}", tag = "topics",
     params(("topic" = String, Path, description = "Name of the topic")),
@@ -476,7 +499,9 @@ pub(crate) async fn topic(
     show(&caller, Resource::Topic(&topic)).await
 }
 
-/// Delete a topic; its subscribers keep what they have
+/// Delete a topic
+///
+/// Its durable subscribers keep the messages that they have already received.
 #[utoipa::path(
     delete, path = "/v1/topics/{topic}", tag = "topics",
     params(("topic" = String, Path, description = "Name of the topic"), Conditions),
@@ -490,7 +515,10 @@ pub(crate) async fn delete_topic(
     delete(&caller, Resource::Topic(&topic), conditions).await
 }
 
-/// Make a subscriber of a topic, which gets its messages while it is away too
+/// Create a durable subscriber
+///
+/// A durable subscriber has its own queue, which collects the topic's messages even while no client
+/// is connected. The body has the settings of that queue, and the response has its name.
 #[utoipa::path(
     put, path = "/v1/topics/{topic}/subscribers/{subscriber}", tag = "topics",
     params(
@@ -510,7 +538,7 @@ pub(crate) async fn make_subscriber(
     Ok(Answer(Named { name: subscriber_queue(&topic, &subscriber) }))
 }
 
-/// Show the queue of a subscriber
+/// Get the queue of a durable subscriber
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/subscribers/{subscriber}", tag = "topics",
     params(
@@ -526,7 +554,9 @@ pub(crate) async fn subscriber(
     show(&caller, Resource::Subscriber(&topic, &subscriber)).await
 }
 
-/// Delete a subscriber and what waits for it
+/// Delete a durable subscriber
+///
+/// The subscriber's queued messages are deleted with it.
 #[utoipa::path(
     delete, path = "/v1/topics/{topic}/subscribers/{subscriber}", tag = "topics",
     params(
@@ -544,7 +574,9 @@ pub(crate) async fn delete_subscriber(
     delete(&caller, Resource::Subscriber(&topic, &subscriber), conditions).await
 }
 
-/// Make messages of an exchange or topic go on to a queue, or to another exchange
+/// Create a binding
+///
+/// A binding routes messages from an exchange or topic to a queue or to another exchange.
 #[utoipa::path(
     post, path = "/v1/bind", tag = "exchanges",
     request_body = NewBinding,
@@ -557,7 +589,7 @@ pub(crate) async fn make_binding(
     bind(&caller, &binding, true).await
 }
 
-/// End a binding
+/// Delete a binding
 #[utoipa::path(
     post, path = "/v1/unbind", tag = "exchanges",
     request_body = NewBinding,
@@ -570,9 +602,11 @@ pub(crate) async fn end_binding(
     bind(&caller, &binding, false).await
 }
 
-/// Counters of the broker since its start
+/// Get the broker's counters
+///
+/// Returns the counters by name. They start at zero when the broker starts.
 #[utoipa::path(
-    get, path = "/v1/stats", tag = "lists",
+    get, path = "/v1/stats", tag = "overview",
     responses(
         (status = 200, body = BTreeMap<String, u64>),
         (status = "default", response = Refusals)

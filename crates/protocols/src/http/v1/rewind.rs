@@ -12,38 +12,35 @@ use courant::{AdminAnswer, AdminRequest, Refusal, Resource, Since};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// From where on; from the first message that is kept, if nothing is said.
+/// The point to rewind to. The default is the oldest retained message.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Start {
-    /// From what was published at this time or later, in milliseconds since 1970.
+    /// Starts with the messages published at or after this time, in Unix milliseconds.
     #[serde(deserialize_with = "some_whole")]
     since: Option<u64>,
-    /// From this message on, instead.
     #[schema(schema_with = schema::some_id, required = false)]
     message: Option<Id>,
 }
 
-/// The queue to make, and from where on it has the messages.
+/// The name of a fork and its starting point. The default is the oldest message.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewFork {
-    /// Its name.
     #[schema(schema_with = schema::name)]
     name: String,
-    /// From what was published at this time or later, in milliseconds since 1970.
+    /// Starts with the messages published at or after this time, in Unix milliseconds.
     #[serde(default, deserialize_with = "some_whole")]
     since: Option<u64>,
-    /// From this message on, instead.
     #[serde(default)]
     #[schema(schema_with = schema::some_id, required = false)]
     message: Option<Id>,
 }
 
-/// How many messages it was about.
+/// The result of a rewind or a fork.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Counted {
-    /// Their number.
+    /// The number of messages that were rewound or copied.
     messages: u64,
 }
 
@@ -52,7 +49,7 @@ fn since(time_ms: Option<u64>, message: Option<Id>) -> Result<Since, Problem> {
         (None, None) => Ok(Since::Beginning),
         (Some(time_ms), None) => Ok(Since::Time(time_ms)),
         (None, Some(id)) => Ok(Since::Message(id.parts().0.seq)),
-        _ => Err(Problem::bad("say since or message, not both")),
+        _ => Err(Problem::bad("cannot set both since and message; remove one of them")),
     }
 }
 
@@ -63,10 +60,10 @@ async fn count(caller: &Caller, request: AdminRequest<'_>) -> Result<Answer<Coun
     }
 }
 
-/// Deliver acknowledged messages again
+/// Rewind a queue
 ///
-/// A queue keeps what was acknowledged for as long as its policy `retain` says, and as many bytes
-/// as `retain_bytes` says. The answer comes when it is on disk.
+/// Redelivers acknowledged messages that the queue has retained. The `retain` and `retain_bytes`
+/// settings control which messages are kept. The broker responds once the rewind is on disk.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/rewind", tag = "queues",
     params(("queue" = String, Path, description = "Name of the queue")),
@@ -82,10 +79,10 @@ pub(crate) async fn rewind(
     count(&caller, AdminRequest::Rewind(Resource::Queue(&queue), since)).await
 }
 
-/// Make a queue with the messages of another one
+/// Fork a queue
 ///
-/// Those that were acknowledged and are kept are among them. No body is copied, and the other queue
-/// stays as it is.
+/// Creates a queue with the messages of this one, including retained messages that were already
+/// acknowledged. The two queues share the stored payloads, and the original queue does not change.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/fork", tag = "queues",
     params(("queue" = String, Path, description = "Name of the queue")),

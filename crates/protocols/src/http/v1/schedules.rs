@@ -18,15 +18,16 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 
-/// What becomes of runs that the broker was not there for.
+/// How the schedule handles runs that were missed while the broker was down: `once` publishes one
+/// message, `all` publishes one per run (up to the last 1,000), and `skip` publishes none.
 #[derive(Debug, Clone, Copy, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum MissedRuns {
-    /// One run for all of them.
+    /// Runs once for all missed runs.
     Once,
-    /// A run for each, the last thousand at most.
+    /// Repeats each missed run, up to the last 1,000.
     All,
-    /// None.
+    /// Skips the missed runs.
     Skip,
 }
 
@@ -48,75 +49,71 @@ impl MissedRuns {
     }
 }
 
-/// What a schedule is to be like. What is left out stays as it is; a new one needs `cron` and `to`.
+/// The definition of a schedule. Omitted fields keep their values. A new schedule requires `cron`
+/// and `to`.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct NewSchedule {
-    /// When it is due: minute, hour, day of the month, month and weekday.
     #[schema(schema_with = schema::some_text, required = false)]
     cron: Option<String>,
-    /// The IANA name of the time zone in which that is meant; `UTC` if it was never said.
+    #[serde(alias = "timezone")]
     #[schema(schema_with = schema::some_text, required = false)]
     zone: Option<String>,
-    /// What becomes of runs that the broker was not there for; `once` if it was never said.
+    /// How to handle runs that were missed while the broker was down: `once` (the default)
+    /// publishes one message, `all` publishes one per run (up to the last 1,000), and `skip`
+    /// publishes none.
     #[schema(inline, required = false)]
     missed: Option<MissedRuns>,
-    /// Nothing is published until it is false again.
+    /// A paused schedule publishes nothing.
     paused: Option<bool>,
-    /// Where the message goes: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
     #[schema(schema_with = schema::some_place, required = false)]
     to: Option<String>,
-    /// The routing key; goes with `to`.
     #[schema(schema_with = schema::key, required = false)]
     key: String,
-    /// How long each message is of use, as in `1h`.
     #[schema(schema_with = schema::ttl, required = false)]
     ttl: Option<Time>,
-    /// The payload. Anything but text is sent as its JSON.
     #[schema(schema_with = schema::payload, required = false)]
     payload: Option<Box<RawValue>>,
-    /// The payload in base64, instead.
     #[schema(schema_with = schema::base64, required = false)]
     payload_base64: Option<String>,
-    /// MIME type of the payload; goes with it.
     #[schema(schema_with = schema::some_text, required = false)]
     content_type: Option<String>,
-    /// Headers of the message; go with the payload.
     #[schema(schema_with = schema::headers, required = false)]
     headers: BTreeMap<String, serde_json::Value>,
 }
 
-/// A schedule.
+/// A schedule, which publishes a message at recurring times.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Schedule {
-    /// Its name.
+    /// The name of the schedule.
     name: String,
-    /// When it is due.
+    /// The cron expression.
     cron: String,
-    /// The same in words.
+    /// The cron expression in plain English.
     about: String,
-    /// The time zone in which that is meant.
+    /// The IANA time zone of the cron expression.
     zone: String,
-    /// What becomes of runs that the broker was not there for.
+    /// How the schedule handles runs that were missed while the broker was down: `once` publishes
+    /// one message, `all` publishes one per run (up to the last 1,000), and `skip` publishes none.
     #[schema(inline)]
     missed: MissedRuns,
-    /// Whether it publishes nothing for now.
+    /// Whether the schedule is paused.
     paused: bool,
-    /// Where the message goes.
+    /// The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
     to: String,
     /// The routing key.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schema(required = false)]
     key: String,
-    /// How long each message is of use, in milliseconds.
+    /// The time to live of each message, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
-    /// The next times at which it is due, in milliseconds since 1970.
+    /// The next run times, in Unix milliseconds.
     next: Vec<u64>,
-    /// When it ran last, in milliseconds since 1970.
+    /// The time of the last run, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     ran: Option<u64>,
-    /// Why its last run waits.
+    /// The reason why the latest run has not been published yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
     /// The user whose permissions it runs with. It is absent if the schedule runs unrestricted.
@@ -145,7 +142,7 @@ impl Listed for Schedule {
     }
 }
 
-/// List schedules, and when each is due next
+/// List schedules
 #[utoipa::path(
     get, path = "/v1/schedules", tag = "schedules",
     params(Place),
@@ -158,7 +155,7 @@ pub(crate) async fn list_schedules(
     list(&caller, Collection::Schedules, &place).await
 }
 
-/// Make a schedule, or change one that is there
+/// Create or update a schedule
 #[utoipa::path(
     put, path = "/v1/schedules/{schedule}", tag = "schedules",
     params(("schedule" = String, Path, description = "Name of the schedule")),
@@ -172,7 +169,7 @@ pub(crate) async fn set_schedule(
 ) -> Result<StatusCode, Problem> {
     let has_payload = new.payload.is_some() || new.payload_base64.is_some();
     if !has_payload && (new.content_type.is_some() || !new.headers.is_empty()) {
-        return Err(Problem::bad("content_type and headers go with a payload: say that too"));
+        return Err(Problem::bad("content_type and headers require a payload in the same request"));
     }
     let body = payload(new.payload.as_deref(), new.payload_base64.as_deref())?;
     let mut headers = Vec::with_capacity(new.headers.len());
@@ -208,7 +205,9 @@ pub(crate) async fn end_schedule(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Publish the message of a schedule now
+/// Run a schedule now
+///
+/// Publishes the schedule's message immediately.
 #[utoipa::path(
     post, path = "/v1/schedules/{schedule}/run", tag = "schedules",
     params(("schedule" = String, Path, description = "Name of the schedule")),
@@ -222,20 +221,21 @@ pub(crate) async fn run_schedule(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A cron line in a time zone.
+/// A cron expression and its time zone.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct Line {
-    /// Minute, hour, day of the month, month and weekday.
+    /// A cron expression: minute, hour, day of the month, month and day of the week.
     cron: String,
-    /// The IANA name of the time zone in which that is meant.
-    #[serde(default = "utc")]
+    /// The IANA time zone of the cron expression. `timezone` is an alias of this parameter.
+    #[serde(default = "utc", alias = "timezone")]
     #[param(required = false, default = "UTC")]
     zone: String,
-    /// The first times after this one, in milliseconds since 1970, instead of now.
+    /// Returns the run times after this time, in Unix milliseconds. The default is the current
+    /// time.
     #[param(nullable = false)]
     from: Option<u64>,
-    /// How many.
+    /// The number of run times to return.
     #[param(nullable = false, minimum = 1, maximum = 1000, default = 5)]
     count: Option<usize>,
 }
@@ -244,18 +244,20 @@ fn utc() -> String {
     "UTC".to_owned()
 }
 
-/// When it is due.
+/// The next run times of a cron expression.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Due {
-    /// The line in words.
+    /// The cron expression in plain English.
     about: String,
-    /// The next times, in milliseconds since 1970.
+    /// The next run times, in Unix milliseconds.
     next: Vec<u64>,
-    /// The same as a clock in that zone shows them.
+    /// The run times as local times in the time zone.
     local: Vec<String>,
 }
 
-/// Say when a cron line is due
+/// Preview a cron expression
+///
+/// Returns the next run times of a cron expression without creating a schedule.
 #[utoipa::path(
     get, path = "/v1/calendar", tag = "schedules",
     params(Line),

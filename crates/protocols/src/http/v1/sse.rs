@@ -27,14 +27,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use utoipa::IntoParams;
 
-/// A stream on which nothing happens says so as often: proxies close those that are silent.
+/// An idle stream sends a comment at this interval, because proxies close silent connections.
 const COMMENT_EVERY: Duration = Duration::from_secs(15);
-/// Messages that a stream of a named subscriber sends before it ends.
+/// The number of messages after which the stream of a durable subscriber ends.
 const UNACKNOWLEDGED_MAX: u32 = 1_000;
-/// What a browser says when it comes back.
+/// The header that a browser sends when it reconnects.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// Messages as events.
+/// Encodes messages as events.
 #[derive(Default)]
 struct Events(Sent);
 
@@ -65,19 +65,19 @@ impl Format for Events {
     }
 }
 
-/// A stream as its body is read.
+/// The state of a response body that streams events.
 struct Stream {
     mailbox: Mailbox,
-    /// Held as long as the client listens.
+    /// Keeps the session open while the client is connected.
     _session: Session,
     connection: Arc<Connection>,
     taken: Vec<u8>,
-    /// How many more messages it sends.
+    /// The number of messages until the stream ends.
     left: Option<u32>,
 }
 
 impl Stream {
-    /// The next bytes; `None` at the end.
+    /// Returns the next bytes, or `None` at the end of the stream.
     async fn next(&mut self) -> Option<Bytes> {
         if self.left == Some(0) {
             return None;
@@ -104,7 +104,7 @@ impl Stream {
         let headers = [
             (CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
             (CACHE_CONTROL, HeaderValue::from_static("no-cache")),
-            // Some proxies keep what they pass on until they have more.
+            // Some proxies buffer responses by default.
             (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")),
         ];
         (headers, Body::from_stream(stream)).into_response()
@@ -114,8 +114,9 @@ impl Stream {
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct Listen {
-    /// The routing key, or a pattern.
-    #[serde(default)]
+    /// A binding key or pattern, for an exchange that routes by key. `routing_key` is an alias of
+    /// this parameter.
+    #[serde(default, alias = "routing_key")]
     #[param(schema_with = crate::http::schema::key, required = false)]
     key: String,
 }
@@ -133,9 +134,10 @@ async fn live(caller: Caller, name: &str, key: &str) -> Result<Response, Problem
     Ok(Stream { mailbox, _session: session, connection, taken, left }.answer())
 }
 
-/// Listen to a topic
+/// Stream the messages of a topic
 ///
-/// Messages from now on as Server-Sent Events, each at most once.
+/// Streams new messages as server-sent events, with at-most-once delivery. Messages that are
+/// published while the client is disconnected are not delivered.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/events", tag = "streams",
     params(("topic" = String, Path, description = "Name of the topic, or a pattern"), Listen),
@@ -152,18 +154,19 @@ pub(crate) async fn of_topic(
     live(caller, &topic, &listen.key).await
 }
 
-/// Listen as a subscriber
+/// Stream the messages of a durable subscriber
 ///
-/// Messages of a named subscriber, which is made if it does not exist. The header `Last-Event-ID`,
-/// which browsers send when they come back, acknowledges that event and the earlier events of its
-/// stream. After a restart of the broker, the earlier ones are redelivered. Let one
-/// client at a time listen as a subscriber.
+/// Streams the subscriber's messages as server-sent events, and creates the subscriber if it does
+/// not exist. Connect only one client at a time to each subscriber.
+///
+/// The `Last-Event-ID` header, which browsers send when they reconnect, acknowledges that event and
+/// the earlier events of its stream. After a broker restart, the earlier events are redelivered.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/subscribers/{subscriber}/events", tag = "streams",
     params(
         ("topic" = String, Path, description = "Name of the topic"),
         ("subscriber" = String, Path, description = "Name of the subscriber"),
-        ("Last-Event-ID" = String, Header, description = "The event that was received last")
+        ("Last-Event-ID" = String, Header, description = "The ID of the last event received")
     ),
     responses(
         (status = 200, body = String, content_type = "text/event-stream"),

@@ -26,21 +26,21 @@ use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-/// Longest message of a client.
+/// The size limit of a client's message.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
-/// What a socket reads at a time; each has a buffer of that size.
+/// The size of each socket's read buffer.
 const READ_BYTES: usize = 4 << 10;
-/// Most that waits in a socket beside one message.
+/// The most bytes that a socket buffers in addition to one message.
 const WRITE_BYTES: usize = 64 << 10;
-/// A client that is silent for so long is asked whether it is there.
+/// An idle client is pinged at this interval.
 const PING_EVERY: Duration = Duration::from_secs(15);
-/// A client that takes nothing for so long, or says nothing, is gone.
+/// A client is disconnected if one write to it takes this long.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long a client may take to answer a Close frame.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
-/// What a client asks for, and which answer belongs to it.
+/// The fields that every request has.
 #[derive(Debug, Default, Deserialize)]
 struct Asked<'a> {
     #[serde(rename = "type", borrow, default)]
@@ -56,7 +56,7 @@ struct Publish {
     confirm: Confirm,
 }
 
-/// Deliveries of this socket.
+/// The messages to acknowledge, which must have been delivered on this socket.
 #[derive(Debug, Deserialize)]
 struct Settle {
     ids: Vec<Id>,
@@ -75,21 +75,22 @@ struct Unsubscribe {
 
 #[derive(Debug, Deserialize)]
 struct Subscribe {
-    /// What the client calls it.
+    /// The client's name for the subscription.
     subscription: String,
     /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
     to: String,
-    #[serde(default)]
+    #[serde(default, alias = "routing_key")]
     key: String,
-    /// Of a topic: whose messages are kept while it is away.
+    /// The name of a durable subscriber of the topic.
     name: Option<String>,
+    #[serde(alias = "prefetch")]
     credit: Option<u32>,
-    /// Deliveries need not be settled.
-    #[serde(default)]
+    /// Whether messages are acknowledged automatically.
+    #[serde(default, alias = "auto_ack")]
     auto: bool,
 }
 
-/// What the broker says.
+/// A message from the broker.
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 #[expect(clippy::large_enum_variant, reason = "written at once; a box would cost each message")]
@@ -125,7 +126,7 @@ enum Told<'a> {
     Unblocked,
 }
 
-/// What the client calls its subscriptions.
+/// The client's names for its subscriptions.
 #[derive(Debug, Default)]
 struct Names(RwLock<HashMap<Tag, String>>);
 
@@ -188,7 +189,7 @@ impl Format for Names {
     }
 }
 
-/// Begins a socket, with the bounds that every one has.
+/// Applies the limits that every WebSocket has.
 pub(crate) fn bounded(upgrade: WebSocketUpgrade) -> WebSocketUpgrade {
     upgrade
         .max_message_size(MESSAGE_BYTES_MAX)
@@ -214,16 +215,16 @@ pub(crate) async fn open(caller: Caller, upgrade: WebSocketUpgrade) -> Result<Re
     }))
 }
 
-/// What one side of a socket does with the texts of the other.
+/// Handles the messages of a WebSocket client.
 pub(crate) trait Listener: Send {
-    /// Does what a text asks for.
+    /// Handles one message.
     fn hear(&mut self, text: &[u8]) -> impl Future<Output = ()> + Send;
 
-    /// Is ready when the door stops.
+    /// Completes when the listener stops.
     fn stopped(&self) -> impl Future<Output = ()> + Send;
 }
 
-/// Serves a socket until it ends. Returns true if the client said that it goes.
+/// Serves a socket until it ends. Returns true if it was closed in an orderly way.
 pub(crate) async fn run(
     mut socket: WebSocket,
     mailbox: &Mailbox,
@@ -341,7 +342,7 @@ impl Client {
                 self.session.unsubscribe(tag).map_err(|it| Problem::about(it, &subscription))?;
                 self.names.set(tag, None);
             }
-            "credit" => {
+            "prefetch" | "credit" => {
                 let Credit { subscription, more } = input::parse(text)?;
                 let tag = self.tag(&subscription)?;
                 self.session.credit(tag, more).map_err(|it| Problem::about(it, &subscription))?;
@@ -352,8 +353,8 @@ impl Client {
             "extend" => self.settle(text, Verdict::Extend(None))?,
             other => {
                 return Err(Problem::bad(format!(
-                    "type {other:?} is none of publish, subscribe, unsubscribe, credit, ack, nack, \
-                     reject and extend"
+                    "unknown type {other:?}; use publish, subscribe, unsubscribe, prefetch, ack, \
+                     nack, reject or extend"
                 )));
             }
         }
@@ -386,7 +387,9 @@ impl Client {
             (Destination::Queue(queue), None) => (Subscribed::Queue(queue), queue),
             (Destination::Queue(_), Some(_)) => {
                 self.names.set(tag, None);
-                return Err(Problem::bad("only subscriptions to topics have a name"));
+                return Err(Problem::bad(
+                    "cannot set name for a queue; only topics and exchanges have named subscribers",
+                ));
             }
             (Destination::Topic(topic) | Destination::Exchange(topic, _), Some(name)) => {
                 (Subscribed::Durable(topic, key.as_bytes(), name), topic)
@@ -419,7 +422,8 @@ impl Client {
         }
     }
 
-    /// The answer comes when the message has come as far as it should; the next one need not wait.
+    /// Publishes a message. The response waits for the confirm level, but the next request does
+    /// not.
     async fn publish(
         &mut self,
         Publish { message, confirm }: &Publish,

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 
 use axum::Json;
+use axum::http::StatusCode;
 use courant::{
     Collection, Item, Listening, Resource, Session, SessionId, SessionReport, Settling,
     SubscriptionReport,
@@ -108,6 +109,21 @@ pub(super) async fn list(caller: Caller, scope: Scope, listing: Listing) -> Repl
 
 pub(super) async fn show(caller: Caller, Path(name): Path<String>, listing: Listing) -> Answer {
     Ok(Json(listing.select(render(&find(&caller, &name).await?))))
+}
+
+pub(super) async fn close(caller: Caller, Path(name): Path<String>) -> Result<StatusCode, Problem> {
+    let all = connections(&caller, &Scope(None)).await?;
+    // A user without the permission is denied even if the connection is unknown.
+    let (session, id) = match all.iter().find(|(_, report)| self::name(report) == name) {
+        Some((vhost, _)) => (Some(caller.session_in(vhost)?), name.rsplit('-').next()),
+        None => (caller.any_session()?, None),
+    };
+    match session {
+        Some(session) if session.close_connection(id.unwrap_or_default())? => {
+            Ok(StatusCode::NO_CONTENT)
+        }
+        _ => Err(not_found("connection", &name)),
+    }
 }
 
 pub(super) async fn list_channels(caller: Caller, scope: Scope, listing: Listing) -> Reply {

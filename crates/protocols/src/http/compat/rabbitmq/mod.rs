@@ -107,7 +107,7 @@ fn broker() -> Router {
         .route("/api/vhost-limits", get(node::nothing))
         .route("/api/user-limits", get(node::nothing))
         .route("/api/connections", get(connections::list))
-        .route("/api/connections/{connection}", get(connections::show))
+        .route("/api/connections/{connection}", get(connections::show).delete(connections::close))
         .route("/api/connections/{connection}/channels", get(connections::channels_of))
         .route("/api/vhosts/{vhost}/connections", get(connections::list))
         .route("/api/channels", get(connections::list_channels))

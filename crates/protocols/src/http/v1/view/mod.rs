@@ -1,0 +1,50 @@
+//! The JSON representations of queues, exchanges, bindings and related objects.
+
+mod activity;
+mod queue;
+mod routing;
+mod settings;
+
+pub(crate) use activity::{Consumer, Session, Worker};
+use courant::Item;
+pub(crate) use queue::Queue;
+pub(crate) use routing::{Binding, Exchange, Kind, Rule, header_value};
+use serde::Serialize;
+pub(crate) use settings::Policies;
+use utoipa::ToSchema;
+
+/// A namespace.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Namespace {
+    /// The name of the namespace.
+    name: String,
+}
+
+/// An object that can appear in a list.
+pub(crate) trait Listed: Sized {
+    /// Returns `None` for an item of another type.
+    fn new(item: Item) -> Option<Self>;
+}
+
+macro_rules! listed {
+    ($($kind:ident: $pattern:pat => $value:expr;)*) => {$(
+        impl Listed for $kind {
+            fn new(item: Item) -> Option<Self> {
+                match item {
+                    $pattern => Some($value),
+                    _ => None,
+                }
+            }
+        }
+    )*};
+}
+
+listed! {
+    Queue: Item::Queue(name, queue) => Self::new(name, &queue);
+    Exchange: Item::Exchange(name, exchange) => Self::new(name, &exchange);
+    Binding: Item::Binding(binding) => Self::new(&binding);
+    Session: Item::Session(report) => Self::new(&report);
+    Consumer: Item::Subscription(report) => Self::new(&report);
+    Worker: Item::Worker(report) => Self::new(&report);
+    Namespace: Item::Namespace(name) => Self { name };
+}
