@@ -1,12 +1,15 @@
-/** Builds the page into ../crates/protocols/dashboard, or the folder after `--into`; and the tests. */
+/**
+ * Builds the dashboard and the API reference into ../crates/protocols/dashboard, or into the
+ * directory after `--into`. With `--tests DIR`, it builds the tests instead.
+ */
 import { copyFileSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
 
-/** What all files of the page may weigh, compressed. */
+/** The size limit of all files together, after compression. */
 const KIB_MAX = 150;
 
 const here = dirname(fileURLToPath(import.meta.url));
@@ -29,7 +32,7 @@ if (values.tests) {
   const into = values.into ?? join(here, "../crates/protocols/dashboard");
   mkdirSync(into, { recursive: true });
   await build({
-    entryPoints: { app: join(here, "src/app.tsx") },
+    entryPoints: { app: join(here, "src/app.tsx"), docs: join(here, "src/docs/main.tsx") },
     outdir: into,
     bundle: true,
     minify: true,
@@ -40,11 +43,11 @@ if (values.tests) {
     legalComments: "inline",
     logLevel: "warning",
   });
-  for (const name of ["index.html", "icon.svg"]) {
-    copyFileSync(join(here, "src", name), join(into, name));
+  for (const name of ["index.html", "icon.svg", "docs/docs.html"]) {
+    copyFileSync(join(here, "src", name), join(into, basename(name)));
   }
   const sizes = readdirSync(into).map((name) => gzipSync(readFileSync(join(into, name))).length);
   const kib = Math.ceil(sizes.reduce((sum, size) => sum + size, 0) / 1024);
   console.log(`${kib} KiB compressed`);
-  if (kib > KIB_MAX) throw new Error(`the page may weigh ${KIB_MAX} KiB`);
+  if (kib > KIB_MAX) throw new Error(`the files exceed the limit of ${KIB_MAX} KiB`);
 }

@@ -12,7 +12,8 @@ use crate::packages;
 use crate::process::{self, Outcome};
 
 /// What `node build.js` writes, and `cargo build` takes in.
-const BUILT: &[&str] = &["index.html", "app.js", "app.css", "icon.svg"];
+const BUILT: &[&str] =
+    &["index.html", "app.js", "app.css", "icon.svg", "docs.html", "docs.js", "docs.css"];
 /// The files that say which packages are needed.
 const PACKAGES: &str = "package-lock.json";
 

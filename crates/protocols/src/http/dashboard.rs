@@ -1,5 +1,5 @@
-//! Serves the dashboard's files, which are embedded in the binary. They need no login, but the data
-//! that they display comes from `/v1`, which does.
+//! Serves the files of the dashboard and the API reference, which are embedded in the binary. They
+//! need no login, but the data that they display comes from `/v1`, which does.
 
 use axum::Router;
 use axum::http::header::{
@@ -18,29 +18,32 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
                       img-src 'self' data:; connect-src 'self'; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'";
 
-/// What every file is sent with.
+/// The response headers of every file.
 const HEADERS: [(HeaderName, &str); 5] = [
     (CONTENT_SECURITY_POLICY, POLICY),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (REFERRER_POLICY, "no-referrer"),
-    // Another version may run tomorrow.
+    // The files change when the broker is upgraded.
     (CACHE_CONTROL, "no-cache"),
     (VARY, "Accept-Encoding"),
 ];
 
-/// A path, the type of what is there, and the file.
+/// A path, a content type and the file's contents.
 type Embedded = (&'static str, &'static str, &'static [u8]);
 
-const FILES: [Embedded; 4] = [
+const FILES: [Embedded; 7] = [
     ("/", "text/html; charset=utf-8", include_bytes!("../../dashboard/index.html")),
     ("/app.js", "text/javascript; charset=utf-8", include_bytes!("../../dashboard/app.js")),
     ("/app.css", "text/css; charset=utf-8", include_bytes!("../../dashboard/app.css")),
+    ("/docs", "text/html; charset=utf-8", include_bytes!("../../dashboard/docs.html")),
+    ("/docs.js", "text/javascript; charset=utf-8", include_bytes!("../../dashboard/docs.js")),
+    ("/docs.css", "text/css; charset=utf-8", include_bytes!("../../dashboard/docs.css")),
     ("/icon.svg", "image/svg+xml", include_bytes!("../../dashboard/icon.svg")),
 ];
 
 pub(crate) fn routes() -> Router {
     FILES.into_iter().fold(Router::new(), |router, file| {
-        // Packed when somebody wants it: most brokers are never looked at.
+        // Files are compressed on first use, because many brokers never serve them.
         let packed = Arc::new(OnceLock::new());
         let serve = async move |headers: HeaderMap| {
             answer(&headers, file, || packed.get_or_init(|| Packed::new(file.2)))
@@ -49,7 +52,7 @@ pub(crate) fn routes() -> Router {
     })
 }
 
-/// A file as most browsers want it.
+/// A compressed file and its entity tag.
 struct Packed {
     etag: String,
     gzip: Vec<u8>,
@@ -60,7 +63,7 @@ impl Packed {
         let mut sum = Crc::new();
         sum.update(bytes);
         let mut packer = GzEncoder::new(Vec::new(), Compression::best());
-        // Nothing fails in memory; an empty one is not sent.
+        // Writing to memory cannot fail. If it did, the file would be sent uncompressed.
         let gzip = packer.write_all(bytes).and_then(|()| packer.finish()).unwrap_or_default();
         Self { etag: format!("W/\"{:08x}-{}\"", sum.sum(), bytes.len()), gzip }
     }
@@ -85,7 +88,7 @@ fn answer<'p>(
     (HEADERS, kind, etag, bytes).into_response()
 }
 
-/// Returns true if a client says that it can unpack.
+/// Returns true if an `Accept-Encoding` header allows gzip.
 fn takes_gzip(accepted: &str) -> bool {
     accepted.split(',').any(|one| {
         let (coding, weight) = one.split_once(';').unwrap_or((one, ""));
@@ -99,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_can_unpack_gets_it_packed() {
+    fn gzip_is_used_only_if_the_client_accepts_it() {
         for takes in ["gzip", "br, GZIP;q=0.5", "deflate,gzip ; q=1"] {
             assert!(takes_gzip(takes), "{takes}");
         }
