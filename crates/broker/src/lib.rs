@@ -40,7 +40,9 @@ mod threads;
 
 pub use access::{Access, AccessError, AccessOptions, Credentials, RoleOptions, UserOptions};
 pub use admin::browse::BrowsedMessage;
-pub use admin::connections::{Listening, SessionReport, SubscriptionPlace, SubscriptionReport};
+pub use admin::connections::{
+    ChannelReport, Listening, SessionReport, SubscriptionPlace, SubscriptionReport,
+};
 pub use admin::explain::Finding;
 pub use admin::metrics::{Metrics, QueueMetrics};
 pub use admin::overview::{
@@ -91,7 +93,7 @@ pub use message::destination::Destination;
 pub use options::Options;
 pub use options::quota::Limits;
 pub use schedule::calendar::Calendar;
-pub use schedule::{Missed, ScheduleChange, ScheduleReport};
+pub use schedule::{Missed, ScheduleChange, ScheduleMessage, ScheduleReport};
 pub use session::Session;
 pub use session::claim::Claimed;
 pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};

@@ -97,8 +97,7 @@ impl Session {
             AdminRequest::Bind(from, to, rule) => self.bind((from, to), &rule, true).await?,
             AdminRequest::Unbind(from, to, rule) => self.bind((from, to), &rule, false).await?,
             AdminRequest::Purge(queue) => {
-                let purged = self.purge(queue).await;
-                let purged = purged.map_err(|refusal| Refused::about(refusal, queue))?;
+                let purged = self.purge(queue).await.map_err(|it| Refused::about(it, queue))?;
                 return Ok(AdminAnswer::Purged(purged));
             }
             AdminRequest::Cancel(queue, messages) => {

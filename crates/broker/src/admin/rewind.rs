@@ -33,6 +33,24 @@ impl Session {
         Ok(messages)
     }
 
+    /// Returns the number of messages that [`Session::rewind`] would redeliver, without changing
+    /// the queue. Requires the consume permission.
+    pub async fn preview_rewind(&mut self, queue: &str, since: Since) -> Result<u64, Refusal> {
+        self.sync_settles().await?;
+        let shard = Arc::clone(&self.shard);
+        loop {
+            let (loaded, session) = (shard.loaded.notified(), self.id);
+            let counted = self.step(|engine, effects| {
+                engine.preview_rewind(session, (queue, since), effects)
+            })??;
+            if let Some(messages) = counted {
+                return Ok(messages);
+            }
+            let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;
+            waited.map_err(|_| Refusal::BodyUnreadable)?;
+        }
+    }
+
     /// Creates the queue `name` with the messages of `queue` from `since` on, including retained
     /// ones, and returns their number.
     ///

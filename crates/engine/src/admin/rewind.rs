@@ -60,6 +60,26 @@ impl Engine {
         Ok(Some((count, Record::Rewound { queue, first, below })))
     }
 
+    /// Returns the number of messages that a rewind would redeliver, without changing anything.
+    pub fn preview_rewind(
+        &mut self,
+        session: SessionId,
+        (name, since): (&str, Since),
+        effects: &mut Effects,
+    ) -> Decided<u64> {
+        let queue = self.queue_of(session, Operation::Consume, name)?;
+        let places = &self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?.stored.chunks.places;
+        let pins: Vec<bool> = places.iter().map(|place| place.chunk.is_pinned).collect();
+        let decided = self.admit_rewind(session, (name, since), effects);
+        // The admission pins a chunk until its record is applied, but no record will follow.
+        self.queues.edit(queue, |queue| {
+            for (place, was_pinned) in queue.stored.chunks.places.iter_mut().zip(pins) {
+                place.chunk.is_pinned = was_pinned;
+            }
+        });
+        Ok(decided?.map(|(count, _)| count))
+    }
+
     /// Decides to make a queue that begins with the messages of another one, with the policies of
     /// that. The records are to be written together, in this order.
     pub fn admit_fork(

@@ -4,31 +4,78 @@
 //! protocol sends these fields as lines, and the binary protocol as frames.
 
 use crate::native::option::{OwnedHeader, not_text, text};
-use crate::native::{item, policy, schedule};
+use crate::native::{item, option, policy, schedule};
 use crate::refusal::Refused;
 use courant::{
     AdminAnswer, AdminRequest, BadValue, BindingRule, Collection, Destination, ExchangeExtras,
-    ExchangeKind, ExchangeOptions, HeaderFilter, HeaderMode, ListRequest, MessageId, Policy,
-    PolicyValue, QueuePolicies, Refusal, Resource, Session, Since, SortBy,
+    ExchangeKind, ExchangeOptions, HeaderFilter, HeaderMode, Item, ListRequest, MessageId, Page,
+    Policy, PolicyValue, QueuePolicies, Refusal, Resource, Session, Since, SortBy,
 };
 use courant_wire::text::{Command, DestinationKind, Key, Line, Listed, Options, Verb, WireError};
 use courant_wire::{Excerpt, Handle};
 
-/// Queues that an overview shows, unless it is told otherwise.
+/// The default number of queues in an overview.
 const QUEUES_SHOWN: u64 = 20;
 
-/// An answer in words: the fields of each ITEM, and those of the OK, with a space before each.
-#[derive(Debug, Default)]
+/// An encoded response: the fields of each ITEM and of the OK, with a space before each field.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Words {
     pub(crate) items: Vec<Vec<u8>>,
     pub(crate) ok: Vec<u8>,
 }
 
-/// Does one of those commands, waiting where it has to. Any other has no answer.
-pub(crate) async fn ask(
+/// The result of an administrative command.
+#[derive(Debug)]
+pub(crate) enum Response {
+    Admin(AdminAnswer),
+    /// A page of a LIST with `offset:`, which is already encoded.
+    Part(Words),
+}
+
+/// Runs an administrative command. Other commands have an empty response.
+pub(crate) async fn ask(session: &mut Session, command: &Command<'_>) -> Result<Response, Refused> {
+    match command.options().number(Key::Offset) {
+        Some(offset) => list_part(session, command, offset).await.map(Response::Part),
+        None => run(session, command).await.map(Response::Admin),
+    }
+}
+
+/// Lists one message or schedule, with the part of its payload that begins at `offset`.
+async fn list_part(
     session: &mut Session,
     command: &Command<'_>,
-) -> Result<AdminAnswer, Refused> {
+    offset: u64,
+) -> Result<Words, Refused> {
+    if !matches!(command, Command::List { what: Listed::Messages | Listed::Schedules, .. }) {
+        return Err(Refused::bad_option("offset: applies only to messages and schedules"));
+    }
+    let offset = Some(usize::try_from(offset).unwrap_or(usize::MAX));
+    let AdminAnswer::Listed(page) = list(session, command).await? else {
+        return Ok(Words::default());
+    };
+    let mut items = Vec::new();
+    for one in &page.items {
+        match one {
+            Item::Message(message) => {
+                items.push(fields(|line| item::message(line, message, offset)));
+            }
+            Item::Schedule(report) => {
+                let message = session.schedule_message(&report.name).await;
+                let message = message.map_err(|refusal| Refused::about(refusal, &report.name))?;
+                let mut headers = Vec::new();
+                let properties = message.properties(&mut headers);
+                items.push(fields(|line| {
+                    let line = option::properties(schedule::report(line, report), &properties);
+                    item::payload(line, message.payload(), offset)
+                }));
+            }
+            _ => {}
+        }
+    }
+    Ok(Words { items, ok: end_of_page(&page) })
+}
+
+async fn run(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswer, Refused> {
     let (mut buffer, mut other) = (Vec::new(), Vec::new());
     let subscriber = text(&command.options(), Key::Name)?;
     let subscriber = subscriber.as_deref();
@@ -83,7 +130,7 @@ pub(crate) async fn ask(
     Ok(done?)
 }
 
-/// The same of LIST.
+/// Runs LIST.
 async fn list(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswer, Refused> {
     let mut buffer = Vec::new();
     let done = match command {
@@ -97,7 +144,7 @@ async fn list(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswe
         }
         Command::List { what, of, options } => {
             if options.get(Key::Sort).is_some() {
-                return Err(Refused::about(Refusal::BadOption, "sort:"));
+                return Err(Refused::bad_option("sort: does not apply to this list"));
             }
             let of = of.as_ref().map(|of| resource(of, None, &mut buffer)).transpose()?;
             let after = text(options, Key::After)?;
@@ -111,7 +158,8 @@ async fn list(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswe
             (wanted.of, wanted.after) = (of, after.as_deref());
             wanted.is_slow = options.yes_no(Key::Slow) == Some(true);
             wanted.with_internal = options.yes_no(Key::Internal) == Some(true);
-            wanted.count = count.unwrap_or(wanted.count);
+            let has_offset = options.get(Key::Offset).is_some();
+            wanted.count = if has_offset { 1 } else { count.unwrap_or(wanted.count) };
             session.admin(AdminRequest::List(wanted)).await
         }
         _ => Ok(AdminAnswer::Done),
@@ -119,7 +167,7 @@ async fn list(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswe
     Ok(done?)
 }
 
-/// The same of REWIND and FORK.
+/// Runs REWIND or FORK.
 async fn go_back(
     session: &mut Session,
     command: &Command<'_>,
@@ -129,7 +177,11 @@ async fn go_back(
     let request = match command {
         Command::Rewind { destination, options } => {
             let what = resource(destination, subscriber, &mut buffer)?;
-            AdminRequest::Rewind(what, since(options))
+            if options.yes_no(Key::DryRun) == Some(true) {
+                AdminRequest::PreviewRewind(what, since(options))
+            } else {
+                AdminRequest::Rewind(what, since(options))
+            }
         }
         Command::Fork { source, target, options } => {
             let what = resource(source, subscriber, &mut buffer)?;
@@ -140,7 +192,7 @@ async fn go_back(
     Ok(session.admin(request).await?)
 }
 
-/// The same of those about messages, and what becomes of them.
+/// Runs PURGE, MOVE or EXPLAIN.
 async fn ask_of_messages(
     session: &mut Session,
     command: &Command<'_>,
@@ -199,7 +251,7 @@ async fn ask_of_messages(
     Ok(done?)
 }
 
-/// Where somebody wants to go back to.
+/// Returns the starting point of a rewind or fork.
 fn since(options: &Options<'_>) -> Since {
     match (options.number(Key::Since), ids(options).first()) {
         (Some(time_ms), _) => Since::Time(time_ms),
@@ -211,7 +263,7 @@ fn since(options: &Options<'_>) -> Since {
 /// The messages that a command names.
 fn ids(options: &Options<'_>) -> Vec<MessageId> {
     let named = options.iter().filter(|(key, _)| *key == Key::MsgId);
-    // The decoder looked that each is one.
+    // The decoder has validated each ID.
     let handles = named.filter_map(|(_, value)| Handle::parse(value.raw()).ok());
     handles.map(|Handle { id, .. }| MessageId { shard: id.shard, seq: id.seq }).collect()
 }
@@ -222,12 +274,16 @@ fn queue<'a>(
 ) -> Result<&'a str, Refused> {
     match resource(destination, None, buffer)? {
         Resource::Queue(name) => Ok(name),
-        _ => Err(Refused::about(Refusal::BadOption, "anything but a queue")),
+        _ => Err(Refused::bad_option("this command applies only to queues")),
     }
 }
 
-/// Says an answer.
-pub(crate) fn words(session: &Session, answer: &AdminAnswer) -> Words {
+/// Encodes a response.
+pub(crate) fn words(session: &Session, response: &Response) -> Words {
+    let answer = match response {
+        Response::Admin(answer) => answer,
+        Response::Part(words) => return words.clone(),
+    };
     let ok = |ok| Words { items: Vec::new(), ok };
     match answer {
         AdminAnswer::Named(name) => ok(fields(|line| line.text("queue", name.as_bytes()))),
@@ -264,16 +320,21 @@ pub(crate) fn words(session: &Session, answer: &AdminAnswer) -> Words {
                 .iter()
                 .map(|one| fields(|line| policy::details(item::listed(line, one), session, one)))
                 .collect(),
-            ok: fields(|line| {
-                let line = line.number("count", page.items.len() as u64);
-                match &page.next {
-                    Some(after) => line.yes_no("more", true).text("after", after.as_bytes()),
-                    None => line,
-                }
-            }),
+            ok: end_of_page(page),
         },
         _ => Words::default(),
     }
+}
+
+/// Returns the fields of the OK that ends a page.
+fn end_of_page(page: &Page) -> Vec<u8> {
+    fields(|line| {
+        let line = line.number("count", page.items.len() as u64);
+        match &page.next {
+            Some(after) => line.yes_no("more", true).text("after", after.as_bytes()),
+            None => line,
+        }
+    })
 }
 
 pub(crate) fn fields(fill: impl for<'o> FnOnce(Line<'o>) -> Line<'o>) -> Vec<u8> {
@@ -304,7 +365,7 @@ async fn declare(
     }
     if kind == DestinationKind::Queue && destination.raw_name.raw().is_empty() {
         if options.get(Key::Passive).is_some() {
-            return Err(Refused::about(Refusal::BadOption, "passive: without a name"));
+            return Err(Refused::bad_option("passive: requires the name of a queue"));
         }
         return Ok(session.admin(AdminRequest::DeclareQueue("", policies(options)?)).await?);
     }
@@ -317,7 +378,7 @@ async fn declare(
             AdminRequest::ChangeQueue(name, changes(options, true)?)
         }
         _ if is_change => {
-            return Err(Refused::about(Refusal::BadOption, "change: of anything but a queue"));
+            return Err(Refused::bad_option("change: applies only to queues"));
         }
         Resource::Queue(name) => AdminRequest::DeclareQueue(name, policies(options)?),
         Resource::Subscriber(topic, name) => {
@@ -352,7 +413,7 @@ async fn declare_with_extras(
     Ok(AdminAnswer::Done)
 }
 
-/// What a destination is, and its name unescaped. A topic with the name of a subscriber is that.
+/// Converts a destination to a resource. A topic with a subscriber name means that subscriber.
 fn resource<'a>(
     destination: &courant_wire::text::Destination<'a>,
     subscriber: Option<&'a str>,
@@ -363,7 +424,7 @@ fn resource<'a>(
         (DestinationKind::Queue, _) => Resource::Queue(name),
         (DestinationKind::Topic, Some(subscriber)) => Resource::Subscriber(name, subscriber),
         (DestinationKind::Topic, None) => Resource::Topic(name),
-        // Commands about schedules do not ask this.
+        // Commands about schedules do not call this function.
         (
             DestinationKind::Exchange
             | DestinationKind::Namespace
@@ -374,23 +435,22 @@ fn resource<'a>(
     })
 }
 
-/// Stands for the usual value of a policy, where a queue is changed.
+/// The value that resets a setting to its default when a queue is changed.
 const USUAL: &str = "default";
 
-/// The policies of a queue that is declared.
+/// Returns the settings of a queue declaration.
 fn policies(options: &Options<'_>) -> Result<QueuePolicies, Refused> {
     let mut policies = QueuePolicies::default();
     for (policy, value) in changes(options, false)? {
         if let Some(value) = value {
-            // The value was looked at.
+            // The value has been validated.
             let _ = policy.set(&mut policies, value);
         }
     }
     Ok(policies)
 }
 
-/// The policies that a command names, each with its value; `None` for the usual one, if that may be
-/// said.
+/// Returns the settings that a command names, with their values. `None` resets a setting.
 fn changes(
     options: &Options<'_>,
     is_change: bool,
@@ -403,7 +463,7 @@ fn changes(
     for (name, value) in named {
         let policy = Policy::find(name).ok_or_else(|| unknown(name))?;
         if seen.iter().any(|(other, _)| other.name == policy.name) {
-            let sentence = format!("the option {name} is given twice");
+            let sentence = format!("the option {name} is specified twice");
             return Err(Refused { refusal: Refusal::BadOption, sentence, closes: false });
         }
         let mut buffer = Vec::new();
@@ -422,8 +482,8 @@ fn changes(
                 BadValue::Form => Refusal::BadOption,
                 BadValue::Range => Refusal::BadPolicy,
             };
-            let (value, takes) = (Excerpt::from(value.as_bytes()), policy.takes);
-            let sentence = format!("{name}:{value} is not valid: {name} takes {takes}");
+            let (value, takes) = (Excerpt::from(value.as_bytes()), policy.accepted(&checked));
+            let sentence = format!("{name}:{value} is not valid: {name} must be {takes}");
             Refused { refusal, sentence, closes: false }
         })?;
         seen.push((policy, Some(read)));
@@ -431,7 +491,7 @@ fn changes(
     Ok(seen)
 }
 
-/// Refuses policies of what is no queue. Exchanges have `auto_delete` too.
+/// Rejects queue settings for other resources. Exchanges also have `auto_delete`.
 fn no_policies(options: &Options<'_>, allowed: &[&str]) -> Result<(), Refused> {
     let mut others = options
         .policies()
@@ -440,7 +500,7 @@ fn no_policies(options: &Options<'_>, allowed: &[&str]) -> Result<(), Refused> {
     if Policy::find(name).is_none() {
         return Err(unknown(name));
     }
-    let sentence = format!("DECLARE: the option {name} does not go with anything but a queue");
+    let sentence = format!("the DECLARE option {name} applies only to queues");
     Err(Refused { refusal: Refusal::BadOption, sentence, closes: false })
 }
 
@@ -449,7 +509,7 @@ fn unknown(name: &str) -> Refused {
     Refused::from(&WireError::UnknownOption { verb: Verb::Declare, key })
 }
 
-/// What an exchange is to be like; a topic is a fanout exchange.
+/// Returns the options of an exchange declaration. A topic is a fanout exchange.
 fn exchange_options<'a>(
     kind: DestinationKind,
     options: &Options<'_>,
@@ -467,7 +527,7 @@ fn exchange_options<'a>(
     ExchangeOptions { kind, is_internal, auto_delete, alternate }
 }
 
-/// What a binding says: its weight, its filter of headers, or its key.
+/// Returns the rule of a binding: its weight, its header filter or its key.
 fn binding_rule<'a>(
     options: &Options<'_>,
     headers: &'a [OwnedHeader],

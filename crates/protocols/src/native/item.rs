@@ -10,10 +10,12 @@ use courant::{
 use courant_wire::text::{Key, Line};
 use courant_wire::{Handle, MessageId};
 
-/// So many bytes of a payload are shown in a list.
+/// The most bytes of a payload that a list shows.
 const PAYLOAD_MAX: usize = 1024;
+/// The most bytes of a payload that a list with `offset:` shows. Escaping can triple them.
+const PART_BYTES_MAX: usize = 32 * 1024;
 
-/// A thing in a list.
+/// Writes an item of a list.
 pub(crate) fn listed<'o>(line: Line<'o>, item: &Item) -> Line<'o> {
     let line = match item {
         Item::Namespace(name) => line.text("namespace", name.as_bytes()),
@@ -24,7 +26,7 @@ pub(crate) fn listed<'o>(line: Line<'o>, item: &Item) -> Line<'o> {
     shown(line, item)
 }
 
-/// The same where its name is known.
+/// Writes an item without its name, which the client already knows.
 pub(crate) fn shown<'o>(line: Line<'o>, item: &Item) -> Line<'o> {
     match item {
         Item::Exchange(_, exchange) => self::exchange(line, exchange),
@@ -34,13 +36,13 @@ pub(crate) fn shown<'o>(line: Line<'o>, item: &Item) -> Line<'o> {
         Item::Subscription(report) => subscription(line, report),
         Item::Session(report) => session(line, report),
         Item::Worker(report) => worker(line, report),
-        Item::Message(message) => self::message(line, message),
+        Item::Message(message) => self::message(line, message, None),
         Item::Schedule(report) => crate::native::schedule::report(line, report),
         _ => line,
     }
 }
 
-/// A queue: its counts, then its policies that are not the usual ones, then what left it.
+/// Writes a queue: its counts, its non-default settings, and the counts of removed messages.
 fn queue<'o>(line: Line<'o>, queue: &ListedQueue) -> Line<'o> {
     let mut line = policies(counts(line, &queue.counts), &queue.policies);
     let kept =
@@ -58,8 +60,12 @@ fn queue<'o>(line: Line<'o>, queue: &ListedQueue) -> Line<'o> {
     line
 }
 
-/// A message in its queue: how it is doing, what it says, and how it begins.
-fn message<'o>(line: Line<'o>, message: &BrowsedMessage) -> Line<'o> {
+/// Writes a queued message: its state, its properties and a part of its payload.
+pub(crate) fn message<'o>(
+    line: Line<'o>,
+    message: &BrowsedMessage,
+    offset: Option<usize>,
+) -> Line<'o> {
     let id = MessageId { shard: message.id.shard, seq: message.id.seq };
     let id = Handle { id, lease: None }.to_string();
     let mut line = line.token("msg_id", id.as_bytes());
@@ -86,13 +92,19 @@ fn message<'o>(line: Line<'o>, message: &BrowsedMessage) -> Line<'o> {
     for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
         line = line.text(name, text);
     }
-    let (mut room, payload) = (Vec::new(), message.payload());
-    line = crate::native::option::properties(line, &message.properties(&mut room));
-    line.number("bytes", payload.len() as u64)
-        .text("payload", &payload[..payload.len().min(PAYLOAD_MAX)])
+    let mut headers = Vec::new();
+    line = option::properties(line, &message.properties(&mut headers));
+    payload(line, message.payload(), offset)
 }
 
-/// Something that is so, and the command that helps.
+/// Writes the size of a payload, and either its start or the part that begins at `offset`.
+pub(crate) fn payload<'o>(line: Line<'o>, payload: &[u8], offset: Option<usize>) -> Line<'o> {
+    let rest = payload.get(offset.unwrap_or(0)..).unwrap_or_default();
+    let bytes_max = if offset.is_some() { PART_BYTES_MAX } else { PAYLOAD_MAX };
+    line.number("bytes", payload.len() as u64).text("payload", &rest[..rest.len().min(bytes_max)])
+}
+
+/// Writes a finding and its suggested command.
 pub(crate) fn finding<'o>(line: Line<'o>, finding: &Finding) -> Line<'o> {
     let line = line.text("sentence", finding.sentence.as_bytes());
     match finding.command.as_str() {
@@ -101,7 +113,7 @@ pub(crate) fn finding<'o>(line: Line<'o>, finding: &Finding) -> Line<'o> {
     }
 }
 
-/// How everything is doing: the sums, what is wrong, what is stuck, and some queues.
+/// Returns the items of an overview: the totals, the problems, the stuck queues and some queues.
 pub(crate) fn overview(overview: &Overview, queues: &[FoundQueue]) -> Vec<Vec<u8>> {
     let mut items = vec![fields(|line| sums(line, overview))];
     let problems = overview.problems.iter();
@@ -147,7 +159,7 @@ fn sums<'o>(line: Line<'o>, overview: &Overview) -> Line<'o> {
     }
 }
 
-/// Messages a second, to a tenth.
+/// Writes rates in messages per second, with one decimal place.
 fn rates<'o>(line: Line<'o>, rates: &Rates) -> Line<'o> {
     let all = [
         ("published", rates.published),
@@ -158,7 +170,7 @@ fn rates<'o>(line: Line<'o>, rates: &Rates) -> Line<'o> {
         .fold(line, |line, (name, rate)| line.token(name, format!("{rate:.1}").as_bytes()))
 }
 
-/// How a queue is doing.
+/// Writes the message and consumer counts of a queue.
 pub(crate) fn counts<'o>(line: Line<'o>, counts: &QueueCounts) -> Line<'o> {
     let line = line.number("ready", counts.ready);
     let line = if counts.delayed > 0 { line.number("delayed", counts.delayed) } else { line };
@@ -167,7 +179,7 @@ pub(crate) fn counts<'o>(line: Line<'o>, counts: &QueueCounts) -> Line<'o> {
         .number("subscriptions", u64::from(counts.subscriptions))
 }
 
-/// An exchange or topic: its kind, how many bindings lead from it, and its options.
+/// Writes an exchange or topic: its type, the number of its outgoing bindings, and its options.
 fn exchange<'o>(line: Line<'o>, exchange: &ListedExchange) -> Line<'o> {
     let mut line = line
         .token("kind", exchange.spec.kind.as_str().as_bytes())
@@ -185,7 +197,7 @@ fn exchange<'o>(line: Line<'o>, exchange: &ListedExchange) -> Line<'o> {
     }
 }
 
-/// A binding: its two ends, then what it says.
+/// Writes a binding: its source, its target and its rule.
 fn binding<'o>(line: Line<'o>, binding: &ListedBinding) -> Line<'o> {
     let word = match binding.target {
         Target::Queue(_) => "queue",
@@ -197,13 +209,13 @@ fn binding<'o>(line: Line<'o>, binding: &ListedBinding) -> Line<'o> {
     said_of(line, binding)
 }
 
-/// A session: who it is, and what it has.
+/// Writes a connection, with the totals of its channels.
 fn session<'o>(line: Line<'o>, report: &SessionReport) -> Line<'o> {
     let SessionReport { listed, client, .. } = report;
     let mut line = line
         .token("session", session_word(listed.id).as_bytes())
         .token("door", client.door.as_bytes());
-    // Without users nobody has a name.
+    // The name is empty if the broker has no users.
     if !listed.user.is_empty() {
         line = line.text("user", listed.user.as_bytes());
     }
@@ -220,7 +232,7 @@ fn session<'o>(line: Line<'o>, report: &SessionReport) -> Line<'o> {
     if client.id.is_empty() { line } else { line.text("client_id", client.id.as_bytes()) }
 }
 
-/// A subscription: whose, to what, and how much it has open.
+/// Writes a subscription: its owner, its source and its unacked messages.
 fn subscription<'o>(line: Line<'o>, report: &SubscriptionReport) -> Line<'o> {
     let mut line = line.token("session", session_word(report.session).as_bytes());
     if let Some(name) = &report.name {
@@ -260,8 +272,7 @@ fn subscription<'o>(line: Line<'o>, report: &SubscriptionReport) -> Line<'o> {
     if id.is_empty() { line } else { line.text("client_id", id) }
 }
 
-/// Returns true if a client reads too slowly to be sent more, and what was dropped on its way
-/// there.
+/// Writes whether a client is stalled, and the number of messages that were dropped for it.
 fn slowness(mut line: Line<'_>, is_stalled: bool, dropped: u64) -> Line<'_> {
     if is_stalled {
         line = line.yes_no("stalled", true);
@@ -269,7 +280,7 @@ fn slowness(mut line: Line<'_>, is_stalled: bool, dropped: u64) -> Line<'_> {
     if dropped > 0 { line.number("dropped", dropped) } else { line }
 }
 
-/// Long work: with what, and how far it is.
+/// Writes a background job and its progress.
 fn worker<'o>(line: Line<'o>, worker: &WorkerReport) -> Line<'o> {
     line.number("worker", u64::from(worker.id))
         .token("kind", worker.kind.as_bytes())
@@ -278,12 +289,12 @@ fn worker<'o>(line: Line<'o>, worker: &WorkerReport) -> Line<'o> {
         .number("ready", worker.ready)
 }
 
-/// What a session is called in lists: its slot, and how many had it before.
+/// Returns the ID of a session in lists, which consists of its slot and the slot's generation.
 fn session_word(id: SessionId) -> String {
     format!("{}.{}", id.0.index, id.0.generation)
 }
 
-/// What a binding says, in the words of BIND.
+/// Writes the rule of a binding as options of BIND.
 fn said_of<'o>(mut line: Line<'o>, binding: &ListedBinding) -> Line<'o> {
     match binding.kind {
         ExchangeKind::Headers => match HeaderFilter::decode(&binding.key) {
@@ -299,7 +310,7 @@ fn said_of<'o>(mut line: Line<'o>, binding: &ListedBinding) -> Line<'o> {
     }
 }
 
-/// The policies of a queue that are not the usual ones, with the keys of DECLARE.
+/// Writes the non-default settings of a queue as options of DECLARE.
 fn policies<'o>(line: Line<'o>, policies: &QueuePolicies) -> Line<'o> {
     policies
         .chosen()

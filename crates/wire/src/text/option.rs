@@ -64,7 +64,7 @@ impl HeaderForm {
     }
 }
 
-/// What becomes of an option that is well formed.
+/// How the broker treats a valid option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
     /// The broker acts on it.
@@ -93,11 +93,11 @@ pub struct OptionSpec {
     verbs: u32,
     /// The form of its value.
     pub form: Form,
-    /// Its value in words, for refusals and for the specification.
+    /// A description of its value, for error messages and the specification.
     pub wants: &'static str,
     /// Whether it may be given more than once.
     pub repeats: bool,
-    /// What becomes of it.
+    /// How the broker treats it.
     pub support: Support,
 }
 
@@ -156,7 +156,7 @@ const SORTS: Form =
 const WORD: &str = "text, %XX escaped";
 const MS: &str = "milliseconds";
 const DEADLINE: &str = "milliseconds from 100 to 43200000 (12 hours)";
-const BYTES: &str = "a number of bytes from 1";
+const BYTES: &str = "a positive number of bytes";
 
 macro_rules! keys {
     ($($key:ident: $spec:expr;)*) => {
@@ -227,7 +227,7 @@ keys! {
     );
     Ack: row(K::Ack, "ack", SUB | GET, ACKS, "manual or auto");
     Visibility: row(K::Visibility, "visibility", SUB, Form::Number(1, MS_MAX), DEADLINE);
-    N: row(K::N, "n", CREDIT, Form::Number(1, U32), "a number of messages from 1");
+    N: row(K::N, "n", CREDIT, Form::Number(1, U32), "a positive number of messages");
     Upto: row(K::Upto, "upto", Verb::Ack.bit(), Form::Handle, "the msg_id of a MSG");
     Requeue: row(K::Requeue, "requeue", NACK, YES_NO, "yes or no");
     Reason: row(K::Reason, "reason", NACK | Verb::Reject.bit(), Form::Text, WORD);
@@ -241,7 +241,7 @@ keys! {
     IfUnused: row(K::IfUnused, "if_unused", DELETE, YES_NO, "yes or no");
     Count: row(K::Count, "count", GET | LIST, Form::Number(1, 1024), "a number from 1 to 1024");
     HeaderInt: row(
-        K::HeaderInt, "hi", PUB | BINDS, Form::Header(HeaderForm::Int), "NAME=a whole number",
+        K::HeaderInt, "hi", PUB | BINDS, Form::Header(HeaderForm::Int), "NAME=INTEGER",
     ).repeated().carried();
     HeaderBool: row(
         K::HeaderBool, "hb", PUB | BINDS, Form::Header(HeaderForm::Bool), "NAME=yes or NAME=no",
@@ -275,6 +275,8 @@ keys! {
     );
     Since: row(K::Since, "since", BACK, Form::Number(0, ANY), "milliseconds since 1970");
     Operator: row(K::Operator, "operator", DECLARE | DELETE, YES_NO, "yes or no");
+    DryRun: row(K::DryRun, "dry_run", Verb::Rewind.bit(), YES_NO, "yes or no");
+    Offset: row(K::Offset, "offset", LIST, Form::Number(0, U32), "a number of bytes from 0");
 }
 
 // A set of keys is a u64.
