@@ -1,7 +1,8 @@
 //! Parses DEST, the destination argument of a command.
 //!
 //! The syntax is that of the text protocol (`queue:NAME`, `topic:NAME`, `exchange:NAME`), including
-//! its escapes, so any name that the broker prints is a valid argument.
+//! its escapes, so any name that the broker prints is a valid argument. A name without a type is a
+//! queue, or an exchange where a queue is not possible.
 
 use std::fmt;
 
@@ -10,13 +11,16 @@ use courant_wire::{Text, escape};
 
 use crate::visible::percent_encoded;
 
-/// What may stand before a name, with a colon between them.
+/// The types that can precede a name, separated from it by a colon.
 pub(crate) const KINDS: &[&str] = &["queue", "topic", "exchange", "namespace"];
+
+/// The help of a DEST argument.
+pub(crate) const DEST_HELP: &str = "Queue name, topic:NAME or exchange:NAME";
 
 /// A queue, topic or exchange, its name valid and without escapes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Destination {
-    /// What it is.
+    /// The type.
     pub(crate) kind: DestinationKind,
     /// The name, unescaped.
     pub(crate) name: String,
@@ -25,40 +29,53 @@ pub(crate) struct Destination {
 impl Destination {
     /// Parses a queue.
     pub(crate) fn parse_queue(typed: &str) -> Result<Self, String> {
-        const FORM: &str = "write queue:NAME, for example queue:orders";
-        Self::among(typed, &[DestinationKind::Queue], FORM)
+        Self::among(typed, &[DestinationKind::Queue], "a queue name or queue:NAME")
     }
 
-    /// Parses what bindings lead from: an exchange or a topic.
+    /// Parses the source of a binding, which is an exchange or a topic.
     pub(crate) fn parse_source(typed: &str) -> Result<Self, String> {
-        const FORM: &str = "write exchange:NAME or topic:NAME, for example exchange:logs";
+        const FORM: &str = "an exchange name, exchange:NAME or topic:NAME";
         Self::among(typed, &[DestinationKind::Exchange, DestinationKind::Topic], FORM)
     }
 
-    /// Parses what bindings lead to: a queue or an exchange.
+    /// Parses the target of a binding, which is a queue or an exchange.
     pub(crate) fn parse_target(typed: &str) -> Result<Self, String> {
-        const FORM: &str = "write queue:NAME or exchange:NAME, for example queue:orders";
+        const FORM: &str = "a queue name, queue:NAME or exchange:NAME";
         Self::among(typed, &[DestinationKind::Queue, DestinationKind::Exchange], FORM)
     }
 
-    /// Parses any of them; the error is a sentence for its author.
+    /// Parses a queue, topic or exchange.
     pub(crate) fn parse_any(typed: &str) -> Result<Self, String> {
-        const FORM: &str =
-            "write queue:NAME, topic:NAME or exchange:NAME, for example queue:orders";
+        const FORM: &str = "a queue name, queue:NAME, topic:NAME or exchange:NAME";
         let all = [DestinationKind::Queue, DestinationKind::Topic, DestinationKind::Exchange];
         Self::among(typed, &all, FORM)
     }
 
+    /// Parses one of `kinds`. A bare name has the first of them.
     fn among(typed: &str, kinds: &[DestinationKind], form: &str) -> Result<Self, String> {
+        let kind = kinds.first().copied().unwrap_or(DestinationKind::Queue);
+        let prefix = typed.split_once(':').map(|(prefix, _)| prefix);
+        // A type on its own is more likely a missing name than the name of a queue.
+        if prefix.is_none() && !typed.is_empty() && !KINDS.contains(&typed) {
+            return Ok(Self { kind, name: parse_name(typed)? });
+        }
         let parsed = courant_wire::text::Destination::parse(typed.as_bytes());
         let Some(parsed) = parsed.filter(|parsed| kinds.contains(&parsed.kind)) else {
-            return Err(form.to_owned());
+            // An unknown prefix can be a misspelled type, so it is not taken as part of a name.
+            return Err(if prefix.is_some_and(|prefix| !KINDS.contains(&prefix)) {
+                format!(
+                    "expected {form}. If the colon is part of the name, use {}:{typed}",
+                    kind.name()
+                )
+            } else {
+                format!("expected {form}")
+            });
         };
         let name = parsed.name(&mut Vec::new()).map_err(|error| error.to_string())?.to_owned();
         Ok(Self { kind: parsed.kind, name })
     }
 
-    /// As the client library knows it, with a key where there is one.
+    /// Converts it to a destination of the client library, with an optional routing key.
     pub(crate) fn with_key(&self, key: &str) -> anyhow::Result<courant_client::Destination> {
         let Self { kind, name } = self;
         let to = match kind {
@@ -66,13 +83,13 @@ impl Destination {
             DestinationKind::Topic => courant_client::Destination::topic(name),
             DestinationKind::Exchange => courant_client::Destination::exchange(name, b""),
             DestinationKind::Namespace | DestinationKind::Schedule | DestinationKind::Policy => {
-                anyhow::bail!("{self} takes no messages")
+                anyhow::bail!("{self} is not a queue, topic or exchange")
             }
         };
         Ok(to?.with_key(key.as_bytes())?)
     }
 
-    /// Returns true if it stands for all topics that match its name.
+    /// Returns true if it is a topic pattern.
     pub(crate) fn is_pattern(&self) -> bool {
         let is_wildcard = |segment| matches!(segment, "*" | "#" | ">");
         self.kind == DestinationKind::Topic && self.name.split('.').any(is_wildcard)
@@ -85,7 +102,7 @@ impl fmt::Display for Destination {
     }
 }
 
-/// A name as it is typed.
+/// Displays a name with the escapes that commands accept.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Escaped<'a>(pub(crate) &'a str);
 
@@ -97,20 +114,20 @@ impl fmt::Display for Escaped<'_> {
     }
 }
 
-/// Parses a name that stands alone, with the same escapes.
+/// Parses a name without a type, with the same escapes.
 pub(crate) fn parse_name(typed: &str) -> Result<String, String> {
     let mut buffer = Vec::new();
     let name = Text::new(typed.as_bytes()).name(&mut buffer).map_err(|error| error.to_string())?;
     Ok(name.to_owned())
 }
 
-/// Parses a name where the command says already what it names. The kind may stand before it all the
-/// same (`queue:orders`); any other kind there is a slip.
+/// Parses a name whose type the command already specifies. That type may still precede the name, as
+/// in `queue:orders`, but any other type is an error.
 pub(crate) fn parse_name_of(kind: &'static str) -> impl Fn(&str) -> Result<String, String> + Clone {
     move |typed| match typed.split_once(':') {
         Some((typed_kind, name)) if typed_kind == kind => parse_name(name),
         Some((other, _)) if KINDS.contains(&other) => {
-            Err(format!("a {kind} is wanted here, not a {other}; a colon of the name is %3A"))
+            Err(format!("expected the type {kind}, not {other}. Write a colon in a name as %3A"))
         }
         _ => parse_name(typed),
     }
@@ -147,7 +164,7 @@ mod tests {
         }
         assert_eq!(parse("queue%3Aa").as_deref(), Ok("queue:a"));
         assert_eq!(parse("a:b").as_deref(), Ok("a:b"));
-        assert!(parse("topic:a").unwrap_err().contains("not a topic"));
+        assert!(parse("topic:a").unwrap_err().contains("not topic"));
     }
 
     #[test]
@@ -158,8 +175,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_destination_says_what_is() {
-        for typed in ["orders", "", "queue:", "namespace:x", "Queue:x"] {
+    fn a_bare_name_is_a_queue_or_the_source_of_a_binding() {
+        assert_eq!(Destination::parse_any("a%20b").unwrap().to_string(), "queue:a%20b");
+        assert_eq!(Destination::parse_target("q").unwrap().to_string(), "queue:q");
+        assert_eq!(Destination::parse_source("x").unwrap().to_string(), "exchange:x");
+        assert!(Destination::parse_any("a:b").unwrap_err().ends_with("use queue:a:b"));
+    }
+
+    #[test]
+    fn an_error_shows_the_valid_forms() {
+        for typed in ["topic", "", "queue:", "namespace:x", "Queue:x"] {
             assert!(Destination::parse_any(typed).unwrap_err().contains("queue:NAME"), "{typed}");
         }
         assert!(Destination::parse_any("queue:%zz").unwrap_err().contains("hexadecimal"));

@@ -11,44 +11,123 @@ use courant_wire::text;
 use rustls::ClientConfig;
 
 use crate::cli::destination::{Escaped, parse_name_of};
+use crate::cli::url::Url;
 use crate::config::Environment;
 use crate::shell;
 
-/// A broker and the credentials for it.
-#[derive(Args, Clone)]
-#[command(next_help_heading = "Connection")]
-pub(crate) struct Endpoint {
-    /// The broker's address: HOST or HOST:PORT
-    #[arg(long, env = "COURANT_ADDR", default_value = crate::cli::endpoint::ADDRESS_DEFAULT)]
-    pub(crate) addr: String,
+/// The heading of the connection options in help.
+pub(crate) const HEADING: &str = "Connection";
 
-    /// The namespace that all names belong to
-    #[arg(long, value_name = "NAME", env = "COURANT_NAMESPACE", default_value = "/")]
+/// Replaces an address that cannot be parsed, because it might contain a password.
+const ADDRESS_INVALID: &str = "[invalid]";
+
+// The options as the user gave them.
+#[derive(Args)]
+#[command(next_help_heading = HEADING)]
+struct ConnectionFlags {
+    #[arg(long, visible_alias = "url", env = "COURANT_ADDR", hide_env_values = true)]
+    #[arg(default_value = ADDRESS_DEFAULT)]
+    #[arg(
+        help = "Broker address: HOST, HOST:PORT or courant://USER:PASSWORD@HOST:PORT/NAMESPACE. \
+                  Use courants:// for TLS"
+    )]
+    addr: String,
+
+    /// Namespace (virtual host) to use
+    #[arg(long, visible_alias = "vhost", value_name = "NAME")]
+    #[arg(env = "COURANT_NAMESPACE", default_value = "/")]
     #[arg(value_parser = parse_name_of("namespace"), allow_hyphen_values = true)]
     namespace: String,
 
-    /// The user to log in as, together with a password
+    /// User name to log in with. Requires a password
     #[arg(long, value_name = "NAME", env = "COURANT_USER", allow_hyphen_values = true)]
     user: Option<String>,
 
     #[arg(long, env = "COURANT_PASSWORD", hide_env_values = true, allow_hyphen_values = true)]
     #[arg(
-        help = "The user's password; better set COURANT_PASSWORD, since everybody on this machine \
-                  can read command lines"
+        help = "Password. Prefer the environment variable, because other users of this machine \
+                  can see command lines"
     )]
     password: Option<String>,
 
     #[arg(long, env = "COURANT_TOKEN", hide_env_values = true, allow_hyphen_values = true)]
-    #[arg(help = "A token to log in with, instead of user and password; better set COURANT_TOKEN")]
+    #[arg(help = "Token to log in with instead of a user name and password. Prefer the \
+                  environment variable")]
     token: Option<String>,
 
-    /// Connect with TLS, trusting the certificates that this system trusts
+    /// Connect with TLS, and trust the system's CA certificates
     #[arg(long, env = "COURANT_TLS", value_parser = FalseyValueParser::new())]
     tls: bool,
 
-    /// Connect with TLS, trusting only the certificates in this PEM file
-    #[arg(long, value_name = "FILE", env = "COURANT_CA")]
+    /// Connect with TLS, and trust only the CA certificates in this PEM file
+    #[arg(long, visible_alias = "ca-file", value_name = "FILE", env = "COURANT_CA")]
     ca: Option<PathBuf>,
+}
+
+/// A broker and the credentials for it.
+#[derive(Clone)]
+pub(crate) struct Endpoint {
+    /// `HOST` or `HOST:PORT`. It never contains credentials, so it is safe to print.
+    pub(crate) addr: String,
+    /// Why the address is invalid. This is reported only when a command needs the address.
+    addr_error: Option<String>,
+    addr_source: Option<ValueSource>,
+    namespace: String,
+    /// The namespace of a URL in `COURANT_ADDR`, which a suggested command would inherit.
+    url_namespace: Option<String>,
+    user: Option<String>,
+    password: Option<String>,
+    token: Option<String>,
+    tls: bool,
+    ca: Option<PathBuf>,
+}
+
+impl FromArgMatches for Endpoint {
+    /// Merges a URL with the other options. The command line overrides the environment, and a
+    /// separate option overrides a URL from the same source.
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let flags = ConnectionFlags::from_arg_matches(matches)?;
+        let (url, addr_error) = match Url::parse(&flags.addr) {
+            Ok(url) => (url, None),
+            Err(why) => (Url { address: ADDRESS_INVALID.to_owned(), ..Url::default() }, Some(why)),
+        };
+        let addr_source = matches.value_source("addr");
+        let overrides = |id: &str| matches.value_source(id) >= addr_source;
+        let choose = |id: &str, flag: Option<String>, in_url: Option<String>| {
+            if overrides(id) { flag.or(in_url) } else { in_url.or(flag) }
+        };
+        let user = choose("user", flags.user, url.user.clone());
+        // The password in a URL belongs to the user in that URL.
+        let url_password = url.password.filter(|_| url.user.is_none() || url.user == user);
+        let namespace = choose("namespace", Some(flags.namespace), url.namespace.clone());
+        Ok(Self {
+            addr: url.address,
+            addr_error,
+            addr_source,
+            namespace: namespace.unwrap_or_default(),
+            url_namespace: url.namespace.filter(|_| addr_source == Some(ValueSource::EnvVariable)),
+            user,
+            password: choose("password", flags.password, url_password),
+            token: flags.token.filter(|_| url.user.is_none() || overrides("token")),
+            tls: flags.tls || url.is_tls,
+            ca: flags.ca,
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for Endpoint {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        ConnectionFlags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        ConnectionFlags::augment_args_for_update(command)
+    }
 }
 
 impl std::fmt::Debug for Endpoint {
@@ -78,10 +157,14 @@ impl Endpoint {
     pub(crate) fn flags(&self) -> String {
         let environment = Environment::read();
         let inherited = |name: &str| environment.get(name).filter(|value| !value.is_empty());
-        let root = inherited("COURANT_NAMESPACE").filter(|it| *it != "/").map(|_| "/".to_owned());
+        let inherits_other = inherited("COURANT_NAMESPACE").is_some_and(|it| it != "/")
+            || self.url_namespace.as_ref().is_some_and(|it| it != "/");
+        let root = inherits_other.then(|| "/".to_owned());
         let mut flags = Vec::new();
         flags.extend(self.namespace_argument().or(root).map(|it| format!(" --namespace {it}")));
-        if inherited("COURANT_ADDR").map_or(self.addr != ADDRESS_DEFAULT, |it| *it != *self.addr) {
+        let is_other =
+            inherited("COURANT_ADDR").map_or(self.addr != ADDRESS_DEFAULT, |it| *it != *self.addr);
+        if is_other && self.addr_source == Some(ValueSource::CommandLine) {
             flags.push(format!(" --addr {}", shell::word(&self.addr)));
         }
         match &self.ca {
@@ -94,7 +177,7 @@ impl Endpoint {
         flags.concat()
     }
 
-    /// How to connect to `address`, and as whom.
+    /// Returns the client options for connecting to `address` and logging in.
     pub(crate) fn options(&self, address: &str, client_id: &str) -> anyhow::Result<Options> {
         let mut options = Options::new(address).client_id(client_id).namespace(&self.namespace);
         if self.is_tls() {
@@ -106,7 +189,7 @@ impl Endpoint {
         })
     }
 
-    /// How to talk TLS, if that is asked for, through a socket that does not belong to a client.
+    /// Returns the TLS configuration, if any, for connections that bypass the client library.
     pub(crate) fn tls_config(&self) -> Result<Option<Arc<ClientConfig>>, TlsError> {
         self.is_tls().then(|| courant_client::tls_config(self.ca.as_deref())).transpose()
     }
@@ -116,7 +199,7 @@ impl Endpoint {
         self.tls || self.ca.is_some()
     }
 
-    /// What a session says of itself that does not go through the client library.
+    /// Returns the login for connections that bypass the client library.
     pub(crate) fn login(&self, client_id: &str) -> anyhow::Result<text::Login> {
         let mut login = text::Login {
             client_id: Some(client_id.to_owned()),
@@ -133,24 +216,25 @@ impl Endpoint {
         Ok(login)
     }
 
-    /// A token goes before user and password.
+    /// Returns the credentials. A token takes precedence over a user name and password.
     fn credentials(&self) -> anyhow::Result<Option<Login>> {
-        // Later errors print the address, which would reveal the password of a URL.
-        anyhow::ensure!(
-            !self.addr.contains('@'),
-            "the address must be HOST or HOST:PORT. Pass credentials with --user and \
-             COURANT_PASSWORD"
-        );
+        if let Some(why) = &self.addr_error {
+            let is_inherited = self.addr_source == Some(ValueSource::EnvVariable);
+            let option = if is_inherited { "COURANT_ADDR" } else { "--addr" };
+            anyhow::bail!("invalid address in {option}: {why}");
+        }
         Ok(match (&self.token, &self.user, &self.password) {
             (Some(token), _, _) => Some(Login::Token(token.clone())),
             (None, Some(user), Some(password)) => {
                 Some(Login::Password { user: user.clone(), password: password.clone() })
             }
             (None, Some(_), None) => {
-                anyhow::bail!("--user needs a password: set COURANT_PASSWORD, or give --password")
+                anyhow::bail!(
+                    "a user name requires a password. Set COURANT_PASSWORD or pass --password"
+                )
             }
             (None, None, Some(_)) => {
-                anyhow::bail!("there is a password but no user: give --user, or set COURANT_USER")
+                anyhow::bail!("a password requires a user name. Pass --user or set COURANT_USER")
             }
             (None, None, None) => None,
         })
@@ -183,5 +267,5 @@ impl Args for AddressGiven {
     }
 }
 
-/// Where the native door listens unless told otherwise.
+/// The default address of the native listener.
 pub(crate) const ADDRESS_DEFAULT: &str = "127.0.0.1:7530";

@@ -3,9 +3,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use courant_client::{Confirm, Header, Message, Property, Returned, Value};
-use courant_wire::text::DestinationKind;
+use courant_wire::text::{DestinationKind, HeaderForm};
 
 use crate::cli::destination::Destination;
+use crate::cli::item::Item;
 use crate::visible;
 
 /// How a message is printed.
@@ -105,7 +106,7 @@ fn json_members(out: &mut Vec<u8>, from: &Destination, seen: &Seen<'_>) {
     out.push(b'}');
 }
 
-/// Appends a message that came back as JSON, with its line end.
+/// Appends a returned message as JSON, with its line end.
 pub(crate) fn json_return(
     out: &mut Vec<u8>,
     destination: &str,
@@ -124,6 +125,33 @@ pub(crate) fn json_return(
     out.extend_from_slice(b"}\n");
 }
 
+/// Appends a message of a `LIST messages` as JSON, with its line end. The members have the same
+/// form as those of a delivered message.
+pub(crate) fn json_peeked(out: &mut Vec<u8>, from: &Destination, item: &Item) {
+    out.extend_from_slice(b"{\"destination\":");
+    json_string(out, &from.to_string());
+    for key in ["msg_id", "state"] {
+        out.extend_from_slice(format!(",\"{key}\":").as_bytes());
+        json_text(out, item.get(key));
+    }
+    for key in ["deliveries", "failed"] {
+        out.extend_from_slice(format!(",\"{key}\":").as_bytes());
+        json_number(out, item.get(key).and_then(|count| count.parse().ok()).unwrap_or(0));
+    }
+    let is_direct = item.get("exchange").is_none() && item.get("key") == Some(&from.name);
+    let names = ORDER.into_iter().filter(|name| !is_direct || *name != "key");
+    write_properties(out, names.filter_map(|name| Some((name, item.get(name)?.to_owned()))));
+    let headers = item.iter().filter_map(|(key, header)| {
+        let (name, value) = header.split_once('=')?;
+        let is_header = HeaderForm::ALL.iter().any(|form| form.key() == key);
+        is_header.then_some(Property::Header(Header { name, value: Value::Text(value) }))
+    });
+    out.extend_from_slice(b",\"headers\":");
+    json_headers(out, &headers.collect::<Vec<_>>());
+    json_body(out, &item.payload);
+    out.extend_from_slice(b"}\n");
+}
+
 fn json_body(out: &mut Vec<u8>, body: &[u8]) {
     if let Ok(body) = std::str::from_utf8(body) {
         out.extend_from_slice(b",\"body\":");
@@ -135,7 +163,7 @@ fn json_body(out: &mut Vec<u8>, body: &[u8]) {
     }
 }
 
-/// Where it was published, if not straight to the destination, and what else is said of it.
+/// Appends the properties, and the exchange and key unless the message was published directly.
 fn json_properties(out: &mut Vec<u8>, from: &Destination, seen: &Seen<'_>) {
     let (exchange, key) = (lossy(seen.exchange), lossy(seen.key));
     let is_plain = match from.kind {
@@ -149,6 +177,11 @@ fn json_properties(out: &mut Vec<u8>, from: &Destination, seen: &Seen<'_>) {
     fields.extend(seen.properties.iter().filter_map(shown));
     // In the order of the text protocol.
     fields.sort_by_key(|(name, _)| ORDER.iter().position(|known| known == name));
+    write_properties(out, fields);
+}
+
+/// Appends the `properties` member, unless there are no fields.
+fn write_properties<'a>(out: &mut Vec<u8>, fields: impl IntoIterator<Item = (&'a str, String)>) {
     let mut separator: &[u8] = b",\"properties\":{";
     for (name, value) in fields {
         out.extend_from_slice(separator);
@@ -178,7 +211,7 @@ const ORDER: [&str; 13] = [
     "timestamp",
 ];
 
-/// A property that is no header, as the text protocol names it.
+/// Returns a property other than a header, with its name in the text protocol.
 fn shown(property: &Property<'_>) -> Option<(&'static str, String)> {
     Some(match property {
         Property::ContentType(text) => ("content_type", (*text).to_owned()),
@@ -267,7 +300,7 @@ fn json_number(out: &mut Vec<u8>, number: u64) {
     out.extend_from_slice(number.to_string().as_bytes());
 }
 
-/// Bytes that are no UTF-8 become U+FFFD: JSON has no place for them.
+/// Replaces invalid UTF-8, which JSON cannot represent, with U+FFFD.
 fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -10,7 +10,7 @@ use crate::encoding;
 
 const READ_BYTES: usize = 64 * 1024;
 
-/// What is taken off a line, at most: a byte-order mark and `\r`.
+/// The most bytes that are removed from a line: a byte-order mark and `\r`.
 const AROUND_LINE_BYTES: usize = encoding::MARK.len() + 1;
 
 /// Lines of an input that arrives piece by piece.
@@ -36,7 +36,7 @@ impl<R: AsyncRead + Unpin> Lines<R> {
         Self { reader, buffer, head: 0, searched: 0, is_ended, is_first, line_bytes_max }
     }
 
-    /// The next line that is here already.
+    /// Returns the next line that has already been read.
     pub(crate) fn next(&mut self) -> anyhow::Result<Option<&[u8]>> {
         let unseen = &self.buffer[self.searched..];
         let (end, after) = match unseen.iter().position(|&byte| byte == b'\n') {
@@ -47,7 +47,7 @@ impl<R: AsyncRead + Unpin> Lines<R> {
             None => {
                 self.searched = self.buffer.len();
                 if self.searched - self.head > self.line_bytes_max + AROUND_LINE_BYTES {
-                    bail!("a line of the input is longer than {} bytes", self.line_bytes_max);
+                    bail!("an input line exceeds the limit of {} bytes", self.line_bytes_max);
                 }
                 return Ok(None);
             }
@@ -65,7 +65,7 @@ impl<R: AsyncRead + Unpin> Lines<R> {
             line = encoding::without_mark(line);
         }
         if line.len() > self.line_bytes_max {
-            bail!("a line of the input is longer than {} bytes", self.line_bytes_max);
+            bail!("an input line exceeds the limit of {} bytes", self.line_bytes_max);
         }
         Ok(Some(line))
     }
@@ -80,7 +80,7 @@ impl<R: AsyncRead + Unpin> Lines<R> {
         self.is_ended
     }
 
-    /// Reads once. Loses nothing when it is given up.
+    /// Reads once. This is cancel safe.
     pub(crate) async fn fill(&mut self) -> anyhow::Result<()> {
         self.searched -= self.head;
         self.buffer.drain(..std::mem::take(&mut self.head));
@@ -100,7 +100,10 @@ pub(crate) async fn read_whole(
     let mut bounded = reader.take(bytes_max as u64 + 1);
     bounded.read_to_end(&mut whole).await.context("cannot read stdin")?;
     if whole.len() > bytes_max {
-        bail!("stdin is longer than the {bytes_max} bytes of the largest body; see --lines");
+        bail!(
+            "stdin exceeds the maximum body size of {bytes_max} bytes. To publish each line as a \
+             message, add --lines"
+        );
     }
     Ok(whole)
 }

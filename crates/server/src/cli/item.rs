@@ -16,6 +16,8 @@ use crate::quantity::time_text;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Item {
     fields: Vec<(String, String)>,
+    /// The exact bytes of the `payload` field, which need not be UTF-8.
+    pub(crate) payload: Vec<u8>,
 }
 
 /// What a field holds.
@@ -81,7 +83,7 @@ impl Kind {
         }
     }
 
-    /// The value for a person.
+    /// Formats a value for display.
     fn shown(self, value: &str) -> String {
         match (self, value.parse::<u64>()) {
             (Self::Bytes, Ok(bytes)) => size(bytes),
@@ -91,7 +93,7 @@ impl Kind {
         }
     }
 
-    /// The value for a program: numbers in their smallest unit.
+    /// Converts a value to JSON, with numbers in their smallest unit.
     fn json(self, value: &str) -> Value {
         match (self, value) {
             (Self::Flag | Self::Count, "yes" | "no") => json!(value == "yes"),
@@ -104,18 +106,21 @@ impl Kind {
 }
 
 impl Item {
-    /// Takes the fields of a reply. Bytes that are no UTF-8 become U+FFFD.
+    /// Copies the fields of a reply. Invalid UTF-8 becomes U+FFFD.
     pub(crate) fn of(fields: Fields<'_>) -> Self {
+        let payload = fields.get("payload");
         let fields = fields.iter().map(|(key, value)| {
             let mut buffer = Vec::new();
             let bytes = value.bytes(&mut buffer).unwrap_or(value.raw());
             let key = String::from_utf8_lossy(key).into_owned();
             (key, String::from_utf8_lossy(bytes).into_owned())
         });
-        Self { fields: fields.collect() }
+        let mut buffer = Vec::new();
+        let payload = payload.and_then(|text| text.bytes(&mut buffer).ok()).unwrap_or_default();
+        Self { fields: fields.collect(), payload: payload.to_vec() }
     }
 
-    /// Says first what it is about, unless the reply says so.
+    /// Adds the object's name as the first field, unless the reply already has it.
     pub(crate) fn named(mut self, key: &str, name: &str) -> Self {
         if self.get(key).is_none() {
             self.fields.insert(0, (key.to_owned(), name.to_owned()));
@@ -141,7 +146,24 @@ impl Item {
             let keys = plain.into_iter().chain(other.filter(|_| keep_sources));
             fields.extend(keys.map(|key| (key, value.clone())));
         }
-        Self { fields }
+        Self { fields, payload: self.payload.clone() }
+    }
+
+    /// Returns true if this item has another part of the same payload as `first`.
+    pub(crate) fn continues(&self, first: &Self) -> bool {
+        ["msg_id", "schedule", "bytes"].iter().all(|key| self.get(key) == first.get(key))
+    }
+
+    /// Returns a fanout exchange as the topic that it is, or `None` for any other exchange.
+    pub(crate) fn into_topic(mut self) -> Option<Self> {
+        let is_built_in = self.get("exchange")?.starts_with("amq.");
+        if is_built_in || self.get("kind") != Some("fanout") || self.get("internal").is_some() {
+            return None;
+        }
+        self.fields.retain(|(key, _)| key != "kind");
+        let (key, _) = self.fields.iter_mut().find(|(key, _)| key == "exchange")?;
+        "topic".clone_into(key);
+        Some(self)
     }
 
     /// Keys and values.
@@ -154,23 +176,23 @@ impl Item {
         self.iter().find(|(name, _)| *name == key).map(|(_, value)| value)
     }
 
-    /// The first value of a key, for a person.
+    /// Formats the first value of a key for display.
     pub(crate) fn shown(&self, key: &str) -> Option<String> {
         self.get(key).map(|value| shown(key, value))
     }
 
-    /// All values of a key, for a person.
+    /// Formats all values of a key for display.
     pub(crate) fn cell(&self, key: &str) -> String {
         let values = self.iter().filter(|(name, _)| *name == key);
         values.map(|(_, value)| shown(key, value)).collect::<Vec<_>>().join(" ")
     }
 
-    /// One JSON object on one line; what is there several times is an array.
+    /// Returns a JSON object on one line. A repeated field becomes an array.
     pub(crate) fn json(&self) -> String {
         object(self.members())
     }
 
-    /// The same as a value.
+    /// Returns that object as a value.
     pub(crate) fn value(&self) -> Value {
         self.members().into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
     }
@@ -196,12 +218,14 @@ pub(crate) fn object<'a>(members: impl IntoIterator<Item = (&'a str, Value)>) ->
     format!("{{{}}}", members.collect::<Vec<_>>().join(","))
 }
 
-/// A value for a person, with its unit.
+/// Formats a value for display, with its unit.
 pub(crate) fn shown(key: &str, value: &str) -> String {
-    Kind::of(key).shown(value)
+    // These fields are strings in JSON, and scripts depend on that.
+    let kind = if ["until", "timestamp"].contains(&key) { Kind::Timestamp } else { Kind::of(key) };
+    kind.shown(value)
 }
 
-/// A value for a program: numbers in their smallest unit.
+/// Converts a value to JSON, with numbers in their smallest unit.
 pub(crate) fn json(key: &str, value: &str) -> Value {
     Kind::of(key).json(value)
 }

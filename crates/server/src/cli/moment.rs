@@ -8,19 +8,19 @@ use crate::quantity;
 const DATES: &[&str] = &["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y", "%d %b %Y", "%b %d %Y", "%b %d, %Y"];
 const TIMES: &[&str] = &["%H:%M:%S", "%H:%M", "%I:%M%p", "%I:%M %p", "%I%p", "%I %p"];
 
-/// A moment, given in milliseconds since 1970, in UTC and to the second.
+/// Formats milliseconds since 1970 as a UTC time, to the second.
 pub(crate) fn moment_text(ms: u64) -> String {
     let seconds = i64::try_from(ms / 1000).unwrap_or(i64::MAX);
     Timestamp::from_second(seconds).map_or_else(|_| ms.to_string(), |moment| moment.to_string())
 }
 
-/// A moment that has passed, in milliseconds since 1970. Without a zone that of this machine is
-/// meant, and a time alone is the last one.
+/// Parses a time in the past, and returns it in milliseconds since 1970. The default time zone is
+/// the local one, and a time of day means its most recent occurrence.
 pub(crate) fn parse_past(typed: &str) -> Result<u64, String> {
     past(typed, &ZonedDateTime::now())
 }
 
-/// The same of one that may be still to come.
+/// Like [`parse_past`], but also accepts a time in the future.
 pub(crate) fn parse_moment(typed: &str) -> Result<u64, String> {
     any(typed, &ZonedDateTime::now())
 }
@@ -28,15 +28,15 @@ pub(crate) fn parse_moment(typed: &str) -> Result<u64, String> {
 fn past(typed: &str, now: &ZonedDateTime) -> Result<u64, String> {
     let ms = any(typed, now)?;
     let is_over = ms <= ms_of(now.timestamp());
-    if is_over { Ok(ms) } else { Err(format!("{} is still to come", moment_text(ms))) }
+    if is_over { Ok(ms) } else { Err(format!("{} is in the future", moment_text(ms))) }
 }
 
 fn any(typed: &str, now: &ZonedDateTime) -> Result<u64, String> {
     let text = typed.trim();
     read(text, now).map(ms_of).ok_or_else(|| {
         format!(
-            "`{text}` is no time: write 14:05, 2026-12-20 14:05, 2026-12-20T14:05:00Z, or how long \
-             ago, as in 10m"
+            "\"{text}\" is not a valid time. Use 14:05, 2026-12-20 14:05, 2026-12-20T14:05:00Z, or \
+             a duration such as 10m for 10 minutes ago"
         )
     })
 }
@@ -124,11 +124,11 @@ mod tests {
     #[test]
     fn what_is_no_past_time_is_refused_with_what_to_write() {
         for (typed, why) in [
-            ("", "write 14:05"),
-            ("noonish", "write 14:05"),
-            ("7/8/2026", "write 14:05"),
-            ("25:00", "write 14:05"),
-            ("2026-12-20 09:31", "2026-12-20T08:31:00Z is still to come"),
+            ("", "Use 14:05"),
+            ("noonish", "Use 14:05"),
+            ("7/8/2026", "Use 14:05"),
+            ("25:00", "Use 14:05"),
+            ("2026-12-20 09:31", "2026-12-20T08:31:00Z is in the future"),
         ] {
             let refused = past(typed, &now()).unwrap_err();
             assert!(refused.contains(why), "{typed}: {refused}");

@@ -2,12 +2,12 @@
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-/// A bar with bytes, rate and the time that is left. It goes when it is dropped.
+/// A progress bar with bytes, rate and remaining time. It disappears when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
-    /// Nothing is shown yet, and nothing ever if stderr is no terminal.
+    /// Creates a bar, which stays hidden if stderr is not a terminal.
     pub(crate) fn new() -> Self {
         let line =
             "{percent:>3} %  {wide_bar}  {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
@@ -15,7 +15,7 @@ impl Progress {
         Self(ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear))
     }
 
-    /// States how much is done of how much, in bytes.
+    /// Updates the completed and total bytes.
     pub(crate) fn show(&self, done: u64, of: u64) {
         self.0.update(|state| {
             state.set_len(of);

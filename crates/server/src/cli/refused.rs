@@ -10,23 +10,23 @@ use courant_client::Refusal;
 use crate::cli::destination::{Escaped, KINDS};
 use crate::shell;
 
-/// The broker said no.
+/// An error that the broker returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refused {
     refusal: Refusal,
-    /// The command that was refused has a flag `--declare`.
+    /// Whether the failed command has a `--declare` flag.
     has_declare: bool,
     /// The flags to append to a suggested command.
     flags: String,
 }
 
 impl Refused {
-    /// The refusal of a command without a flag `--declare`.
+    /// Returns the error of a command that has no `--declare` flag.
     pub(crate) fn of(refusal: Refusal) -> Self {
         Self { refusal, has_declare: false, flags: String::new() }
     }
 
-    /// The refusal of `courant pub` or `courant sub`.
+    /// Returns the error of `courant pub` or `courant sub`.
     pub(crate) fn with_declare(refusal: Refusal) -> Self {
         Self { refusal, has_declare: true, flags: String::new() }
     }
@@ -41,9 +41,9 @@ impl Refused {
         self.refusal.number
     }
 
-    /// What is wrong, and the command that declares what is missing.
+    /// Returns the message up to its suggested command, and the equivalent `courant` command.
     fn missing(&self) -> Option<(&str, String)> {
-        let (wrong, command) = self.refusal.sentence.split_once("; declare it first: DECLARE ")?;
+        let (wrong, command) = self.refusal.sentence.split_once(": DECLARE ")?;
         let (kind, name) = command.split_once(':')?;
         let command = match self.refusal.name.as_str() {
             "no-such-subscriber" => "courant declare subscriber TOPIC NAME".to_owned(),
@@ -60,9 +60,9 @@ impl Refused {
 impl fmt::Display for Refused {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Refusal { number, name, sentence, .. } = &self.refusal;
-        write!(formatter, "refused: {number} {name}: ")?;
+        write!(formatter, "error {number} {name}: ")?;
         match self.missing() {
-            Some((wrong, command)) => write!(formatter, "{wrong}; declare it first: {command}"),
+            Some((wrong, command)) => write!(formatter, "{wrong}: {command}"),
             None => formatter.write_str(sentence),
         }
     }
@@ -85,7 +85,7 @@ mod tests {
     fn what_is_missing_can_be_declared_by_what_is_shown() {
         let sentence = "queue a b does not exist; declare it first: DECLARE queue:a b";
         let missing = refusal(201, "no-such-queue", sentence);
-        let shown = "refused: 201 no-such-queue: queue a b does not exist; declare it first: \
+        let shown = "error 201 no-such-queue: queue a b does not exist; declare it first: \
                      courant declare queue:a%20b";
         assert_eq!(Refused::of(missing.clone()).to_string(), shown);
         let with_flag = format!("{shown}, or add --declare");
@@ -96,7 +96,7 @@ mod tests {
     fn any_other_refusal_is_as_it_is() {
         assert_eq!(
             Refused::with_declare(refusal(700, "log-poisoned", "the log is closed")).to_string(),
-            "refused: 700 log-poisoned: the log is closed"
+            "error 700 log-poisoned: the log is closed"
         );
     }
 }

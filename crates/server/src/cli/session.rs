@@ -13,6 +13,7 @@ use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::item::Item;
 use crate::cli::refused::Refused;
+use crate::cli::url::{PORT_DEFAULT, port_advice};
 use crate::shell;
 
 /// A session.
@@ -24,7 +25,7 @@ pub(crate) struct Session {
     pub(crate) flags: String,
 }
 
-/// The answer to a command, and what came before it.
+/// The response to a command, and the items that preceded it.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) item: Item,
@@ -37,7 +38,7 @@ impl Session {
         Self::open_with(endpoint, client_id, Options::once).await
     }
 
-    /// The same with other options; without [`Options::once`] it connects again by itself.
+    /// Like `open`, with other options. Without [`Options::once`], the client reconnects.
     pub(crate) async fn open_with(
         endpoint: &Endpoint,
         client_id: &str,
@@ -47,19 +48,11 @@ impl Session {
         let options = change(endpoint.options(&address, client_id)?);
         match Client::connect(options).await {
             Ok(client) => Ok(Self { client, address, flags: endpoint.flags() }),
-            Err(ConnectError::Io(error))
-                if endpoint.is_tls() && error.kind() == ErrorKind::InvalidData =>
-            {
-                Err(anyhow!(
-                    "cannot connect to {address} with TLS: {error}\n\
-                     if the broker has no certificate, leave out --tls and --ca"
-                ))
-            }
-            Err(error) => Err(unconnected(error, &address)),
+            Err(error) => Err(unconnected(error, &address, endpoint.is_tls())),
         }
     }
 
-    /// Begins a session for one command and gives its answer.
+    /// Opens a session for one command and returns its response.
     pub(crate) async fn once(
         endpoint: &Endpoint,
         client_id: &str,
@@ -69,13 +62,12 @@ impl Session {
         Ok(session.ask(write).await?.item)
     }
 
-    /// Sends the command that `write` writes, in the words of the text protocol.
+    /// Sends the text protocol command that `write` produces.
     pub(crate) async fn ask(&self, write: impl FnOnce(&mut Vec<u8>)) -> anyhow::Result<Answer> {
         self.command(write).await.map_err(|error| self.failed(error))
     }
 
-    /// Makes a queue or topic that is not there. One that is there stays as it is, whatever its
-    /// options.
+    /// Creates a queue or topic if it is missing. An existing one keeps its settings.
     pub(crate) async fn declare(&self, destination: &Destination) -> anyhow::Result<()> {
         let Destination { kind, name } = destination;
         let declare = |out: &mut _| request::declare_line(out, *kind, name.as_bytes()).end();
@@ -94,7 +86,7 @@ impl Session {
         Ok(Answer { item: item(&answer.fields), items: answer.items.iter().map(item).collect() })
     }
 
-    /// Why something was not done.
+    /// Explains a failed request.
     pub(crate) fn failed(&self, error: RequestError) -> anyhow::Error {
         match error {
             RequestError::Refused(refusal) => Refused::of(refusal).on(&self.flags).into(),
@@ -109,14 +101,14 @@ impl Session {
         while self.client.lost().is_none() && events.next().await.is_some() {}
     }
 
-    /// Why the session has ended.
+    /// Explains why the session has ended.
     pub(crate) fn lost(&self) -> anyhow::Error {
         let address = &self.address;
         match self.client.lost() {
             None | Some(Lost::Closed) => anyhow!("the broker at {address} closed the connection"),
             Some(Lost::Refused(refusal)) => Refused::of(refusal.clone()).into(),
             Some(Lost::Io(error)) => anyhow!("lost the connection to {address}: {error}"),
-            Some(Lost::Silent) => anyhow!("the broker at {address} stopped answering"),
+            Some(Lost::Silent) => anyhow!("the broker at {address} stopped responding"),
             Some(error @ Lost::Protocol(_)) => {
                 anyhow!("{address} is not the native port of a broker: {error}")
             }
@@ -124,23 +116,35 @@ impl Session {
     }
 }
 
-/// Why there is no session, and what to do about it where that is known.
-fn unconnected(error: ConnectError, address: &str) -> anyhow::Error {
+/// Explains why a connection failed, and suggests a fix where one is known.
+fn unconnected(error: ConnectError, address: &str, is_tls: bool) -> anyhow::Error {
+    let failed = |why: &str, fix: &str| {
+        let fix = port_advice(address).unwrap_or_else(|| fix.to_owned());
+        anyhow!("cannot connect to {address}: {why}\n{fix}")
+    };
+    let check_port =
+        format!("Check that this is the broker's native port, which is {PORT_DEFAULT} by default.");
     match error {
-        ConnectError::Io(error) if error.kind() == ErrorKind::ConnectionRefused => {
-            anyhow!("no broker listens on {address}\nto start one: {}", serve_command(address))
-        }
-        ConnectError::Io(error) if error.kind() == ErrorKind::UnexpectedEof => {
-            anyhow!("the broker at {address} closed the connection")
-        }
-        ConnectError::Io(error) => anyhow!(error).context(format!("cannot connect to {address}")),
-        ConnectError::TimedOut => {
-            anyhow!("{address} does not answer; is it the native port of a broker?")
-        }
-        ConnectError::Protocol => anyhow!("{address} is not the native port of a broker"),
+        ConnectError::Io(error) => match error.kind() {
+            ErrorKind::ConnectionRefused => failed(
+                "no broker is listening there",
+                &format!("Check the address, or start a broker with: {}", serve_command(address)),
+            ),
+            ErrorKind::InvalidData if is_tls => failed(
+                &format!("the TLS handshake failed: {error}"),
+                "Pass the CA of the broker's certificate with --ca. If the broker has no \
+                 certificate, connect without --tls, --ca or courants://.",
+            ),
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
+                failed("the server closed the connection", &check_port)
+            }
+            _ => anyhow!(error).context(format!("cannot connect to {address}")),
+        },
+        ConnectError::TimedOut => failed("the server did not respond", &check_port),
+        ConnectError::Protocol => failed("it is not the native port of a broker", &check_port),
         ConnectError::Refused(refusal) => Refused::of(refusal).into(),
         ConnectError::Tls(TlsError::NoRoots) => {
-            anyhow!("found no PEM certificates to trust: name a file that has some with --ca")
+            anyhow!("found no trusted CA certificates. Pass a PEM file with --ca")
         }
         ConnectError::Tls(TlsError::Ca { file, error }) => {
             anyhow!(error).context(format!("cannot read {file}"))
@@ -161,12 +165,11 @@ pub(crate) fn with_port(address: &str) -> String {
     if has_port {
         return address.to_owned();
     }
-    let default = crate::cli::endpoint::ADDRESS_DEFAULT;
-    let port = default.rsplit_once(':').map_or("", |(_, port)| port);
+
     if address.contains(':') && !address.ends_with(']') {
-        format!("[{address}]:{port}")
+        format!("[{address}]:{PORT_DEFAULT}")
     } else {
-        format!("{address}:{port}")
+        format!("{address}:{PORT_DEFAULT}")
     }
 }
 

@@ -1,4 +1,7 @@
 //! Formats the tables of all commands, with aligned columns and right-aligned numbers.
+//!
+//! A table that is fitted to a terminal omits its last columns and shortens its longest texts.
+//! Numbers are never shortened, and neither is any output to a pipe or a file.
 
 use std::io;
 
@@ -6,7 +9,12 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use crate::visible::one_line;
 
-/// How many characters fit on a line; `None` if stdout is no terminal, and has no limit.
+/// The spaces between two columns.
+const GAP: usize = 2;
+/// A text is shortened to this width before another column is omitted.
+const TEXT_WIDTH_MIN: usize = 24;
+
+/// Returns the width of the terminal, or `None` if stdout is not a terminal.
 pub(crate) fn terminal_width() -> Option<usize> {
     let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
     Some(usize::from(size.ws_col)).filter(|columns| *columns > 0)
@@ -26,6 +34,10 @@ pub(crate) enum Align {
 pub(crate) struct Table {
     columns: Vec<(String, Align, usize)>,
     has_titles: bool,
+    width_max: Option<usize>,
+    /// The number of columns that fit, which the first rows determine.
+    shown: Option<usize>,
+    is_shortened: bool,
 }
 
 impl Table {
@@ -36,13 +48,59 @@ impl Table {
             let width = width(&title);
             (title, align, width)
         });
-        Self { columns: columns.collect(), has_titles: true }
+        Self { columns: columns.collect(), has_titles: true, ..Self::plain(&[]) }
     }
 
     /// A table without titles.
     pub(crate) fn plain(columns: &[Align]) -> Self {
         let columns = columns.iter().map(|align| (String::new(), *align, 0));
-        Self { columns: columns.collect(), has_titles: false }
+        let columns = columns.collect();
+        Self { columns, has_titles: false, width_max: None, shown: None, is_shortened: false }
+    }
+
+    /// Limits the lines to a width, normally that of [`terminal_width`].
+    pub(crate) fn fitted(self, width_max: Option<usize>) -> Self {
+        Self { width_max, ..self }
+    }
+
+    /// Returns the titles of the columns that did not fit.
+    pub(crate) fn omitted(&self) -> Vec<String> {
+        let omitted = self.columns.iter().skip(self.shown.unwrap_or(usize::MAX));
+        omitted.map(|(title, ..)| title.clone()).collect()
+    }
+
+    /// Returns true if a column was omitted or a text was shortened.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.is_shortened || self.shown.is_some_and(|shown| shown < self.columns.len())
+    }
+
+    /// Returns a line that tells how to see the complete table, or nothing if it is complete.
+    pub(crate) fn footer(&self) -> String {
+        if self.is_incomplete() { footer(&self.omitted()) } else { String::new() }
+    }
+
+    /// Returns the widths of the columns that are shown.
+    fn widths(&mut self) -> Vec<usize> {
+        let mut widths: Vec<usize> = self.columns.iter().map(|(.., width)| *width).collect();
+        let Some(width_max) = self.width_max else { return widths };
+        let mut used = 0;
+        let fits = self.columns.iter().take_while(|(_, align, width)| {
+            used += GAP + if *align == Align::Left { TEXT_WIDTH_MIN.min(*width) } else { *width };
+            used <= width_max + GAP
+        });
+        let fitting = fits.count().max(1);
+        widths.truncate(*self.shown.get_or_insert(fitting));
+        for width in &mut widths {
+            *width = width_max.min(*width);
+        }
+        let total: usize = widths.iter().map(|width| width + GAP).sum();
+        for _ in width_max + GAP..total {
+            let texts = widths.iter_mut().zip(&self.columns).filter(|(_, it)| it.1 == Align::Left);
+            if let Some(widest) = texts.map(|(width, _)| width).max() {
+                *widest = widest.saturating_sub(1).max(1);
+            }
+        }
+        widths
     }
 
     /// Appends rows, the first time under their titles. A row has a cell for each column.
@@ -52,27 +110,34 @@ impl Table {
                 *max = width(cell).max(*max);
             }
         }
+        let widths = self.widths();
         if std::mem::take(&mut self.has_titles) {
             let titles: Vec<String> =
                 self.columns.iter().map(|(title, ..)| title.clone()).collect();
-            self.write_row(text, &titles);
+            self.write_row(text, &titles, &widths);
         }
         for row in rows {
-            self.write_row(text, row.as_ref());
+            self.write_row(text, row.as_ref(), &widths);
         }
     }
 
-    fn write_row(&self, text: &mut String, row: &[String]) {
+    fn write_row(&mut self, text: &mut String, row: &[String], widths: &[usize]) {
         let start = text.len();
-        for (number, ((_, align, max), cell)) in self.columns.iter().zip(row).enumerate() {
+        let cells = self.columns.iter().zip(widths).zip(row);
+        for (number, (((_, align, _), max), cell)) in cells.enumerate() {
             if number > 0 {
-                text.push_str("  ");
+                text.extend(std::iter::repeat_n(' ', GAP));
             }
-            let pad = max.saturating_sub(width(cell));
+            let mut cell = one_line(cell);
+            if *align == Align::Left && cell.width() > *max {
+                cell = format!("{}…", cut(&cell, max.saturating_sub(1)));
+                self.is_shortened = true;
+            }
+            let pad = max.saturating_sub(cell.width());
             if *align == Align::Right {
                 text.extend(std::iter::repeat_n(' ', pad));
             }
-            text.push_str(&one_line(cell));
+            text.push_str(&cell);
             if *align == Align::Left {
                 text.extend(std::iter::repeat_n(' ', pad));
             }
@@ -81,6 +146,15 @@ impl Table {
         text.truncate(end);
         text.push('\n');
     }
+}
+
+/// Returns the note below a table that did not fit the terminal.
+pub(crate) fn footer(omitted: &[String]) -> String {
+    const FIX: &str = "To see everything, add \"| less -S\" to the command.";
+    if omitted.is_empty() {
+        return format!("\nSome values are shortened. {FIX}\n");
+    }
+    format!("\nNot shown: {}\n{FIX}\n", omitted.join(", "))
 }
 
 /// Returns the number of terminal columns that a cell takes after it is escaped.
@@ -122,6 +196,20 @@ mod tests {
         table.write(&mut text, &[["orders".to_owned(), "1000000".to_owned()]]);
         table.write(&mut text, &[["a".to_owned(), "1".to_owned()]]);
         assert_eq!(text, "queue  ready\ngröße      7\norders  1000000\na             1\n");
+    }
+
+    #[test]
+    fn a_fitted_table_shortens_texts_and_omits_columns() {
+        let columns = [("Queue", Align::Left), ("Ready", Align::Right), ("Size", Align::Right)];
+        let rows = [["队".repeat(40), "1234567".to_owned(), "1".to_owned()]];
+        let (mut table, mut text) = (Table::new(columns).fitted(Some(35)), String::new());
+        table.write(&mut text, &rows);
+        assert!(text.lines().all(|line| line.width() == 35), "{text}");
+        assert!(text.ends_with("…   1234567\n"), "{text}");
+        assert_eq!(table.omitted(), ["Size"]);
+        let (mut table, mut text) = (Table::new(columns).fitted(None), String::new());
+        table.write(&mut text, &rows);
+        assert!(text.contains(&rows[0][0]) && table.footer().is_empty(), "{text}");
     }
 
     #[test]

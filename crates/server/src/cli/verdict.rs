@@ -5,7 +5,7 @@ use courant_client::Verdict;
 use courant_wire::Handle;
 
 /// Reads a line: `MSG_ID`, `ack MSG_ID`, `nack MSG_ID` or `reject MSG_ID`. `Ok(None)` is an empty
-/// line; the error is a sentence for its author.
+/// line; the error is a message for the user.
 pub(crate) fn parse(line: &[u8]) -> Result<Option<(Verdict, Handle)>, String> {
     let line = line.trim_ascii();
     if line.is_empty() {
@@ -13,13 +13,13 @@ pub(crate) fn parse(line: &[u8]) -> Result<Option<(Verdict, Handle)>, String> {
     }
     let wrong = || {
         let line = courant_wire::Excerpt::from(line);
-        format!("\"{line}\" is no verdict: write MSG_ID, or ack, nack or reject and MSG_ID")
+        format!("invalid input \"{line}\": expected MSG_ID, optionally after ack, nack or reject")
     };
     let (word, handle) = match line.iter().position(|&byte| byte == b' ') {
         Some(at) => (&line[..at], line[at..].trim_ascii()),
         None => (&b"ack"[..], line),
     };
-    // With its lease, as it was printed: an id alone could be any short word.
+    // The lease is required, because any short word would pass as a bare ID.
     let handle = Handle::parse(handle).ok().filter(|handle| handle.lease.is_some());
     let handle = handle.ok_or_else(wrong)?;
     match word {

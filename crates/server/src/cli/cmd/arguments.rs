@@ -2,6 +2,7 @@
 //!
 //! - If a command takes a destination, `queue orders` means `queue:orders`. If the type is a
 //!   subcommand, `declare queue:orders` means `declare queue orders`.
+//! - `declare orders` means `declare queue orders`.
 //! - `delete subscriber events billing` means `delete topic:events --subscriber billing`.
 //! - An empty environment variable counts as unset, because Compose and Helm pass unset values as
 //!   empty strings.
@@ -16,7 +17,7 @@ use crate::cli::destination::{Destination, KINDS};
 
 const SUBSCRIBER_FLAG: &str = "--subscriber";
 
-/// Forgets the variables of arguments that are set to nothing, in all subcommands.
+/// Makes all subcommands ignore the environment variables that are empty.
 pub(super) fn without_empty_variables(command: Command) -> Command {
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
     let forget = |arg: Arg| match arg.get_env() {
@@ -48,7 +49,7 @@ pub(super) fn normalize(
             place.take(word, &mut normal);
         }
     }
-    // A kind without a name: the parser says what is wrong with it.
+    // The parser reports a type that has no name.
     normal.extend(place.kind);
     normal
 }
@@ -58,7 +59,7 @@ struct Place<'a> {
     command: &'a Command,
     /// How many arguments without a flag came since the last subcommand.
     positional: usize,
-    /// The kind of a destination whose name has not come yet.
+    /// The type of a destination whose name is still to be read.
     kind: Option<OsString>,
     /// The name of a subscriber follows that of its topic.
     is_subscriber: bool,
@@ -89,7 +90,7 @@ impl Place<'_> {
         Some(letters.next().is_none())
     }
 
-    /// Takes a word that is no option.
+    /// Takes a word that is not an option.
     fn take(&mut self, word: OsString, normal: &mut Vec<OsString>) {
         let text = word.to_string_lossy().into_owned();
         if self.positional == 0 && self.kind.is_none() {
@@ -105,6 +106,13 @@ impl Place<'_> {
                     normal.push(rest.into());
                 }
                 return;
+            }
+            if let Some(queue) = self.command.find_subcommand("queue")
+                && !text.contains(':')
+                && !text.starts_with('-')
+            {
+                self.command = queue;
+                normal.push("queue".into());
             }
         }
         if self.is_subscriber && self.positional == 1 {
@@ -182,6 +190,7 @@ mod tests {
             ("courant declare exchange:x --kind topic", "courant declare exchange x --kind topic"),
             ("courant declare namespace:n --json", "courant declare namespace n --json"),
             ("courant declare subscriber topic:t s", "courant declare subscriber topic:t s"),
+            ("courant declare orders --json", "courant declare queue orders --json"),
             ("courant queue:a", "courant queue:a"),
         ] {
             assert_eq!(normal(typed), read, "{typed}");

@@ -10,38 +10,40 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::session::Session;
 
 const HELP: &str = "\
-Which options a binding takes depends on the kind of the exchange:
-  direct   --key: the message's key must be the same
-  topic    --key: a pattern for the message's key. Dots separate words; * stands
-           for one word, # for any number, > at the end for one or more
+The options of a binding depend on the type of the exchange:
+  direct   --key, which must equal the routing key
+  topic    --key, a pattern for the routing key. Dots separate words. * matches
+           one word, # matches any number, and a final > matches one or more
   headers  --match and the headers that a message must have
   hash     --weight
-  fanout   none; nor do bindings of a topic
-To remove a binding, give unbind the arguments that you gave bind.
+  fanout   None. A topic is a fanout exchange
+
+To remove a binding, run unbind with the same arguments as bind.
 
 Examples:
-  courant bind exchange:logs queue:errors -k 'app.*.error'
-  courant bind topic:events queue:archive
-  courant bind exchange:jobs queue:large --match all --header type=video --header-int parts=2
+  courant bind logs errors -k 'app.*.error'
+  courant bind topic:events archive
+  courant bind jobs large --match all --header type=video --header-int parts=2
 ";
 
 /// Bind a queue or exchange to an exchange or topic
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Bind {
-    /// Where messages come from: exchange:NAME or topic:NAME
+    /// Exchange name or topic:NAME that the messages come from
     #[arg(value_parser = Destination::parse_source)]
     source: Destination,
 
-    /// Where they go: queue:NAME or exchange:NAME
+    /// Queue name or exchange:NAME that receives them
     #[arg(value_parser = Destination::parse_target)]
     target: Destination,
 
-    /// The routing key; for an exchange of kind topic, a pattern
+    /// Binding key, which is a pattern for a topic exchange
+    #[arg(visible_alias = "routing-key")]
     #[arg(short, long, conflicts_with_all = ["weight", "filter"], allow_hyphen_values = true)]
     key: Option<String>,
 
-    /// How large a share of the messages goes there, 1 to 1000 [default: 1]
+    /// Relative share of a hash exchange's messages, from 1 to 1000 [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     #[arg(conflicts_with = "filter")]
     weight: Option<u16>,
@@ -49,7 +51,7 @@ pub(crate) struct Bind {
     #[command(flatten)]
     filter: Filter,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -57,28 +59,28 @@ pub(crate) struct Bind {
     endpoint: Endpoint,
 }
 
-/// The filter of a binding from an exchange of kind headers.
+/// The filter of a binding of a headers exchange.
 #[derive(Debug, Args)]
 #[group(id = "filter", multiple = true)]
 struct Filter {
-    /// How many of the headers must match; without -with-x those that begin with x- don't count
+    /// Whether any or all headers must match. Only the -with-x modes compare x- headers
     #[arg(long = "match", value_name = "MODE", value_enum)]
     mode: Option<Mode>,
 
-    /// A header and its text, as 'NAME: VALUE' or NAME=VALUE; may be repeated
+    /// Match a text header, as 'NAME: VALUE' or NAME=VALUE. Can be repeated
     #[arg(short = 'H', long = "header", value_name = "HEADER", value_parser = parse_header)]
     texts: Vec<Pair>,
 
-    /// A header and its value, a whole number
-    #[arg(long = "header-int", value_name = "K=N", value_parser = parse_int)]
+    /// Match an integer header
+    #[arg(long = "header-int", value_name = "NAME=N", value_parser = parse_int)]
     ints: Vec<Pair>,
 
-    /// A header and its value, yes or no
-    #[arg(long = "header-bool", value_name = "K=yes|no", value_parser = parse_bool)]
+    /// Match a Boolean header
+    #[arg(long = "header-bool", value_name = "NAME=yes|no", value_parser = parse_bool)]
     bools: Vec<Pair>,
 
-    /// A header that may have any value
-    #[arg(long = "header-present", value_name = "K", value_parser = parse_present)]
+    /// Match a header with any value
+    #[arg(long = "header-present", value_name = "NAME", value_parser = parse_present)]
     present: Vec<Pair>,
 }
 
@@ -94,7 +96,7 @@ enum Mode {
 type Pair = (String, String);
 
 fn parse_int(typed: &str) -> Result<Pair, String> {
-    let wrong = || "write NAME=NUMBER, a whole number".to_owned();
+    let wrong = || "expected NAME=INTEGER".to_owned();
     let (name, value) = parse_header(typed).map_err(|_| wrong())?;
     let number: i64 = value.parse().map_err(|_| wrong())?;
     Ok((name, number.to_string()))
@@ -102,24 +104,24 @@ fn parse_int(typed: &str) -> Result<Pair, String> {
 
 fn parse_bool(typed: &str) -> Result<Pair, String> {
     let pair = parse_header(typed).ok().filter(|(_, value)| matches!(value.as_str(), "yes" | "no"));
-    pair.ok_or_else(|| "write NAME=yes or NAME=no".to_owned())
+    pair.ok_or_else(|| "expected NAME=yes or NAME=no".to_owned())
 }
 
 fn parse_present(typed: &str) -> Result<Pair, String> {
     if typed.is_empty() || typed.contains('=') {
-        return Err("write the NAME of a header alone".to_owned());
+        return Err("expected a header name without a value".to_owned());
     }
     Ok((typed.to_owned(), String::new()))
 }
 
 impl Bind {
-    /// Makes the binding.
+    /// Creates the binding.
     pub(crate) async fn bind(self) -> anyhow::Result<()> {
         Session::once(&self.endpoint, "courant bind", |out| self.write(out, b"BIND")).await?;
         self.print("bound", "to")
     }
 
-    /// Takes it back.
+    /// Removes the binding.
     pub(crate) async fn unbind(self) -> anyhow::Result<()> {
         let write = |out: &mut Vec<u8>| self.write(out, b"UNBIND");
         Session::once(&self.endpoint, "courant unbind", write).await?;

@@ -4,34 +4,35 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use courant_wire::text::{DestinationKind, HeaderForm, Line};
+use courant_wire::text::{DestinationKind, Line};
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
 use crate::cli::cmd::move_messages::{Done, parse_id};
+use crate::cli::cmd::peek::field_row;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
-use crate::cli::item::{self, Item, shown};
+use crate::cli::item::{self, Item};
 use crate::cli::session::Session;
-use crate::cli::table::{Align, Table};
+use crate::cli::table::{Align, Table, terminal_width};
 
-/// What the names of queues for dead letters end with.
+/// The suffix of the default dead-letter queues.
 const DEAD: &str = "/dead";
 
 const HELP: &str = "\
-A message that failed too often, was rejected, expired or found no room becomes a
-dead letter, if its queue has max-attempts or a dead-letter policy. QUEUE is that
-queue, or the one that holds the dead letters.
+If a queue has the max-attempts or dead-letter setting, a message is dead-lettered
+when it runs out of attempts, is rejected, expires or overflows the queue. QUEUE
+can be the original queue or its QUEUE/dead queue.
 
 Examples:
   courant dlq ls
-  courant dlq ls queue:orders --cause rejected
-  courant dlq redrive queue:orders --error timeout --dry-run
-  courant dlq redrive queue:orders --rate 100
+  courant dlq ls orders --cause rejected
+  courant dlq redrive orders --error timeout --dry-run
+  courant dlq redrive orders --rate 100
 ";
 
-/// Look at dead letters, send them back, or delete them
+/// Inspect, redrive or delete dead letters
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct DeadLetters {
@@ -48,18 +49,18 @@ enum What {
     Purge(Purge),
 }
 
-/// List the dead letters of a queue, or the queues that hold some
+/// List the dead letters of a queue, or all dead-letter queues
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct List {
-    /// queue:NAME
+    /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Option<Destination>,
 
     #[command(flatten)]
     filter: Filter,
 
-    /// Print each as a line of JSON
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 
@@ -67,19 +68,19 @@ struct List {
     endpoint: Endpoint,
 }
 
-/// Show all that one dead letter says
+/// Show the details of one dead letter
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Show {
-    /// queue:NAME
+    /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Destination,
 
-    /// The id of the message
+    /// ID of the dead letter
     #[arg(value_name = "MSG_ID", value_parser = parse_id)]
     message: String,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -87,18 +88,18 @@ struct Show {
     endpoint: Endpoint,
 }
 
-/// Send dead letters back into the queue that they died in
+/// Move dead letters back to their original queue
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Redrive {
     #[command(flatten)]
     chosen: Chosen,
 
-    /// Send them there instead
+    /// Move them to this queue, topic:NAME or exchange:NAME instead
     #[arg(long, value_name = "DEST", value_parser = Destination::parse_any)]
     to: Option<Destination>,
 
-    /// At most so many a second
+    /// Move at most N messages per second
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
 }
@@ -111,21 +112,21 @@ struct Purge {
     chosen: Chosen,
 }
 
-/// Which dead letters, and whether to touch them.
+/// The dead letters to redrive or delete.
 #[derive(Debug, Args)]
 struct Chosen {
-    /// queue:NAME
+    /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Destination,
 
     #[command(flatten)]
     filter: Filter,
 
-    /// Only say how many there are
+    /// Print the number of matching dead letters, and change nothing
     #[arg(long)]
     dry_run: bool,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -135,11 +136,11 @@ struct Chosen {
 
 #[derive(Debug, Args)]
 struct Filter {
-    /// Only those that died of this: rejected, max-attempts, expired or overflow
+    /// Select only the messages that were dead-lettered for this reason
     #[arg(long, value_parser = ["rejected", "max-attempts", "expired", "overflow"])]
     cause: Option<String>,
 
-    /// Only those whose last error has this text in it
+    /// Select only the messages whose last error contains this text
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
 }
@@ -152,7 +153,7 @@ impl Filter {
     }
 }
 
-/// What a dead letter says of its past.
+/// Returns the value of a `dead-letter-` header.
 fn header<'a>(item: &'a Item, name: &str) -> Option<&'a str> {
     let headers = item.iter().filter(|(key, _)| matches!(*key, "h" | "hi"));
     headers.map(|(_, header)| header).find_map(|header| {
@@ -160,7 +161,7 @@ fn header<'a>(item: &'a Item, name: &str) -> Option<&'a str> {
     })
 }
 
-/// The queue that holds the dead letters of another one, or of itself.
+/// Returns the dead-letter queue of a queue. A dead-letter queue is its own.
 async fn holder(session: &Session, queue: &Destination) -> anyhow::Result<Destination> {
     if queue.name.ends_with(DEAD) {
         return Ok(queue.clone());
@@ -171,17 +172,19 @@ async fn holder(session: &Session, queue: &Destination) -> anyhow::Result<Destin
     let item = session.ask(stats).await?.item;
     match item.get("dead_letter") {
         None => Ok(Destination { name: courant::dead_letter_queue(&queue.name), ..queue.clone() }),
-        Some("none") => bail!("{queue} has no dead letters: its policy dead_letter is none"),
+        Some("none") => bail!("{queue} has no dead letters, because dead_letter is set to none"),
         Some(place) => match place.split_once(':') {
             Some(("queue", name)) => {
                 Ok(Destination { kind: DestinationKind::Queue, name: name.to_owned() })
             }
-            _ => bail!("dead letters of {queue} go to {place}: name the queue that holds them"),
+            _ => bail!(
+                "dead letters of {queue} go to {place}. Use \"courant peek\" on a bound queue"
+            ),
         },
     }
 }
 
-/// Shows the dead letters that a filter takes, a page at a time.
+/// Visits the dead letters that match a filter, one page at a time.
 async fn each(
     session: &Session,
     queue: &Destination,
@@ -197,7 +200,7 @@ async fn each(
 }
 
 impl DeadLetters {
-    /// Does it.
+    /// Runs the subcommand.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.what {
             What::List(List { queue: None, json, endpoint, .. }) => queues(&endpoint, json).await,
@@ -218,8 +221,8 @@ impl DeadLetters {
 async fn queues(endpoint: &Endpoint, json: bool) -> anyhow::Result<()> {
     let session = Session::open(endpoint, "courant dlq").await?;
     let mut pages = Pages::of("queues", None);
-    let columns = [("queue", Align::Left), ("messages", Align::Right)];
-    let (mut table, mut text) = (Table::new(columns), String::new());
+    let columns = [("Queue", Align::Left), ("Messages", Align::Right)];
+    let (mut rows, mut text) = (Vec::new(), String::new());
     while let Some(items) = pages.next(&session).await? {
         for item in items {
             let (name, ready) = (item.get("queue").unwrap_or_default(), item.get("ready"));
@@ -230,9 +233,14 @@ async fn queues(endpoint: &Endpoint, json: bool) -> anyhow::Result<()> {
                 text.push_str(&item.json());
                 text.push('\n');
             } else {
-                table.write(&mut text, &[[name.to_owned(), ready.unwrap_or("0").to_owned()]]);
+                rows.push([name.to_owned(), ready.unwrap_or("0").to_owned()]);
             }
         }
+    }
+    if !rows.is_empty() {
+        let mut table = Table::new(columns).fitted(terminal_width());
+        table.write(&mut text, &rows);
+        text.push_str(&table.footer());
     }
     print(if text.is_empty() && !json { "no dead letters\n" } else { &text })
 }
@@ -243,8 +251,8 @@ async fn list(
     filter: &Filter,
     json: bool,
 ) -> anyhow::Result<()> {
-    let titles = ["msg_id", "cause", "attempts", "time", "error", "payload"];
-    let mut table = Table::new(titles.map(|title| (title, Align::Left)));
+    let titles = ["ID", "Cause", "Attempts", "Time", "Error", "Body"];
+    let mut table = Table::new(titles.map(|title| (title, Align::Left))).fitted(terminal_width());
     let mut is_empty = true;
     each(session, queue, filter, |items| {
         is_empty &= items.is_empty();
@@ -258,7 +266,11 @@ async fn list(
         print(&text)
     })
     .await?;
-    if is_empty && !json { print(&format!("no dead letters in {queue}\n")) } else { Ok(()) }
+    if is_empty && !json {
+        print(&format!("no dead letters in {queue}\n"))
+    } else {
+        print(&table.footer())
+    }
 }
 
 fn row(item: &Item) -> [String; 6] {
@@ -268,16 +280,6 @@ fn row(item: &Item) -> [String; 6] {
     let time = item::shown("since", &said("time"));
     let id = item.get("msg_id").unwrap_or_default().to_owned();
     [id, said("cause"), said("attempts"), time, said("error"), line.collect()]
-}
-
-/// Returns the label and the value of a message's field. A header is labeled with its name.
-fn field_row(key: &str, value: &str) -> [String; 2] {
-    let is_header = HeaderForm::ALL.iter().any(|form| form.key() == key);
-    match value.split_once('=').filter(|_| is_header) {
-        Some((name @ "dead-letter-time", ms)) => [format!("header {name}"), shown("since", ms)],
-        Some((name, value)) => [format!("header {name}"), value.to_owned()],
-        None => [key.to_owned(), shown(key, value)],
-    }
 }
 
 impl Show {
@@ -301,7 +303,7 @@ impl Show {
 }
 
 impl Chosen {
-    /// Does something to those that were there at the beginning.
+    /// Runs an operation on the dead letters that exist when it starts.
     async fn run(
         self,
         (verb, word): (&[u8], &str),

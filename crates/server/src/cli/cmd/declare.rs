@@ -10,15 +10,14 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::session::Session;
 
 const HELP: &str = "\
-If it exists with the same options, nothing changes. If it exists with other
-options, the command is refused and says which option differs. In a NAME, write
-%XX for a byte that you can't type, %25 for %. Times need a unit (500ms, 30s, 5m,
-2h), sizes may have one (64KiB, 1GiB).
+If the object already exists with the same options, nothing changes. If its options
+differ, the command fails and names the option. Durations need a unit (500ms, 30s,
+5m, 2h), and sizes can have one (64KiB, 1GiB).
 
 Examples:
-  courant declare queue orders
+  courant declare orders    # short for: courant declare queue orders
   courant declare queue jobs --max-length 100000 --overflow block --max-attempts 5
-  courant declare exchange logs --kind topic
+  courant declare exchange logs --type topic
   courant declare topic events
   courant declare subscriber events billing
 ";
@@ -40,11 +39,11 @@ enum What {
     Namespace(Namespace),
 }
 
-/// Create a queue, which gives each message to one consumer
+/// Create a queue, which delivers each message to one consumer
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Queue {
-    /// The queue's name; if you leave it out, the broker chooses one and it is printed
+    /// Queue name. If you omit it, the broker generates a name, which is printed
     #[arg(value_parser = parse_name_of("queue"))]
     name: Option<String>,
 
@@ -55,19 +54,19 @@ struct Queue {
     common: Common,
 }
 
-/// Create an exchange, which passes messages on to the queues and exchanges bound to it
+/// Create an exchange, which routes messages to the queues and exchanges bound to it
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Exchange {
-    /// The exchange's name
+    /// Exchange name
     #[arg(value_parser = parse_name_of("exchange"))]
     name: String,
 
-    /// How the exchange chooses the bindings that a message follows
-    #[arg(long, value_enum, default_value_t)]
+    /// Exchange type
+    #[arg(long = "type", alias = "kind", value_name = "TYPE", value_enum, default_value_t)]
     kind: ExchangeKind,
 
-    /// Take messages from other exchanges only, not from clients
+    /// Accept messages only from other exchanges, not from clients
     #[arg(long)]
     internal: bool,
 
@@ -75,7 +74,8 @@ struct Exchange {
     #[arg(long)]
     auto_delete: bool,
 
-    /// Pass messages that match no binding on to this exchange; it has to exist
+    /// Existing exchange that receives the messages that match no binding
+    #[arg(visible_alias = "alternate-exchange")]
     #[arg(long, value_name = "EXCHANGE", value_parser = parse_name_of("exchange"))]
     alternate: Option<String>,
 
@@ -83,11 +83,11 @@ struct Exchange {
     common: Common,
 }
 
-/// Create a topic, which gives each message to all subscribers
+/// Create a topic, which delivers each message to all subscribers
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Topic {
-    /// The topic's name
+    /// Topic name
     #[arg(value_parser = parse_name_of("topic"))]
     name: String,
 
@@ -95,15 +95,15 @@ struct Topic {
     common: Common,
 }
 
-/// Create a durable subscriber of a topic: from now on, messages wait for it
+/// Create a durable subscriber, which keeps a topic's messages until they are consumed
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Subscriber {
-    /// The topic's name
+    /// Topic name
     #[arg(value_parser = parse_name_of("topic"))]
     topic: String,
 
-    /// The subscriber's name
+    /// Subscriber name
     #[arg(value_parser = parse_name)]
     name: String,
 
@@ -118,7 +118,7 @@ struct Subscriber {
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Namespace {
-    /// The namespace's name
+    /// Namespace name
     #[arg(value_parser = parse_name_of("namespace"))]
     name: String,
 
@@ -128,7 +128,7 @@ struct Namespace {
 
 #[derive(Debug, Args)]
 struct Common {
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -138,21 +138,21 @@ struct Common {
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum ExchangeKind {
-    /// Those with the same key as the message
+    /// Route to the bindings whose key equals the routing key
     #[default]
     Direct,
-    /// All of them
+    /// Route to all bindings
     Fanout,
-    /// Those with a pattern that matches the message's key
+    /// Route to the bindings whose pattern matches the routing key
     Topic,
-    /// Those with headers that the message has, too
+    /// Route to the bindings whose headers match those of the message
     Headers,
-    /// One of them: messages with the same key always follow the same one
+    /// Route to one binding, chosen by a hash of the routing key
     Hash,
 }
 
 impl Declare {
-    /// Declares it, and says so.
+    /// Declares the object.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let common = self.what.common();
         let answer = Session::once(&common.endpoint, "courant declare", |out| self.what.write(out));

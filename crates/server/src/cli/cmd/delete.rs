@@ -4,40 +4,41 @@ use clap::Args;
 use courant_wire::text::{DestinationKind, request};
 
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
-use crate::cli::destination::{Destination, parse_name};
+use crate::cli::destination::{DEST_HELP, Destination, parse_name};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::session::Session;
 
 const HELP: &str = "\
-The messages in a queue are deleted with it, and its subscriptions end.
+Deleting a queue also deletes its messages and cancels its consumers.
 
 Examples:
-  courant delete queue:orders --if-empty
-  courant delete topic:events --subscriber billing
-  courant delete subscriber events billing         the same
+  courant delete orders --if-empty
+  courant delete exchange:logs --if-unused
+  courant delete subscriber events billing
+  courant delete topic:events --subscriber billing    # equivalent
 ";
 
 /// Delete a queue, exchange, topic or durable subscriber
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Delete {
-    /// queue:NAME, exchange:NAME or topic:NAME
+    #[arg(help = DEST_HELP)]
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
     destination: Destination,
 
-    /// Delete only this durable subscriber of the topic, with the messages that wait for it
+    /// Delete only this durable subscriber of the topic, and its messages
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     subscriber: Option<String>,
 
-    /// Refuse to delete a queue that holds messages
+    /// Delete the queue only if it has no messages
     #[arg(long)]
     if_empty: bool,
 
-    /// Refuse to delete a queue with consumers, or an exchange with bindings
+    /// Delete only if the queue has no consumers, or the exchange has no bindings
     #[arg(long)]
     if_unused: bool,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -46,20 +47,20 @@ pub(crate) struct Delete {
 }
 
 impl Delete {
-    /// What can only be wrong together.
+    /// Checks the combinations of arguments that the parser cannot check.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
         let Destination { kind, .. } = self.destination;
         let sentence = if self.subscriber.is_some() && kind != DestinationKind::Topic {
-            "--subscriber is for topics: courant delete topic:NAME --subscriber NAME"
+            "--subscriber applies only to topics: courant delete topic:NAME --subscriber NAME"
         } else if self.if_empty && kind != DestinationKind::Queue && self.subscriber.is_none() {
-            "--if-empty is for queues: leave it out, or use --if-unused"
+            "--if-empty applies only to queues. For a topic or exchange, use --if-unused"
         } else {
             return Ok(());
         };
         Err(crate::cli::cmd::usage("delete", sentence))
     }
 
-    /// Deletes it, and says so.
+    /// Deletes the object.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         Session::once(&self.endpoint, "courant delete", |out| self.write(out)).await?;
         let deleted = self.destination.to_string();
@@ -112,7 +113,7 @@ mod tests {
         ] {
             assert_eq!(command(words).as_deref(), Ok(line));
         }
-        for words in ["q", "queue:q --subscriber s", "topic:t --if-empty"] {
+        for words in ["queue", "queue:q --subscriber s", "topic:t --if-empty"] {
             assert_eq!(command(words), Err(2), "{words}");
         }
     }

@@ -5,40 +5,41 @@ use courant_wire::text::Line;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::move_messages::parse_id;
-use crate::cli::destination::Destination;
+use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::cli::session::Session;
 use crate::visible::{one_line, percent_encoded};
 
 const HELP: &str = "\
-Of a queue it says what its messages, consumers and publishers wait for; with a
-MSG_ID, what that message does. Of a topic or exchange it says where a message with
-that key would go. Below a sentence stands the command that helps.
+For a queue, the command explains what its messages, consumers and publishers are
+waiting for. With MSG_ID, it explains the state of that message. For a topic or
+exchange, it shows where a message with the routing key would go. Each finding can
+be followed by a suggested command.
 
 Examples:
-  courant explain queue:orders
-  courant explain queue:orders 4000002
+  courant explain orders
+  courant explain orders 4000002
   courant explain exchange:logs --key app.web
 ";
 
-/// Explain what a queue, a message, a consumer or a publisher waits for
+/// Explain why a queue or message is stuck, or how a message would be routed
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Explain {
-    /// queue:NAME, topic:NAME or exchange:NAME
+    #[arg(help = DEST_HELP)]
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
     destination: Destination,
 
-    /// A message of the queue
+    /// ID of a message in the queue
     #[arg(value_name = "MSG_ID", value_parser = parse_id)]
     message: Option<String>,
 
-    /// The routing key, for topics and exchanges
-    #[arg(short, long, allow_hyphen_values = true)]
+    /// Routing key, for a topic or exchange
+    #[arg(short, long, visible_alias = "routing-key", allow_hyphen_values = true)]
     key: Option<String>,
 
-    /// Print each sentence as a line of JSON
+    /// Print one JSON object per finding
     #[arg(long)]
     json: bool,
 
@@ -47,7 +48,7 @@ pub(crate) struct Explain {
 }
 
 impl Explain {
-    /// Asks, and prints what it heard.
+    /// Prints the broker's findings.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let Destination { kind, name } = &self.destination;
         let session = Session::open(&self.endpoint, "courant explain").await?;

@@ -16,42 +16,42 @@ use crate::cli::form::Form;
 use crate::cli::session::Session;
 use crate::shell;
 
-/// Messages that are taken at a time: all of them are in memory at once.
+/// The most messages per request, all of which are in memory at once.
 const BATCH: u16 = 16;
 
 const HELP: &str = "\
-A message is acknowledged after it was written to stdout. With --manual-ack none
-is: each is printed as MSG_ID, a tab and the body, and all go back to the queue at
-the end. --json prints the same fields as courant sub --json.
+Each message is acknowledged after it is written to stdout. --json prints the same
+fields as \"courant sub --json\". To look at messages without consuming them, use
+\"courant peek\".
 
 Examples:
-  courant get queue:orders
-  courant get queue:orders -n 10 --manual-ack
+  courant get orders
+  courant get orders -n 10 --json
 
 Exit codes:
-  0  done; if fewer than --count were ready, all of them
-  1  no message was ready (402), refused by the broker, or failed; the reason is
-     on stderr
-  2  wrong usage";
+  0  At least one message was consumed, even if fewer than --count were ready
+  1  No message was ready (error 402), or the command failed. The error is printed
+     to stderr
+  2  Invalid usage";
 
-/// Take messages from a queue without waiting for more
+/// Consume the ready messages of a queue without waiting for more
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Get {
-    /// queue:NAME
+    /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Destination,
 
-    /// Take at most N messages
+    /// Consume at most N messages
     #[arg(short = 'n', long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     count: u64,
 
-    /// Only look: all messages go back to the queue
+    /// Print each message's ID, a tab and its body, and requeue the messages on exit
     #[arg(long)]
     manual_ack: bool,
 
-    /// Print each message as a line of JSON
+    /// Print one JSON object per message
     #[arg(long)]
     json: bool,
 
@@ -60,7 +60,7 @@ pub(crate) struct Get {
 }
 
 impl Get {
-    /// Takes them, batch by batch.
+    /// Consumes the messages in batches.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant get").await?;
         let queue = self.queue.with_key("")?;
@@ -78,8 +78,8 @@ impl Get {
                 if taken == 0 {
                     let Destination { name, .. } = &self.queue;
                     bail!(
-                        "refused: 402 nothing-waiting: queue {name} has no message ready; to wait \
-                         for one: courant sub {} -n 1{}",
+                        "error 402 nothing-waiting: queue {name} has no ready messages. To wait \
+                         for one, run: courant sub {} -n 1{}",
                         shell::word(&self.queue),
                         session.flags
                     );
@@ -101,7 +101,7 @@ impl Get {
             if !self.manual_ack {
                 ack(&session, &messages).await?;
             }
-            // Of large ones fewer come at a time than there are.
+            // A batch of large messages can be short even though more are ready.
             taken += messages.len() as u64;
         }
         if !session.client.clone().close().await {
@@ -117,7 +117,9 @@ async fn ack(session: &Session, messages: &[Message]) -> anyhow::Result<()> {
     let settled = session.client.settle(Verdict::Ack, &handles).await;
     let settled = settled.map_err(|error| session.failed(error))?;
     match settled.refused.into_iter().next() {
-        Some(refusal) => Err(anyhow!("refused: {refusal}; the message comes again")),
+        Some(refusal) => {
+            Err(anyhow!("the ack failed, so the message will be redelivered: {refusal}"))
+        }
         None => Ok(()),
     }
 }

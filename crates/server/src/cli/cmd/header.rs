@@ -1,6 +1,6 @@
 //! Parses a message header from the command line.
 
-/// Parses `NAME=VALUE` or `NAME: VALUE`; the error is a sentence for its author.
+/// Parses `NAME=VALUE` or `NAME: VALUE`.
 pub(super) fn parse_header(typed: &str) -> Result<(String, String), String> {
     let colon = typed.find(": ").or_else(|| typed.find(':').filter(|_| !typed.contains('=')));
     let equals = typed.find('=');
@@ -11,7 +11,7 @@ pub(super) fn parse_header(typed: &str) -> Result<(String, String), String> {
     };
     match split {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("write NAME=VALUE, or 'NAME: VALUE'".to_owned()),
+        _ => Err("expected NAME=VALUE or 'NAME: VALUE'".to_owned()),
     }
 }
 

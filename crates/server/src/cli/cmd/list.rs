@@ -10,45 +10,47 @@ use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
+use crate::cli::heading::heading;
 use crate::cli::item::{Item, align, shown};
 use crate::cli::session::{Answer, Session};
 use crate::cli::table::{self, Align, Table, terminal_width};
-use crate::shell;
 
-/// The most that the broker gives at a time.
+/// The most items that the broker returns per page.
 const PAGE: u64 = 1000;
 
 const HELP: &str = "\
-With DEST, only the bindings or subscriptions of that queue, topic or exchange are
-listed; messages are always those of a queue, and stay as they are. With --slow,
-only the clients that read so slowly that the broker has to hold messages back for
-them (stalled), or had to drop live messages.
+With DEST, the list has only the bindings, consumers or messages of that queue,
+topic or exchange. Listing messages does not consume them. Topics are fanout
+exchanges, so they also appear in the list of exchanges.
 
-You see the subscriptions to queues and exchanges that you may inspect, and all
-sessions if you may inspect everything in the namespace.
+A client is slow if the broker has paused its deliveries (it is stalled) or has
+dropped live messages for it.
+
+You see the objects that you have the inspect permission for, and the consumers of
+those objects. To see other clients' connections, you need that permission for the
+whole namespace. An AMQP connection is listed once, with the totals of its channels.
 
 Examples:
   courant ls queues
-  courant ls bindings queue:orders
-  courant ls messages queue:orders
-  courant ls sessions --slow
-  courant ls sessions --json
+  courant ls consumers orders
+  courant ls bindings exchange:logs
+  courant ls messages orders
+  courant ls connections --slow
 ";
 
-/// List queues, exchanges, bindings, subscriptions, schedules, messages and the like
+/// List queues, topics, exchanges, bindings, consumers, connections and more
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct List {
-    /// What to list; workers are the broker's background jobs
+    /// Type of object to list. Workers are the broker's background jobs
     #[arg(value_enum)]
     what: What,
 
-    /// Only those of queue:NAME, topic:NAME or exchange:NAME; for bindings, subscriptions
-    /// and messages
+    /// List only the bindings, consumers or messages of this queue, topic:NAME or exchange:NAME
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
     of: Option<Destination>,
 
-    /// Only clients that read too slowly; for sessions and subscriptions
+    /// List only slow connections or consumers
     #[arg(long)]
     slow: bool,
 
@@ -56,7 +58,7 @@ pub(crate) struct List {
     #[arg(long, visible_alias = "all")]
     internal: bool,
 
-    /// Print each as a line of JSON, with sizes in bytes and times in milliseconds
+    /// Print one JSON object per line, with sizes in bytes and times in milliseconds
     #[arg(long)]
     json: bool,
 
@@ -68,14 +70,16 @@ pub(crate) struct List {
 enum What {
     #[value(alias = "queue")]
     Queues,
+    #[value(alias = "topic")]
+    Topics,
     #[value(alias = "exchange")]
     Exchanges,
     #[value(alias = "binding")]
     Bindings,
-    #[value(alias = "subscription")]
-    Subscriptions,
-    #[value(alias = "session")]
-    Sessions,
+    #[value(aliases = ["consumer", "subscriptions", "subscription"])]
+    Consumers,
+    #[value(aliases = ["connection", "sessions", "session"])]
+    Connections,
     #[value(alias = "worker")]
     Workers,
     #[value(alias = "namespace")]
@@ -89,13 +93,24 @@ enum What {
 }
 
 impl What {
+    /// Returns the name of the list in the native protocol.
+    fn list(self) -> &'static str {
+        match self {
+            Self::Topics => "exchanges",
+            Self::Consumers => "subscriptions",
+            Self::Connections => "sessions",
+            other => other.name(),
+        }
+    }
+
     fn name(self) -> &'static str {
         match self {
+            Self::Topics => "topics",
             Self::Queues => "queues",
             Self::Exchanges => "exchanges",
             Self::Bindings => "bindings",
-            Self::Subscriptions => "subscriptions",
-            Self::Sessions => "sessions",
+            Self::Consumers => "consumers",
+            Self::Connections => "connections",
             Self::Workers => "workers",
             Self::Namespaces => "namespaces",
             Self::Schedules => "schedules",
@@ -111,10 +126,10 @@ impl List {
         Self { what: What::Policies, of: None, slow: false, internal: false, json, endpoint }
     }
 
-    /// What can only be wrong together.
+    /// Checks the combinations of arguments that the parser cannot check.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
-        if self.slow && !matches!(self.what, What::Sessions | What::Subscriptions) {
-            let hint = "--slow is for sessions and subscriptions: leave it out";
+        if self.slow && !matches!(self.what, What::Connections | What::Consumers) {
+            let hint = "--slow applies only to connections and consumers";
             return Err(crate::cli::cmd::usage("ls", hint));
         }
         if self.internal && !matches!(self.what, What::Queues) {
@@ -122,12 +137,12 @@ impl List {
         }
         match (self.what, &self.of) {
             (What::Messages, None) => {
-                Err(crate::cli::cmd::usage("ls", "messages are those of a queue: name it"))
+                Err(crate::cli::cmd::usage("ls", "specify a queue: courant ls messages QUEUE"))
             }
-            (What::Bindings | What::Subscriptions | What::Messages, _) | (_, None) => Ok(()),
+            (What::Bindings | What::Consumers | What::Messages, _) | (_, None) => Ok(()),
             _ => Err(crate::cli::cmd::usage(
                 "ls",
-                "DEST is for bindings, subscriptions and messages: leave it out",
+                "DEST applies only to bindings, consumers and messages",
             )),
         }
     }
@@ -135,30 +150,28 @@ impl List {
     /// Prints all of them.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant ls").await?;
-        let mut pages = Pages::of(self.what.name(), self.of.as_ref());
+        let mut pages = Pages::of(self.what.list(), self.of.as_ref());
         pages.is_slow = self.slow;
         pages.with_internal = self.internal;
         let mut columns: Option<Columns> = None;
         let width = terminal_width();
         while let Some(items) = pages.next(&session).await? {
-            let items: Vec<_> = items.iter().map(|item| item.effective(false)).collect();
+            let items = items.iter().map(|item| item.effective(false));
+            let items: Vec<_> = match self.what {
+                What::Topics => items.filter_map(Item::into_topic).collect(),
+                _ => items.collect(),
+            };
             let mut text = String::new();
             if self.json {
                 text.extend(items.iter().map(|item| format!("{}\n", item.json())));
             } else if !items.is_empty() {
                 let columns =
-                    columns.get_or_insert_with(|| Columns::of(self.what.name(), &items, width));
+                    columns.get_or_insert_with(|| Columns::of(self.what.list(), &items, width));
                 columns.write(&mut text, &items);
             }
             print(&text)?;
         }
-        let left_out = columns.as_ref().and_then(Columns::left_out);
-        if let Some(left_out) = left_out {
-            let of = self.of.as_ref().map(|of| format!(" {}", shell::word(of))).unwrap_or_default();
-            let slow = if self.slow { " --slow" } else { "" };
-            let command = format!("courant ls {}{of}{slow}{}", self.what.name(), session.flags);
-            print(&format!("no room for {left_out}; to see everything: {command} | less -S\n"))?;
-        }
+        print(&columns.as_ref().map(Columns::footer).unwrap_or_default())?;
         if columns.is_none() && !self.json {
             let which = if self.slow { "slow " } else { "" };
             print(&format!("no {which}{}\n", self.what.name()))?;
@@ -179,41 +192,83 @@ pub(crate) struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    /// Everything of one kind, or only what belongs to one thing.
+    /// Lists all objects of one type, or only those that belong to `of`.
     pub(crate) fn of(what: &'static str, of: Option<&'a Destination>) -> Self {
         Self { what, of, is_slow: false, with_internal: false, after: None, is_done: false }
     }
 
-    /// The sessions that read too slowly, or did.
+    /// Lists the connections that are or were too slow.
     pub(crate) fn of_slow_sessions() -> Self {
         Self { is_slow: true, ..Self::of("sessions", None) }
     }
 
-    /// Returns true if the last page came.
+    /// Returns true if the last page has been received.
     pub(crate) fn is_done(&self) -> bool {
         self.is_done
     }
 
-    /// The next page; none after the last.
+    /// Returns the next page, or `None` after the last one.
     pub(crate) async fn next(&mut self, session: &Session) -> anyhow::Result<Option<Vec<Item>>> {
         if self.is_done {
             return Ok(None);
         }
-        let Answer { item: answer, items } = session.ask(|out| self.write(out)).await?;
-        let after = answer.get("after").filter(|_| answer.get("more") == Some("yes"));
-        // The same mark again would mean the same page again.
-        self.is_done = after.is_none() || after == self.after.as_deref();
-        self.after = after.map(str::to_owned);
+        let Answer { item: answer, items } = session.ask(|out| self.write(out, None)).await?;
+        self.advance(&answer);
         Ok(Some(items))
     }
 
-    fn write(&self, out: &mut Vec<u8>) {
+    /// Returns the next message or schedule with its complete payload, which arrives in parts.
+    pub(crate) async fn next_with_payload(
+        &mut self,
+        session: &Session,
+    ) -> anyhow::Result<Option<Item>> {
+        let mut partial: Option<Item> = None;
+        while !self.is_done {
+            let offset = partial.as_ref().map_or(0, |item| item.payload.len());
+            let Answer { item: answer, mut items } =
+                session.ask(|out| self.write(out, Some(offset))).await?;
+            let item = match (partial.take(), items.pop()) {
+                (None, Some(item)) => item,
+                (Some(mut item), Some(part)) if part.continues(&item) => {
+                    item.payload.extend(part.payload);
+                    item
+                }
+                // The object was removed or replaced between two parts, so start again.
+                (Some(_), _) => continue,
+                (None, None) => {
+                    self.advance(&answer);
+                    continue;
+                }
+            };
+            let size = item.get("bytes").and_then(|bytes| bytes.parse().ok()).unwrap_or(0);
+            if item.payload.len() >= size {
+                self.advance(&answer);
+                return Ok(Some(item));
+            }
+            anyhow::ensure!(item.payload.len() > offset, "the broker sent an incomplete body");
+            partial = Some(item);
+        }
+        Ok(None)
+    }
+
+    /// Moves to the page that follows a response.
+    fn advance(&mut self, answer: &Item) {
+        let after = answer.get("after").filter(|_| answer.get("more") == Some("yes"));
+        // The same cursor would return the same page again.
+        self.is_done = after.is_none() || after == self.after.as_deref();
+        self.after = after.map(str::to_owned);
+    }
+
+    fn write(&self, out: &mut Vec<u8>, offset: Option<usize>) {
         let head = format!("LIST {}", self.what);
         let mut line = Line::new(out, head.as_bytes());
         if let Some(Destination { kind, name }) = self.of {
             line = line.destination(*kind, name.as_bytes());
         }
-        line = line.number("count", PAGE);
+        line = match offset {
+            Some(offset) => line.number("offset", offset as u64),
+            None => line.number("count", PAGE),
+        };
         if self.with_internal {
             line = line.yes_no("internal", true);
         }
@@ -227,12 +282,22 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// The most important fields, in their order; all others stand behind them.
+/// Returns the most important fields in order. All other fields follow them.
 fn first_columns(what: &str) -> &'static [&'static str] {
     match what {
         "bindings" => &["from", "queue", "exchange", "key", "weight", "match"],
         "subscriptions" => &["session", "sub_id", "queue", "exchange", "mode", "key", "client_id"],
-        "sessions" => &["session", "client_id", "user", "source", "stalled", "dropped"],
+        "sessions" => &[
+            "session",
+            "client_id",
+            "user",
+            "source",
+            "stalled",
+            "dropped",
+            "door",
+            "subscriptions",
+            "open",
+        ],
         _ => &[],
     }
 }
@@ -242,8 +307,9 @@ fn first_columns(what: &str) -> &'static [&'static str] {
 pub(crate) struct Columns {
     keys: Vec<String>,
     table: Table,
-    /// Fields that do not fit; `None` where there is room for all.
-    left_out: Option<Vec<String>>,
+    /// The headings of the fields that first appeared after the columns were chosen. It is `None`
+    /// if the width is unlimited, because those fields then follow the columns.
+    late: Option<Vec<String>>,
 }
 
 impl Columns {
@@ -257,19 +323,9 @@ impl Columns {
         }
         let first = first_columns(what);
         keys.sort_by_key(|key| first.iter().position(|first| first == key).unwrap_or(first.len()));
-        let left_out = width.map(|width| {
-            let mut taken = 0;
-            let fits = keys.iter().take_while(|key| {
-                let cells = items.iter().map(|item| table::width(&item.cell(key)));
-                taken += cells.max().unwrap_or_default().max(table::width(key)) + 2;
-                taken <= width + 2
-            });
-            let fits = fits.count().max(1);
-            keys.split_off(fits)
-        });
-        let rest = std::iter::once((String::new(), Align::Left));
-        let table = Table::new(keys.iter().map(|key| (key.clone(), align(key))).chain(rest));
-        Self { keys, table, left_out }
+        let rest = width.is_none().then(|| (String::new(), Align::Left));
+        let table = Table::new(keys.iter().map(|key| (heading(key), align(key))).chain(rest));
+        Self { keys, table: table.fitted(width), late: width.map(|_| Vec::new()) }
     }
 
     /// Appends the rows of items.
@@ -278,20 +334,22 @@ impl Columns {
         self.table.write(text, &rows);
     }
 
-    /// The names of the fields that do not fit, if there are any.
-    pub(crate) fn left_out(&self) -> Option<String> {
-        let left_out = self.left_out.as_ref().filter(|left_out| !left_out.is_empty())?;
-        Some(left_out.join(", "))
+    /// Returns the note below a table that did not fit the terminal, or nothing.
+    pub(crate) fn footer(&self) -> String {
+        match self.late.as_ref().filter(|late| !late.is_empty()) {
+            Some(late) => table::footer(&[self.table.omitted(), late.clone()].concat()),
+            None => self.table.footer(),
+        }
     }
 
     fn row(&mut self, item: &Item) -> Vec<String> {
         let mut row: Vec<String> = self.keys.iter().map(|key| item.cell(key)).collect();
         let mut rest = Vec::new();
         for (key, value) in item.iter().filter(|(key, _)| !self.keys.iter().any(|it| it == key)) {
-            match &mut self.left_out {
+            match &mut self.late {
                 None => rest.push(format!("{key}:{}", shown(key, value))),
-                Some(left_out) if left_out.iter().any(|known| known == key) => {}
-                Some(left_out) => left_out.push(key.to_owned()),
+                Some(late) if late.contains(&heading(key)) => {}
+                Some(late) => late.push(heading(key)),
             }
         }
         row.push(rest.join(" "));
@@ -305,32 +363,32 @@ mod tests {
 
     use super::*;
 
-    fn table(what: &str, items: &[&str], width: Option<usize>) -> (String, Option<String>) {
+    fn table(what: &str, items: &[&str], width: Option<usize>) -> (String, String) {
         let items = items.iter().map(|item| Item::of(Fields::new(item.as_bytes())));
         let items: Vec<Item> = items.collect();
         let mut columns = Columns::of(what, &items, width);
         let mut text = String::new();
         columns.write(&mut text, &items);
-        (text, columns.left_out())
+        (text, columns.footer())
     }
 
     #[test]
     fn every_field_has_a_column() {
         let bindings = ["from:h queue:r match:all h:a=b h:c=d", "from:x exchange:y key:a.*"];
-        let shown = "from  queue  exchange  key  match  h\n\
+        let shown = "From  Queue  Exchange  Key  Match  Headers\n\
                      h     r                     all    a=b c=d\n\
                      x            y         a.*\n";
-        assert_eq!(table("bindings", &bindings, None), (shown.to_owned(), None));
+        assert_eq!(table("bindings", &bindings, None), (shown.to_owned(), String::new()));
     }
 
     #[test]
     fn a_narrow_terminal_gets_the_first_columns_and_the_names_of_the_others() {
         let queues = ["queue:q ready:1 durable:no", "queue:long ready:2 max_length:5"];
         let (shown, left_out) = table("queues", &queues, Some(12));
-        assert_eq!(shown, "queue  ready\nq          1\nlong       2\n");
-        assert_eq!(left_out.as_deref(), Some("durable, max_length"));
-        assert_eq!(table("queues", &queues, Some(100)).1, None);
-        assert_eq!(table("queues", &queues, Some(1)).0, "queue\nq\nlong\n");
+        assert_eq!(shown, "Queue  Ready\nq          1\nlong       2\n");
+        assert!(left_out.contains("Not shown: durable, max_length\n"), "{left_out}");
+        assert_eq!(table("queues", &queues, Some(100)).1, "");
+        assert_eq!(table("queues", &queues, Some(5)).0, "Queue\nq\nlong\n");
     }
 
     #[test]
@@ -339,6 +397,6 @@ mod tests {
         let mut columns = Columns::of("queues", &[item("queue:a ready:1")], None);
         let mut text = String::new();
         columns.write(&mut text, &[item("queue:b ready:2 max_length:5")]);
-        assert_eq!(text, "queue  ready\nb          2  max_length:5\n");
+        assert_eq!(text, "Queue  Ready\nb          2  max_length:5\n");
     }
 }

@@ -9,7 +9,7 @@ use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 use clap_mangen::Man as Page;
 
-use crate::cli::cmd::{COMMON_EXIT_CODES, Cli};
+use crate::cli::cmd::{COMMON_EXIT_CODES, Cli, reference};
 use crate::cli::folder_report::unless_left;
 
 const NAME: &str = "courant";
@@ -27,10 +27,11 @@ Examples:
   courant man --dir /usr/local/share/man/man1
 ";
 
-/// Print a script that makes your shell complete commands
+/// Print a shell completion script
 #[derive(Debug, Args)]
 #[command(after_help = format!("{COMPLETIONS_HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Completions {
+    /// Shell to generate the script for
     #[arg(value_enum)]
     shell: Shell,
 }
@@ -39,16 +40,20 @@ pub(crate) struct Completions {
 #[derive(Debug, Args)]
 #[command(after_help = format!("{MAN_HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Man {
-    /// The command, as in declare queue
+    /// Command name, such as "declare queue"
     command: Vec<String>,
 
-    /// Write the pages of all commands to this folder
+    /// Write the pages of all commands to this directory
     #[arg(long, value_name = "DIR", conflicts_with = "command")]
     dir: Option<PathBuf>,
+
+    /// Print the reference for all commands as Markdown
+    #[arg(long, conflicts_with_all = ["command", "dir"])]
+    markdown: bool,
 }
 
 impl Completions {
-    /// Prints them.
+    /// Prints the script.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let mut text = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), NAME, &mut text);
@@ -57,24 +62,27 @@ impl Completions {
 }
 
 impl Man {
-    /// What can only be wrong together: there is no such command.
+    /// Checks that the command exists.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
         if self.page().is_some() {
             return Ok(());
         }
         let words = self.command.join(" ");
-        Err(crate::cli::cmd::usage("man", &format!("there is no command \"courant {words}\"")))
+        Err(crate::cli::cmd::usage("man", &format!("unknown command \"courant {words}\"")))
     }
 
     /// Prints it, or writes them all.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        if let Some(folder) = &self.dir {
-            return clap_mangen::generate_to(built(), folder)
-                .with_context(|| format!("cannot write into {}", folder.display()));
+        if self.markdown {
+            return put(reference::page().as_bytes());
+        }
+        if let Some(directory) = &self.dir {
+            return clap_mangen::generate_to(built(), directory)
+                .with_context(|| format!("cannot write to {}", directory.display()));
         }
         let mut text = Vec::new();
-        let page = self.page().context("there is no such command")?;
-        Page::new(page).render(&mut text).context("cannot make the page")?;
+        let page = self.page().context("unknown command")?;
+        Page::new(page).render(&mut text).context("cannot render the manual page")?;
         put(&text)
     }
 
@@ -108,7 +116,7 @@ mod tests {
     fn every_command_has_a_page() {
         for words in [&[][..], &["pub"], &["declare", "queue"], &["ls"]] {
             let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-            let man = Man { command: words.clone(), dir: None };
+            let man = Man { command: words.clone(), dir: None, markdown: false };
             let page = man.page().unwrap();
             let mut text = Vec::new();
             Page::new(page).render(&mut text).unwrap();
@@ -117,7 +125,11 @@ mod tests {
             assert!(text.contains(&title), "{title}: {text}");
             assert!(text.contains("Exit codes"), "{text}");
         }
-        assert!(Man { command: vec!["nothing".to_owned()], dir: None }.check().is_err());
+        assert!(
+            Man { command: vec!["nothing".to_owned()], dir: None, markdown: false }
+                .check()
+                .is_err()
+        );
     }
 
     #[test]

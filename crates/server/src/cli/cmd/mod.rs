@@ -29,10 +29,12 @@ mod inspect;
 mod list;
 mod manual;
 mod move_messages;
+mod peek;
 mod policies;
 mod policy;
 mod publish;
 mod purge;
+mod reference;
 mod restore;
 mod rewind;
 mod schedule;
@@ -45,25 +47,27 @@ mod top;
 mod topology;
 mod user;
 
-/// How long tasks that outlive their broker may take to notice.
+/// The longest wait for tasks that are still running after the broker has stopped.
 const STRAGGLERS_TIME_MAX: Duration = Duration::from_millis(500);
 
 const COMMON_EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  refused by the broker, or failed; the reason is on stderr
-  2  wrong usage";
+  0  Success
+  1  The command failed. The error is printed to stderr
+  2  Invalid usage";
 
 const FIRST_STEPS: &str = "\
-First steps:
-  courant serve                                          in one terminal
-  courant pub queue:hello \"first message\" --declare     in another
-  courant sub queue:hello
+Getting started:
+  courant serve                                   # in one terminal
+  courant pub hello \"first message\" --declare     # in another
+  courant sub hello
 
-queue:NAME, topic:NAME and exchange:NAME may also be two words, as in queue NAME.
+A name without a prefix is a queue. Write topic:NAME for a topic and exchange:NAME
+for an exchange. A queue name that contains a colon needs the prefix queue:. In a
+name, %XX stands for any byte, so write a percent sign as %25.
 ";
 
-/// A message broker in one small binary: durable queues and topics
+/// A message broker for work queues, pub/sub and device messaging
 #[derive(Debug, Parser)]
 #[command(name = "courant", version, arg_required_else_help = true)]
 #[command(after_help = format!("{FIRST_STEPS}\n{COMMON_EXIT_CODES}"))]
@@ -75,9 +79,12 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Serve(serve::Serve),
+    #[command(visible_alias = "publish")]
     Pub(publish::Publish),
+    #[command(visible_alias = "subscribe")]
     Sub(subscribe::Subscribe),
     Get(get::Get),
+    Peek(peek::Peek),
     Declare(declare::Declare),
     Delete(delete::Delete),
     Bind(bind::Bind),
@@ -85,9 +92,9 @@ enum Command {
     Unbind(bind::Bind),
     Set(set::Set),
     Policy(policy::Policies),
-    /// Stop the deliveries of a queue; messages still come in
+    /// Pause a queue's deliveries. The queue still accepts messages
     Pause(set::Pause),
-    /// Let the deliveries of a queue go on
+    /// Resume the deliveries of a paused queue
     Resume(set::Pause),
     Purge(purge::Purge),
     Rewind(rewind::Rewind),
@@ -120,7 +127,7 @@ enum Command {
 }
 
 impl Cli {
-    /// Reads the command line. Wrong usage ends the process, as does a question for help.
+    /// Parses the command line. Exits the process on invalid usage or after printing help.
     pub(crate) fn read() -> Self {
         Self::read_from(std::env::args_os()).unwrap_or_else(|error| error.exit())
     }
@@ -135,7 +142,7 @@ impl Cli {
     }
 }
 
-/// Carries out one command.
+/// Runs one command.
 pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
     cli.command.check().unwrap_or_else(|error| error.exit());
     match cli.command {
@@ -143,6 +150,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Pub(publish) => run_client(publish.run()),
         Command::Sub(subscribe) => run_client(subscribe.run()),
         Command::Get(get) => run_client(get.run()),
+        Command::Peek(peek) => run_client(peek.run()),
         Command::Declare(declare) => run_client(declare.run()),
         Command::Delete(delete) => run_client(delete.run()),
         Command::Bind(bind) => run_client(bind.bind()),
@@ -180,7 +188,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
 }
 
 impl Command {
-    /// What can only be wrong together, where the parser alone does not see it.
+    /// Checks the combinations of arguments that the parser cannot check.
     fn check(&self) -> Result<(), clap::Error> {
         match self {
             Self::Pub(publish) => publish.check(),
@@ -196,7 +204,7 @@ impl Command {
     }
 }
 
-/// Says on stdout what was done: `declared queue:orders`, or the same as a JSON object.
+/// Prints the result of a command, such as `declared queue:orders`, as text or JSON.
 fn print_done(json: bool, words: &[(&str, &str)]) -> anyhow::Result<()> {
     if json {
         let members = words.iter().map(|(key, value)| (*key, item::json(key, value)));
@@ -206,7 +214,7 @@ fn print_done(json: bool, words: &[(&str, &str)]) -> anyhow::Result<()> {
     print(&format!("{}\n", words.join(" ")))
 }
 
-/// Wrong usage of a command that the parser alone can't see.
+/// Returns a usage error that the parser cannot detect.
 fn usage(command: &str, sentence: &str) -> clap::Error {
     let mut cli = Cli::command();
     cli.build();
@@ -268,12 +276,12 @@ mod tests {
 
     const WRONG: &[&str] = &[
         "courant pub",
-        "courant pub orders body",
+        "courant pub topci:events body",
         "courant pub queue:",
         "courant pub namespace:x body",
         "courant pub queue:q body --key k",
         "courant pub exchange:x body --declare",
-        "courant show q",
+        "courant show queue",
         "courant pub queue:a%2 body",
         "courant pub queue:a body --lines",
         "courant pub queue:a body --header novalue",
@@ -301,7 +309,7 @@ mod tests {
         "courant user",
         "courant user rename",
         "courant declare",
-        "courant declare orders",
+        "courant declare exchnage logs",
         "courant declare queue topic:orders",
         "courant declare queue:",
         "courant declare queue orders --expires 10",
@@ -309,7 +317,7 @@ mod tests {
         "courant declare queue orders --overflow drop",
         "courant declare exchange x --kind tree",
         "courant declare subscriber events",
-        "courant delete orders",
+        "courant delete queue",
         "courant delete topic:t --if-empty",
         "courant delete queue:q --subscriber s",
         "courant bind exchange:x",
@@ -334,7 +342,7 @@ mod tests {
         "courant ls",
         "courant ls messages",
         "courant ls queues queue:q",
-        "courant ls bindings orders",
+        "courant peek topic:t",
         "courant pub queue:q body --ttl 10",
         "courant ls queues --namespace ",
         "courant stats --watch 0",

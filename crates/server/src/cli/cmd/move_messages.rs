@@ -11,34 +11,33 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::plural;
 use crate::cli::session::Session;
 
-/// So many ids fit on a line.
+/// The most IDs per command.
 const TOGETHER_MAX: usize = 100;
 
 const HELP: &str = "\
-Messages that a consumer has stay where they are. courant ls messages QUEUE shows
-the ids.
+Unacked messages cannot be moved. To find message IDs, use \"courant ls messages\".
 
 Example:
-  courant mv queue:orders 4000002 4000007 --to queue:later
+  courant mv orders 4000002 4000007 --to later
 ";
 
-/// Move messages of a queue to another place
+/// Move messages from a queue to another queue, topic or exchange
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Move {
-    /// queue:NAME
+    /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Destination,
 
-    /// The ids of the messages
+    /// IDs of the messages
     #[arg(value_name = "MSG_ID", required = true, value_parser = parse_id)]
     messages: Vec<String>,
 
-    /// Where they go: queue:NAME, topic:NAME or exchange:NAME
+    /// Target queue name, topic:NAME or exchange:NAME
     #[arg(long, value_name = "DEST", value_parser = Destination::parse_any)]
     to: Destination,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -48,12 +47,13 @@ pub(crate) struct Move {
 
 /// The id of a message, without the lease of its delivery.
 pub(crate) fn parse_id(typed: &str) -> Result<String, String> {
-    let handle = Handle::parse(typed.as_bytes()).map_err(|_| "write the id of a message")?;
+    let handle =
+        Handle::parse(typed.as_bytes()).map_err(|_| "expected a message ID, such as 4000002")?;
     Ok(Handle { lease: None, ..handle }.to_string())
 }
 
 impl Move {
-    /// Moves them, and says how many.
+    /// Moves the messages, and prints their number.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant mv").await?;
         let mut done = Done::default();
@@ -64,7 +64,7 @@ impl Move {
     }
 }
 
-/// How many messages something was done to, and why it was not done to others.
+/// The number of messages that an operation affected, and its errors for the others.
 #[derive(Debug, Default)]
 pub(crate) struct Done {
     pub(crate) messages: u64,
@@ -72,7 +72,7 @@ pub(crate) struct Done {
 }
 
 impl Done {
-    /// Does it to some messages.
+    /// Runs the operation on some messages.
     pub(crate) async fn add(
         &mut self,
         session: &Session,
@@ -97,14 +97,14 @@ impl Done {
         Ok(())
     }
 
-    /// Says so; an error if it was not done to all.
+    /// Prints the result, and fails if the operation failed for any message.
     pub(crate) fn print(&self, json: bool, word: &str) -> anyhow::Result<()> {
         print_done(json, &[(word, &self.messages.to_string())])?;
         match self.refused.first() {
             None => Ok(()),
             Some(first) => {
                 let left = plural(self.refused.len() as u64, "message was", "messages were");
-                anyhow::bail!("{left} not {word}; the first: {first}")
+                anyhow::bail!("{left} not {word}. The first error: {first}")
             }
         }
     }

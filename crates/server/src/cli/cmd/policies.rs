@@ -11,10 +11,10 @@ use courant_wire::text::Line;
 use crate::cli::cmd::set::quantity_of;
 use crate::quantity::time_text;
 
-/// Stands for `durable:no`: durable is the usual.
+/// The flag for `durable:no`. Queues are durable by default.
 const TRANSIENT: &str = "transient";
 
-/// The policies that somebody chose, with their values in words.
+/// The settings that the user specified, with their values in protocol syntax.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Policies(Vec<(&'static str, String)>);
 
@@ -25,7 +25,7 @@ impl Policies {
     }
 }
 
-/// The policies that a command can set. An exclusive queue would end with it.
+/// Returns the settings that a command can set. An exclusive queue would end with the command.
 fn settable() -> impl Iterator<Item = &'static Policy> {
     POLICIES.iter().filter(|policy| !matches!(policy.name, "durable" | "exclusive"))
 }
@@ -48,7 +48,7 @@ fn flag(policy: &'static Policy) -> Arg {
         PolicyForm::YesNo => arg.action(ArgAction::SetTrue),
         PolicyForm::Count => arg.value_name("N").value_parser(value_parser!(u64).range(min..=max)),
         PolicyForm::Bytes => arg.value_name("SIZE").value_parser(quantity),
-        PolicyForm::Milliseconds => arg.value_name("TIME").value_parser(quantity),
+        PolicyForm::Milliseconds => arg.value_name("DURATION").value_parser(quantity),
         PolicyForm::Text => arg.value_name("TEXT"),
         PolicyForm::Word(words) => {
             let words = words.iter().map(|(word, about)| PossibleValue::new(*word).help(*about));
@@ -62,7 +62,7 @@ impl Args for Policies {
     fn augment_args(command: Command) -> Command {
         let transient = Arg::new(TRANSIENT)
             .long(TRANSIENT)
-            .help("Keep the queue in memory only; it is lost when the broker stops")
+            .help("Keep the queue in memory only. It is lost when the broker stops")
             .action(ArgAction::SetTrue);
         command.arg(transient).args(settable().map(flag))
     }

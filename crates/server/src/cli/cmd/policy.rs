@@ -15,9 +15,10 @@ use crate::cli::item::Item;
 use crate::cli::session::Session;
 
 const HELP: &str = "\
-A policy applies to present and future queues and exchanges. If several match, only the
-one with the highest priority applies. A queue's own setting overrides the policy, except
-that the lower of two limits wins. courant show displays where each setting comes from.
+A policy applies to existing and future queues and exchanges. If several policies
+match, only the one with the highest priority applies. A queue's own setting
+overrides the policy, except that the lower of two limits wins. \"courant show\"
+displays where each setting comes from.
 
 Examples:
   courant policy set retries '^orders\\.' max-attempts=5 retry-delay=10s
@@ -92,10 +93,10 @@ struct Set {
     apply_to: String,
 
     /// The alternate exchange for matching exchanges that have none
-    #[arg(long, value_name = "EXCHANGE")]
+    #[arg(long, visible_alias = "alternate-exchange", value_name = "EXCHANGE")]
     alternate: Option<String>,
 
-    /// A policy definition of RabbitMQ in JSON, instead of settings
+    /// A RabbitMQ policy definition in JSON, instead of settings
     #[arg(long, value_name = "JSON", conflicts_with_all = ["settings", "alternate"])]
     #[expect(clippy::doc_markdown, reason = "this is help text")]
     definition: Option<String>,
@@ -145,13 +146,13 @@ pub(super) fn setting(name: &str, typed: &str) -> Result<(&'static str, String),
     classic.queue_type = QueueType::Classic;
     let value = setting.parse(&value_of(setting, typed.trim())?).ok();
     let value = value.filter(|value| setting.set(&mut classic, value.clone()).is_ok());
-    let value = value.ok_or_else(|| format!("{name} takes {}", setting.takes))?;
+    let value = value.ok_or_else(|| format!("{name} takes {}", setting.accepted(&classic)))?;
     Ok((setting.name, setting.text(&value)))
 }
 
 fn parse_setting(typed: &str) -> Result<(&'static str, String), String> {
     let (name, value) =
-        typed.split_once('=').ok_or("write SETTING=VALUE, for example max-length=1000")?;
+        typed.split_once('=').ok_or("expected SETTING=VALUE, such as max-length=1000")?;
     setting(name, value)
 }
 
@@ -160,7 +161,7 @@ fn warn_of_ignored_keys(definition: &str) {
     let Ok(definition) = serde_json::from_str(definition) else { return };
     let ignored = courant_protocols::amqp::define_policy(&mut PolicyRule::default(), &definition);
     for key in ignored.unwrap_or_default() {
-        warn(&format!("the key {key:?} has no effect"));
+        warn(&format!("ignored the unsupported key {key:?}"));
     }
 }
 

@@ -10,27 +10,27 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::session::Session;
 
 const HELP: &str = "\
-Messages that a consumer has and has not acknowledged yet stay. A long purge goes
-on in the background, even after a restart; courant ls workers shows it.
+Unacked messages are not deleted. A long purge continues in the background, even
+after a restart, and \"courant ls workers\" shows its progress.
 
 Examples:
-  courant purge queue:orders
-  courant purge queue:orders 4000002
+  courant purge orders
+  courant purge orders 4000002
 ";
 
-/// Delete messages that wait in a queue
+/// Delete the messages in a queue
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Purge {
-    /// queue:NAME
+    /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Destination,
 
-    /// Only these messages, if no consumer has them
+    /// Delete only the messages with these IDs
     #[arg(value_name = "MSG_ID", value_parser = parse_id)]
     messages: Vec<String>,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -39,7 +39,7 @@ pub(crate) struct Purge {
 }
 
 impl Purge {
-    /// Begins it, and says how many messages go.
+    /// Starts the purge, and prints the number of messages.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         if !self.messages.is_empty() {
             let session = Session::open(&self.endpoint, "courant purge").await?;

@@ -7,25 +7,26 @@ use crate::cli::cmd::move_messages::parse_id;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::warn;
+use crate::cli::folder_report::{plural, print, warn};
 use crate::cli::moment::{moment_text, parse_past};
 use crate::cli::session::{Answer, Session};
 
 const HELP: &str = "\
-A queue keeps acknowledged messages for as long as its policy retain says, and as many
-bytes of them as retain-bytes says; without either it keeps none.
+The queue's retain and retain-bytes settings control which acknowledged messages
+are kept. By default, none are.
 
-Replayed messages are subject to the queue's message-ttl, and to its limits if overflow is
-drop-oldest. The command prints a warning before it acts on such a queue.
+Replayed messages are subject to the queue's message-ttl, and to its limits if
+overflow is drop-oldest. The command prints a warning for such a queue.
 
 Examples:
-  courant set queue:orders retain=7d
-  courant rewind queue:orders --to 14:05
+  courant set orders retain=7d
+  courant rewind orders --to 14:05 --dry-run
+  courant rewind orders --to 14:05
   courant rewind topic:events --subscriber audit --to '2026-12-20 14:05'
-  courant fork queue:orders queue:orders-test --from 2h
+  courant fork orders orders-test --from 2h
 ";
 
-/// Deliver acknowledged messages of a queue again
+/// Redeliver the acknowledged messages that a queue has retained
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 #[command(group = clap::ArgGroup::new("start").required(true))]
@@ -33,20 +34,23 @@ pub(crate) struct Rewind {
     #[command(flatten)]
     of: Of,
 
-    /// From the first message published at this time or later: 14:05, 2026-12-20 14:05, or
-    /// how long ago, as in 10m
+    /// Start at this time, such as 14:05, '2026-12-20 14:05', or 10m for 10 minutes ago
     #[arg(long, value_name = "TIME", value_parser = parse_past, group = "start")]
     to: Option<u64>,
 
-    /// From this message on
+    /// Start at this message
     #[arg(long, value_name = "MSG_ID", value_parser = parse_id, group = "start")]
     to_message: Option<String>,
 
-    /// All that the queue keeps
+    /// Start at the oldest retained message
     #[arg(long, group = "start")]
     all: bool,
 
-    /// Print a line of JSON
+    /// Print the number of messages that would be redelivered, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -54,26 +58,26 @@ pub(crate) struct Rewind {
     endpoint: Endpoint,
 }
 
-/// Make a new queue with the messages of another one, acknowledged ones included
+/// Copy a queue's messages, including retained ones, into a new queue
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Fork {
     #[command(flatten)]
     of: Of,
 
-    /// The queue to make, as in queue:NAME
+    /// Name of the new queue
     #[arg(value_name = "NEW", value_parser = Destination::parse_queue)]
     new: Destination,
 
-    /// Only messages published at this time or later; without it all of them
+    /// Copy only the messages published at or after this time
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     from: Option<u64>,
 
-    /// Only this message and later ones
+    /// Copy only this message and later ones
     #[arg(long, value_name = "MSG_ID", value_parser = parse_id, conflicts_with = "from")]
     from_message: Option<String>,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -81,23 +85,24 @@ pub(crate) struct Fork {
     endpoint: Endpoint,
 }
 
-/// Whose messages.
+/// The queue or subscriber to replay.
 #[derive(Debug, Args)]
 struct Of {
-    /// queue:NAME, or topic:NAME with --subscriber
+    /// Queue name, or topic:NAME with --subscriber
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
     of: Destination,
 
-    /// The durable subscriber of a topic
+    /// Name of a durable subscriber of the topic
     #[arg(long, value_name = "NAME")]
     subscriber: Option<String>,
 }
 
-/// From where on.
+/// The starting point of a replay.
 #[derive(Clone, Copy)]
 struct Start<'a> {
     since_ms: Option<u64>,
     message: Option<&'a str>,
+    is_dry_run: bool,
 }
 
 impl Of {
@@ -106,7 +111,7 @@ impl Of {
             (DestinationKind::Queue, None) | (DestinationKind::Topic, Some(_)) => Ok(()),
             _ => Err(crate::cli::cmd::usage(
                 command,
-                "write queue:NAME, or topic:NAME with the --subscriber whose messages are meant",
+                "specify either a queue, or topic:NAME together with --subscriber",
             )),
         }
     }
@@ -115,7 +120,7 @@ impl Of {
         &self,
         endpoint: &Endpoint,
         (verb, new): (&str, Option<&Destination>),
-        Start { since_ms, message }: Start<'_>,
+        Start { since_ms, message, is_dry_run }: Start<'_>,
     ) -> anyhow::Result<String> {
         let client_id = format!("courant {}", verb.to_lowercase());
         let session = Session::open(endpoint, &client_id).await?;
@@ -131,6 +136,9 @@ impl Of {
             }
             line = since_ms.into_iter().fold(line, |line, ms| line.number("since", ms));
             line = message.into_iter().fold(line, |line, id| line.token("msg_id", id.as_bytes()));
+            if is_dry_run {
+                line = line.yes_no("dry_run", true);
+            }
             line.end();
         });
         Ok(answer.await?.item.get("messages").unwrap_or("0").to_owned())
@@ -174,17 +182,27 @@ impl Of {
 }
 
 impl Rewind {
-    /// What can only be wrong together.
+    /// Checks the combinations of arguments that the parser cannot check.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
         self.of.check("rewind")
     }
 
-    /// Does it, and says how many messages come again.
+    /// Rewinds the queue, and prints the number of messages to be redelivered.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let start = Start { since_ms: self.to, message: self.to_message.as_deref() };
+        let start = Start {
+            since_ms: self.to,
+            message: self.to_message.as_deref(),
+            is_dry_run: self.dry_run,
+        };
         let messages = self.of.ask(&self.endpoint, ("REWIND", None), start).await?;
         let (name, to) = (self.of.name(), self.to.map(moment_text));
-        let mut words = vec![("rewound", name.as_str())];
+        if self.dry_run && !self.json {
+            let messages = plural(messages.parse()?, "message", "messages");
+            let since = to.map(|to| format!(" published since {to}")).unwrap_or_default();
+            return print(&format!("would redeliver {messages}{since} from {name}\n"));
+        }
+        let mut words =
+            vec![(if self.dry_run { "would_rewind" } else { "rewound" }, name.as_str())];
         words.extend(to.as_deref().map(|to| ("to", to)));
         words.push(("messages", &messages));
         print_done(self.json, &words)
@@ -192,14 +210,15 @@ impl Rewind {
 }
 
 impl Fork {
-    /// What can only be wrong together.
+    /// Checks the combinations of arguments that the parser cannot check.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
         self.of.check("fork")
     }
 
-    /// Makes the queue, and says how many messages it has.
+    /// Creates the queue, and prints the number of its messages.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let start = Start { since_ms: self.from, message: self.from_message.as_deref() };
+        let start =
+            Start { since_ms: self.from, message: self.from_message.as_deref(), is_dry_run: false };
         let messages = self.of.ask(&self.endpoint, ("FORK", Some(&self.new)), start).await?;
         let (name, new) = (self.of.name(), self.new.to_string());
         print_done(self.json, &[("forked", &name), ("into", &new), ("messages", &messages)])

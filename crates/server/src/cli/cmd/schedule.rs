@@ -16,24 +16,25 @@ use crate::cli::folder_report::print;
 use crate::cli::item::Item;
 use crate::cli::moment::parse_moment;
 use crate::cli::session::Session;
-use crate::cli::table::{Align, Table};
+use crate::cli::table::{Align, Table, terminal_width};
 use crate::quantity::parse_ms;
 
 const HELP: &str = "\
-A cron line has minute, hour, day of the month, month and weekday; with a sixth field
-in front, seconds. Each due time has one run, whatever happens to the broker or its
-clock; runs that it was not there for are made up for once, unless --missed says
-otherwise.
+A cron expression has five fields: minute, hour, day of the month, month and day of
+the week. An optional sixth field at the start specifies seconds. Each scheduled
+time runs only once, even if the broker crashes or its clock is set back. By
+default, the broker runs a schedule once for all the times that it missed while it
+was down.
 
 Examples:
-  courant schedule set report --cron '0 6 * * mon-fri' --zone Europe/Berlin \\
-      --to queue:reports --body '{\"kind\":\"daily\"}'
-  courant schedule set report --zone America/New_York
+  courant schedule set report --cron '0 6 * * mon-fri' --timezone Europe/Berlin \\
+      --to reports --body '{\"type\":\"daily\"}'
+  courant schedule set report --timezone America/New_York
   courant schedule next '0 2 29 2 *'
   courant schedule ls
 ";
 
-/// Publish messages when a calendar says so
+/// Publish messages on a schedule
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Schedule {
@@ -46,11 +47,11 @@ enum What {
     #[command(name = "ls", visible_alias = "list")]
     List(List),
     Set(Box<Set>),
-    /// Publish the message of a schedule now; its next run stays as it is
+    /// Publish a schedule's message now. This does not affect its next run
     Run(Named),
-    /// Let a schedule publish nothing for now
+    /// Pause a schedule
     Pause(Named),
-    /// Let a schedule go on; what was due meanwhile is not made up for
+    /// Resume a schedule. Runs that were due while it was paused are skipped
     Resume(Named),
     /// Delete a schedule
     #[command(name = "rm", visible_alias = "delete")]
@@ -58,11 +59,11 @@ enum What {
     Next(Next),
 }
 
-/// List the schedules, and when each is due next
+/// List the schedules and their next runs
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct List {
-    /// Print each as a line of JSON
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 
@@ -70,48 +71,47 @@ struct List {
     endpoint: Endpoint,
 }
 
-/// Make a schedule, or change what is said of one that is there
+/// Create a schedule, or change the specified options of an existing one
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 struct Set {
-    /// Its name
+    /// Schedule name
     #[arg(value_parser = parse_name)]
     name: String,
 
-    /// When it is due, as in '0 6 * * mon-fri'
-    #[arg(long, value_name = "LINE")]
+    /// Cron expression, such as '0 6 * * mon-fri'
+    #[arg(long, value_name = "EXPRESSION")]
     cron: Option<String>,
 
-    /// The time zone in which that is meant, as in Europe/Berlin; UTC if it was never said
-    #[arg(long)]
+    /// Time zone of the expression, such as Europe/Berlin. A new schedule defaults to UTC
+    #[arg(long = "timezone", alias = "zone")]
     zone: Option<String>,
 
-    /// Where the message goes: queue:NAME, topic:NAME or exchange:NAME
+    /// Queue name, topic:NAME or exchange:NAME to publish to
     #[arg(long, value_name = "DEST", value_parser = Destination::parse_any)]
     to: Option<Destination>,
 
-    /// The routing key, for exchanges
-    #[arg(long, allow_hyphen_values = true, requires = "to")]
+    /// Routing key, for an exchange
+    #[arg(long, visible_alias = "routing-key", allow_hyphen_values = true, requires = "to")]
     key: Option<String>,
 
-    /// The message's body
+    /// Message body
     #[arg(long, allow_hyphen_values = true)]
     body: Option<String>,
 
-    /// What the body is, as in application/json
+    /// MIME type of the body, such as application/json
     #[arg(long, value_name = "TYPE", requires = "body")]
     content_type: Option<String>,
 
-    /// Drop each message if it has waited for this long, as in 30s or 1h
+    /// Expire each message after this long in a queue, such as 30s or 1h
     #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
     ttl: Option<u64>,
 
-    /// What becomes of runs that the broker was not there for: once for all of them, all, or
-    /// skip
+    /// How to handle the runs that were due while the broker was down
     #[arg(long, value_parser = Missed::ALL.map(Missed::as_str))]
     missed: Option<String>,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -122,11 +122,11 @@ struct Set {
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Named {
-    /// Its name
+    /// Schedule name
     #[arg(value_parser = parse_name)]
     name: String,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -134,27 +134,28 @@ struct Named {
     endpoint: Endpoint,
 }
 
-/// Say when a cron line is due, without a broker
+/// Show the next run times of a cron expression. This needs no broker
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Next {
-    /// The line, as in '0 6 * * mon-fri'
-    #[arg(value_name = "LINE")]
+    /// Cron expression, such as '0 6 * * mon-fri'
+    #[arg(value_name = "EXPRESSION")]
     cron: String,
 
-    /// The time zone in which it is meant
-    #[arg(long, default_value = "UTC")]
+    /// Time zone of the expression
+    #[arg(long = "timezone", alias = "zone", default_value = "UTC")]
     zone: String,
 
-    /// The first times after this one, instead of now
+    /// Start after this time instead of now
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     from: Option<u64>,
 
-    /// How many
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    /// Number of run times to show
+    #[arg(short = 'n', long, default_value_t = 5)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     count: u16,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -167,7 +168,7 @@ fn parse_name(typed: &str) -> Result<String, String> {
 }
 
 impl Schedule {
-    /// Does it.
+    /// Runs the subcommand.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.what {
             What::List(list) => list.run().await,
@@ -191,8 +192,10 @@ impl List {
     async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant schedule").await?;
         let mut pages = Pages::of("schedules", None);
-        let titles = ["schedule", "due", "zone", "next", "ran", "to", "owner", "about"];
-        let mut table = Table::new(titles.map(|title| (title, Align::Left)));
+        let titles =
+            ["Schedule", "Cron", "Time zone", "Next run", "Last run", "To", "Owner", "Description"];
+        let mut table =
+            Table::new(titles.map(|title| (title, Align::Left))).fitted(terminal_width());
         let mut text = String::new();
         while let Some(items) = pages.next(&session).await? {
             if self.json {
@@ -201,6 +204,7 @@ impl List {
                 table.write(&mut text, &items.iter().map(row).collect::<Vec<_>>());
             }
         }
+        text.push_str(&table.footer());
         print(if text.is_empty() && !self.json { "no schedules\n" } else { &text })
     }
 }
@@ -208,7 +212,7 @@ impl List {
 fn row(item: &Item) -> [String; 8] {
     let said = |key| item.shown(key).unwrap_or_default();
     let next = if item.get("paused").is_some() { "paused".to_owned() } else { said("next") };
-    let about = item.get("problem").map_or_else(|| said("about"), |why| format!("waits: {why}"));
+    let about = item.get("problem").map_or_else(|| said("about"), |why| format!("blocked: {why}"));
     let [name, cron, zone, ran, to, owner] =
         ["schedule", "cron", "zone", "ran", "to", "owner"].map(said);
     [name, cron, zone, next, ran, to, owner, about]
@@ -217,7 +221,8 @@ fn row(item: &Item) -> [String; 8] {
 impl Set {
     async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant schedule").await?;
-        let to = self.to.as_ref().map(Destination::to_string);
+        // The line escapes the name.
+        let to = self.to.as_ref().map(|to| format!("{}:{}", to.kind.name(), to.name));
         let texts = [
             ("cron", &self.cron),
             ("zone", &self.zone),

@@ -10,32 +10,32 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::session::Session;
 use crate::quantity::{bytes, parse_bytes, parse_ms, time};
 
-/// Stands for the usual value.
+/// The value that resets a setting.
 const USUAL: &str = "default";
 
 const HELP: &str = "\
-What is not named stays as it is, and so do the messages. The policies are those of
-courant declare queue --help, with their values as there; default is the usual one.
-Times need a unit (500ms, 30s, 5m, 2h), sizes may have one (64KiB, 1GiB).
+The queue keeps its messages and its other settings. For the available settings,
+see \"courant declare queue --help\". The value \"default\" resets a setting. Durations
+need a unit (500ms, 30s, 5m, 2h), and sizes can have one (64KiB, 1GiB).
 
 Examples:
-  courant set queue:orders max-attempts=5 retry-delay=10s retry-backoff=exponential
-  courant set queue:orders max-length=default
+  courant set orders max-attempts=5 retry-delay=10s retry-backoff=exponential
+  courant set orders max-length=default
 ";
 
-/// Change policies of a queue, in place
+/// Change the settings of an existing queue
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Set {
-    /// queue:NAME
+    /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Destination,
 
-    /// A policy and its new value
-    #[arg(value_name = "POLICY=VALUE", required = true, value_parser = parse_change)]
+    /// Queue setting and its new value
+    #[arg(value_name = "SETTING=VALUE", required = true, value_parser = parse_change)]
     changes: Vec<Change>,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -43,7 +43,7 @@ pub(crate) struct Set {
     endpoint: Endpoint,
 }
 
-/// A policy and its new value, in the words of DECLARE.
+/// A setting and its new value, in the syntax of DECLARE.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Change {
     policy: &'static str,
@@ -52,10 +52,11 @@ struct Change {
 
 fn parse_change(typed: &str) -> Result<Change, String> {
     let (name, value) =
-        typed.split_once('=').ok_or("write POLICY=VALUE, for example max-length=1000")?;
+        typed.split_once('=').ok_or("expected SETTING=VALUE, such as max-length=1000")?;
     let name = name.trim().to_lowercase().replace('-', "_");
-    let policy = Policy::find(&name)
-        .ok_or_else(|| format!("a queue has no policy {name}: see courant declare queue --help"))?;
+    let policy = Policy::find(&name).ok_or_else(|| {
+        format!("unknown queue setting {name}. See \"courant declare queue --help\"")
+    })?;
     let value = value.trim();
     let value = if value == USUAL { USUAL.to_owned() } else { value_of(policy, value)? };
     if value != USUAL {
@@ -66,7 +67,7 @@ fn parse_change(typed: &str) -> Result<Change, String> {
     Ok(Change { policy: policy.name, value })
 }
 
-/// The value of a policy as the broker reads it, from how people write it.
+/// Converts the value of a setting from the user's syntax to the broker's.
 pub(crate) fn value_of(policy: &Policy, typed: &str) -> Result<String, String> {
     Ok(match policy.form {
         PolicyForm::Milliseconds | PolicyForm::Bytes => quantity_of(policy, typed)?.to_string(),
@@ -89,15 +90,15 @@ pub(super) fn quantity_of(policy: &Policy, typed: &str) -> Result<u64, String> {
     }
 }
 
-/// Stop the deliveries of a queue, or let them go on
+/// Pause or resume the deliveries of a queue
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 pub(crate) struct Pause {
-    /// queue:NAME
+    /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Destination,
 
-    /// Print a line of JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -106,7 +107,7 @@ pub(crate) struct Pause {
 }
 
 impl Set {
-    /// Changes it, and says so.
+    /// Changes the settings.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         change(&self.endpoint, &self.queue, &self.changes).await?;
         print_done(self.json, &[("changed", &self.queue.to_string())])
@@ -114,12 +115,12 @@ impl Set {
 }
 
 impl Pause {
-    /// Nothing is delivered any more; messages still come in.
+    /// Stops the deliveries. The queue still accepts messages.
     pub(crate) async fn pause(self) -> anyhow::Result<()> {
         self.set("yes", "paused").await
     }
 
-    /// Deliveries go on.
+    /// Resumes the deliveries.
     pub(crate) async fn resume(self) -> anyhow::Result<()> {
         self.set("no", "resumed").await
     }

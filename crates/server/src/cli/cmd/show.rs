@@ -9,41 +9,43 @@ use serde_json::Value;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::{Columns, Pages};
-use crate::cli::destination::Destination;
+use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
+use crate::cli::heading::heading;
 use crate::cli::item::{self, Item, shown};
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table, terminal_width};
-use crate::shell;
 
-/// Bindings, or subscriptions, that are shown; `courant ls` has all of them.
+/// The most bindings or consumers that are shown. `courant ls` lists all of them.
 const SHOWN_MAX: usize = 1000;
 
 /// The fields that name policies. They are also the prefixes of the settings from those policies.
 const SOURCES: [&str; 2] = ["policy", "operator_policy"];
 
 const HELP: &str = "\
-A queue is shown with its counts, the options that are not the defaults, how many
-messages left it without being handled and why, its bindings and subscriptions; a
-topic or exchange with its options, the bindings from it and to it, and its
-subscriptions. Of each at most 1,000 are shown; courant ls bindings DEST and
-courant ls subscriptions DEST list all.
+For a queue, the output has its message counts, its non-default settings, the
+number of messages that were removed without an ack, its bindings and its consumers.
+For a topic or exchange, it has the options, the bindings in both directions and
+the consumers.
+
+At most 1,000 bindings and 1,000 consumers are shown. To list all of them, use
+\"courant ls bindings DEST\" and \"courant ls consumers DEST\".
 
 Examples:
-  courant show queue:orders
-  courant show queue:orders --json
+  courant show orders
+  courant show exchange:logs --json
 ";
 
-/// Show a queue, topic or exchange with its bindings and subscriptions
+/// Show a queue, topic or exchange with its bindings and consumers
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Show {
-    /// queue:NAME, topic:NAME or exchange:NAME
+    #[arg(help = DEST_HELP)]
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
     destination: Destination,
 
-    /// Print a line of JSON, with sizes in bytes and times in milliseconds
+    /// Print JSON, with sizes in bytes and times in milliseconds
     #[arg(long)]
     json: bool,
 
@@ -52,7 +54,7 @@ pub(crate) struct Show {
 }
 
 impl Show {
-    /// Asks, and prints.
+    /// Prints the object and its related objects.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let Destination { kind, name } = &self.destination;
         let session = Session::open(&self.endpoint, "courant show").await?;
@@ -69,22 +71,19 @@ impl Show {
             return print(&shown.json());
         }
         let mut text = String::new();
-        if shown.tables(&mut text, terminal_width()) {
-            let (name, flags) = (shell::word(&self.destination), &session.flags);
-            let _ = writeln!(text, "\nto see everything: courant show {name}{flags} | less -S");
-        }
+        shown.tables(&mut text, terminal_width());
         print(&text)
     }
 }
 
-/// One thing, and what belongs to it.
+/// An object and its related objects.
 #[derive(Debug)]
 struct Shown {
     item: Item,
     parts: Vec<Part>,
 }
 
-/// What belongs to it, of one kind.
+/// The related objects of one type.
 #[derive(Debug)]
 struct Part {
     what: &'static str,
@@ -137,7 +136,7 @@ impl Shown {
             let Some((source, setting)) = key.split_once('.') else {
                 let is_setting = has_policy && Policy::find(key).is_some();
                 return [
-                    key.to_owned(),
+                    heading(key),
                     if is_setting { format!("{text} (declared)") } else { text },
                 ];
             };
@@ -152,22 +151,21 @@ impl Shown {
         item.iter().filter(|(key, _)| !is_replaced(*key)).map(row).collect()
     }
 
-    /// A field a line, values one below the other; then a table for each part. Returns true if
-    /// the terminal is too narrow for a table.
-    fn tables(&self, text: &mut String, width: Option<usize>) -> bool {
+    /// Writes one field per line, followed by a table for each type of related object.
+    fn tables(&self, text: &mut String, width: Option<usize>) {
         Table::plain(&[Align::Left; 2]).write(text, &self.rows());
-        let mut is_narrow = false;
         for Part { what, items, is_cut } in self.parts.iter().filter(|part| !part.items.is_empty())
         {
-            let _ = writeln!(text, "\n{what}");
+            let title = heading(what);
+            let _ = writeln!(text, "\n{title}");
             let mut columns = Columns::of(what, items, width);
             columns.write(text, items);
-            is_narrow |= columns.left_out().is_some();
+            text.push_str(&columns.footer());
             if *is_cut {
-                let _ = writeln!(text, "and more: see courant ls {what} --help");
+                let list = title.to_lowercase();
+                let _ = writeln!(text, "There are more. To list all, use \"courant ls {list}\".");
             }
         }
-        is_narrow
     }
 }
 
@@ -182,21 +180,23 @@ mod tests {
         let part = Part { what: "bindings", items: vec![binding], is_cut: false };
         let none = Part { what: "subscriptions", items: Vec::new(), is_cut: false };
         let mut shown = Shown { item, parts: vec![part, none] };
-        let tables = "queue  orders\n\nbindings\nfrom  queue\nlogs  orders\n";
+        let tables = "Queue  orders\n\nBindings\nFrom  Queue\nlogs  orders\n";
         let text = |shown: &Shown| {
             let mut text = String::new();
-            assert!(!shown.tables(&mut text, Some(80)));
+            shown.tables(&mut text, Some(80));
             text
         };
         assert_eq!(text(&shown), tables);
-        assert!(shown.tables(&mut String::new(), Some(5)));
         assert_eq!(
             shown.json(),
             "{\"queue\":\"orders\",\"bindings_list\":[{\"from\":\"logs\",\"queue\":\"orders\"}],\
              \"subscriptions_list\":[]}\n"
         );
         shown.parts[0].is_cut = true;
-        assert_eq!(text(&shown), format!("{tables}and more: see courant ls bindings --help\n"));
+        assert_eq!(
+            text(&shown),
+            format!("{tables}There are more. To list all, use \"courant ls bindings\".\n")
+        );
         assert!(shown.json().ends_with(",\"is_cut\":true}\n"));
     }
 }

@@ -14,23 +14,24 @@ use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{print, print_verbatim, size};
+use crate::cli::heading::heading;
 use crate::cli::item::{self, Item, align};
 use crate::cli::session::Session;
-use crate::cli::table::{Align, Table};
+use crate::cli::table::{Align, Table, terminal_width};
 use crate::clock;
 use crate::quantity::parse_seconds;
 use crate::serve::signals::Signals;
 
 const SECONDS_MAX: u64 = 3600;
-/// Slow clients that are shown; `courant ls sessions --slow` has all of them.
+/// The most slow clients that are shown. `courant ls connections --slow` lists all of them.
 const SLOW_SHOWN_MAX: usize = 10;
 
 const HELP: &str = "\
-Counters begin at zero when the broker starts. Below them are the clients that
-read too slowly, with the live messages dropped and the bytes held back for them.
---watch prints everything again and again until Ctrl-C, with the increase per
-second. --json prints only the counters; for the clients there is
-courant ls sessions --slow --json.
+Counters start at zero when the broker starts. Slow clients are listed below them,
+with their dropped live messages and buffered bytes. --json prints only the
+counters. For the clients, use \"courant ls connections --slow --json\".
+
+--watch refreshes the output and adds per-second rates until you press Ctrl-C.
 
 Examples:
   courant stats
@@ -42,12 +43,12 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Stats {
-    /// Print them again every SECONDS [default: 2]
+    /// Refresh every SECONDS [default: 2]
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
     #[arg(value_parser = |typed: &str| parse_seconds(typed, SECONDS_MAX))]
     watch: Option<u64>,
 
-    /// Print the counters as a line of JSON
+    /// Print the counters as JSON
     #[arg(long)]
     json: bool,
 
@@ -56,7 +57,7 @@ pub(crate) struct Stats {
 }
 
 impl Stats {
-    /// Prints them until it is enough.
+    /// Prints the counters once, or until a signal arrives.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let mut signals = Signals::listen()?;
         let session = Session::open(&self.endpoint, "courant stats").await?;
@@ -65,7 +66,8 @@ impl Stats {
             let counters = session.ask(|out| Line::new(out, b"STATS").end()).await?.item;
             let mut text = self.page(before.as_ref(), &counters);
             if !self.json {
-                slow_clients(&slow_sessions(&session).await?, &session.flags, &mut text);
+                let slow = slow_sessions(&session).await?;
+                slow_clients(&slow, &session.flags, terminal_width(), &mut text);
             }
             if before.is_some() && !self.json {
                 // On a terminal, each page replaces the previous one.
@@ -103,8 +105,8 @@ async fn slow_sessions(session: &Session) -> anyhow::Result<Vec<Item>> {
     Ok(found)
 }
 
-/// Appends those for which most was dropped, then those for which most is held.
-fn slow_clients(sessions: &[Item], flags: &str, text: &mut String) {
+/// Appends the slowest clients, sorted by dropped messages and then by buffered bytes.
+fn slow_clients(sessions: &[Item], flags: &str, width: Option<usize>, text: &mut String) {
     let number = |item: &Item, key| item.get(key).and_then(|value| value.parse::<u64>().ok());
     let mut worst: Vec<&Item> = sessions.iter().collect();
     worst.sort_by_key(|item| Reverse((number(item, "dropped"), number(item, "held_bytes"))));
@@ -114,11 +116,16 @@ fn slow_clients(sessions: &[Item], flags: &str, text: &mut String) {
     if rows.is_empty() {
         return;
     }
-    let _ = writeln!(text, "\nslow clients");
-    Table::new(columns.map(|key| (key, align(key)))).write(text, &rows);
+    let _ = writeln!(text, "\nSlow clients");
+    let mut table = Table::new(columns.map(|key| (heading(key), align(key)))).fitted(width);
+    table.write(text, &rows);
+    text.push_str(&table.footer());
     if sessions.len() > rows.len() {
         let more = sessions.len() - rows.len();
-        let _ = writeln!(text, "and {more} more: see courant ls sessions --slow{flags}");
+        let _ = writeln!(
+            text,
+            "and {more} more. To list all, run: courant ls connections --slow{flags}"
+        );
     }
 }
 
@@ -130,7 +137,7 @@ fn json(counters: &Item) -> String {
     item::object(fields) + "\n"
 }
 
-/// The counters, and what was added to those of so many seconds before.
+/// Formats the counters, with their rates since an earlier reading and its age in seconds.
 fn table(counters: &Item, before: Option<(&Item, u64)>) -> String {
     let earlier: HashMap<&str, &str> = before.iter().flat_map(|(item, _)| item.iter()).collect();
     let seconds = before.map_or(1, |(_, seconds)| seconds);
@@ -156,7 +163,7 @@ fn table(counters: &Item, before: Option<(&Item, u64)>) -> String {
         vec![key.to_owned(), value, added]
     });
     let rows: Vec<Vec<String>> = rows.collect();
-    let titles = [("counter", Align::Left), ("value", Align::Right), ("a second", Align::Right)];
+    let titles = [("Counter", Align::Left), ("Value", Align::Right), ("Per second", Align::Right)];
     let shown = if before.is_some() { 3 } else { 2 };
     let mut text = String::new();
     Table::new(titles.into_iter().take(shown)).write(&mut text, &rows);
@@ -174,7 +181,7 @@ fn ago(since_ms: u64) -> String {
     format!("{} s ago", clock::now().saturating_sub(since).as_secs())
 }
 
-/// What was added a second.
+/// Formats an increase per second.
 fn rate(added: u64, seconds: u64) -> String {
     let tenths = added.saturating_mul(10) / seconds.max(1);
     if tenths < 100 {
@@ -204,17 +211,17 @@ mod tests {
         let second = item("OK published:8 chunk_bytes:2048\n");
         assert_eq!(
             table(&first, None),
-            "counter        value\npublished          5\nchunk_bytes  2.0 KiB\n"
+            "Counter        Value\npublished          5\nchunk_bytes  2.0 KiB\n"
         );
         assert_eq!(
             table(&second, Some((&first, 2))),
-            "counter        value  a second\npublished          8      +1.5\n\
+            "Counter        Value  Per second\npublished          8        +1.5\n\
              chunk_bytes  2.0 KiB\n"
         );
         assert_eq!(json(&second), "{\"published\":8,\"chunk_bytes\":2048}\n");
         assert_eq!(rate(20_000, 2), "+10000");
         let (first, second) = (item("OK cpu_us:1500000\n"), item("OK cpu_us:3500000\n"));
-        assert!(table(&second, Some((&first, 2))).ends_with("cpu_us   3.50 s   +1.00 s\n"));
+        assert!(table(&second, Some((&first, 2))).ends_with("cpu_us   3.50 s     +1.00 s\n"));
     }
 
     #[test]
@@ -225,19 +232,22 @@ mod tests {
             item(&line)
         };
         let mut text = String::new();
-        slow_clients(&[], "", &mut text);
+        slow_clients(&[], "", None, &mut text);
         assert_eq!(text, "");
-        slow_clients(&[slow(7), slow(8)], "", &mut text);
+        slow_clients(&[slow(7), slow(8)], "", None, &mut text);
         assert_eq!(
             text,
-            "\nslow clients\n\
-             session  client_id  user  source  dropped  held_bytes  stalled\n\
-             8.0      c8                             8     1.0 KiB\n\
-             7.0      c7                             7     1.0 KiB\n"
+            "\nSlow clients\n\
+             Connection  Client ID  User  Address  Dropped  Buffered  Stalled\n\
+             8.0         c8                              8   1.0 KiB\n\
+             7.0         c7                              7   1.0 KiB\n"
         );
         text.clear();
-        slow_clients(&(0..12).map(slow).collect::<Vec<_>>(), "", &mut text);
+        slow_clients(&(0..12).map(slow).collect::<Vec<_>>(), "", None, &mut text);
         assert!(text.contains("c11 ") && !text.contains("c1 "), "{text}");
-        assert!(text.ends_with("and 2 more: see courant ls sessions --slow\n"), "{text}");
+        assert!(
+            text.ends_with("and 2 more. To list all, run: courant ls connections --slow\n"),
+            "{text}"
+        );
     }
 }

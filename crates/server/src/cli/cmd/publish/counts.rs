@@ -16,7 +16,7 @@ pub(super) struct Counts {
     pub(super) answered: u64,
     /// Confirmed, and kept in no queue: at most live subscribers have seen them.
     pub(super) unqueued: u64,
-    /// Confirmed, and sent back because nobody got them.
+    /// Confirmed, but returned because they were unroutable.
     pub(super) returned: u64,
 }
 
@@ -26,26 +26,31 @@ impl Counts {
         self.unqueued += u64::from(confirm.queues == 0);
     }
 
-    /// How many came back; `why` says what is missing.
+    /// Summarizes the returned messages.
     pub(super) fn back(&self, why: &str) -> String {
-        format!("{} of {} messages came back: {why}", self.returned, self.confirmed)
+        let total = plural(self.confirmed, "message", "messages");
+        format!("{} of {total} returned as unroutable: {why}", self.returned)
     }
 
     pub(super) fn summary(&self) -> String {
-        format!("{} of {} sent messages were confirmed", self.confirmed, self.sent)
+        format!(
+            "{} of {} confirmed",
+            self.confirmed,
+            plural(self.sent, "sent message", "sent messages")
+        )
     }
 
-    /// How many arrived; `why` says what is missing if some are in no queue.
+    /// Summarizes the confirms. `why` explains any messages that reached no queue.
     pub(super) fn outcome(&self, why: &str) -> String {
         let confirmed = plural(self.confirmed, "message", "messages");
         match self.unqueued {
             0 => format!("{confirmed} confirmed"),
-            unqueued => format!("{confirmed} confirmed; {unqueued} went into no queue: {why}"),
+            unqueued => format!("{confirmed} confirmed, {unqueued} not routed to any queue: {why}"),
         }
     }
 }
 
-/// Why messages went into no queue, as far as this user may know.
+/// Explains why messages reached no queue, as far as the user's permissions allow.
 pub(super) async fn why_unqueued(session: &Session, to: &Destination, key: Option<&str>) -> String {
     let stats = |out: &mut Vec<u8>| {
         Line::new(out, b"STATS").destination(to.kind, to.name.as_bytes()).end();
@@ -59,19 +64,22 @@ pub(super) async fn why_unqueued(session: &Session, to: &Destination, key: Optio
         return format!("{to} has {which} subscribers");
     }
     if !has_bindings {
-        return format!("{to} has no bindings; add one with courant bind");
+        return format!("{to} has no bindings. Add one with \"courant bind\"");
     }
-    let see =
-        format!("to see its bindings: courant ls bindings {}{}", shell::word(to), session.flags);
+    let see = format!(
+        "To list its bindings, run: courant ls bindings {}{}",
+        shell::word(to),
+        session.flags
+    );
     match (stats.item.get("kind"), key) {
         (Some("direct" | "topic"), Some(key)) => {
-            format!("no binding of {to} matches the key \"{key}\"; {see}")
+            format!("no binding of {to} matches the key \"{key}\". {see}")
         }
         (Some("direct" | "topic"), None) => {
-            format!("no binding of {to} matches a message without a key; give one with --key")
+            format!("no binding of {to} matches a message without a key. Pass one with --key")
         }
-        (Some("headers"), _) => format!("no binding of {to} matches the headers; {see}"),
-        _ => format!("the bindings of {to} lead to no queue; {see}"),
+        (Some("headers"), _) => format!("no binding of {to} matches the headers. {see}"),
+        _ => format!("the bindings of {to} lead to no queue. {see}"),
     }
 }
 
@@ -94,8 +102,8 @@ mod tests {
         let mut counts = Counts { sent: 2, answered: 1, ..Counts::default() };
         counts.confirm(&Confirm { id: None, level: courant_client::Level::Memory, queues: 0 });
         assert_eq!((counts.confirmed, counts.unqueued), (1, 1));
-        assert_eq!(counts.summary(), "1 of 2 sent messages were confirmed");
-        let outcome = "1 message confirmed; 1 went into no queue: topic:t has no subscribers";
+        assert_eq!(counts.summary(), "1 of 2 sent messages confirmed");
+        let outcome = "1 message confirmed, 1 not routed to any queue: topic:t has no subscribers";
         assert_eq!(counts.outcome("topic:t has no subscribers"), outcome);
     }
 }

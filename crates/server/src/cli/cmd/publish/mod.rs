@@ -27,7 +27,7 @@ use tokio::io::Stdin;
 use tokio::time::sleep;
 
 use crate::cli::cmd::header::parse_header;
-use crate::cli::destination::Destination;
+use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::failure::sentence;
 use crate::cli::form::{json_confirm, json_return};
@@ -45,25 +45,25 @@ use crate::cli::cmd::publish::counts::{Counts, why_unqueued};
 const IN_FLIGHT_MAX: usize = 1000;
 /// The same in bytes.
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
-/// How long the refusal of a broker that is short of something may come behind the notice of it.
+/// How long to wait for a detailed error after the broker reports that it is blocked.
 const REFUSED_WITHIN: Duration = Duration::from_secs(1);
-/// More than what is above, so that nothing waits where signals are not heard.
+/// Exceeds the limits above, so that the client never blocks while signals are not handled.
 const WINDOW: WindowSize = WindowSize { messages: 4000, bytes: 128 << 20 };
 
 const HELP: &str = "\
 Examples:
-  courant pub queue:hello \"first message\" --declare
-  printf 'one\\ntwo\\nthree\\n' | courant pub queue:orders --declare --lines
-  courant pub exchange:logs \"it broke\" -k app.web.error --mandatory
+  courant pub hello \"first message\" --declare
+  printf 'one\\ntwo\\nthree\\n' | courant pub orders --declare --lines
+  courant pub exchange:logs \"disk failed\" -k app.web.error --mandatory
   courant pub topic:events '{\"event\":\"order_placed\"}' -H 'source: shop' --ttl 1h
-  courant pub queue:jobs '{\"id\":7}' --content-type application/json --reply-to queue:answers
+  courant pub jobs '{\"id\":7}' --content-type application/json --reply-to queue:replies
 
 Exit codes:
-  0  every message was confirmed
-  1  refused by the broker, or failed; the reason is on stderr, and with
-     --lines also how many messages were confirmed. With --mandatory also if a
-     message came back: each is a line of JSON on stderr, with its body
-  2  wrong usage";
+  0  Every message was confirmed
+  1  The command failed, or a --mandatory message was returned. The error is
+     printed to stderr, along with each returned message as a line of JSON.
+     With --lines, the error includes the number of confirmed messages
+  2  Invalid usage";
 
 /// Publish a message, or each line of stdin, and wait for confirmation
 #[derive(Debug, Args)]
@@ -71,17 +71,14 @@ Exit codes:
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Publish {
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
-    #[arg(
-        help = "queue:NAME, topic:NAME or exchange:NAME; write %XX in NAME for a byte that you \
-                  can't type, %25 for %"
-    )]
+    #[arg(help = DEST_HELP)]
     destination: Destination,
 
-    /// The message's body; without one, or with -, all of stdin is the body
+    /// Message body. If it is omitted or -, the body is read from stdin
     #[arg(allow_negative_numbers = true)]
     body: Option<OsString>,
 
-    /// Publish each line of stdin as a message of its own
+    /// Publish each line of stdin as a separate message
     #[arg(long)]
     lines: bool,
 
@@ -89,45 +86,44 @@ pub(crate) struct Publish {
     #[arg(long)]
     declare: bool,
 
-    /// The routing key, for topics and exchanges
-    #[arg(short, long, allow_hyphen_values = true)]
+    /// Routing key, for a topic or exchange
+    #[arg(short, long, visible_alias = "routing-key", allow_hyphen_values = true)]
     key: Option<String>,
 
-    /// Add a header, as 'NAME: VALUE' or NAME=VALUE; may be repeated
+    /// Add a header, as 'NAME: VALUE' or NAME=VALUE. Can be repeated
     #[arg(short = 'H', long = "header", value_name = "HEADER")]
     #[arg(value_parser = parse_header, allow_hyphen_values = true)]
     headers: Vec<(String, String)>,
 
-    /// What the body is, as in application/json
+    /// MIME type of the body, such as application/json
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
 
-    /// An id that a reply repeats, so that it can be matched with this message
+    /// Correlation ID, which matches a reply to its request
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     correlation_id: Option<String>,
 
-    /// Where a reply should go, as in queue:answers
+    /// Destination for replies, such as queue:replies
     #[arg(long, value_name = "DEST")]
     reply_to: Option<String>,
 
-    /// Drop the message if it has waited in a queue for this long, as in 500ms, 30s or 1h
+    /// Expire the message after this long in a queue, such as 500ms, 30s or 1h
     #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
     ttl: Option<u64>,
 
-    /// Deliver the message only after this long, as in 30s or 1h
+    /// Delay the delivery by this long, such as 30s or 1h
     #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
     delay: Option<u64>,
 
-    /// Deliver the message before those with a lower priority, from 0 (the usual) to 31
+    /// Priority from 0 (the default) to 31. Higher priorities are delivered first
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=31))]
     priority: Option<u8>,
 
-    /// Handle messages with the same key one after the other, in their order
+    /// Deliver messages that have the same key one at a time, in order
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
     ordering_key: Option<String>,
 
-    /// Publish nothing if a message with this key was published before, within the time that the
-    /// policy dedup-window of the queue says
+    /// Skip the message if one with this key was published within the queue's dedup-window
     #[arg(long, value_name = "KEY", allow_hyphen_values = true, conflicts_with = "lines")]
     dedup_key: Option<String>,
 
@@ -135,15 +131,11 @@ pub(crate) struct Publish {
     #[arg(long)]
     mandatory: bool,
 
-    /// Fail at once if the broker is short of memory or disk space, instead of waiting
+    /// Fail instead of waiting if the broker is low on memory or disk space
     #[arg(long)]
     no_wait: bool,
 
-    #[arg(
-        long,
-        help = "Print each confirmation as a line of JSON with destination, msg_id, level and \
-                  queues"
-    )]
+    #[arg(long, help = "Print each confirm as JSON, with destination, msg_id, level and queues")]
     json: bool,
 
     #[command(flatten)]
@@ -165,7 +157,7 @@ impl Source {
         }
     }
 
-    /// Waits for more input; for ever if there is nothing to wait for.
+    /// Waits for more input, or forever if none is expected.
     async fn fill(&mut self) -> anyhow::Result<()> {
         match self {
             Self::Lines(lines) if !lines.is_ended() => lines.fill().await,
@@ -175,22 +167,22 @@ impl Source {
 }
 
 impl Publish {
-    /// What can only be wrong together.
+    /// Checks the combinations of arguments that the parser cannot check.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
         if self.lines && self.body.as_ref().is_some_and(|body| body != "-") {
             return Err(crate::cli::cmd::usage(
                 "pub",
-                "--lines reads the messages from stdin: leave out BODY",
+                "--lines reads messages from stdin, so it cannot be used with BODY",
             ));
         }
         match self.destination.kind {
             DestinationKind::Queue if self.key.is_some() => Err(crate::cli::cmd::usage(
                 "pub",
-                "--key is for topics and exchanges, not for queues: leave it out",
+                "--key applies only to topics and exchanges. Use topic:NAME or exchange:NAME",
             )),
             DestinationKind::Exchange if self.declare => Err(crate::cli::cmd::usage(
                 "pub",
-                "--declare is for queues and topics: see courant declare exchange --help",
+                "--declare applies only to queues and topics. Use \"courant declare exchange\"",
             )),
             _ => Ok(()),
         }
@@ -240,7 +232,7 @@ impl Publish {
             return Ok(Source::One(Some(body.clone().into_vec())));
         }
         if io::stdin().is_terminal() {
-            let _ = writeln!(io::stderr(), "type the message, then press Ctrl-D");
+            let _ = writeln!(io::stderr(), "Type the message, then press Ctrl-D.");
         }
         tokio::select! {
             body = read_whole(tokio::io::stdin(), bytes_max) => Ok(Source::One(Some(body?))),
@@ -286,7 +278,7 @@ struct Run<'a> {
     to: courant_client::Destination,
     source: Source,
     template: NewMessage,
-    /// What is not answered, and the bytes of the body.
+    /// The unconfirmed messages and their body sizes.
     open: VecDeque<(Sent, usize)>,
     open_bytes: usize,
     counts: Counts,
@@ -339,7 +331,7 @@ impl<'a> Run<'a> {
                 event = next_event(&mut events) => self.take_event(event),
                 () = sleep(REFUSED_WITHIN), if self.is_held_back() => {
                     let reason = self.short_of.take().unwrap_or_default();
-                    self.say_waiting(&format!("the broker is short of {reason}"));
+                    self.say_waiting(&format!("the broker is low on {reason}"));
                 }
                 outcomes = answers(&mut self.open) => {
                     if let Some(refused) = self.take(outcomes)? {
@@ -351,7 +343,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Returns true if the broker takes nothing, and has refused nothing that would say why.
+    /// Returns true if the broker is blocked and no error has explained why.
     fn is_held_back(&self) -> bool {
         self.short_of.is_some()
             && !self.has_said_why
@@ -389,14 +381,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Says that this waits, and for what.
+    /// Prints why publishing is blocked, once per wait.
     fn say_waiting(&mut self, reason: &str) {
         if !std::mem::replace(&mut self.has_said_why, true) {
             let _ = writeln!(io::stderr(), "waiting: {}", one_line(reason));
         }
     }
 
-    /// Counts answers and shows what is to be seen of them; gives the first refusal.
+    /// Counts and prints the responses, and returns the first error.
     fn take(&mut self, outcomes: Vec<(Outcome, usize)>) -> anyhow::Result<Option<anyhow::Error>> {
         let name = self.publish.destination.to_string();
         let key = self.publish.key.as_deref();
@@ -419,7 +411,7 @@ impl<'a> Run<'a> {
                 }
             };
             if std::mem::take(&mut self.has_said_why) {
-                let _ = writeln!(io::stderr(), "going on");
+                let _ = writeln!(io::stderr(), "publishing resumed");
             }
             self.counts.confirm(&confirm);
             if self.publish.json {
@@ -468,7 +460,7 @@ async fn answers(open: &mut VecDeque<(Sent, usize)>) -> Vec<(Outcome, usize)> {
     .await
 }
 
-/// Writes to stdout. Nobody reading it is no reason to stop publishing.
+/// Writes to stdout. A closed pipe does not stop the publishing.
 fn print(bytes: &[u8]) -> anyhow::Result<()> {
     if bytes.is_empty() {
         return Ok(());

@@ -8,13 +8,14 @@ use std::time::Duration;
 use courant_client::{Event, Events, Retry};
 use tokio::time::timeout;
 
+use crate::cli::folder_report::plural;
 use crate::cli::refused::Refused;
 use crate::visible::one_line;
 
 /// How long the broker may take to answer at the end.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The connection to the broker, which the client makes again by itself.
+/// The connection to the broker, which the client reestablishes automatically.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) events: Events,
@@ -24,13 +25,12 @@ pub(super) struct Connection {
     pub(super) is_up: bool,
     /// How often it was lost.
     pub(super) losses: u64,
-    /// Settlements that were refused.
+    /// The number of acks, nacks and rejects that failed.
     pub(super) failures: u64,
 }
 
 impl Connection {
-    /// Waits for the next event. An error is the refusal of a broker that does not let this client
-    /// in again.
+    /// Waits for the next event. Fails if the broker rejects the reconnection.
     pub(super) async fn next_event(&mut self) -> Result<(), Refused> {
         match self.events.next().await {
             Some(event) => self.report(event),
@@ -65,27 +65,26 @@ impl Connection {
             Event::Disconnected { cause } => {
                 (self.is_up, self.losses) = (false, self.losses + 1);
                 let address = &self.address;
-                print_note(&format!(
-                    "lost the connection to {address} ({cause}); waiting for the broker"
-                ));
+                print_note(&format!("lost the connection to {address} ({cause}). Reconnecting"));
             }
             Event::Connected => {
                 self.is_up = true;
-                print_note(&format!("connected again{}", self.meanwhile));
+                print_note(&format!("reconnected{}", self.meanwhile));
             }
             Event::Refused(refusal) if !self.is_up && refusal.retry == Retry::Later => {}
             Event::Refused(refusal) if !self.is_up => return Err(Refused::of(refusal)),
-            // The message comes again.
+            // The message will be redelivered.
             Event::Refused(refusal) => self.fail(&Refused::of(refusal).to_string()),
             Event::LiveLost { messages, .. } => {
-                print_note(&format!("lost {messages} messages: stdout is read too slowly"));
+                let lost = plural(messages, "message", "messages");
+                print_note(&format!("lost {lost} because stdout is read too slowly"));
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// Prints why something was not settled, and counts it.
+    /// Reports and counts a failed ack, nack or reject.
     pub(super) fn fail(&mut self, sentence: &str) {
         self.failures += 1;
         print_note(sentence);
@@ -93,6 +92,6 @@ impl Connection {
 }
 
 fn print_note(sentence: &str) {
-    // Nobody reading it is no reason to stop.
+    // A closed stderr does not stop the command.
     let _ = writeln!(io::stderr(), "courant: {}", one_line(sentence));
 }

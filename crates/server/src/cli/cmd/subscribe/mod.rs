@@ -20,7 +20,7 @@ use courant_wire::text::DestinationKind;
 use tokio::io::Stdin;
 use tokio::time::{Sleep, sleep};
 
-use crate::cli::destination::{Destination, parse_name};
+use crate::cli::destination::{DEST_HELP, Destination, parse_name};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::form::Form;
 use crate::cli::input::Lines;
@@ -36,11 +36,11 @@ mod printer;
 use crate::cli::cmd::subscribe::connection::Connection;
 use crate::cli::cmd::subscribe::printer::{Page, Printer, Reader};
 
-/// Open deliveries that the broker may hand over ahead of the acks.
+/// The default prefetch limit.
 const CREDIT: u32 = 1000;
-/// The most that the broker grants; for deliveries that stay open.
+/// The broker's highest prefetch limit, which is the default with `--manual-ack`.
 const CREDIT_MAX: u32 = 65_535;
-/// Messages that are formatted before anything else is looked at.
+/// The most messages that are formatted before other events are handled.
 const TURN: usize = 1000;
 /// Bytes that wait for the reader of stdout before no more are formatted.
 const PAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -49,83 +49,83 @@ const VERDICT_BYTES_MAX: usize = 256;
 const LAST_PAGE_TIME_MAX: Duration = Duration::from_secs(5);
 
 const HELP: &str = "\
-A message is acknowledged after it was written to stdout; one that was not
-written goes back to its queue. To take only some, use -n: what is on its way to
-head(1) counts as written. Bodies are printed as they are; if they may contain
-line breaks, use --json.
+Each message is acknowledged after it is written to stdout. Messages that were not
+written are requeued. To consume only some messages, use -n instead of head(1),
+because a message counts as written once it is in the pipe. Bodies are printed
+unchanged, so use --json if they can contain line breaks.
 
-When the broker restarts, sub waits for it and goes on. Messages whose
-acknowledgement was lost with the connection are printed again.
+If the broker restarts, the command reconnects. Messages whose acks were lost with
+the connection are printed again.
 
---json prints {\"destination\":..,\"msg_id\":..,\"attempt\":..,\"headers\":{..},
-\"body\":..}, and \"properties\":{..} if there are any. A body that is not UTF-8
-is in \"body_base64\" instead; a header given twice is an array; a live message has
-\"msg_id\":null.
+--json prints the fields destination, msg_id, attempt, headers, body and, if there
+are any, properties. A body that is not UTF-8 is in body_base64, and a repeated
+header is an array. The msg_id of a live message is null.
 
---manual-ack reads from stdin what became of each message, one a line: MSG_ID or
-\"ack MSG_ID\", \"nack MSG_ID\" (back to the queue), \"reject MSG_ID\" (never deliver
-it again). All others go back to the queue at the end, so with an empty stdin it
-only looks.
+With --manual-ack, the command reads one instruction per line from stdin:
+  MSG_ID or ack MSG_ID    acknowledges the message
+  nack MSG_ID             requeues it
+  reject MSG_ID           dead-letters or discards it
+The remaining messages are requeued on exit. To look at messages without
+delivering them, use \"courant peek\".
 
 Examples:
-  courant sub queue:orders -n 3
-  courant sub queue:orders --declare --timeout 10s
-  courant sub topic:events --name billing    messages wait while it is away
-  courant sub topic:events --live            at most once, at full speed
-  courant sub 'topic:sensors.*' --json       every topic that matches, and which it was
+  courant sub orders -n 3
+  courant sub orders --declare --timeout 10s
+  courant sub topic:events --name billing    # keeps messages while disconnected
+  courant sub topic:events --live            # at most once, and fastest
+  courant sub 'topic:sensors.*' --json       # all matching topics
   courant sub exchange:logs -k 'app.*.error' --live
 
 Exit codes:
-  0  --count was reached, --timeout ended it and there was no --count, or it was
-     ended by SIGINT, SIGTERM or a closed pipe
-  1  refused by the broker, or failed, or --timeout ended it before --count was
-     reached; the reason is on stderr
-  2  wrong usage";
+  0  --count was reached, --timeout expired without --count, or the command was
+     stopped by SIGINT, SIGTERM or a closed pipe
+  1  The command failed, or --timeout expired before --count was reached. The
+     error is printed to stderr
+  2  Invalid usage";
 
-/// Print messages as they arrive, one a line, and acknowledge them
+/// Consume messages as they arrive, and print one per line
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Subscribe {
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
-    #[arg(
-        help = "queue:NAME, topic:NAME or exchange:NAME; write %XX in NAME for a byte that you \
-                  can't type, %25 for %"
-    )]
+    #[arg(help = DEST_HELP)]
     destination: Destination,
 
     /// Create the queue or topic if it does not exist
     #[arg(long)]
     declare: bool,
 
-    /// Subscribe to a topic or exchange under this name: messages wait while nobody reads them
+    /// Durable subscriber name for a topic or exchange. Messages are kept while it is offline
     #[arg(long, value_parser = parse_name)]
     name: Option<String>,
 
-    /// The binding key, or pattern, of a subscription to an exchange
-    #[arg(short, long, allow_hyphen_values = true)]
+    /// Binding key or pattern, for an exchange
+    #[arg(short, long, visible_alias = "routing-key", allow_hyphen_values = true)]
     key: Option<String>,
 
     /// Stop after N messages
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
 
-    /// Stop when no message has arrived for this long, as in 500ms, 30s or 1h
+    /// Stop if no message arrives for this long, such as 500ms, 30s or 1h
     #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
     timeout: Option<u64>,
 
-    #[arg(
-        long,
-        help = "Acknowledge nothing; print MSG_ID, a tab and the body, and read from stdin what \
-                  became of each message"
-    )]
+    /// Limit the number of unacked messages [default: 1000, or 65535 with --manual-ack]
+    #[arg(long, value_name = "N", conflicts_with = "live")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(CREDIT_MAX)))]
+    prefetch: Option<u32>,
+
+    #[arg(long)]
+    #[arg(help = "Print MSG_ID, a tab and the body, and read acks, nacks and rejects from stdin")]
     manual_ack: bool,
 
-    /// Subscribe to a topic or exchange live: fastest, at most once, nothing is kept
+    /// Subscribe to a topic or exchange without a queue. Delivery is at most once
     #[arg(long, conflicts_with_all = ["name", "manual_ack"])]
     live: bool,
 
-    /// Print each message as a line of JSON
+    /// Print one JSON object per message
     #[arg(long)]
     json: bool,
 
@@ -134,26 +134,26 @@ pub(crate) struct Subscribe {
 }
 
 impl Subscribe {
-    /// What can only be wrong together.
+    /// Checks the combinations of arguments that the parser cannot check.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
         let to = &self.destination;
         if self.declare && to.is_pattern() {
-            let sentence =
-                format!("--declare is for one topic, and {to} is a pattern: leave it out");
+            let sentence = format!("--declare requires a single topic, but {to} is a pattern");
             return Err(crate::cli::cmd::usage("sub", &sentence));
         }
         let is_wrong = match to.kind {
-            DestinationKind::Queue if self.live => "--live is for topics and exchanges",
-            DestinationKind::Queue if self.name.is_some() => "--name is for topics and exchanges",
-            DestinationKind::Exchange if self.declare => "--declare is for queues and topics",
+            DestinationKind::Queue if self.live => "--live applies only to topics and exchanges",
+            DestinationKind::Queue if self.name.is_some() => {
+                "--name applies only to topics and exchanges"
+            }
+            DestinationKind::Exchange if self.declare => {
+                "--declare applies only to queues and topics"
+            }
             DestinationKind::Exchange => return Ok(()),
-            _ if self.key.is_some() => "--key is for exchanges",
+            _ if self.key.is_some() => "--key applies only to exchanges",
             _ => return Ok(()),
         };
-        Err(crate::cli::cmd::usage(
-            "sub",
-            &format!("{is_wrong}, and {to} is not one: leave it out"),
-        ))
+        Err(crate::cli::cmd::usage("sub", &format!("{is_wrong}, not to {to}")))
     }
 
     /// Subscribes, and prints until the end.
@@ -204,7 +204,7 @@ impl Subscribe {
     }
 
     fn credit(&self) -> u32 {
-        let credit = if self.manual_ack { CREDIT_MAX } else { CREDIT };
+        let credit = self.prefetch.unwrap_or(if self.manual_ack { CREDIT_MAX } else { CREDIT });
         let count = self.count.and_then(|count| u32::try_from(count).ok());
         count.unwrap_or(credit).min(credit)
     }
@@ -219,9 +219,9 @@ impl Subscribe {
         if self.is_kept() {
             ""
         } else if self.live {
-            "; messages published meanwhile were missed"
+            ". Messages published in the meantime were missed"
         } else {
-            "; messages published meanwhile were missed; with --name they would wait"
+            ". Messages published in the meantime were missed. Use --name to keep them"
         }
     }
 
@@ -281,14 +281,14 @@ impl Run {
                         idle = self.idle();
                     }
                     Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
-                        // Its reader has seen enough; what it did not take goes back.
+                        // The reader has closed the pipe. Unwritten messages are requeued.
                         let _ = self.close().await;
                         return Ok(());
                     }
                     Err(error) => return Err(error).context("cannot write to stdout"),
                 },
                 () = reader.gone() => {
-                    // The same, with nothing on its way: no write would ever tell.
+                    // The reader has closed the pipe while no write was pending to detect it.
                     let _ = self.close().await;
                     return Ok(());
                 }
@@ -312,7 +312,7 @@ impl Run {
                     self.stop(None).await;
                 }
                 () = expire(&mut last_page_deadline) => {
-                    bail!("nobody reads stdout; what was not written goes back to the queue");
+                    bail!("stdout is blocked. The messages that were not written are requeued");
                 }
             }
         }
@@ -323,11 +323,11 @@ impl Run {
         self.subscribe.timeout.map(|ms| Box::pin(sleep(Duration::from_millis(ms))))
     }
 
-    /// Why it is a failure that no message has come for so long, if it is.
+    /// Returns an error if the timeout expired before `--count` was reached.
     fn timed_out(&self) -> Option<anyhow::Error> {
         let (count, ms) = (self.subscribe.count?, self.subscribe.timeout?);
         let (came, time) = (count - self.wanted, time_text(Duration::from_millis(ms)));
-        Some(anyhow!("no message for {time}: {came} of {count} have arrived"))
+        Some(anyhow!("timed out after {time} without a message: received {came} of {count}"))
     }
 
     /// Takes no more messages. Ending the subscription before the last acks keeps them from
@@ -395,7 +395,7 @@ impl Run {
         Ok(())
     }
 
-    /// Closes the client, and says how it went.
+    /// Closes the client, and returns the outcome of the command.
     async fn close(mut self) -> anyhow::Result<()> {
         self.stop(None).await;
         let was_up = self.connection.is_up;
@@ -409,15 +409,17 @@ impl Run {
         let is_settled = is_closed && self.is_acked && self.connection.losses == losses;
         match self.connection.failures {
             _ if !is_settled && !self.subscribe.live => {
-                bail!("the broker did not confirm the last acks; their messages may come again")
+                bail!("the broker did not confirm the last acks, so messages may be redelivered")
             }
             0 => Ok(()),
-            failures => bail!("settlements that failed: {failures}; their messages come again"),
+            failures => bail!(
+                "failed acks, nacks or rejects: {failures}. Those messages will be redelivered"
+            ),
         }
     }
 }
 
-/// Waits for the end of a time; for ever if there is none.
+/// Waits for a timer, or forever if there is none.
 async fn expire(time: &mut Option<Pin<Box<Sleep>>>) {
     match time {
         Some(sleep) => sleep.await,
@@ -425,7 +427,7 @@ async fn expire(time: &mut Option<Pin<Box<Sleep>>>) {
     }
 }
 
-/// Waits for verdicts; for ever if none will come.
+/// Waits for input on stdin, or forever if no more is expected.
 async fn read_verdicts(verdicts: &mut Option<Lines<Stdin>>) -> anyhow::Result<()> {
     match verdicts {
         Some(lines) => lines.fill().await,
@@ -451,6 +453,7 @@ mod tests {
     #[test]
     fn no_more_is_asked_for_than_is_wanted() {
         assert_eq!(credit(&["queue:q"]), 1000);
+        assert_eq!(credit(&["q", "--prefetch", "2", "--count", "3"]), 2);
         assert_eq!(credit(&["queue:a b", "--count", "3"]), 3);
         assert_eq!(credit(&["topic:t", "--name", "n m", "--count", "9999"]), 1000);
         assert_eq!(credit(&["queue:q", "--count", "9999999999"]), 1000);

@@ -16,21 +16,21 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{print, size};
 use crate::cli::item::Item;
 use crate::cli::session::Session;
-use crate::cli::table::{Align, Table};
+use crate::cli::table::{Align, Table, terminal_width};
 use crate::clock;
 use crate::quantity::parse_seconds;
 use crate::serve::signals::Signals;
 use crate::visible::{one_line, percent_encoded};
 
-/// Queues that are shown where there is no screen to fill.
+/// The number of queues that are shown if stdout is not a terminal.
 const QUEUES_SHOWN: usize = 20;
-/// Between two looks at the keyboard.
+/// The interval at which the keyboard is polled.
 const KEYS: Duration = Duration::from_millis(100);
 
 const HELP: &str = "\
-On a terminal it is drawn again every two seconds. Keys: s sorts the queues by the
-next column, q ends it. Otherwise it is printed once, with --json as an object.
-What it says of queues is up to ten seconds old.
+In a terminal, the view refreshes until you press q. Press s to sort the queues by
+the next column. With --json, or if stdout is not a terminal, it is printed once.
+The figures for queues can be up to 10 seconds old.
 
 Examples:
   courant top
@@ -38,20 +38,20 @@ Examples:
   courant top --json
 ";
 
-/// Watch how the broker is doing: rates, backlog, what is stuck, the fullest queues
+/// Monitor message rates, backlog and stuck queues
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Top {
-    /// Show the queues that have most of this
+    /// Column to sort the queues by
     #[arg(long, value_enum, default_value = "ready")]
     sort: Sort,
 
-    /// Draw it again every SECONDS
-    #[arg(long, value_name = "SECONDS", default_value = "2")]
+    /// Refresh every SECONDS
+    #[arg(long = "interval", alias = "every", value_name = "SECONDS", default_value = "2")]
     #[arg(value_parser = |typed: &str| parse_seconds(typed, 3600))]
     every: u64,
 
-    /// Print it once as a line of JSON
+    /// Print the view once as JSON
     #[arg(long)]
     json: bool,
 
@@ -63,7 +63,9 @@ pub(crate) struct Top {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Sort {
     Ready,
+    #[value(name = "unacked", alias = "open")]
     Open,
+    #[value(name = "size", alias = "bytes")]
     Bytes,
     Oldest,
     Published,
@@ -92,7 +94,7 @@ impl Sort {
     }
 }
 
-/// What the broker said.
+/// The broker's response.
 #[derive(Debug, Default)]
 struct Overview {
     sums: Item,
@@ -136,14 +138,14 @@ impl Overview {
         format!("{object}\n")
     }
 
-    /// All of it for people.
-    fn text(&self, sort: Sort, now: Duration) -> String {
+    /// Formats the overview for display.
+    fn text(&self, sort: Sort, now: Duration, width: Option<usize>) -> String {
         let mut text = self.head(now);
         for problem in &self.problems {
             let _ = writeln!(text, "! {}", one_line(problem.get("problem").unwrap_or_default()));
         }
         if !self.stuck.is_empty() {
-            text.push_str("\nstuck\n");
+            text.push_str("\nStuck queues\n");
         }
         for stuck in &self.stuck {
             let said = |key| one_line(stuck.get(key).unwrap_or_default());
@@ -155,19 +157,27 @@ impl Overview {
             );
         }
         if self.queues.is_empty() {
-            let command = format!("courant declare queue:NAME{}", self.flags);
-            let _ = writeln!(text, "\nThere is no queue yet: {command} makes one.");
+            let command = format!("courant declare queue NAME{}", self.flags);
+            text.push_str("\nNo queues to show. A new queue can take 10 seconds to appear.\n");
+            let _ = writeln!(text, "To create one, run: {command}");
             return text;
         }
         text.push('\n');
-        let columns = ["queue", "ready", "open", "bytes", "oldest", "published/s", "delivered/s"];
-        let title = |name: &str| {
-            let is_it = name.split('/').next() == Some(sort.as_str());
-            let align = if name == "queue" { Align::Left } else { Align::Right };
-            (if is_it { format!("{name}*") } else { name.to_owned() }, align)
+        let columns = [
+            ("Queue", Sort::Name),
+            ("Ready", Sort::Ready),
+            ("Unacked", Sort::Open),
+            ("Size", Sort::Bytes),
+            ("Oldest", Sort::Oldest),
+            ("Published/s", Sort::Published),
+            ("Delivered/s", Sort::Delivered),
+        ];
+        let title = |(name, column): (&str, Sort)| {
+            let align = if column == Sort::Name { Align::Left } else { Align::Right };
+            (if column == sort { format!("{name}*") } else { name.to_owned() }, align)
         };
         let rows: Vec<_> = self.queues.iter().map(|queue| row(queue, now)).collect();
-        Table::new(columns.map(title)).write(&mut text, &rows);
+        Table::new(columns.map(title)).fitted(width).write(&mut text, &rows);
         text
     }
 
@@ -181,28 +191,28 @@ impl Overview {
         let _ = writeln!(text, ", up {}", age(sums.get("since"), now));
         let _ = writeln!(
             text,
-            "a second:  {} published, {} delivered, {} settled",
+            "Rates:     {}/s published, {}/s delivered, {}/s acked, nacked or rejected",
             said("published"),
             said("delivered"),
             said("settled")
         );
         let _ = writeln!(
             text,
-            "messages:  {} ready, {} delayed, {} open, {} dead letters, {}",
+            "Messages:  {} ready, {} delayed, {} unacked, {}, {}",
             said("ready"),
             said("delayed"),
             said("open"),
-            said("dead_letters"),
+            plural(said("dead_letters"), "dead letter"),
             bytes(sums, "bytes"),
         );
         if let Some(queue) = sums.get("oldest_queue") {
             let since = age(sums.get("oldest"), now);
-            let _ = writeln!(text, "oldest:    waits for {since} in {}", one_line(queue));
+            let _ = writeln!(text, "Oldest:    {since}, in queue {}", one_line(queue));
         }
         if sums.get("log_bytes").is_some() {
             let _ = writeln!(
                 text,
-                "disk:      {} in the log, {} free;  memory: {} of {}",
+                "Disk:      {} used, {} free\nMemory:    {} of {}",
                 bytes(sums, "log_bytes"),
                 bytes(sums, "free_bytes"),
                 bytes(sums, "memory_bytes"),
@@ -261,12 +271,12 @@ fn plural(count: &str, noun: &str) -> String {
 }
 
 impl Top {
-    /// Shows it until it is enough.
+    /// Shows the view until the user quits.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant top").await?;
         if self.json || !io::stdout().is_terminal() {
             let overview = Overview::ask(&session, self.sort, QUEUES_SHOWN).await?;
-            let text = overview.text(self.sort, clock::now());
+            let text = overview.text(self.sort, clock::now(), terminal_width());
             return print(&if self.json { overview.json() } else { text });
         }
         self.watch(&session).await
@@ -278,8 +288,8 @@ impl Top {
         let mut sort = self.sort;
         loop {
             let overview = Overview::ask(session, sort, screen::lines()).await?;
-            let text = overview.text(sort, clock::now());
-            screen.draw(&text, "q ends, s sorts by the next column")?;
+            let text = overview.text(sort, clock::now(), terminal_width());
+            screen.draw(&text, "q: quit   s: sort by the next column")?;
             let looks = Duration::from_secs(self.every).as_millis() / KEYS.as_millis();
             for _ in 0..looks {
                 tokio::select! {
@@ -330,17 +340,17 @@ mod tests {
             ),
         ]);
         assert_eq!(
-            overview.text(Sort::Ready, Duration::from_secs(181)),
+            overview.text(Sort::Ready, Duration::from_secs(181), None),
             "1 queue, 0 consumers, up 3 min\n\
-             a second:  1.5 published, 0.0 delivered, 0.0 settled\n\
-             messages:  7 ready, 0 delayed, 2 open, 0 dead letters, 2.0 KiB\n\
-             oldest:    waits for 3 min in 17\n\
+             Rates:     1.5/s published, 0.0/s delivered, 0.0/s acked, nacked or rejected\n\
+             Messages:  7 ready, 0 delayed, 2 unacked, 0 dead letters, 2.0 KiB\n\
+             Oldest:    3 min, in queue 17\n\
              ! the disk is full\n\
              \n\
-             stuck\n  17: Nobody gets them.\n      courant sub queue:17\n\
+             Stuck queues\n  17: Nobody gets them.\n      courant sub queue:17\n\
              \n\
-             queue  ready*  open    bytes  oldest  published/s  delivered/s\n\
-             17          7     2  2.0 KiB   3 min          1.5          0.0\n"
+             Queue  Ready*  Unacked     Size  Oldest  Published/s  Delivered/s\n\
+             17          7        2  2.0 KiB   3 min          1.5          0.0\n"
         );
         let object: Value = serde_json::from_str(&overview.json()).unwrap();
         assert_eq!(object["published"], 1.5);

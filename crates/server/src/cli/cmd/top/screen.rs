@@ -9,14 +9,14 @@ use rustix::termios::{
 
 use crate::cli::table::{cut, terminal_width};
 
-/// To another page of the terminal, without a cursor; and back.
+/// The sequences that enter and leave the alternate screen, which has no cursor.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 
 /// A screen that is drawn on.
 #[derive(Debug)]
 pub(super) struct Screen {
-    /// How the keyboard was; `None` if there is none.
+    /// The previous terminal settings, or `None` if stdin is not a terminal.
     before: Option<Termios>,
 }
 
@@ -25,7 +25,7 @@ impl Screen {
         let before = if io::stdin().is_terminal() { tcgetattr(io::stdin()).ok() } else { None };
         if let Some(mut keyboard) = before.clone() {
             keyboard.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
-            // A read gives what there is, also nothing.
+            // A read returns immediately, even if there is no input.
             keyboard.special_codes[SpecialCodeIndex::VMIN] = 0;
             keyboard.special_codes[SpecialCodeIndex::VTIME] = 0;
             tcsetattr(io::stdin(), OptionalActions::Now, &keyboard)?;
@@ -50,7 +50,7 @@ impl Screen {
         self.write(&page)
     }
 
-    /// A key that was hit since it was asked last.
+    /// Returns the next key that was pressed, if any.
     pub(super) fn key(&self) -> Option<u8> {
         self.before.as_ref()?;
         let mut key = [0];
@@ -74,7 +74,7 @@ impl Drop for Screen {
     }
 }
 
-/// How many lines there are.
+/// Returns the height of the terminal.
 pub(super) fn lines() -> usize {
     let lines = tcgetwinsize(io::stdout()).map_or(0, |size| usize::from(size.ws_row));
     if lines == 0 { 24 } else { lines }

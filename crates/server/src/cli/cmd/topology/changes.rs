@@ -1,5 +1,5 @@
 //! Computes the changes that make a broker match a topology file. Exchanges come first, then
-//! queues, then bindings, and deletions last.
+//! queues, bindings and schedules, and deletions last.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,26 +7,30 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::bail;
 use courant::{POLICIES, Policy, QueuePolicies};
+use courant_wire::limits::LINE_BYTES_MAX;
 use courant_wire::text::{DestinationKind, Line, request};
 use serde_json::{Value, json};
 
 use crate::cli::cmd::policy::{self, PolicyOptions};
 use crate::cli::cmd::topology::file::{Binding, Exchange, Topology};
+use crate::cli::cmd::topology::schedules::Change;
 use crate::cli::cmd::topology::there::There;
-use crate::cli::destination::Escaped;
+use crate::cli::destination::{Escaped, parse_name};
+use crate::cli::folder_report::plural;
+use crate::visible::percent_encoded;
 
-/// Stands for the value that a policy has where nobody chose one.
+/// The value that resets a setting to its default.
 const USUAL: &str = "default";
 
-/// All that is to be done, in order.
+/// All changes, in order.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(crate) steps: Vec<Step>,
-    /// What is at the broker, not in the file, and stays.
+    /// The deletions that `--delete` would add.
     left: Vec<String>,
 }
 
-/// One thing to do.
+/// One change.
 #[derive(Debug)]
 pub(super) enum Step {
     /// Whether it is an operator policy, its name, and its options.
@@ -34,17 +38,19 @@ pub(super) enum Step {
     DeletePolicy((bool, String)),
     MakeExchange(String, Exchange),
     MakeQueue(String, QueuePolicies),
-    /// Each policy with its old and its new value.
+    /// Each setting with its old and its new value.
     ChangeQueue(String, Vec<(&'static str, String, String)>),
     Bind(Binding),
     Unbind(Binding),
-    /// With so many messages.
+    /// The queue and the number of its messages.
     DeleteQueue(String, u64),
     DeleteExchange(String),
+    SetSchedule(String, Change),
+    DeleteSchedule(String),
 }
 
 impl Plan {
-    /// Compares what is there with what is wanted.
+    /// Compares the current topology with the desired one.
     pub(super) fn new(there: &There, wanted: &Topology, deletes: bool) -> anyhow::Result<Self> {
         let mut plan = Self::default();
         let changed =
@@ -58,8 +64,8 @@ impl Plan {
             match now {
                 None => plan.steps.push(Step::MakeQueue(name.clone(), policies.clone())),
                 Some(now) if now.durable != policies.durable => bail!(
-                    "queue:{name} has another durable, which cannot be changed: empty and delete \
-                     it first, or say in the file what it is"
+                    "cannot change the durable setting of the existing queue \"{name}\". Correct \
+                     the file, or drain and delete the queue first"
                 ),
                 Some(now) if now != policies => {
                     let changes = changes(now, policies);
@@ -70,8 +76,31 @@ impl Plan {
         }
         let bindings = wanted.bindings.difference(&there.topology.bindings);
         plan.steps.extend(bindings.cloned().map(Step::Bind));
+        plan.set_schedules(&there.topology, wanted)?;
         plan.end(there, wanted, deletes);
         Ok(plan)
+    }
+
+    fn set_schedules(&mut self, there: &Topology, wanted: &Topology) -> anyhow::Result<()> {
+        for (name, schedule) in wanted.schedules.iter().flatten() {
+            if let Err(why) = parse_name(&Escaped(name).to_string()) {
+                bail!("invalid schedule name \"{name}\": {why}");
+            }
+            let now = there.schedules.as_ref().and_then(|schedules| schedules.get(name));
+            let change = schedule.change_from(now);
+            let mut command = Vec::new();
+            change.write(&mut command, name);
+            if command.len() > LINE_BYTES_MAX {
+                bail!(
+                    "the body of schedule \"{name}\" is too large for a topology file: the limit \
+                     is 64 KiB after percent-encoding. Set it with the HTTP API"
+                );
+            }
+            if !change.options.is_empty() {
+                self.steps.push(Step::SetSchedule(name.clone(), change));
+            }
+        }
+        Ok(())
     }
 
     /// An exchange comes after its alternate.
@@ -83,8 +112,8 @@ impl Plan {
                 None => left.push((name, exchange)),
                 Some(now) if now == exchange => {}
                 Some(_) => bail!(
-                    "exchange:{name} is there with other options, which cannot be changed: delete \
-                     it first, or say in the file what it is"
+                    "cannot change the options of the existing exchange \"{name}\". Correct the \
+                     file, or delete the exchange first"
                 ),
             }
         }
@@ -109,7 +138,7 @@ impl Plan {
         Ok(())
     }
 
-    /// What is not in the file goes, or is named.
+    /// Deletes or reports the objects that are not in the file.
     fn end(&mut self, there: &There, wanted: &Topology, deletes: bool) {
         let now = &there.topology;
         let gone =
@@ -130,9 +159,14 @@ impl Plan {
                 || !now.exchanges.contains_key(&binding.from);
             has_target && has_source
         };
-        // The others go with their ends.
+        // The other bindings are deleted with their source or target.
         let bindings = now.bindings.difference(&wanted.bindings).filter(stays);
-        let steps = bindings.cloned().map(Step::Unbind).chain(queues).chain(exchanges);
+        let is_unwanted =
+            |name: &&String| wanted.schedules.as_ref().is_some_and(|it| !it.contains_key(*name));
+        let schedules = now.schedules.iter().flatten().map(|(name, _)| name).filter(is_unwanted);
+        // A schedule is deleted before its destination.
+        let steps = schedules.cloned().map(Step::DeleteSchedule);
+        let steps = steps.chain(bindings.cloned().map(Step::Unbind)).chain(queues).chain(exchanges);
         let policies = now.policies.keys().filter(|key| !wanted.policies.contains_key(key));
         let steps = steps.chain(policies.cloned().map(Step::DeletePolicy));
         if deletes {
@@ -142,7 +176,7 @@ impl Plan {
         }
     }
 
-    /// Changes with what is to be done.
+    /// Returns a hash of the changes.
     pub(super) fn id(&self) -> String {
         let mut hasher = DefaultHasher::new();
         self.steps.iter().for_each(|step| step.to_string().hash(&mut hasher));
@@ -169,7 +203,7 @@ fn policy_word((is_operator, name): &(bool, String)) -> String {
     format!("policy:{}{}", Escaped(name), if *is_operator { " operator:yes" } else { "" })
 }
 
-/// Policies that differ, with the words for both values.
+/// Returns the settings that differ, with both values.
 fn changes(now: &QueuePolicies, wanted: &QueuePolicies) -> Vec<(&'static str, String, String)> {
     let text = |policy: &Policy, policies| {
         let value = policy.get(policies).filter(|value| policy.usual().as_ref() != Some(value));
@@ -227,6 +261,10 @@ impl Step {
                 }
                 line.end();
             }
+            Self::SetSchedule(name, change) => change.write(out, name),
+            Self::DeleteSchedule(name) => {
+                request::delete_line(out, DestinationKind::Schedule, name.as_bytes()).end();
+            }
             Self::Bind(binding) => binding.write(out, b"BIND"),
             Self::Unbind(binding) => binding.write(out, b"UNBIND"),
             Self::DeleteQueue(name, _) => {
@@ -264,10 +302,24 @@ impl fmt::Display for Step {
                 options.iter().try_for_each(|(key, value)| write!(f, " {key}:{}", Escaped(value)))
             }
             Self::DeletePolicy(key) => write!(f, "- {}", policy_word(key)),
+            Self::SetSchedule(name, change) => {
+                write!(f, "{} schedule:{}", if change.is_new { '+' } else { '~' }, Escaped(name))?;
+                change.options.iter().try_for_each(|(key, value)| {
+                    let mut escaped = Vec::new();
+                    courant_wire::escape(&mut escaped, value);
+                    write!(f, " {key}:{}", percent_encoded(&String::from_utf8_lossy(&escaped)))
+                })
+            }
+            Self::DeleteSchedule(name) => write!(f, "- schedule:{}", Escaped(name)),
             Self::Bind(binding) => write!(f, "+ {binding}"),
             Self::Unbind(binding) => write!(f, "- {binding}"),
             Self::DeleteQueue(name, messages) => {
-                write!(f, "- queue:{} with {messages} messages", Escaped(name))
+                write!(
+                    f,
+                    "- queue:{} with {}",
+                    Escaped(name),
+                    plural(*messages, "message", "messages")
+                )
             }
             Self::DeleteExchange(name) => write!(f, "- exchange:{}", Escaped(name)),
         }
@@ -277,11 +329,11 @@ impl fmt::Display for Step {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.steps.is_empty() {
-            writeln!(f, "nothing to do: the broker has what the file says")?;
+            writeln!(f, "nothing to do: the broker already matches the file")?;
         }
         self.steps.iter().try_for_each(|step| writeln!(f, "{step}"))?;
         if !self.left.is_empty() {
-            writeln!(f, "\nnot in the file; --delete would remove:")?;
+            writeln!(f, "\nThese are not in the file, and --delete would remove them:")?;
         }
         self.left.iter().try_for_each(|left| writeln!(f, "{left}"))
     }

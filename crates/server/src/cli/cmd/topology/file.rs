@@ -13,12 +13,13 @@ use toml::Value;
 use crate::cli::cmd::policy::PolicyOptions;
 use crate::cli::cmd::set::value_of;
 use crate::cli::cmd::topology::policies;
+use crate::cli::cmd::topology::schedules::{FiledSchedule, Schedules};
 use crate::cli::cmd::topology::values::{filed, word};
 use crate::cli::destination::{Destination, Escaped};
 use crate::encoding::with_hint;
 use crate::visible;
 
-/// Queues, exchanges and bindings.
+/// Queues, exchanges, bindings, policies and schedules.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Topology {
     pub(super) queues: BTreeMap<String, QueuePolicies>,
@@ -26,6 +27,8 @@ pub(super) struct Topology {
     pub(super) bindings: BTreeSet<Binding>,
     /// The key is whether it is an operator policy, and its name.
     pub(super) policies: BTreeMap<(bool, String), PolicyOptions>,
+    /// `None` if the topology does not manage schedules.
+    pub(super) schedules: Option<Schedules>,
 }
 
 /// How an exchange routes.
@@ -63,7 +66,7 @@ fn kind_in_any_case<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Kind, 
     Kind::deserialize(String::deserialize(deserializer)?.to_lowercase().into_deserializer())
 }
 
-/// Where an exchange leads, by which rule: keys and values of BIND.
+/// A binding, with its rule as the keys and values of BIND.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Binding {
     pub(super) from: String,
@@ -85,6 +88,8 @@ struct File {
     exchanges: BTreeMap<String, Exchange>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     bindings: Vec<FiledBinding>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedules: Option<BTreeMap<String, FiledSchedule>>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -113,7 +118,7 @@ impl Topology {
         let mut read = Self { exchanges: file.exchanges, ..Self::default() };
         for (name, policies) in file.queues {
             if let Some((rest, _)) = policies.iter().find(|(_, value)| value.is_table()) {
-                bail!("a name with a dot needs quotes: write [queues.\"{name}.{rest}\"]");
+                bail!("a name that contains a dot needs quotes: write [queues.\"{name}.{rest}\"]");
             }
             let policies = policies_of(&policies).with_context(|| format!("queue {name}"))?;
             read.queues.insert(name, policies);
@@ -128,10 +133,26 @@ impl Topology {
             let about = format!("the binding from {} to {}", binding.from, binding.to);
             read.bindings.insert(binding.read().context(about)?);
         }
+        if let Some(tables) = file.schedules {
+            let schedules = read.schedules.insert(Schedules::new());
+            for (name, table) in tables {
+                let schedule = table.read().with_context(|| format!("schedule {name}"))?;
+                schedules.insert(name, schedule);
+            }
+        }
         Ok(read)
     }
 
-    /// The same as a file.
+    /// Returns true if it defines no object.
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+            && self.exchanges.is_empty()
+            && self.bindings.is_empty()
+            && self.policies.is_empty()
+            && self.schedules.as_ref().is_none_or(Schedules::is_empty)
+    }
+
+    /// Returns the text of a file.
     pub(super) fn toml(&self) -> String {
         let queues = self.queues.iter().map(|(name, policies)| {
             let policies = policies
@@ -149,6 +170,9 @@ impl Topology {
             queues: queues.collect(),
             exchanges: self.exchanges.clone(),
             bindings: self.bindings.iter().map(Binding::filed).collect(),
+            schedules: self.schedules.as_ref().map(|schedules| {
+                schedules.iter().map(|(name, schedule)| (name.clone(), schedule.filed())).collect()
+            }),
         };
         let text = toml::to_string(&file).unwrap_or_default();
         // An escape would change a literal string, and the file must keep its meaning.
@@ -168,7 +192,7 @@ fn policies_of(said: &BTreeMap<String, Value>) -> anyhow::Result<QueuePolicies> 
         let policy = Policy::find(&name).filter(|policy| policy.name != "exclusive");
         let policy = policy.ok_or_else(|| {
             let names: Vec<_> = POLICIES.iter().map(|policy| policy.name).collect();
-            anyhow!("a queue has no policy {name}; it has {}", names.join(", "))
+            anyhow!("unknown queue setting {name}. The settings are {}", names.join(", "))
         })?;
         let value = value_of(policy, &word(value)?).map_err(|why| anyhow!("{name}: {why}"))?;
         let set = policy.parse(&value).and_then(|value| policy.set(&mut policies, value));
@@ -331,11 +355,11 @@ type = "video"
     #[test]
     fn what_is_wrong_is_said() {
         for (text, why) in [
-            ("[queues.a]\nspeed = 5", "a queue has no policy speed"),
-            ("[queues.a]\nretry_delay = 5", "write a time with its unit"),
-            ("[queues.a]\nretry_jitter = true", "retry_jitter are about retry_delay"),
+            ("[queues.a]\nspeed = 5", "unknown queue setting speed"),
+            ("[queues.a]\nretry_delay = 5", "500ms"),
+            ("[queues.a]\nretry_jitter = true", "retry_delay"),
             ("[exchanges.a]\nkind = \"any\"", "unknown variant"),
-            ("[[bindings]]\nfrom = \"a\"\nto = \"b\"", "to: "),
+            ("[[bindings]]\nfrom = \"a\"\nto = \"topic:b\"", "to: "),
             ("[queue.a]", "unknown field"),
         ] {
             let error = format!("{:#}", Topology::read(text).unwrap_err());

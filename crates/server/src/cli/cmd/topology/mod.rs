@@ -1,4 +1,4 @@
-//! `courant export`, `plan` and `apply`: manage queues, exchanges and bindings with a file.
+//! `courant export`, `plan` and `apply`: manage the broker's topology with a file.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -9,13 +9,15 @@ use serde_json::json;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::{print, print_verbatim};
+use crate::cli::folder_report::{plural, print, print_verbatim, warn};
+use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::encoding;
 
 mod changes;
 mod file;
 mod policies;
+mod schedules;
 mod there;
 mod values;
 
@@ -25,11 +27,13 @@ use crate::cli::cmd::topology::there::There;
 use crate::shell;
 
 const HELP: &str = "\
-The file says which queues, exchanges, bindings and policies should exist. A setting that
-it omits has its default. What is at the broker and not in the file stays,
-unless you say --delete. Queues that come and go by themselves (auto_delete, dead-letter
-queues that the broker made) are touched only if the file names them; those of a
-connection or a device, and exchanges whose names begin with amq., never are.
+A topology file lists the queues, exchanges, bindings, policies and schedules that
+should exist. A setting that the file omits is reset to its default.
+
+Objects that are missing from the file are deleted only with --delete, and schedules
+only if the file has a [schedules] table. Auto-delete queues and the dead-letter
+queues that the broker created are changed only if the file names them. Exclusive
+queues, MQTT session queues and exchanges named amq.* are never changed.
 
   [queues.orders]
   max_length = 100000
@@ -40,12 +44,17 @@ connection or a device, and exchanges whose names begin with amq., never are.
   max_attempts = 5
 
   [exchanges.logs]
-  kind = \"topic\"
+  type = \"topic\"
 
   [[bindings]]
   from = \"logs\"
-  to = \"queue:orders\"
+  to = \"orders\"
   key = \"app.*.error\"
+
+  [schedules.nightly]
+  cron = \"0 2 * * *\"
+  to = \"orders\"
+  body = \"reconcile\"
 
 Examples:
   courant export > topology.toml
@@ -53,7 +62,7 @@ Examples:
   courant apply topology.toml
 ";
 
-/// Write the queues, exchanges and bindings that there are as a file
+/// Print the queues, exchanges, bindings, policies and schedules as a topology file
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Export {
@@ -61,7 +70,7 @@ pub(crate) struct Export {
     endpoint: Endpoint,
 }
 
-/// Show what a file would change
+/// Show the changes that a topology file would make
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Compare {
@@ -69,32 +78,32 @@ pub(crate) struct Compare {
     wanted: Wanted,
 }
 
-/// Make queues, exchanges and bindings as a file says
+/// Change the broker to match a topology file
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Apply {
     #[command(flatten)]
     wanted: Wanted,
 
-    /// Do it only if it is still the plan that courant plan showed, by its id
+    /// Apply the changes only if they still match this ID from "courant plan"
     #[arg(long, value_name = "ID")]
     plan: Option<String>,
 }
 
 #[derive(Debug, Args)]
 struct Wanted {
-    /// The file; - for standard input
+    /// Topology file, or - for stdin
     file: PathBuf,
 
-    /// Delete what is not in the file, with the messages in it
-    #[arg(long)]
+    /// Delete the objects that are not in the file, including their messages
+    #[arg(long, visible_alias = "prune")]
     delete: bool,
 
-    /// Let --delete delete everything if the file defines nothing
+    /// Allow --delete with an empty file, which deletes everything
     #[arg(long, requires = "delete")]
     allow_empty: bool,
 
-    /// Print a JSON object
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -106,7 +115,24 @@ impl Export {
     /// Prints the file.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant export").await?;
-        print_verbatim(&There::read(&session).await?.lasting().toml())
+        let mut topology = There::read(&session).await?.lasting();
+        match schedules::read_all(&session).await {
+            Ok((schedules, inexact)) => {
+                for name in inexact {
+                    warn(&format!(
+                        "the message of schedule \"{name}\" has headers or properties that a \
+                         topology file cannot express. They are not exported"
+                    ));
+                }
+                topology.schedules = Some(schedules).filter(|schedules| !schedules.is_empty());
+            }
+            // A partial table would make `--delete` remove the other schedules.
+            Err(error) if error.is::<Refused>() => {
+                warn(&format!("no schedules are exported, because one is unreadable: {error}"));
+            }
+            Err(error) => return Err(error),
+        }
+        print_verbatim(&topology.toml())
     }
 }
 
@@ -124,7 +150,7 @@ impl Compare {
             let delete = self.wanted.delete_flags();
             let _ = writeln!(
                 text,
-                "\nto do just this: courant apply {file}{delete} --plan {id}{}",
+                "\nTo apply exactly this plan, run: courant apply {file}{delete} --plan {id}{}",
                 session.flags
             );
         }
@@ -133,14 +159,14 @@ impl Compare {
 }
 
 impl Apply {
-    /// Does everything in order, and says each thing when it is done.
+    /// Makes the changes in order, and prints each one when it is complete.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.wanted.endpoint, "courant apply").await?;
         let plan = self.wanted.plan(&session).await?;
         if let Some(id) = self.plan.as_ref().filter(|id| **id != plan.id()) {
             bail!(
-                "the plan {id} is overtaken: the broker or the file has changed since\n\
-                 to see what there is to do now: courant plan {}{}{}",
+                "plan {id} is out of date, because the broker or the file has changed\n\
+                 To see the current plan, run: courant plan {}{}{}",
                 shell::path(&self.wanted.file),
                 self.wanted.delete_flags(),
                 session.flags
@@ -150,7 +176,7 @@ impl Apply {
             let asked = session.ask(|out| step.write(out)).await;
             asked.with_context(|| {
                 let left = plan.steps.len() - done;
-                format!("{step}\n{done} changes are made, {left} are not; nothing is undone")
+                format!("{step}\nChanges made: {done}. Not made: {left}. Nothing was rolled back")
             })?;
             if !self.wanted.json {
                 print(&format!("{step}\n"))?;
@@ -159,7 +185,7 @@ impl Apply {
         if self.wanted.json {
             return print(&format!("{}\n", json!({ "changes": plan.steps.len() })));
         }
-        print(&format!("{} changes made\n", plan.steps.len()))
+        print(&format!("{} made\n", plural(plan.steps.len() as u64, "change", "changes")))
     }
 }
 
@@ -183,12 +209,17 @@ impl Wanted {
         };
         let text = encoding::text(&bytes).with_context(|| format!("cannot read {file}"))?;
         let wanted = Topology::read(text).with_context(|| format!("in {file}"))?;
-        if self.delete && !self.allow_empty && wanted == Topology::default() {
+        if self.delete && !self.allow_empty && wanted.is_empty() {
             bail!(
                 "{file} defines nothing, so --delete would delete every queue and exchange. Check \
                  the file, or add --allow-empty if that is what you want"
             );
         }
-        Plan::new(&There::read(session).await?, &wanted, self.delete)
+        let mut there = There::read(session).await?;
+        if wanted.schedules.is_some() {
+            let read = schedules::read_all(session).await.context("cannot read the schedules")?;
+            there.topology.schedules = Some(read.0);
+        }
+        Plan::new(&there, &wanted, self.delete)
     }
 }

@@ -16,15 +16,15 @@ use crate::cli::session::Session;
 
 /// Names with these prefixes belong to a protocol.
 const OWN: &[&str] = &["amq.", "mqtt/sys", "$mqtt/"];
-/// What a dead-letter queue that the broker made is called behind the name of its queue.
+/// The suffix of the dead-letter queues that the broker creates.
 const DEAD: &str = "/dead";
 
-/// What is at the broker.
+/// The broker's current topology.
 #[derive(Debug, Default)]
 pub(super) struct There {
     pub(super) topology: Topology,
-    /// Queues that come and go by themselves: compared with a file that names them, and else left
-    /// alone.
+    /// The queues that are created and deleted automatically. They are ignored unless the file
+    /// names them.
     pub(super) passing: BTreeSet<String>,
     /// How many messages the queues have.
     pub(super) messages: BTreeMap<String, u64>,
@@ -47,7 +47,7 @@ fn is_set(item: &Item, key: &str) -> bool {
 }
 
 impl There {
-    /// Asks the broker.
+    /// Reads everything except the schedules from the broker.
     pub(super) async fn read(session: &Session) -> anyhow::Result<Self> {
         let queues = all(session, "queues").await?;
         let exchanges = all(session, "exchanges").await?;
@@ -60,7 +60,7 @@ impl There {
         Ok(there)
     }
 
-    /// What a file is to say of it.
+    /// Returns the part that belongs in an exported file.
     pub(super) fn lasting(self) -> Topology {
         let Self { mut topology, passing, .. } = self;
         topology.queues.retain(|name, _| !passing.contains(name));
@@ -104,7 +104,7 @@ fn policies(item: &Item) -> QueuePolicies {
     // The ranges of some settings depend on the type, which is among the last.
     for policy in POLICIES.iter().rev() {
         if let Some(Ok(value)) = item.get(policy.name).map(|text| policy.parse(text)) {
-            // The broker has it.
+            // The broker has already validated the value.
             let _ = policy.set(&mut policies, value);
         }
     }

@@ -6,17 +6,17 @@ use toml::Value;
 
 use crate::quantity::{bytes_text, time_text};
 
-/// A value of the file in the words of the text protocol.
+/// Converts a value of the file to the syntax of the text protocol.
 pub(super) fn word(value: &Value) -> anyhow::Result<String> {
     Ok(match value {
         Value::String(text) => text.clone(),
         Value::Integer(number) => number.to_string(),
         Value::Boolean(is) => if *is { "yes" } else { "no" }.to_owned(),
-        other => bail!("{other} is no text, whole number, true or false"),
+        other => bail!("expected a string, an integer or a Boolean, but found {other}"),
     })
 }
 
-/// A policy as people write it.
+/// Converts the value of a queue setting to its form in a file.
 pub(super) fn filed(policy: &Policy, value: &PolicyValue) -> Value {
     match (policy.form, value) {
         (PolicyForm::YesNo, PolicyValue::Number(number)) => Value::Boolean(*number == 1),

@@ -1,0 +1,135 @@
+//! Generates `docs/reference/cli.md` from the command definitions that the parser uses.
+
+use std::fmt::Write as _;
+
+use clap::{Arg, Command, CommandFactory};
+
+use crate::cli::cmd::{COMMON_EXIT_CODES, Cli};
+use crate::cli::endpoint::HEADING;
+
+const HEAD: &str = include_str!("reference.md");
+
+/// Returns the page.
+pub(super) fn page() -> String {
+    let mut cli = Cli::command();
+    cli.build();
+    let mut page = format!("{HEAD}\n");
+    let connection = cli.find_subcommand("ls").into_iter().flat_map(Command::get_arguments);
+    options(&mut page, connection.filter(|arg| is_connection(arg)));
+    page.push_str("\n## Commands\n\n| Command | Description |\n| --- | --- |\n");
+    for command in subcommands(&cli) {
+        let name = command.get_name();
+        let _ = writeln!(page, "| [`{name}`](#courant-{name}) | {} |", about(command));
+    }
+    for command in subcommands(&cli) {
+        section(&mut page, command, "courant", &mut Vec::new());
+    }
+    page
+}
+
+fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|it| it.get_name() != "help" && !it.is_hide_set())
+}
+
+fn is_connection(arg: &Arg) -> bool {
+    arg.get_help_heading() == Some(HEADING)
+}
+
+fn about(command: &Command) -> String {
+    prose(&command.get_about().map(ToString::to_string).unwrap_or_default())
+}
+
+/// Appends a command and its subcommands. `notes` has the notes of its parents, which are not
+/// repeated.
+fn section(page: &mut String, command: &Command, parent: &str, notes: &mut Vec<String>) {
+    let name = format!("{parent} {}", command.get_name());
+    let level = if parent.contains(' ') { "###" } else { "##" };
+    let _ = write!(page, "\n{level} {name}\n\n{}.", about(command).trim_end_matches('.'));
+    for alias in command.get_visible_aliases() {
+        let _ = write!(page, " Alias: `{parent} {alias}`.");
+    }
+    if command.get_arguments().any(is_connection) {
+        page.push_str(" Accepts the [connection options](#connection-options).");
+    }
+    let _ = writeln!(page, "\n\n```text\n{}\n```", command.clone().render_usage());
+    let is_listed =
+        |arg: &&Arg| !is_connection(arg) && !arg.is_hide_set() && arg.get_id() != "help";
+    if command.get_arguments().any(|arg| is_listed(&arg)) {
+        page.push('\n');
+        options(page, command.get_arguments().filter(is_listed));
+    }
+    let note = command.get_after_long_help().or(command.get_after_help());
+    let note = note.map(ToString::to_string).unwrap_or_default().replace(COMMON_EXIT_CODES, "");
+    if !note.trim().is_empty() && !notes.contains(&note) {
+        let _ = writeln!(page, "\n```text\n{}\n```", note.trim_end());
+        notes.push(note);
+    }
+    for subcommand in subcommands(command) {
+        section(page, subcommand, &name, notes);
+    }
+}
+
+/// Appends a table of arguments and options.
+fn options<'a>(page: &mut String, args: impl Iterator<Item = &'a Arg>) {
+    page.push_str("| Option | Description |\n| --- | --- |\n");
+    for arg in args {
+        let _ = writeln!(page, "| `{}` | {} |", syntax(arg).replace('|', "\\|"), description(arg));
+    }
+}
+
+fn syntax(arg: &Arg) -> String {
+    match arg.get_short() {
+        Some(short) if arg.get_long().is_some() => format!("-{short}, {arg}"),
+        _ => arg.to_string(),
+    }
+}
+
+fn description(arg: &Arg) -> String {
+    let help = prose(&arg.get_help().map(ToString::to_string).unwrap_or_default());
+    let mut text = format!("{}.", help.trim_end_matches('.'));
+    let mut add = |label: &str, values: Vec<String>| {
+        if !values.is_empty() {
+            let _ = write!(text, " {label}: `{}`.", values.join("`, `"));
+        }
+    };
+    if arg.get_action().takes_values() {
+        let values = arg.get_possible_values().into_iter().filter(|value| !value.is_hide_set());
+        add("Values", values.map(|value| value.get_name().to_owned()).collect());
+        add(
+            "Default",
+            arg.get_default_values().iter().map(|it| it.display().to_string()).collect(),
+        );
+    }
+    let aliases = arg.get_all_aliases().unwrap_or_default();
+    add("Alias", aliases.iter().map(|alias| format!("--{alias}")).collect());
+    add("Environment", arg.get_env().iter().map(|it| it.display().to_string()).collect());
+    text
+}
+
+/// Converts help text to one line of Markdown. Code spans stay as they are.
+fn prose(help: &str) -> String {
+    let (mut text, mut is_code) = (String::new(), false);
+    for c in help.chars() {
+        is_code ^= c == '`';
+        if c == '|' || !is_code && "*<\\".contains(c) {
+            text.push('\\');
+        }
+        text.push(if c == '\n' { ' ' } else { c });
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_is_current() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
+        if std::env::var_os("COURANT_WRITE").is_some() {
+            std::fs::write(path, page()).expect("docs/reference/cli.md is writable");
+        }
+        let there = std::fs::read_to_string(path).expect("docs/reference/cli.md exists");
+        assert_eq!(there, page(), "run `cargo xtask fix` to regenerate docs/reference/cli.md");
+    }
+}
