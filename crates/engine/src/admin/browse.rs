@@ -94,7 +94,7 @@ impl Engine {
         };
         while let Next::Entry(entry) = next {
             if found.len() == count {
-                return Ok((found, true));
+                break;
             }
             found.push(there.see(&entry, self.volatile.now_ms));
             next = behind(Position(entry.position.0 + 1));
@@ -102,9 +102,10 @@ impl Engine {
         if found.iter().any(|seen| seen.state == MessageState::Leaving) {
             self.find_holders(queue, &mut found);
         }
-        let Next::Cold(absent) = next else { return Ok((found, false)) };
-        effects.wanted.push(absent.page);
-        Ok((found, true))
+        if let Next::Cold(absent) = next {
+            effects.wanted.push(absent.page);
+        }
+        Ok((found, !matches!(next, Next::None)))
     }
 
     /// What is held is with a consumer, or leaves.
