@@ -3,6 +3,7 @@
 use crate::admin::redrive::Died;
 use crate::jobs::forward::{Forwarding, Moved};
 use crate::limits::SHARD;
+use crate::log::codec::{self, Scratch};
 use crate::message::dead_letter::{LastDeath, Letter};
 use crate::message::destination::{Destination, Target, name_of};
 use crate::message::envelope::{self, Envelope};
@@ -11,9 +12,11 @@ use crate::shard::Shard;
 use crate::stats::Stats;
 use crate::threads;
 use courant_engine::{
-    Cause, Header, Leaving, MessageId, MessageState, Operation, Properties, Publish, Refusal, Seen,
-    SessionId,
+    Cause, Header, Leaving, MessageId, MessageState, Operation, Properties, Publish, Record,
+    Refusal, Seen, SessionId,
 };
+use courant_storage::{LaneId, Seq};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +24,8 @@ use std::time::Duration;
 const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 /// The most message bytes that one call returns, unless a single message is larger.
 const SHOWN_BYTES_MAX: u64 = 8 << 20;
+/// The largest gap between sequence numbers whose times are read in one pass over the WAL.
+const GAP_MAX: u64 = 64;
 
 /// A message in a queue, as returned by browsing.
 #[derive(Debug, Clone)]
@@ -36,6 +41,7 @@ pub struct BrowsedMessage {
     /// The last reason that a consumer gave, or empty if there is none.
     pub reason: String,
     pub(crate) body: Vec<u8>,
+    is_durable: bool,
 }
 
 impl BrowsedMessage {
@@ -92,6 +98,27 @@ impl Session {
         count: usize,
     ) -> Result<(Vec<BrowsedMessage>, bool), Refusal> {
         self.browse_more(queue, after, count, false).await
+    }
+
+    /// Returns when each of the browsed messages entered its queue, in milliseconds since 1970.
+    ///
+    /// For a durable queue the time is read from the WAL, and is `None` if the message has been
+    /// removed since. For other queues it is an estimate, which understates a message's age by at
+    /// most a sixteenth.
+    pub async fn arrival_times(&self, messages: &[BrowsedMessage]) -> Vec<Option<u64>> {
+        let durable = messages.iter().filter(|message| message.is_durable);
+        let seqs: Vec<_> = durable.map(|message| message.id.seq).collect();
+        let shard = Arc::clone(&self.shard);
+        let logged = threads::blocking(move || shard.logged_times(&seqs)).await;
+        let state = self.shard.lock();
+        let time = |message: &BrowsedMessage| {
+            if message.is_durable {
+                logged.get(&message.id.seq).copied()
+            } else {
+                Some(state.timeline.time_of(message.id.seq))
+            }
+        };
+        messages.iter().map(time).collect()
     }
 
     /// Like `browse`, but can include retained messages.
@@ -228,7 +255,28 @@ impl Shard {
         let body = self.body_of(seq, is_durable).ok()?;
         let id = MessageId { shard: self.number, seq };
         let (deliveries, reason) = (attempts.deliveries, self.text_of(note));
-        Some(BrowsedMessage { id, state, deliveries, failed: attempts.failed, reason, body })
+        let failed = attempts.failed;
+        Some(BrowsedMessage { id, state, deliveries, failed, reason, body, is_durable })
+    }
+
+    /// Reads the admission times of messages from the WAL.
+    fn logged_times(&self, seqs: &[u64]) -> HashMap<u64, u64> {
+        let (mut times, mut scratch) = (HashMap::new(), Scratch::default());
+        for run in seqs.chunk_by(|one, next| one < next && next - one <= GAP_MAX) {
+            let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
+            // Read errors are detected and reported elsewhere.
+            let _ =
+                self.store.heads(LaneId(self.number), (Seq(*first), Seq(*last)), &mut |frame| {
+                    let (kind, size) = ((frame.kind, frame.version), (frame.seq.0, frame.body_len));
+                    if run.binary_search(&frame.seq.0).is_ok()
+                        && let Ok(Record::Published { conditions, .. }) =
+                            codec::decode(kind, size, frame.head, &mut scratch)
+                    {
+                        times.insert(frame.seq.0, conditions.admitted_ms);
+                    }
+                });
+        }
+        times
     }
 
     /// Forwards a manually moved message. If that fails, the message stays in its queue.
@@ -253,8 +301,8 @@ impl Shard {
         to: Option<&Target>,
     ) -> Result<(), Refusal> {
         let body = self.body_of(leaving.seq, leaving.queue.is_durable())?;
-        let mut room = Vec::new();
-        let letter = Letter::read(&body, &mut room).ok_or(Refusal::BodyUnreadable)?;
+        let mut buffer = Vec::new();
+        let letter = Letter::read(&body, &mut buffer).ok_or(Refusal::BodyUnreadable)?;
         let own: Vec<Header<'_>> = letter.own_headers().collect();
         let (to, name, headers) = if let Some(to) = to {
             let to = to.publish(letter.envelope.key);

@@ -1,4 +1,4 @@
-//! Paginated lists of sessions and subscriptions (see `crates/engine/src/admin/connections.rs`).
+//! Lists connections, their channels and their subscriptions, and closes connections.
 //!
 //! Queue subscriptions come first, in slot order, followed by live subscriptions in the order of
 //! their creation. Details that only the adapter knows are fetched after the shard's lock is
@@ -10,14 +10,16 @@ use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
 use crate::session::Session;
 use courant_engine::exchange::{Key, Target};
-use courant_engine::{BindTo, ListedSession, ListedSubscription, Name, Refusal, SessionId};
+use courant_engine::{
+    BindTo, ListedSession, ListedSubscription, Name, Operation, Refusal, SessionId, slab,
+};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The most live subscriptions that are examined for one page.
 const LOOKED_AT_MAX: usize = 1000;
 
-/// A description of a session and its client.
+/// A description of a connection and its client. The figures include all of its channels.
 #[derive(Debug, Clone)]
 pub struct SessionReport {
     /// The engine's view of the session.
@@ -45,6 +47,22 @@ impl SessionReport {
     pub fn is_slow(&self) -> bool {
         self.is_stalled || self.dropped > 0
     }
+}
+
+/// A description of one AMQP channel of a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ChannelReport {
+    /// The channel number that the client chose.
+    pub number: u16,
+    /// The number of consumers.
+    pub consumers: u32,
+    /// The number of unacked deliveries.
+    pub unacked: u64,
+    /// The number of messages that were published on the channel.
+    pub published: u64,
+    /// The number of messages that were acked, nacked or rejected on the channel.
+    pub settled: u64,
 }
 
 /// The source of a listed subscription.
@@ -94,11 +112,16 @@ pub enum SubscriptionPlace {
 /// The details of a subscription that are collected under the lock.
 type Found = (SessionId, Arc<Outbox>, Tag, Listening);
 
+fn parse_id(id: &str) -> Option<SessionId> {
+    let (index, generation) = id.split_once('.')?;
+    Some(SessionId(slab::Key { index: index.parse().ok()?, generation: generation.parse().ok()? }))
+}
+
 impl Session {
-    /// Lists the sessions whose slots follow `after`. Returns at most `count`, and never more than
-    /// 1,000.
+    /// Lists the connections whose slots follow `after`. Returns at most `count`, and never more
+    /// than 1,000.
     ///
-    /// Sessions other than this one are included only with the inspect permission for the whole
+    /// Connections other than this one are included only with the inspect permission for the whole
     /// namespace.
     pub fn sessions(
         &self,
@@ -135,6 +158,66 @@ impl Session {
             Some(report)
         });
         Ok((reports.collect(), more))
+    }
+
+    /// Lists the open channels of a connection, in the order of their numbers.
+    ///
+    /// The list is empty for protocols without channels, and for a connection that
+    /// [`Session::sessions`] does not return.
+    pub fn channels(&self, connection: SessionId) -> Vec<ChannelReport> {
+        let state = self.shard.lock();
+        let listed = state.engine.list_channels(self.id, connection).into_iter();
+        let reports = listed.filter_map(|listed| {
+            let outbox = state.outbox_of(listed.id)?;
+            let (published, settled) = outbox.done();
+            Some(ChannelReport {
+                number: outbox.channel,
+                consumers: listed.subscriptions + outbox.lives(),
+                unacked: listed.open,
+                published,
+                settled,
+            })
+        });
+        let mut reports: Vec<_> = reports.collect();
+        drop(state);
+        reports.sort_unstable_by_key(|report| report.number);
+        reports
+    }
+
+    /// Closes the connection whose ID is `id`, as the lists print it (`SLOT.GENERATION`). Returns
+    /// false if this namespace has no such connection.
+    ///
+    /// Requires the configure permission for the whole namespace. The connection ends shortly after
+    /// the call. Its unacked messages are requeued and its exclusive queues are deleted.
+    pub fn close_connection(&self, id: &str) -> Result<bool, Refusal> {
+        let mut state = self.shard.lock_intact()?;
+        state.engine.allow_all(self.id, Operation::Configure)?;
+        let found = parse_id(id).filter(|found| state.engine.has_connection(self.id, *found));
+        let Some(connection) = found else { return Ok(false) };
+        let Some(first) = state.outbox_of(connection) else { return Ok(false) };
+        let ids: Vec<_> = state.engine.channels_of(connection).collect();
+        let channels: Vec<_> = ids.iter().filter_map(|id| state.outbox_of(*id)).collect();
+        for id in ids.into_iter().chain([connection]) {
+            state.engine.set_stalled(id, true);
+        }
+        drop(state);
+
+        // The first session tells the client. The others only have to stop waiting.
+        first.close_by_admin();
+        first.flush();
+        for channel in channels {
+            channel.close(Refusal::Closing);
+            channel.flush();
+        }
+        let (administrator, client) = (&self.reporter.party.user, first.client());
+        tracing::info!(
+            administrator,
+            connection = id,
+            protocol = client.door,
+            source = client.source.map(tracing::field::display),
+            "an administrator closed a connection"
+        );
+        Ok(true)
     }
 
     /// Lists the subscriptions that follow `after`. Returns at most `count`, and never more than

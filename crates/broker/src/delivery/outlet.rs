@@ -91,6 +91,12 @@ pub trait Outlet: Send {
         Client::default()
     }
 
+    /// Returns the session's channel number, or 0 if it is not a channel. Called when the session
+    /// starts.
+    fn channel(&self) -> u16 {
+        0
+    }
+
     /// Adds a delivery for the subscription `tag`.
     fn deliver(&mut self, tag: Tag, message: &Message<'_>);
 
@@ -105,6 +111,11 @@ pub trait Outlet: Send {
 
     /// Notifies the client of the error that ends the session. No events follow it.
     fn refused(&mut self, refusal: Refusal);
+
+    /// Notifies the client that an administrator has closed its connection. No events follow it.
+    fn closed_by_admin(&mut self) {
+        self.refused(Refusal::Closing);
+    }
 
     /// Adds bytes that the adapter has already encoded. The outlet may swap the vector with
     /// another, because the caller only clears it afterward.

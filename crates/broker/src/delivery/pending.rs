@@ -26,6 +26,8 @@ pub(crate) enum Item {
     Unblocked,
     /// The session ends.
     Refused(Refusal),
+    /// An administrator has closed the connection.
+    ClosedByAdmin,
 }
 
 /// The items, and the deliveries and bytes that they refer to.

@@ -118,6 +118,29 @@ impl Engine {
         listed
     }
 
+    /// Describes the channels of a connection. The list is empty if `session` may not see it.
+    pub fn list_channels(&self, session: SessionId, connection: SessionId) -> Vec<ListedSession> {
+        let sessions = &self.volatile.sessions;
+        let (Some(who), Some(first)) = (sessions.get(session.0), sessions.get(connection.0)) else {
+            return Vec::new();
+        };
+        let sees_all = who.principal.may_with_all(Operation::Inspect, who.namespace_name.as_str());
+        if first.namespace != who.namespace || !(sees_all || session == connection) {
+            return Vec::new();
+        }
+        let listed = |key: &slab::Key| {
+            sessions.get(*key).map(|channel| self.listed_session(SessionId(*key), channel))
+        };
+        first.channels.iter().filter_map(listed).collect()
+    }
+
+    /// Returns true if `connection` is a client's connection in the namespace of `session`.
+    pub fn has_connection(&self, session: SessionId, connection: SessionId) -> bool {
+        let sessions = &self.volatile.sessions;
+        let both = sessions.get(session.0).zip(sessions.get(connection.0));
+        both.is_some_and(|(who, other)| other.is_connection() && other.namespace == who.namespace)
+    }
+
     /// Returns the sessions that were started beside a session.
     pub fn channels_of(&self, session: SessionId) -> impl Iterator<Item = SessionId> {
         let first = self.volatile.sessions.get(session.0);

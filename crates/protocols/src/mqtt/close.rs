@@ -8,7 +8,9 @@ use super::handler::Handler;
 impl Handler {
     /// Ends the connection. The client ID stays locked until the stored session is up to date.
     pub(super) async fn close(&mut self) {
-        let refusal = self.session.outbox().refusal();
+        let outbox = self.session.outbox();
+        let is_shutdown =
+            outbox.refusal() == Some(Refusal::Closing) && !outbox.is_closed_by_admin();
         let (done, unacked) = {
             let mut state = self.deliveries.lock();
             state.is_closed = true;
@@ -48,7 +50,7 @@ impl Handler {
             tracing::warn!(client_id, reason, "cannot update an MQTT session");
         }
         if let Some(will) = self.will.take()
-            && refusal != Some(Refusal::Closing)
+            && !is_shutdown
         {
             self.leave_will(will);
         }

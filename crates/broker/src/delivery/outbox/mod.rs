@@ -80,6 +80,7 @@ pub struct Outbox {
     /// Whether a thread is currently resuming deliveries.
     is_resuming: AtomicBool,
     is_closed: AtomicBool,
+    is_closed_by_admin: AtomicBool,
     is_gone: AtomicBool,
     /// Whether the client is notified of alarms.
     is_publisher: AtomicBool,
@@ -99,6 +100,8 @@ pub struct Outbox {
     runtime: tokio::runtime::Handle,
     owner: OnceLock<(Weak<dyn Owner>, SessionId)>,
     pub(crate) client: Client,
+    /// The channel number, or 0 if the session is not a channel.
+    pub(crate) channel: u16,
     /// The session's start time, in milliseconds since 1970.
     pub(crate) since_ms: u64,
     /// The number of live subscriptions.
@@ -150,7 +153,7 @@ impl Outbox {
         share: Share,
         since_ms: u64,
     ) -> Arc<Self> {
-        let client = outlet.client();
+        let (client, channel) = (outlet.client(), outlet.channel());
         Arc::new(Self {
             shard_number,
             inbox: Mutex::default(),
@@ -163,6 +166,7 @@ impl Outbox {
             lags_since_ms: AtomicU64::new(0),
             is_resuming: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
+            is_closed_by_admin: AtomicBool::new(false),
             is_gone: AtomicBool::new(false),
             is_publisher: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),
@@ -175,6 +179,7 @@ impl Outbox {
             runtime: tokio::runtime::Handle::current(),
             owner: OnceLock::new(),
             client,
+            channel,
             since_ms,
             lives: AtomicU32::new(0),
             dropped: AtomicU64::new(0),
@@ -466,11 +471,27 @@ impl Outbox {
     /// Ends the session with an error, which is sent after the data that has already been added.
     /// Returns false if the session had already ended.
     pub fn close(&self, refusal: Refusal) -> bool {
+        self.close_with(refusal, Item::Refused(refusal))
+    }
+
+    /// Like [`Self::close`], at the request of an administrator.
+    pub(crate) fn close_by_admin(&self) {
+        self.close_with(Refusal::Closing, Item::ClosedByAdmin);
+    }
+
+    /// Returns true if an administrator ended the session. Its error is then [`Refusal::Closing`],
+    /// although the broker keeps running.
+    pub fn is_closed_by_admin(&self) -> bool {
+        self.is_closed_by_admin.load(Ordering::Acquire)
+    }
+
+    fn close_with(&self, refusal: Refusal, last: Item) -> bool {
         let mut inbox = lock(&self.inbox);
         let is_first = inbox.failed.is_none();
         if is_first {
             inbox.failed = Some(refusal);
-            inbox.queue.items.push_back(Item::Refused(refusal));
+            self.is_closed_by_admin.store(matches!(last, Item::ClosedByAdmin), Ordering::Release);
+            inbox.queue.items.push_back(last);
         }
         drop(inbox);
         self.mark();

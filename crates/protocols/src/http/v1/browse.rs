@@ -1,4 +1,4 @@
-//! Routes that browse and move the messages of a queue, and explain why they are waiting.
+//! Routes that browse and move the messages of a queue, and explain why they are not delivered.
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query};
@@ -9,35 +9,48 @@ use crate::http::v1::claim::NotSettled;
 use crate::http::v1::dead_letters::died_in;
 use crate::http::v1::publish::destination;
 use crate::http::v1::resources::{Page, Place, ask, list_of};
-use crate::http::v1::view::Binding;
+use crate::http::v1::view::{Binding, Listed};
 use axum::Json as Answer;
-use courant::{AdminAnswer, AdminRequest, Collection, Died, Finding, Header, Refusal};
+use courant::{
+    AdminAnswer, AdminRequest, BrowsedMessage, Collection, Died, Finding, Header, Item, Refusal,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 
-/// Where a list of messages begins, and how long it is.
+/// The page and the filters of a list of messages.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct Part {
-    /// `next` of the page before.
+    /// The `next` value of the previous page.
     #[param(nullable = false)]
     after: Option<String>,
-    /// At most how many.
+    /// The maximum number of messages.
     #[param(nullable = false, minimum = 1, maximum = 1000, default = 100)]
     count: Option<usize>,
-    /// Only dead letters that died of this: `rejected`, `max-attempts`, `expired` or `overflow`.
+    /// Only dead letters with this cause: `rejected`, `max-attempts`, `expired` or `overflow`.
     #[param(nullable = false)]
     cause: Option<String>,
-    /// Only dead letters of which the last consumer said this.
+    /// Only dead letters for which the last consumer reported this error.
     #[param(nullable = false)]
     error: Option<String>,
-    /// Only dead letters that died there: `queue:NAME`.
+    /// Only dead letters from this queue, written as `queue:NAME`.
     #[param(schema_with = schema::died_in, required = false)]
     from: Option<String>,
 }
 
-/// Look at the messages of a queue, without side effects
+impl Listed for BrowsedMessage {
+    fn new(item: Item) -> Option<Self> {
+        match item {
+            Item::Message(message) => Some(*message),
+            _ => None,
+        }
+    }
+}
+
+/// Browse the messages of a queue
+///
+/// Returns the oldest messages first. Browsing neither removes nor locks them.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/messages", tag = "messages",
     params(("queue" = String, Path, description = "Name of the queue"), Part),
@@ -53,30 +66,39 @@ pub(crate) async fn browse(
     let (cause, error) = (part.cause.as_deref(), part.error.as_deref());
     let died = Died { queue: died_in(part.from.as_deref())?, cause, error };
     let has_any = died.queue.or(cause).or(error).is_some();
-    list_of(&caller, Collection::Messages, &place, has_any.then_some(died)).await
+    let listed = list_of(&caller, Collection::Messages, &place, has_any.then_some(died));
+    let Answer(Page::<BrowsedMessage> { items, next, total }) = listed.await?;
+    let session = caller.session()?;
+    let times = session.arrival_times(&items).await;
+    let items = items.iter().zip(times).map(|(message, time)| {
+        let mut shown = Waiting::new(message);
+        shown.enqueued = time;
+        shown
+    });
+    Ok(Answer(Page { items: items.collect(), next, total }))
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct Which {
-    /// The id of a message in it; the whole queue if it is not said.
+    /// The ID of a message to explain. By default, the whole queue is explained.
     #[param(schema_with = schema::id, required = false)]
     message: Option<String>,
 }
 
-/// What is so, the most important first.
+/// An explanation of a queue or a message.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Explained {
-    /// Each with the command that helps.
+    /// The findings, the most important first.
     findings: Vec<Found>,
 }
 
-/// One thing that is so.
+/// One finding of an explanation.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Found {
-    /// A sentence for people.
+    /// A human-readable description.
     sentence: String,
-    /// The command that helps; empty where none does.
+    /// A command that fixes the problem or shows more detail, or empty if there is none.
     command: String,
 }
 
@@ -86,7 +108,7 @@ impl From<Finding> for Found {
     }
 }
 
-/// Explain what a queue or a message waits for
+/// Explain why a queue or a message is stuck
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/explain", tag = "queues",
     params(("queue" = String, Path, description = "Name of the queue"), Which),
@@ -110,38 +132,38 @@ pub(crate) async fn explain(
     Ok(Answer(Explained { findings: found.into_iter().map(Found::from).collect() }))
 }
 
-/// A message that nobody publishes.
+/// A message whose routing is tested. It is not published.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Probe {
-    /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+    /// The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
     #[schema(schema_with = schema::place)]
     to: String,
     /// The routing key.
     #[serde(default)]
     #[schema(schema_with = schema::key, required = false)]
     key: String,
-    /// Its headers.
+    /// The message headers.
     #[serde(default)]
     #[schema(schema_with = schema::headers, required = false)]
     headers: BTreeMap<String, serde_json::Value>,
 }
 
-/// The way of a message.
+/// The route that a message would take.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Way {
-    /// What leads it on, in order; at most a thousand. One with an empty rule may stand for an
+    /// The matching bindings in order, at most 1,000. A step with an empty rule can also be an
     /// alternate exchange.
     steps: Vec<Binding>,
-    /// The queues that it reaches.
+    /// The queues that would receive the message.
     queues: Vec<String>,
-    /// How many live subscribers get it.
+    /// The number of live subscribers that would receive it.
     live: usize,
 }
 
-/// Say where a message would go
+/// Test how a message would be routed
 ///
-/// What the user may not inspect is left out.
+/// Nothing is published. Queues and exchanges that the user may not inspect are omitted.
 #[utoipa::path(
     post, path = "/v1/route", tag = "exchanges",
     request_body = Probe,
@@ -164,29 +186,31 @@ pub(crate) async fn route(
     }))
 }
 
-/// Messages to be moved.
+/// The messages to move.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Moves {
-    /// Their ids.
+    /// The message IDs.
     #[schema(schema_with = schema::ids)]
     messages: Vec<Id>,
-    /// `queue:NAME`, `topic:NAME` or `exchange:NAME`; dead letters go back into the queue that they
-    /// died in if it is not said.
+    /// The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`. By default, dead letters
+    /// return to the queue that dead-lettered them.
     #[schema(schema_with = schema::some_place, required = false)]
     to: Option<String>,
 }
 
-/// What became of them.
+/// The result of a move.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct MovedMessages {
-    /// How many were moved.
+    /// The number of messages that were moved.
     moved: u64,
-    /// Those that were not.
+    /// The messages that could not be moved, each with its error.
     refused: Vec<NotSettled>,
 }
 
-/// Move messages that no consumer has
+/// Move messages
+///
+/// A message that is delivered to a consumer and still unacked cannot be moved.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/move", tag = "messages",
     params(("queue" = String, Path, description = "Name of the queue")),

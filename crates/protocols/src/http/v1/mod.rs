@@ -3,6 +3,7 @@
 pub(crate) mod browse;
 pub(crate) mod claim;
 pub(crate) mod commit;
+pub(crate) mod connections;
 pub(crate) mod dead_letters;
 pub(crate) mod overview;
 pub(crate) mod policies;

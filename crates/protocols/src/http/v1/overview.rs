@@ -4,36 +4,33 @@ use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::browse::Found;
+use crate::http::v1::view::{Rates, tenths, words};
 use axum::Json as Answer;
-use courant::{Operation, Operations, Point, Session, UserReport};
+use courant::{Operation, Point, Session, UserReport};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// Names of all operations in a set.
-pub(crate) fn words(operations: Operations) -> Vec<&'static str> {
-    let permitted = Operation::ALL.into_iter().filter(|one| operations.has(*one));
-    permitted.map(Operation::as_str).collect()
-}
-
-/// Who asks.
+/// The current user.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Me {
-    /// The user's name; empty as long as there are no users.
+    /// The user's name, or empty if the broker has no users.
     user: String,
-    /// Whether there are users, so that one has to log in.
+    /// Whether the broker has users and therefore requires a login.
     login: bool,
-    /// The namespace that the request is about.
+    /// The namespace of this request.
     namespace: String,
-    /// All that the user may enter.
+    /// The namespaces that the user may access.
     namespaces: Vec<String>,
-    /// What the user may do with at least something there: `publish`, `consume`, `configure`,
-    /// `inspect`.
+    /// The permissions that the user has on at least one name in this namespace: `publish`,
+    /// `consume`, `configure` and `inspect`.
     may: Vec<&'static str>,
-    /// Whether they may inspect everything in all namespaces.
+    /// The permissions that the user has on every name in this namespace.
+    may_all: Vec<&'static str>,
+    /// Whether the user may inspect everything in all namespaces.
     sees_all: bool,
 }
 
-/// Say who asks, and what they may do
+/// Get the current user and their permissions
 #[utoipa::path(
     get, path = "/v1/me", tag = "overview",
     responses((status = 200, body = Me), (status = "default", response = Refusals))
@@ -41,12 +38,15 @@ pub(crate) struct Me {
 pub(crate) async fn me(caller: Caller) -> Result<Answer<Me>, Problem> {
     let session = caller.session()?;
     let view = session.view()?;
+    let on_all = |one: &Operation| caller.principal().may_with_all(*one, caller.namespace());
+    let may_all = Operation::ALL.into_iter().filter(on_all).map(Operation::as_str).collect();
     Ok(Answer(Me {
         user: caller.user().to_owned(),
         login: caller.connection.gate.broker.has_credentials(),
         namespace: caller.namespace().to_owned(),
         namespaces: namespaces(&session)?,
         may: words(view.operations_on_any()),
+        may_all,
         sees_all: view.allow_everywhere().is_ok(),
     }))
 }
@@ -66,24 +66,26 @@ fn namespaces(session: &Session) -> Result<Vec<String>, Problem> {
 /// A user.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct User {
-    /// The name.
+    /// The user's name.
     name: String,
-    /// Names of roles.
+    /// The names of the user's roles.
     roles: Vec<String>,
-    /// How many connections there are at the moment.
+    /// The number of open connections.
     sessions: usize,
 }
 
 /// All users.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Users {
-    /// In order of their names.
+    /// The users, sorted by name.
     items: Vec<User>,
 }
 
-/// List users, for who may inspect everything in all namespaces
+/// List users
+///
+/// Requires the inspect permission for everything in all namespaces.
 #[utoipa::path(
-    get, path = "/v1/users", tag = "lists",
+    get, path = "/v1/users", tag = "overview",
     responses((status = 200, body = Users), (status = "default", response = Refusals))
 )]
 pub(crate) async fn users(caller: Caller) -> Result<Answer<Users>, Problem> {
@@ -95,105 +97,82 @@ pub(crate) async fn users(caller: Caller) -> Result<Answer<Users>, Problem> {
     Ok(Answer(Users { items: users.map(user).collect() }))
 }
 
-/// Messages a second.
-#[derive(Debug, Clone, Copy, Default, Serialize, ToSchema)]
-pub(crate) struct Rates {
-    /// Published.
-    published: f64,
-    /// Delivered.
-    delivered: f64,
-    /// Settled.
-    settled: f64,
-}
-
-impl From<courant::Rates> for Rates {
-    fn from(courant::Rates { published, delivered, settled }: courant::Rates) -> Self {
-        let [published, delivered, settled] = [published, delivered, settled].map(tenths);
-        Self { published, delivered, settled }
-    }
-}
-
-/// Nobody wants to know it better.
-fn tenths(rate: f64) -> f64 {
-    (rate * 10.0).round() / 10.0
-}
-
-/// The queue with the message that has waited longest.
+/// The oldest ready message.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Oldest {
-    /// Its name.
+    /// The name of its queue.
     queue: String,
-    /// Since when, in milliseconds since 1970.
+    /// When it arrived, in milliseconds since 1970.
     since: u64,
 }
 
-/// The disk, in bytes.
+/// Disk usage, in bytes.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Disk {
-    /// What the log takes.
+    /// The size of the write-ahead log.
     log: u64,
-    /// What is free.
+    /// The free space.
     free: u64,
-    /// All that there is.
+    /// The total capacity.
     capacity: u64,
 }
 
-/// The memory, in bytes.
+/// Memory usage, in bytes.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Memory {
-    /// What the broker takes.
+    /// The memory that the broker uses.
     used: u64,
-    /// Above that publishers have to wait.
+    /// The usage above which publishers are blocked.
     limit: u64,
 }
 
-/// A queue that does not move.
+/// A queue that makes no progress.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Stuck {
-    /// Its name.
+    /// The queue's name.
     queue: String,
     #[serde(flatten)]
     found: Found,
 }
 
-/// How the broker is doing. What is said of queues is about those that the user may look at.
+/// The broker's status. Queue figures cover only the queues that the user may inspect.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Overview {
-    /// The version that runs.
+    /// The broker's version.
     version: &'static str,
-    /// When it was started, in milliseconds since 1970.
+    /// When the broker started, in milliseconds since 1970.
     started: u64,
-    /// What time it is there, in milliseconds since 1970.
+    /// The broker's current time, in milliseconds since 1970.
     now: u64,
-    /// `ok`, or `failing`.
+    /// `ok`, or `failing` if there are problems.
     status: &'static str,
-    /// What is wrong, and what to do about it.
+    /// The current problems, each with a suggested fix.
     problems: Vec<&'static str>,
-    /// Queues.
+    /// The number of queues.
     queues: u64,
-    /// Connections; null for users who may not look at everything in the namespace.
+    /// The number of connections, or null without the inspect permission for the whole namespace.
     connections: Option<u64>,
-    /// Consumers of queues.
+    /// The number of queue consumers.
     consumers: u64,
-    /// Messages that wait for a consumer.
+    /// The number of ready messages.
     ready: u64,
-    /// Messages that wait for their time.
+    /// The number of delayed messages.
     delayed: u64,
-    /// Messages that are delivered and not settled.
+    /// The number of unacked messages.
     open: u64,
-    /// Bytes of all messages.
+    /// The total size of all messages, in bytes.
     bytes: u64,
-    /// The message that has waited longest for a consumer.
+    /// The oldest ready message.
     oldest: Option<Oldest>,
-    /// Messages a second.
+    /// The message rates.
     rates: Rates,
-    /// Messages in queues of dead letters.
+    /// The number of messages in dead-letter queues.
     dead_letters: u64,
-    /// Null as `connections` is.
+    /// Disk usage, or null without the inspect permission for the whole namespace.
     disk: Option<Disk>,
-    /// Null as `connections` is.
+    /// Memory usage, or null without the inspect permission for the whole namespace.
     memory: Option<Memory>,
-    /// At most ten queues that do not move, the fullest first.
+    /// Up to ten queues that make no progress, the longest first.
     stuck: Vec<Stuck>,
 }
 
@@ -231,9 +210,9 @@ impl From<courant::Overview> for Overview {
     }
 }
 
-/// Say how the broker is doing
+/// Get the broker's status
 ///
-/// Numbers of queues are at most ten seconds old.
+/// Queue figures are up to ten seconds old.
 #[utoipa::path(
     get, path = "/v1/overview", tag = "overview",
     responses((status = 200, body = Overview), (status = "default", response = Refusals))
@@ -242,23 +221,23 @@ pub(crate) async fn overview(caller: Caller) -> Result<Answer<Overview>, Problem
     Ok(Answer(caller.session()?.overview().await?.into()))
 }
 
-/// The last hour. All lists have the same length, the oldest first, with null where nothing was
-/// noted yet.
+/// Samples of the last hour, oldest first. All lists have the same length, and contain null where
+/// no sample was taken.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct History {
-    /// From one number to the next, in milliseconds.
+    /// The interval between samples, in milliseconds.
     step: u64,
-    /// When the last numbers were noted, in milliseconds since 1970.
+    /// The time of the last sample, in milliseconds since 1970.
     end: u64,
-    /// Messages published a second.
+    /// The publish rate, per second.
     published: Vec<Option<f64>>,
-    /// Messages delivered a second.
+    /// The delivery rate, per second.
     delivered: Vec<Option<f64>>,
-    /// Messages settled a second.
+    /// The rate of acks, nacks and rejects, per second.
     settled: Vec<Option<f64>>,
-    /// Messages that waited for a consumer.
+    /// The number of ready messages.
     waiting: Vec<Option<u64>>,
-    /// Bytes of all messages.
+    /// The total size of all messages, in bytes.
     bytes: Vec<Option<u64>>,
 }
 
@@ -285,7 +264,7 @@ impl From<courant::History> for History {
     }
 }
 
-/// Show the last hour of the whole broker
+/// Get the broker's history for the last hour
 #[utoipa::path(
     get, path = "/v1/history", tag = "overview",
     responses((status = 200, body = History), (status = "default", response = Refusals))
@@ -294,7 +273,7 @@ pub(crate) async fn history(caller: Caller) -> Result<Answer<History>, Problem> 
     Ok(Answer(caller.session()?.history()?.into()))
 }
 
-/// Show the last hour of a queue
+/// Get a queue's history for the last hour
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/history", tag = "queues",
     params(("queue" = String, Path, description = "Name of the queue")),

@@ -10,23 +10,23 @@ use courant::{Collection, Find, SortBy};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
-/// Which queues are listed, and in which order.
+/// The page, filter and order of a list of queues.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct Listing {
-    /// `next` of the page before.
+    /// The `next` value of the previous page.
     #[param(nullable = false)]
     after: Option<String>,
-    /// At most how many.
+    /// The maximum number of queues.
     #[param(nullable = false, minimum = 1, maximum = 1000, default = 100)]
     count: Option<usize>,
-    /// Only those with this text in their names, in large or small letters.
+    /// Only queues whose name contains this text, ignoring case.
     #[param(nullable = false)]
     search: Option<String>,
-    /// By what they are sorted.
+    /// The sort key.
     #[param(nullable = false, inline)]
     sort: Option<Sort>,
-    /// The highest first.
+    /// Sort in descending order.
     #[serde(default)]
     #[param(required = false)]
     descending: bool,
@@ -36,23 +36,25 @@ pub(crate) struct Listing {
     internal: bool,
 }
 
-/// By what queues are sorted.
+/// A sort key for queues.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Sort {
-    /// Their names.
+    /// The name.
     Name,
-    /// Messages that wait for a consumer.
+    /// The number of ready messages.
     Ready,
-    /// Messages that are delivered and not settled.
+    /// The number of unacked messages.
+    Unacked,
+    /// The original name of `unacked`.
     Open,
-    /// Bytes of all of them.
+    /// The total size of the messages.
     Bytes,
-    /// How long a message has waited.
+    /// The age of the oldest ready message.
     Oldest,
-    /// Messages published a second.
+    /// The publish rate.
     Published,
-    /// Messages delivered a second.
+    /// The delivery rate.
     Delivered,
 }
 
@@ -61,7 +63,7 @@ impl From<Sort> for SortBy {
         match sort {
             Sort::Name => Self::Name,
             Sort::Ready => Self::Ready,
-            Sort::Open => Self::Open,
+            Sort::Unacked | Sort::Open => Self::Open,
             Sort::Bytes => Self::Bytes,
             Sort::Oldest => Self::Oldest,
             Sort::Published => Self::Published,
@@ -72,10 +74,10 @@ impl From<Sort> for SortBy {
 
 /// List queues
 ///
-/// With `search`, `sort` or `descending` the counts are up to ten seconds old, and a page may show
-/// again what has moved meanwhile.
+/// With `search`, `sort` or `descending`, the counts are up to ten seconds old, and a queue whose
+/// rank changes between requests can appear on two pages.
 #[utoipa::path(
-    get, path = "/v1/queues", tag = "lists",
+    get, path = "/v1/queues", tag = "queues",
     params(Listing),
     responses((status = 200, body = Page<Queue>), (status = "default", response = Refusals))
 )]
@@ -110,7 +112,7 @@ fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Answer<Page<Queue>>,
     });
     let after = skip.saturating_add(found.len());
     let items = found.into_iter().filter_map(|found| {
-        // One that is gone meanwhile is left out. The counts are those that it is sorted by.
+        // Skip a queue that has been deleted, and report the counts that were used for sorting.
         let mut queue = session.queue(found.name.as_str()).ok()?;
         queue.counts = found.counts;
         Some(Queue::new(found.name.to_string(), &queue).seen_in(&session, &view))

@@ -4,6 +4,7 @@ use crate::native::text::message::write_message;
 use crate::native::text::refusal;
 use crate::net::socket::Writer;
 use crate::net::write_buffer::Sending;
+use crate::refusal::Refused;
 use crate::subscriptions::{Subscription, Subscriptions};
 use courant::{Alarm, Cause, Client, Flush, Message, Outlet, Refusal, SubscriptionNames, Tag};
 use courant_wire::text::reply;
@@ -71,6 +72,10 @@ impl Outlet for TextOutlet {
 
     fn refused(&mut self, refusal: Refusal) {
         refusal::write(&mut self.sending.out, refusal, "");
+    }
+
+    fn closed_by_admin(&mut self) {
+        refusal::write_reply(&mut self.sending.out, &Refused::closed_by_admin(), None, None);
     }
 
     fn bytes(&mut self, bytes: &mut Vec<u8>) {
