@@ -11,7 +11,7 @@ export default defineConfig(
       // The same limits as for Rust (STYLE.md).
       "max-lines-per-function": ["error", { max: 70, skipComments: true, skipBlankLines: true }],
       "max-lines": ["error", { max: 400, skipComments: true, skipBlankLines: true }],
-      // Actions tell by themselves how they went.
+      // Event handlers report their own errors.
       "@typescript-eslint/no-misused-promises": [
         "error",
         { checksVoidReturn: { attributes: false } },
@@ -20,7 +20,7 @@ export default defineConfig(
         "error",
         { allowForKnownSafeCalls: [{ from: "package", name: "test", package: "node:test" }] },
       ],
-      // Names of clients and users are empty where there are none.
+      // Missing client IDs and user names are empty strings.
       "@typescript-eslint/prefer-nullish-coalescing": [
         "error",
         { ignorePrimitives: { string: true } },

@@ -1,7 +1,7 @@
-/** Requests to the broker, with the login of this tab. Names are escaped, answers are typed. */
+/** Sends requests to the broker with this tab's credentials. */
 
-/** A refusal of the broker, in its own words. */
-export class Refused extends Error {
+/** A failed request. The status is 0 if the broker did not respond or was not contacted. */
+export class ApiError extends Error {
   constructor(
     readonly status: number,
     message: string,
@@ -11,20 +11,20 @@ export class Refused extends Error {
 }
 
 let onLogin: () => void = () => undefined;
-let onAnswer: (isThere: boolean) => void = () => undefined;
+let onResponse: (isReachable: boolean) => void = () => undefined;
 let namespace = "/";
 
-/** Calls back when the broker wants a login. */
+/** Registers the callback for a response that requires a login. */
 export function whenLoginIsNeeded(then: () => void): void {
   onLogin = then;
 }
 
-/** Calls back with each answer of the broker, and with `false` for each that did not come. */
-export function whenAnswered(then: (isThere: boolean) => void): void {
-  onAnswer = then;
+/** Registers a callback that learns after each request whether the broker responded. */
+export function whenResponded(then: (isReachable: boolean) => void): void {
+  onResponse = then;
 }
 
-/** All names of further requests belong to this namespace. */
+/** Sets the namespace of all later requests. */
 export function setNamespace(name: string): void {
   namespace = name;
 }
@@ -34,7 +34,7 @@ function loginKey(): string {
   return `courant-login:${location.pathname}`;
 }
 
-/** Keeps a user and a password until the tab is closed. */
+/** Stores the credentials until the tab is closed. */
 export function logIn(user: string, password: string): void {
   const bytes = new TextEncoder().encode(`${user}:${password}`);
   sessionStorage.setItem(loginKey(), btoa(String.fromCharCode(...bytes)));
@@ -65,14 +65,14 @@ export function at(parts: TemplateStringsArray, ...names: string[]): string {
 
 /** Adds the parameters that have a value to a path, which may already have a query. */
 export function withQuery(path: string, query: Record<string, string | number | null>): string {
-  const said = Object.entries(query).filter(([, value]) => value !== null && value !== "");
-  if (said.length === 0) return path;
-  const parameters = new URLSearchParams(said.map(([name, value]) => [name, String(value)]));
+  const fields = Object.entries(query).filter(([, value]) => value !== null && value !== "");
+  if (fields.length === 0) return path;
+  const parameters = new URLSearchParams(fields.map(([name, value]) => [name, String(value)]));
   return `${path}${path.includes("?") ? "&" : "?"}${parameters}`;
 }
 
-/** Sends a request, and gives what the answer holds; throws `Refused`. */
-export async function ask<T>(
+/** Sends a request and returns the parsed response. Throws `ApiError`. */
+export async function request<T>(
   method: string,
   path: string,
   body?: unknown,
@@ -92,32 +92,32 @@ export async function ask<T>(
     signal: signal ?? null,
   }).catch((reason: unknown) => {
     if (signal?.aborted) throw reason;
-    onAnswer(false);
-    throw new Refused(0, "The broker does not answer. Is it running?");
+    onResponse(false);
+    throw new ApiError(0, "Cannot reach the broker. Check that it is running.");
   });
-  onAnswer(true);
+  onResponse(true);
   if (response.status === 401) onLogin();
   const text = await response.text();
   const isJson = response.headers.get("Content-Type")?.includes("json") ?? false;
-  const answer: unknown = isJson && text ? JSON.parse(text) : undefined;
-  if (response.ok) return answer as T;
-  const { detail } = (answer ?? {}) as { detail?: string };
-  throw new Refused(response.status, detail ?? `The broker answered ${response.status}.`);
+  const parsed: unknown = isJson && text ? JSON.parse(text) : undefined;
+  if (response.ok) return parsed as T;
+  const { detail } = (parsed ?? {}) as { detail?: string };
+  throw new ApiError(response.status, detail ?? `The broker returned HTTP ${response.status}.`);
 }
 
-/** As `ask`, for what changes something: all that is on the page is read again. */
+/** Like `request`, but refreshes the page's data afterward. */
 export async function change<T>(method: string, path: string, body?: unknown): Promise<T> {
-  const answer = await ask<T>(method, path, body);
-  readAgain();
-  return answer;
+  const parsed = await request<T>(method, path, body);
+  refresh();
+  return parsed;
 }
 
-/** Has everything that is on the page read again, now. */
-export function readAgain(): void {
+/** Reloads all data on the page immediately. */
+export function refresh(): void {
   dispatchEvent(new Event("courant-changed"));
 }
 
-/** Calls back when that is due; gives what ends it. */
+/** Registers a callback for `refresh`. Returns a function that removes it. */
 export function whenChanged(then: () => void): () => void {
   addEventListener("courant-changed", then);
   return () => {
@@ -125,7 +125,7 @@ export function whenChanged(then: () => void): () => void {
   };
 }
 
-/** What went wrong, for people. */
+/** Returns the message of a caught error. */
 export function reason(problem: unknown): string {
   return problem instanceof Error ? problem.message : String(problem);
 }

@@ -1,18 +1,20 @@
-/** The frame around all pages: who looks, where they are, and where they can go. */
+/** The frame around all pages: login, navigation and the table of routes. */
 import "uplot/dist/uPlot.min.css";
 import "./app.css";
 import { render, type FunctionComponent, type JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import type { Me } from "./answers.ts";
+import type { Me } from "./types.ts";
 import {
-  ask, logOut, reason, Refused, setNamespace, whenAnswered, whenLoginIsNeeded,
+  request, logOut, reason, ApiError, setNamespace, whenResponded, whenLoginIsNeeded,
 } from "./api.ts";
 import { showControls } from "./controls.ts";
 import { Notes } from "./dialog.tsx";
 import { Login } from "./login.tsx";
-import { Reader } from "./me.ts";
+import { CurrentUser } from "./user.ts";
 import { ConnectionsPage } from "./pages/connections.tsx";
 import { DeadLettersPage } from "./pages/dead-letters.tsx";
+import { ExchangePage } from "./pages/exchange.tsx";
+import { ExchangesPage } from "./pages/exchanges.tsx";
 import { OverviewPage } from "./pages/overview.tsx";
 import { PoliciesPage } from "./pages/policies.tsx";
 import { QueuePage } from "./pages/queue.tsx";
@@ -21,22 +23,23 @@ import { RoutingPage } from "./pages/routing.tsx";
 import { SchedulesPage } from "./pages/schedules.tsx";
 import { StoragePage } from "./pages/storage.tsx";
 import { UsersPage } from "./pages/users.tsx";
-import { Empty, Page, Problem } from "./parts.tsx";
+import { Empty, Page, Problem } from "./components.tsx";
 import { link, namespaceOf, useRoute, type Route } from "./route.ts";
 
 type PageOf = FunctionComponent<{ route: Route }>;
 
-/** One page for each first word of the address; the second is for one thing of its list. */
+/** The first path segment selects a page. With a second segment, `one` shows a single item. */
 const PAGES: { path: string; name: string; page: PageOf; one?: PageOf; needsAll?: true }[] = [
   { path: "", name: "Overview", page: OverviewPage },
   { path: "queues", name: "Queues", page: QueuesPage, one: QueuePage },
-  { path: "dead-letters", name: "Dead letters", page: DeadLettersPage },
+  { path: "exchanges", name: "Exchanges", page: ExchangesPage, one: ExchangePage },
   { path: "routing", name: "Routing", page: RoutingPage },
-  { path: "policies", name: "Policies", page: PoliciesPage },
-  { path: "schedules", name: "Schedules", page: SchedulesPage },
   { path: "connections", name: "Connections", page: ConnectionsPage },
+  { path: "dead-letters", name: "Dead letters", page: DeadLettersPage },
+  { path: "schedules", name: "Schedules", page: SchedulesPage },
+  { path: "policies", name: "Policies", page: PoliciesPage },
   { path: "users", name: "Users", page: UsersPage, needsAll: true },
-  { path: "storage", name: "Log and disk", page: StoragePage, needsAll: true },
+  { path: "storage", name: "Storage", page: StoragePage, needsAll: true },
 ];
 
 function App(): JSX.Element {
@@ -44,29 +47,29 @@ function App(): JSX.Element {
   const [me, setMe] = useState<Me | null>(null);
   const [needsLogin, setNeedsLogin] = useState(false);
   const [problem, setProblem] = useState("");
-  const [isThere, setThere] = useState(true);
-  const meet = async () => {
+  const [isReachable, setReachable] = useState(true);
+  const identify = async () => {
     try {
-      setMe(await ask<Me>("GET", "me"));
+      setMe(await request<Me>("GET", "me"));
       setNeedsLogin(false);
       setProblem("");
     } catch (problem) {
-      if (problem instanceof Refused && problem.status === 401) return;
+      if (problem instanceof ApiError && problem.status === 401) return;
       setProblem(reason(problem));
-      setTimeout(() => void meet(), 5000);
+      setTimeout(() => void identify(), 5000);
     }
   };
   useEffect(() => {
     whenLoginIsNeeded(() => {
       setNeedsLogin(true);
     });
-    whenAnswered(setThere);
+    whenResponded(setReachable);
   }, []);
   useEffect(() => {
     setNamespace(namespace);
-    void meet();
+    void identify();
   }, [namespace]);
-  if (needsLogin) return <Login then={meet} />;
+  if (needsLogin) return <Login then={identify} />;
   if (problem) {
     return (
       <main class="alone">
@@ -76,31 +79,31 @@ function App(): JSX.Element {
     );
   }
   if (me?.namespace !== namespace) return <main class="alone" aria-busy="true" />;
-  const leave = () => {
+  const signOut = () => {
     logOut();
     setMe(null);
     setNeedsLogin(true);
   };
   return (
-    <Reader.Provider value={me} key={namespace}>
-      <Frame me={me} leave={leave} isThere={isThere} />
+    <CurrentUser.Provider value={me} key={namespace}>
+      <Frame me={me} signOut={signOut} isReachable={isReachable} />
       <Notes />
-    </Reader.Provider>
+    </CurrentUser.Provider>
   );
 }
 
 interface FrameProps {
   me: Me;
-  leave: () => void;
-  isThere: boolean;
+  signOut: () => void;
+  isReachable: boolean;
 }
 
-function Frame({ me, leave, isThere }: FrameProps): JSX.Element {
+function Frame({ me, signOut, isReachable }: FrameProps): JSX.Element {
   const route = useRoute();
   const [isOpen, setOpen] = useState(false);
   const [first = "", second] = route.path;
   const entry = PAGES.find((page) => page.path === first);
-  const Shown = (second === undefined ? entry?.page : entry?.one) ?? Nowhere;
+  const Shown = (second === undefined ? entry?.page : entry?.one) ?? NotFound;
   useEffect(() => {
     setOpen(false);
     scrollTo(0, 0);
@@ -128,12 +131,13 @@ function Frame({ me, leave, isThere }: FrameProps): JSX.Element {
               {name}
             </a>
           ))}
-          <Place me={me} leave={leave} />
+          <a href="docs">HTTP API</a>
+          <Account me={me} signOut={signOut} />
         </nav>
       </header>
       <main>
-        {!isThere && (
-          <Problem text="The broker does not answer. This is what it said last." />
+        {!isReachable && (
+          <Problem text="Cannot reach the broker. The data below may be out of date." />
         )}
         <Shown key={`${first}/${second ?? ""}`} route={route} />
       </main>
@@ -141,8 +145,8 @@ function Frame({ me, leave, isThere }: FrameProps): JSX.Element {
   );
 }
 
-/** The namespace and the user, where there are any. */
-function Place({ me, leave }: Pick<FrameProps, "me" | "leave">): JSX.Element | null {
+/** The namespace selector and the logout button, if the broker needs them. */
+function Account({ me, signOut }: Pick<FrameProps, "me" | "signOut">): JSX.Element | null {
   if (!me.login && me.namespaces.length < 2) return null;
   return (
     <div class="place">
@@ -161,17 +165,17 @@ function Place({ me, leave }: Pick<FrameProps, "me" | "leave">): JSX.Element | n
       )}
       {me.login && (
         <p>
-          {me.user} <button type="button" class="quiet small" onClick={leave}>Log out</button>
+          {me.user} <button type="button" class="quiet small" onClick={signOut}>Log out</button>
         </p>
       )}
     </div>
   );
 }
 
-function Nowhere(): JSX.Element {
+function NotFound(): JSX.Element {
   return (
     <Page title="Not found">
-      <Empty>There is no such page. <a href={link([])}>Go to the overview</a>.</Empty>
+      <Empty>This page does not exist. <a href={link([])}>Go to the overview</a>.</Empty>
     </Page>
   );
 }

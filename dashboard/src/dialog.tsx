@@ -1,17 +1,17 @@
-/** Questions in front of the page, and what became of actions. */
+/** Modal dialogs, and notifications about the results of actions. */
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { reason } from "./api.ts";
-import { Problem } from "./parts.tsx";
+import { Problem } from "./components.tsx";
 
 interface DialogProps {
   title: string;
-  /** The word on the button that does it. */
+  /** The label of the submit button. */
   verb: string;
   isDangerous?: boolean;
   isWide?: boolean;
   isReady?: boolean;
-  /** Does it; the dialog closes unless this throws. */
+  /** Performs the action. The dialog closes unless this throws. */
   act: () => Promise<void>;
   close: () => void;
   children: ComponentChildren;
@@ -23,14 +23,18 @@ export function Dialog(props: DialogProps): JSX.Element {
   const [isBusy, setBusy] = useState(false);
   useEffect(() => {
     dialog.current?.showModal();
-    // Long texts begin at their beginning.
+    // Show a long text from its start.
     const first = document.activeElement;
     if (first instanceof HTMLTextAreaElement) {
       first.setSelectionRange(0, 0);
       first.scrollTop = 0;
     }
   }, []);
-  // This gives the focus back to where it was, and then tells the page.
+  // The error is at the bottom, which a tall dialog may not show.
+  useEffect(() => {
+    if (problem) dialog.current?.scrollTo(0, dialog.current.scrollHeight);
+  }, [problem]);
+  // Closing restores the previous focus, and then calls `props.close`.
   const leave = () => dialog.current?.close();
   const submit = async (event: Event) => {
     event.preventDefault();
@@ -76,17 +80,17 @@ interface Note {
 
 let show: (note: Note) => void = () => undefined;
 
-/** Tells what was done; screen readers say it. */
-export function tell(text: string, isBad = false): void {
+/** Shows a notification, which screen readers also announce. */
+export function notify(text: string, isBad = false): void {
   show({ text, isBad });
 }
 
-/** Does something, and tells how it went. */
+/** Runs an action, and shows its result or its error. */
 export async function attempt(act: () => Promise<string>): Promise<void> {
   try {
-    tell(await act());
+    notify(await act());
   } catch (problem) {
-    tell(reason(problem), true);
+    notify(reason(problem), true);
   }
 }
 

@@ -1,13 +1,13 @@
 /**
- * Places exchanges and queues for a picture: exchanges in columns from left to right, each behind
- * those that lead to it, and all queues in the last column. Within a column, things stand at the
- * average height of what they are connected to, which keeps lines short and crossings few.
+ * Lays out the routing diagram. Exchanges are arranged in columns, each to the right of its
+ * sources, and all queues are in the last column. Within a column, nodes are sorted by the average
+ * position of their neighbors, which keeps lines short and reduces crossings.
  */
-import type { Binding, Exchange, Rule } from "./answers.ts";
-import { nameOf } from "./words.ts";
+import type { Binding, Exchange, Rule } from "./types.ts";
+import { nameOf } from "./format.ts";
 
 export interface Edge {
-  /** Both as in exchange:NAME. */
+  /** Both ends have the form `exchange:NAME` or `queue:NAME`. */
   from: string;
   to: string;
   rule: string;
@@ -30,7 +30,7 @@ interface Way {
 
 export interface Line extends Edge {
   path: string;
-  /** Where its rule stands. */
+  /** The position of the label. */
   label: { x: number; y: number };
 }
 
@@ -42,26 +42,26 @@ export interface Picture {
 }
 
 export const WIDTH = 180;
-/** The room for all columns, if they need no more; the least and the most from one to the next. */
-const ROOM = 1000;
+/** The preferred total width, and the limits of the distance between columns. */
+const TOTAL_WIDTH = 1000;
 const STEP = { min: 270, max: 450 };
 const GAP = 12;
-/** The height of each line that arrives, of one that passes, and the room for a rule. */
+/** The heights of an incoming line and of a passing line, and the width of a label. */
 const ARRIVAL = 17;
 const LANE = 8;
 const LABEL = 55;
 
-/** What a binding wants of a message, in a few words. */
+/** Describes the routing key, weight or headers of a binding. */
 export function ruleText(rule: Rule): string {
   if (rule.key !== undefined) return rule.key || "empty key";
-  if (rule.weight !== undefined) return `share ${rule.weight}`;
+  if (rule.weight !== undefined) return `weight ${rule.weight}`;
   const headers = Object.entries(rule.headers ?? {});
   if (headers.length === 0) return "";
   const joint = rule.match?.startsWith("any") ? " or " : " and ";
   return headers.map(([name, value]) => `${name}=${String(value ?? "…")}`).join(joint);
 }
 
-/** Bindings, and where messages go that find no other way. */
+/** Returns an edge for each binding and for each alternate exchange. */
 export function edges(bindings: Binding[], exchanges: Exchange[]): Edge[] {
   const bound = bindings.map(({ from, to, rule }) => ({
     from: `exchange:${nameOf(from)}`, to, rule: ruleText(rule), isAlternate: false,
@@ -69,16 +69,16 @@ export function edges(bindings: Binding[], exchanges: Exchange[]): Edge[] {
   const alternates = exchanges.filter(({ alternate }) => alternate).map(({ name, alternate }) => ({
     from: `exchange:${name}`,
     to: `exchange:${alternate ?? ""}`,
-    rule: "if nothing else",
+    rule: "alternate",
     isAlternate: true,
   }));
   return [...bound, ...alternates];
 }
 
-/** The edges that can be reached from a place. */
+/** Returns the edges that are reachable from a node. */
 export function reachable(all: Edge[], from: string): Edge[] {
   const seen = new Set([from]);
-  // What is added while this runs is visited too.
+  // The loop also visits the nodes that it adds.
   for (const place of seen) {
     for (const edge of all) if (edge.from === place) seen.add(edge.to);
   }
@@ -89,13 +89,14 @@ export function draw(all: Edge[]): Picture {
   const ids = [...new Set(all.flatMap((edge) => [edge.from, edge.to]))];
   const columns = columnsOf(ids, all);
   const last = Math.max(1, ...columns.values());
-  const step = Math.min(STEP.max, Math.max(STEP.min, Math.floor((ROOM - WIDTH - 2) / last)));
+  const evenStep = Math.floor((TOTAL_WIDTH - WIDTH - 2) / last);
+  const step = Math.min(STEP.max, Math.max(STEP.min, evenStep));
   const box = (id: string, column: number, height: number): Box =>
     ({ id, column, x: column * step + 1, y: 0, height });
   const arrivals = (id: string) => all.filter((edge) => edge.to === id).length;
   const boxes = ids.map((id) =>
     box(id, columns.get(id) ?? 0, Math.max(36, arrivals(id) * ARRIVAL + 6)));
-  // A line that passes a column has a place of its own there, so that it is behind no box.
+  // A line that crosses a column gets its own lane there, so that no box hides it.
   const lanes: Box[] = [];
   const ways = all.map((edge, at): Way => {
     const [from = 0, to = 0] = [columns.get(edge.from), columns.get(edge.to)];
@@ -110,7 +111,7 @@ export function draw(all: Edge[]): Picture {
   return { boxes, lines: boxes.flatMap((one) => arriving(one, ways, at)), width, height };
 }
 
-/** Each exchange one column behind the last that leads to it; circles end after as many rounds. */
+/** Puts each exchange one column after its sources. The number of rounds limits cycles. */
 function columnsOf(ids: string[], all: Edge[]): Map<string, number> {
   const columns = new Map(ids.map((id) => [id, 0]));
   const between = all.filter((edge) => edge.to.startsWith("exchange:") && edge.to !== edge.from);
@@ -126,7 +127,7 @@ function columnsOf(ids: string[], all: Edge[]): Map<string, number> {
   return columns;
 }
 
-/** Gives the boxes their heights, and says how high the whole is. */
+/** Sets the vertical positions of the boxes, and returns the total height. */
 function arrange(boxes: Box[], ways: Way[]): number {
   const last = Math.max(0, ...boxes.map((box) => box.column));
   const columns = Array.from({ length: last + 1 }, (_, at) =>
@@ -160,14 +161,14 @@ function arrange(boxes: Box[], ways: Way[]): number {
   }
   const heights = columns.map(stack);
   const height = Math.max(0, ...heights);
-  // Short columns stand in the middle of the long ones.
+  // Center the shorter columns.
   columns.forEach((column, at) => {
     for (const box of column) box.y += (height - (heights[at] ?? 0)) / 2;
   });
   return height;
 }
 
-/** The lines to a box: they arrive one below the other, in the order of where they come from. */
+/** Returns the lines that end at a box, stacked in the order of their sources. */
 function arriving(target: Box, ways: Way[], at: Map<string, Box>): Line[] {
   const middle = (id: string | undefined) => {
     const box = at.get(id ?? "");
@@ -196,7 +197,7 @@ interface Point {
   y: number;
 }
 
-/** A curve that leaves and arrives level. */
+/** Returns a curve that is horizontal at both ends. */
 function curve(from: Point, to: Point): string {
   const bend = Math.max(15, (to.x - from.x) / 2);
   return `C${from.x + bend} ${from.y} ${to.x - bend} ${to.y} ${to.x} ${to.y}`;

@@ -1,22 +1,22 @@
-/** Headers as people type them, one a line: `NAME: VALUE`. Quotes hold what is no plain text. */
-import type { HeaderValue } from "./answers.ts";
-import { Refused } from "./api.ts";
+/** Converts headers to and from lines of `NAME: VALUE`. Ambiguous text is quoted as in JSON. */
+import type { HeaderValue } from "./types.ts";
+import { ApiError } from "./api.ts";
 
 const LINE = /^\s*("(?:[^"\\]|\\.)*"|[^":][^:]*?)\s*:\s*(.*?)\s*$/;
 
-/** Numbers, true, false and null keep their type. */
+/** Parses header lines. Numbers, true, false and null keep their types. */
 export function readHeaders(text: string): Record<string, HeaderValue> {
   const lines = text.split("\n").filter((line) => line.trim());
   return Object.fromEntries(lines.map((line) => {
     const [, name, value] = LINE.exec(line) ?? [];
     if (name === undefined || value === undefined) {
-      throw new Refused(0, `A header is written as NAME: VALUE, not as “${line}”.`);
+      throw new ApiError(0, `Invalid header “${line}”. Write each header as NAME: VALUE.`);
     }
     return [unquoted(name), readValue(value)];
   }));
 }
 
-/** The same backwards. */
+/** Formats headers so that `readHeaders` returns them unchanged. */
 export function writeHeaders(headers: Record<string, HeaderValue>): string {
   const lines = Object.entries(headers).map(([name, value]) => {
     const isPlain = !/^["\s]|[:\n]|\s$/.test(name) && name !== "";
@@ -29,7 +29,7 @@ export function writeHeaders(headers: Record<string, HeaderValue>): string {
 }
 
 function readValue(text: string): HeaderValue {
-  // Digits that a number would lose stay text.
+  // A value stays text if converting it to a number would lose digits.
   if (/^-?\d/.test(text) && String(Number(text)) === text) return Number(text);
   if (text === "true" || text === "false") return text === "true";
   return text === "null" ? null : unquoted(text.trim());

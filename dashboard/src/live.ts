@@ -1,11 +1,12 @@
-/** Answers that are kept fresh while somebody looks: nothing is asked while the tab is hidden. */
+/** Hooks that poll the broker. Polling pauses while the tab is hidden. */
 import { useEffect, useState } from "preact/hooks";
-import { ask, reason, Refused, whenChanged } from "./api.ts";
+import { ApiError, reason, request, whenChanged, withQuery } from "./api.ts";
+import type { Page } from "./types.ts";
 
 export interface Live<T> {
-  /** The last answer. It stays while only the parameters of the path change. */
+  /** The latest result. It is kept while only the query of the path changes. */
   data: T | undefined;
-  /** Why there is no newer one. */
+  /** The error of the latest attempt, if it failed. */
   problem: string | undefined;
 }
 
@@ -15,11 +16,37 @@ interface Kept<T> {
   problem?: string;
 }
 
-/** After how many milliseconds to read again, perhaps by what was read; never if that is 0. */
+/** The polling interval in milliseconds, or 0 for none. A function must have a stable identity. */
 type Every<T> = number | ((data: T) => number);
 
-/** Reads a path below /v1, again and again. A function in `every` has to be the same each time. */
+/** The most pages that `useList` loads. */
+const PAGES_MAX = 10;
+
+/** Polls a path below /v1. */
 export function useLive<T>(path: string | null, every: Every<T> = 5000): Live<T> {
+  return usePolled(path, (signal) => request<T>("GET", path ?? "", undefined, signal), every);
+}
+
+/** Polls all pages of a list. `next` is set in the result if the list was too long to load. */
+export function useList<T>(path: string | null, every = 5000): Live<Page<T>> {
+  return usePolled(path, async (signal) => {
+    const all: Page<T> = { items: [], next: null };
+    for (let pages = 0; pages < PAGES_MAX && (pages === 0 || all.next); pages++) {
+      const query = { count: 1000, after: all.next };
+      const page = await request<Page<T>>("GET", withQuery(path ?? "", query), undefined, signal);
+      all.items.push(...page.items);
+      all.next = page.next;
+    }
+    return all;
+  }, every);
+}
+
+/** Calls `load` repeatedly. `path` must change whenever `load` would load something else. */
+export function usePolled<T>(
+  path: string | null,
+  load: (signal: AbortSignal) => Promise<T>,
+  every: Every<T>,
+): Live<T> {
   const from = path?.split("?", 1)[0] ?? null;
   const [kept, setKept] = useState<Kept<T>>({ from });
   const [turn, setTurn] = useState(0);
@@ -32,15 +59,15 @@ export function useLive<T>(path: string | null, every: Every<T> = 5000): Live<T>
       isDue = false;
       let ms = typeof every === "number" ? every : 5000;
       try {
-        const data = await ask<T>("GET", path, undefined, end.signal);
+        const data = await load(end.signal);
         if (end.signal.aborted) return;
         if (typeof every === "function") ms = every(data);
         setKept({ from, data });
       } catch (problem) {
         if (end.signal.aborted) return;
         ms = 5000;
-        // That the broker does not answer is said above all pages.
-        if (problem instanceof Refused && problem.status === 0) return;
+        // The frame already reports an unreachable broker.
+        if (problem instanceof ApiError && problem.status === 0) return;
         setKept((old) => ({ ...(old.from === from ? old : { from }), problem: reason(problem) }));
       } finally {
         if (ms > 0 && !end.signal.aborted) timer = window.setTimeout(next, ms);

@@ -1,9 +1,9 @@
-/** Asks for a user of the broker, where there are any. */
+/** The login form, which appears if the broker has users. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { ask, logIn, logOut, reason } from "./api.ts";
-import { Field, Problem } from "./parts.tsx";
-import { sentence } from "./words.ts";
+import { request, logIn, logOut, reason } from "./api.ts";
+import { Field, Problem } from "./components.tsx";
+import { sentence } from "./format.ts";
 
 export function Login({ then }: { then: () => Promise<void> }): JSX.Element {
   const [user, setUser] = useState("");
@@ -13,7 +13,7 @@ export function Login({ then }: { then: () => Promise<void> }): JSX.Element {
     event.preventDefault();
     logIn(user, password);
     try {
-      await ask("GET", "me");
+      await request("GET", "me");
       await then();
     } catch (problem) {
       logOut();
@@ -24,7 +24,7 @@ export function Login({ then }: { then: () => Promise<void> }): JSX.Element {
     <main class="alone">
       <form class="card login" onSubmit={submit}>
         <h1><img src="icon.svg" alt="" />Log in to Courant</h1>
-        <Field label="User">
+        <Field label="Username">
           <input
             autocomplete="username"
             required

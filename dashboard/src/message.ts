@@ -1,17 +1,17 @@
-/** What can be said of a message without a page: its body as text, and where it died. */
-import type { HeaderValue, Message } from "./answers.ts";
+/** Formats message bodies, reads dead-letter headers, and matches messages against a filter. */
+import type { HeaderValue, Message, QueuedMessage } from "./types.ts";
 
-/** Longer bodies are shown as they are. */
+/** Longer bodies are not reformatted. */
 const PRETTY_MAX = 1_000_000;
 
-/** The first words of a body. */
+/** Returns the start of a body, on one line. */
 export function preview(message: Message): string {
   const text = message.payload?.slice(0, 300).replaceAll(/\s+/g, " ").trim();
   if (text) return text;
-  return message.payload_base64 ? "bytes that are no text" : "no body";
+  return message.payload_base64 ? "(binary)" : "(empty)";
 }
 
-/** JSON with line breaks, anything else as it is. Only spaces change: numbers stay as written. */
+/** Indents JSON and leaves other text alone. Only whitespace changes, so numbers stay exact. */
 export function pretty(text: string): string {
   if (!/^\s*[[{]/.test(text) || text.length > PRETTY_MAX) return text;
   try {
@@ -29,11 +29,11 @@ export function pretty(text: string): string {
     if ("{[,".includes(token)) return token + line();
     return token === ":" ? ": " : token;
   });
-  // A raw line break is never within a string.
+  // A JSON string cannot contain a raw line break, so this matches only empty containers.
   return spaced.replaceAll(/([{[])\n\s*([}\]])/g, "$1$2");
 }
 
-/** The first 512 bytes, sixteen a line, with what can be read of them. */
+/** Returns a hex dump of the first 512 bytes. */
 export function hexadecimal(binary: string): string {
   const lines = binary.slice(0, 512).match(/[^]{1,16}/g) ?? [];
   const shown = lines.map((line) => {
@@ -43,13 +43,42 @@ export function hexadecimal(binary: string): string {
   return shown.join("\n") + (binary.length > 512 ? "\n…" : "");
 }
 
-/** What the broker wrote about a death: `queue`, `cause`, `error`; empty for the living. */
+/** Returns a dead-letter header, such as `queue` or `cause`. Empty for other messages. */
 export function death(message: Message, name: string): string {
   return String(message.headers?.[`dead-letter-${name}`] ?? "");
 }
 
-/** The headers of its publisher, without those about its death. */
+/** Returns the publisher's headers, without the dead-letter headers. */
 export function ownHeaders(message: Message): Record<string, HeaderValue> {
   const all = Object.entries(message.headers ?? {});
   return Object.fromEntries(all.filter(([name]) => !name.startsWith("dead-letter-")));
+}
+
+/** Returns the size of a body in bytes. */
+export function sizeOf({ payload, payload_base64 }: Message): number {
+  if (payload_base64) return Math.floor((payload_base64.replace(/=+$/, "").length * 3) / 4);
+  return new TextEncoder().encode(payload ?? "").length;
+}
+
+/** Returns the number of deliveries. For a dead letter, these are the ones that failed earlier. */
+export function attemptsOf({ message, deliveries, state }: QueuedMessage): number {
+  // The broker's count does not include a delivery that is still unacked.
+  return Number(death(message, "attempts")) || deliveries + Number(state === "delivered");
+}
+
+export interface Filter {
+  /** Text to find in the ID, body, routing key, headers, publisher or last error. */
+  text: string;
+  /** A message state, or empty for all. */
+  state: string;
+}
+
+/** Returns true if a message passes a filter. Case is ignored. */
+export function matches(one: QueuedMessage, { text, state }: Filter): boolean {
+  if (state && one.state !== state) return false;
+  const { payload, key, correlation_id, headers } = one.message;
+  const lines = Object.entries(headers ?? {}).map(([name, value]) => `${name}: ${String(value)}`);
+  const wanted = text.trim().toLowerCase();
+  return [one.id, key, correlation_id, one.user, one.client_id, one.reason, ...lines, payload]
+    .some((field) => field?.toLowerCase().includes(wanted));
 }

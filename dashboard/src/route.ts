@@ -1,5 +1,5 @@
-/** Where the reader is: `#/queues/orders?search=x` is a path of decoded names, and parameters. */
-import { useEffect, useState } from "preact/hooks";
+/** Hash routing. `#/queues/orders?search=x` is parsed into decoded path segments and a query. */
+import { useLayoutEffect, useState } from "preact/hooks";
 
 export interface Route {
   path: string[];
@@ -11,7 +11,7 @@ export function parse(hash: string): Route {
   return { path: path.split("/").filter(Boolean).map(decoded), query: new URLSearchParams(query) };
 }
 
-/** The name that was escaped; a link that somebody cut short is taken as it is. */
+/** Decodes a path segment. An invalid escape, as in a truncated link, is left unchanged. */
 function decoded(part: string): string {
   try {
     return decodeURIComponent(part);
@@ -20,23 +20,24 @@ function decoded(part: string): string {
   }
 }
 
-/** Where all names belong. It is in every address, so that links can be sent to others. */
+/** Returns the namespace. It is part of every URL, so that links can be shared. */
 export function namespaceOf({ query }: Route): string {
   return query.get("namespace") ?? "/";
 }
 
-/** A link to a page: names are escaped, parameters without a value left out. */
+/** Builds a link to a page. Names are escaped, and empty parameters are omitted. */
 export function link(path: string[], query: Record<string, string> = {}): string {
   const namespace = namespaceOf(parse(location.hash));
   const all = { namespace: namespace === "/" ? "" : namespace, ...query };
-  const said = Object.entries(all).filter(([, value]) => value !== "");
-  const parameters = said.length > 0 ? `?${new URLSearchParams(said)}` : "";
+  const fields = Object.entries(all).filter(([, value]) => value !== "");
+  const parameters = fields.length > 0 ? `?${new URLSearchParams(fields)}` : "";
   return `#/${path.map(encodeURIComponent).join("/")}${parameters}`;
 }
 
 export function useRoute(): Route {
   const [route, setRoute] = useState(() => parse(location.hash));
-  useEffect(() => {
+  // An ordinary effect runs after the next paint, and would miss a navigation before then.
+  useLayoutEffect(() => {
     const follow = () => {
       setRoute(parse(location.hash));
     };
@@ -48,7 +49,7 @@ export function useRoute(): Route {
   return route;
 }
 
-/** Changes parameters of this page without a step in the browser's history. */
+/** Changes the page's query without adding an entry to the browser's history. */
 export function setQuery(change: Record<string, string>): void {
   const { path, query } = parse(location.hash);
   history.replaceState(null, "", link(path, { ...Object.fromEntries(query), ...change }));

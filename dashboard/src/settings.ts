@@ -1,6 +1,6 @@
 /** The labels of queue settings, and conversions between their values and text. */
-import type { Queue, Settings, SettingValue } from "./answers.ts";
-import { Refused } from "./api.ts";
+import type { Queue, Settings, SettingValue } from "./types.ts";
+import { ApiError } from "./api.ts";
 
 type Form = "yes" | "count" | "bytes" | "time" | "text" | readonly string[];
 
@@ -28,7 +28,7 @@ export const GROUPS: { title: string; settings: Setting[] }[] = [
     ],
   },
   {
-    title: "When a message fails",
+    title: "Retries and dead letters",
     settings: [
       { name: "max_attempts", label: "Maximum attempts", form: "count",
         about: "After the last one, the message is dead-lettered." },
@@ -118,7 +118,7 @@ export function display({ form }: Setting, value: SettingValue | undefined): str
 const TIMES = { ms: 1, s: 1000, min: 60_000, h: 3_600_000, d: 86_400_000 };
 const SIZES = { B: 1, KiB: 1024, MiB: 1024 ** 2, GiB: 1024 ** 3, TiB: 1024 ** 4 };
 
-/** A value as it is typed: 5 min, 64 MiB. Nothing is lost: the largest unit that divides it. */
+/** Formats a value for an input field, such as 5 min or 64 MiB, in the largest exact unit. */
 export function write(form: Form, value: SettingValue | undefined): string {
   if (value === null || value === undefined) return "";
   if (typeof value !== "number" || (form !== "time" && form !== "bytes")) return String(value);
@@ -141,5 +141,5 @@ export function read(form: Form, text: string, label = ""): SettingValue {
   const value = Number(number) * (size ?? (unit === "" && form !== "time" ? 1 : NaN));
   if (Number.isInteger(value)) return value;
   const example = { time: "30 s or 5 min", bytes: "64 MiB", count: "1000" }[form];
-  throw new Refused(0, `${label}: “${typed}” is not understood; write it as in ${example}.`);
+  throw new ApiError(0, `${label}: “${typed}” is not valid. Enter a value such as ${example}.`);
 }

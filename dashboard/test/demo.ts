@@ -1,5 +1,5 @@
-/** A small shop on a broker: traffic, a slow consumer, a paused queue, and dead letters. */
-import { Door, escaped } from "./door.ts";
+/** Simulates a small shop: steady traffic, a slow consumer, a paused queue and dead letters. */
+import { Client, escaped } from "./client.ts";
 
 const TOPOLOGY = [
   "DECLARE exchange:orders kind:topic",
@@ -31,7 +31,7 @@ const TOPOLOGY = [
   `DECLARE schedule:invoice-run cron:${escaped("0 4 1 * *")} to:queue:invoices paused:yes`,
 ];
 
-/** What each consumer does: how long it takes, and of what every so-many-eth message dies. */
+/** Each consumer takes `ms` per message, and fails one in `every` messages with `error`. */
 const CONSUMERS = [
   { client: "eu-worker-1", queue: "orders-eu", credit: 50, ms: 5, every: 90, error: "timeout" },
   { client: "eu-worker-2", queue: "orders-eu", credit: 50, ms: 5, every: 130, error: "timeout" },
@@ -63,47 +63,47 @@ export interface Demo {
 
 /** Declares the shop and keeps it busy until it is stopped. */
 export async function play(address: string, login: Record<string, string> = {}): Promise<Demo> {
-  const doors: Door[] = [];
+  const clients: Client[] = [];
   const open = async (client_id: string) => {
-    const door = await Door.open(address, { client_id, ...login });
-    doors.push(door);
-    return door;
+    const client = await Client.open(address, { client_id, ...login });
+    clients.push(client);
+    return client;
   };
   const shop = await open("shop-frontend");
-  for (const line of TOPOLOGY) await shop.say(line);
+  for (const line of TOPOLOGY) await shop.send(line);
   for (const one of CONSUMERS) await consume(await open(one.client), one);
-  await (await open("price-board")).say("SUB topic:stock mode:live");
+  await (await open("price-board")).send("SUB topic:stock mode:live");
   await backlog(shop);
-  await shop.say("DECLARE queue:thumbnails change:yes paused:yes");
-  const timer = setInterval(traffic(shop, await open("stock-keeper")), 50);
+  await shop.send("DECLARE queue:thumbnails change:yes paused:yes");
+  const timer = setInterval(traffic(shop, await open("stock-keeper")), 100);
   return {
     stop: () => {
       clearInterval(timer);
-      for (const door of doors) door.close();
+      for (const client of clients) client.close();
     },
   };
 }
 
-async function consume(door: Door, one: (typeof CONSUMERS)[number]): Promise<void> {
+async function consume(client: Client, one: (typeof CONSUMERS)[number]): Promise<void> {
   let count = 0;
   let busy = Promise.resolve();
-  const settle = async (handle: string, dies: boolean) => {
+  const settle = async (handle: string, fails: boolean) => {
     await new Promise((done) => setTimeout(done, one.ms));
-    const verb = dies ? "NACK" : "ACK";
-    const reason = dies ? ` reason:${escaped(one.error)}` : "";
-    await door.say(`${verb} msg_id:${handle}${reason}`).catch(() => undefined);
+    const verb = fails ? "NACK" : "ACK";
+    const reason = fails ? ` reason:${escaped(one.error)}` : "";
+    await client.send(`${verb} msg_id:${handle}${reason}`).catch(() => undefined);
   };
-  await door.subscribe(`SUB queue:${one.queue} credit:${one.credit}`, ({ handle, attempt }) => {
+  await client.subscribe(`SUB queue:${one.queue} credit:${one.credit}`, ({ handle, attempt }) => {
     count += 1;
-    const dies = one.every > 0 && (attempt > 1 || count % one.every === 0);
-    busy = busy.then(() => settle(handle, dies));
+    const fails = one.every > 0 && (attempt > 1 || count % one.every === 0);
+    busy = busy.then(() => settle(handle, fails));
   });
 }
 
-async function backlog(shop: Door): Promise<void> {
+async function backlog(shop: Client): Promise<void> {
   const waits = [];
   for (let n = 1; n <= 240; n++) {
-    waits.push(shop.say("PUB queue:thumbnails content_type:application/json",
+    waits.push(shop.send("PUB queue:thumbnails content_type:application/json",
       JSON.stringify({ image: `products/${n}.jpg`, width: 320, height: 240 })));
     if (n <= 60) {
       waits.push(report(shop, n));
@@ -112,22 +112,22 @@ async function backlog(shop: Door): Promise<void> {
   await Promise.all(waits);
 }
 
-function report(shop: Door, n: number): Promise<string> {
+function report(shop: Client, n: number): Promise<string> {
   const body = JSON.stringify({ report: "turnover", month: `2026-${(n % 12) + 1}` });
-  return shop.say("PUB queue:reports content_type:application/json", body);
+  return shop.send("PUB queue:reports content_type:application/json", body);
 }
 
-/** One tick of the shop: about 800 messages a second, more and less over the minutes. */
-function traffic(shop: Door, stock: Door): () => void {
+/** Returns one tick of traffic. The total is about 150 messages per second, and varies slowly. */
+function traffic(shop: Client, stock: Client): () => void {
   let order = 10_000;
   let ticks = 0;
   const ignore = () => undefined;
   return () => {
     const [slow, quick] = [40_000, 13_000].map((ms) => Math.sin(Date.now() / ms));
-    const wave = 12 + 5 * (slow ?? 0) + 2 * (quick ?? 0) + 3 * Math.random();
+    const wave = 8 + 3 * (slow ?? 0) + 1.5 * (quick ?? 0) + 2 * Math.random();
     ticks += 1;
-    // Somewhat more than its consumer gets done.
-    if (ticks % 60 === 0) report(shop, ticks).catch(ignore);
+    // Reports arrive slightly faster than their consumer handles them.
+    if (ticks % 30 === 0) report(shop, ticks).catch(ignore);
     for (let n = 0; n < wave; n++) {
       order += 1;
       const region = order % 3 ? "eu" : "us";
@@ -138,13 +138,13 @@ function traffic(shop: Door, stock: Door): () => void {
         total: { amount: ((order * 37) % 20_000) / 100, currency: region === "eu" ? "EUR" : "USD" },
         items: [{ sku: `SKU-${order % 97}`, count: (order % 3) + 1 }],
       });
-      const said = `h:source=web hi:shop=${order % 4} content_type:application/json`;
-      shop.say(`PUB exchange:orders key:${region}.${event} ${said}`, body).catch(ignore);
+      const fields = `h:source=web hi:shop=${order % 4} content_type:application/json`;
+      shop.send(`PUB exchange:orders key:${region}.${event} ${fields}`, body).catch(ignore);
       if (order % 8 === 0) {
-        shop.say(`PUB exchange:shop key:pay ${said}`, body).catch(ignore);
-        shop.say(`PUB exchange:shop key:mail ${said}`, body).catch(ignore);
+        shop.send(`PUB exchange:shop key:pay ${fields}`, body).catch(ignore);
+        shop.send(`PUB exchange:shop key:mail ${fields}`, body).catch(ignore);
       }
-      if (order % 4 === 0) stock.say("PUB topic:stock", `SKU-${order % 97} -1`).catch(ignore);
+      if (order % 4 === 0) stock.send("PUB topic:stock", `SKU-${order % 97} -1`).catch(ignore);
     }
   };
 }

@@ -1,10 +1,10 @@
-/** Users of the broker log in to the page; what they may not do is not offered. */
+/** Logging in, and hiding the actions that a user may not perform. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
 import { startBroker, type Broker } from "./broker.ts";
-import { Door, escaped } from "./door.ts";
+import { Client, escaped } from "./client.ts";
 import { startProxy } from "./proxy.ts";
 import { openBrowser, Reader } from "./reader.ts";
 
@@ -26,6 +26,16 @@ name = "bob"
 password_hash = "${hash}"
 roles = ["look"]
 
+[[users]]
+name = "eve"
+password_hash = "${hash}"
+roles = ["team"]
+
+[[roles]]
+name = "team"
+inspect = ["#"]
+configure = ["team.#"]
+
 [[roles]]
 name = "all"
 ${all.join("\n")}
@@ -35,13 +45,15 @@ name = "look"
 inspect = ["orders.#"]
 `);
   browser = await openBrowser();
-  const door = await Door.open(broker.native, { user: "ann", password: "secret" });
-  await door.say("DECLARE queue:orders.eu");
-  await door.say("DECLARE queue:secret");
+  const client = await Client.open(broker.native, { user: "ann", password: "secret" });
+  await client.send("DECLARE queue:orders.eu");
+  await client.send("DECLARE queue:secret");
+  await client.send("DECLARE exchange:orders.events kind:fanout");
+  await client.send("BIND exchange:orders.events queue:orders.eu");
   for (const name of ["orders.daily", "secret.daily"]) {
-    await door.say(`DECLARE schedule:${name} cron:${escaped("0 0 * * *")} to:queue:orders.eu`);
+    await client.send(`DECLARE schedule:${name} cron:${escaped("0 0 * * *")} to:queue:orders.eu`);
   }
-  door.close();
+  client.close();
 });
 
 after(async () => {
@@ -57,20 +69,20 @@ async function logIn(user: string, password: string): Promise<Reader> {
   return reader;
 }
 
-/** Ends a visit that began without a login, which the broker refuses. */
+/** Closes the page, ignoring the 401 responses from before the login. */
 async function leave(reader: Reader): Promise<void> {
   reader.errors = reader.errors.filter((text) => !text.startsWith("401 "));
   await reader.leave();
 }
 
-test("a wrong password is refused in words, the right one lets in", async () => {
+test("a wrong password is rejected with a message, and the right one is accepted", async () => {
   const reader = await logIn("ann", "wrong");
-  await reader.reads(/User, password, token or certificate are not right/);
+  await reader.reads(/Invalid user name, password, token or certificate/);
   await reader.isUsable();
   await reader.shoot("login");
   await reader.page.getByLabel("Password").fill("secret");
   await reader.click(reader.button("Log in"));
-  await reader.reads("Fullest queues");
+  await reader.reads("Longest queues");
   await reader.click(reader.link("Users"));
   await reader.reads("bob");
   assert.doesNotMatch(await reader.page.content(), /argon2/);
@@ -83,13 +95,13 @@ test("a wrong password is refused in words, the right one lets in", async () => 
   await leave(reader);
 });
 
-test("who may only look at some queues sees these, and no button", async () => {
+test("a user who may only inspect some names sees those, and no actions", async () => {
   const reader = await logIn("bob", "secret");
   await reader.click(reader.link("Queues"));
   await reader.click(reader.link("orders.eu"));
-  await reader.reads("What it waits for");
-  for (const name of ["Publish", "Pause", "Purge", "Rewind", "Delete"]) {
-    assert.equal(await reader.button(name).count(), 0, name);
+  await reader.reads("orders.events");
+  for (const name of ["Publish", "Pause", "Purge", "Rewind", "Delete", "Add binding", /Unbind/]) {
+    assert.equal(await reader.button(name).count(), 0, String(name));
   }
   assert.equal(await reader.link("Messages").count(), 0);
   await reader.click(reader.link("Settings"));
@@ -100,6 +112,13 @@ test("who may only look at some queues sees these, and no button", async () => {
   assert.equal(await reader.button("New policy").count(), 0);
   await reader.click(reader.link("Queues"));
   await reader.reads("1 queue");
+  assert.equal(await reader.button("New queue").count(), 0);
+  await reader.click(reader.link("Exchanges"));
+  await reader.reads("1 exchange");
+  assert.equal(await reader.button("New exchange").count(), 0);
+  await reader.click(reader.link("orders.events"));
+  await reader.link("orders.eu").waitFor();
+  assert.equal(await reader.page.locator("main button").count(), 0);
   await reader.click(reader.link("Schedules"));
   await reader.page.locator(".calendar").getByText("orders.daily").first().waitFor();
   await reader.isUsable();
@@ -107,8 +126,24 @@ test("who may only look at some queues sees these, and no button", async () => {
   assert.deepEqual(await reader.page.locator("main button").allTextContents(),
     ["Previous", "Next", "Month", "Week"]);
   await reader.click(reader.link("Overview"));
-  await reader.reads("Fullest queues");
-  await reader.shoot("overview-of-some");
+  await reader.reads("Longest queues");
+  await reader.shoot("overview-restricted");
+  await leave(reader);
+});
+
+test("configuring some names allows neither closing connections nor changing others", async (t) => {
+  const client = await Client.open(broker.native,
+    { user: "ann", password: "secret", client_id: "worker" });
+  t.after(() => { client.close(); });
+  const reader = await logIn("eve", "secret");
+  await reader.click(reader.link("Connections"));
+  await reader.reads("worker");
+  assert.equal(await reader.button("Close worker").count(), 0);
+  await reader.click(reader.link("Exchanges"));
+  await reader.button("New exchange").waitFor();
+  await reader.click(reader.link("orders.events"));
+  await reader.link("orders.eu").waitFor();
+  assert.equal(await reader.page.locator("main button").count(), 0);
   await leave(reader);
 });
 
@@ -120,7 +155,7 @@ test("a login is not sent to a broker under another base path", async (t) => {
   await page.getByLabel("User").fill("ann");
   await page.getByLabel("Password").fill("secret");
   await reader.click(reader.button("Log in"));
-  await reader.reads("Fullest queues");
+  await reader.reads("Longest queues");
   const sent = page.waitForRequest(`${proxy.url}/two/v1/me`);
   await page.goto(`${proxy.url}/two/`);
   assert.equal((await sent).headers().authorization, undefined);

@@ -3,25 +3,25 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
 import { startBroker, type Broker } from "./broker.ts";
-import { Door, escaped } from "./door.ts";
+import { Client, escaped } from "./client.ts";
 import { startProxy, type Proxy } from "./proxy.ts";
 import { openBrowser, Reader } from "./reader.ts";
 
 let broker: Broker;
 let proxy: Proxy;
 let browser: Browser;
-let door: Door;
+let client: Client;
 
 before(async () => {
   broker = await startBroker();
   proxy = await startProxy({ "/mq/": broker.url });
   browser = await openBrowser();
-  door = await Door.open(broker.native, { client_id: "tester" });
+  client = await Client.open(broker.native, { client_id: "tester" });
 });
 
 after(async () => {
   await browser.close();
-  door.close();
+  client.close();
   proxy.stop();
   await broker.stop();
 });
@@ -29,27 +29,27 @@ after(async () => {
 /** Opens a queue, rewinds it (a POST with the name in its path), browses it and deletes it. */
 async function useQueue(url: string, name: string): Promise<void> {
   const queue = `queue:${escaped(name)}`;
-  await door.say(`DECLARE ${queue} retain:3600000`);
-  await door.say(`PUB ${queue}`, "the body");
-  await door.say(`GET ${queue} count:1 ack:auto`);
+  await client.send(`DECLARE ${queue} retain:3600000`);
+  await client.send(`PUB ${queue}`, "the body");
+  await client.send(`GET ${queue} count:1 ack:auto`);
   const reader = await Reader.open(browser, `${url}#/queues/${encodeURIComponent(name)}`);
   const { page } = reader;
   await page.getByRole("heading", { name, exact: true }).waitFor();
-  await page.locator(".figure", { hasText: "Handled and kept" })
+  await page.locator(".figure", { hasText: "Retained" })
     .getByText("1", { exact: true }).waitFor();
   await reader.click(reader.button("Rewind"));
-  await reader.click(reader.button("Deliver again"));
-  await reader.reads("1 message is delivered again.");
+  await reader.click(reader.button("Replay messages"));
+  await reader.reads("Requeued 1 message.");
   await reader.click(reader.link("Messages"));
   await reader.reads("the body");
   await page.reload();
   await reader.reads("the body");
   await reader.click(reader.button("Delete"));
   await reader.click(reader.button("Delete the queue"));
-  await reader.reads(`Queue ${name} is deleted.`);
-  await assert.rejects(door.say(`PUB ${queue}`, "too late"));
+  await reader.reads(`Deleted queue ${name}.`);
+  await assert.rejects(client.send(`PUB ${queue}`, "too late"));
   // A refresh that was due during the deletion may have found the queue missing.
-  reader.errors = reader.errors.filter((error) => !error.startsWith(`404 ${url}v1/queues/`));
+  reader.errors = reader.errors.filter((error) => !error.startsWith(`404 ${url}v1/`));
   await reader.leave();
 }
 

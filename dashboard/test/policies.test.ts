@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
-import type { Page, Policy } from "../src/answers.ts";
+import type { Page, Policy } from "../src/types.ts";
 import { startBroker, type Broker } from "./broker.ts";
-import { Door } from "./door.ts";
+import { Client } from "./client.ts";
 import { openBrowser, Reader } from "./reader.ts";
 
 let broker: Broker;
@@ -13,10 +13,10 @@ let browser: Browser;
 before(async () => {
   broker = await startBroker();
   browser = await openBrowser();
-  const door = await Door.open(broker.native, {});
-  await door.say("DECLARE queue:orders.eu max_attempts:3");
-  await door.say("DECLARE queue:mail");
-  door.close();
+  const client = await Client.open(broker.native, {});
+  await client.send("DECLARE queue:orders.eu max_attempts:3");
+  await client.send("DECLARE queue:mail");
+  client.close();
 });
 
 after(async () => {
@@ -103,7 +103,7 @@ test("mistakes are explained, and markup in a policy stays text", async () => {
   await addSetting(reader, "expires");
   await save(reader, "Queue expiry: enter a value, or remove the setting.");
   await reader.click(reader.button("Remove expires"));
-  await save(reader, /the pattern is not a regular expression/);
+  await save(reader, /the pattern is not a valid regular expression/);
   reader.forgive(/^4\d\d .*policies/);
   await page.getByLabel(/^Pattern/).fill(`^mail$|${markup}`);
   await save(reader, `^mail$|${markup}`);

@@ -1,4 +1,4 @@
-/** Somebody in front of a real Chromium, who counts clicks and complains about errors. */
+/** Drives a real Chromium as a user would. It counts clicks and collects the page's errors. */
 import assert from "node:assert/strict";
 import { mkdirSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -14,7 +14,7 @@ const SHOTS = "shots";
 export interface Look {
   isDark?: boolean;
   isNarrow?: boolean;
-  /** That of this machine, if none is said. */
+  /** Defaults to the system's time zone. */
   timezoneId?: string;
 }
 
@@ -26,26 +26,26 @@ interface Violation {
 }
 
 export function openBrowser(): Promise<Browser> {
-  const folders = (process.env.PATH ?? "").split(delimiter);
-  const found = folders.map((folder) => join(folder, "chromium")).find((path) => existsSync(path));
+  const paths = (process.env.PATH ?? "").split(delimiter);
+  const found = paths.map((path) => join(path, "chromium")).find((path) => existsSync(path));
   if (!found) throw new Error("chromium is not installed");
   return chromium.launch({ executablePath: found, args: ["--no-sandbox"] });
 }
 
-/** Puts the files of a folder into the place of those in the binary. */
-async function serve(context: BrowserContext, url: string, folder: string): Promise<void> {
+/** Serves the files of a directory instead of those that are built into the binary. */
+async function serve(context: BrowserContext, url: string, directory: string): Promise<void> {
   for (const name of ["index.html", "app.js", "app.css", "icon.svg"]) {
     const place = new URL(name === "index.html" ? "./" : name, url).href;
     await context.route(place, async (route) => {
-      // With the broker's own headers, its content security policy among them.
-      await route.fulfill({ response: await route.fetch(), path: join(folder, name) });
+      // Keep the broker's headers, which include the content security policy.
+      await route.fulfill({ response: await route.fetch(), path: join(directory, name) });
     });
   }
 }
 
 export class Reader {
   clicks = 0;
-  /** What the page complained about. */
+  /** Console errors, uncaught exceptions and failed requests. */
   errors: string[] = [];
 
   private constructor(
@@ -66,7 +66,7 @@ export class Reader {
     const reader = new Reader(page, url);
     page.on("console", (message) => {
       const isBad = message.type() === "error" || message.type() === "warning";
-      // A refused request is also here, but without its address.
+      // Failed requests are recorded below, with their URLs.
       if (isBad && !message.text().startsWith("Failed to load")) reader.errors.push(message.text());
     });
     page.on("response", (response) => {
@@ -96,12 +96,12 @@ export class Reader {
     return this.page.getByRole("button", { name, exact: true }).first();
   }
 
-  /** Waits until a text can be read. */
+  /** Waits until a text is visible. */
   async reads(text: string | RegExp): Promise<void> {
     await this.page.getByText(text).filter({ visible: true }).first().waitFor();
   }
 
-  /** Makes the window as high as its page. */
+  /** Resizes the window to the height of the page. */
   async fitWindow(): Promise<void> {
     const size = this.page.viewportSize();
     assert(size);
@@ -109,17 +109,19 @@ export class Reader {
     await this.page.setViewportSize({ ...size, height: Math.max(size.height, high) });
   }
 
-  /** A picture of the whole page. */
+  /** Saves a screenshot of the whole page. */
   async shoot(name: string): Promise<void> {
     const size = this.page.viewportSize();
     assert(size);
     await this.fitWindow();
     mkdirSync(SHOTS, { recursive: true });
+    const wide = await this.page.evaluate(() => document.documentElement.scrollWidth);
     await this.page.screenshot({ path: join(SHOTS, `${name}.png`) });
+    assert(wide <= size.width, `${name} is ${wide} pixels wide and scrolls sideways`);
     await this.page.setViewportSize(size);
   }
 
-  /** Asks axe for what people with a screen reader, a keyboard or weak eyes would stumble over. */
+  /** Checks the page's accessibility with axe. */
   async isUsable(): Promise<void> {
     await this.page.evaluate(AXE);
     const violations = await this.page.evaluate(async () => {
@@ -128,19 +130,19 @@ export class Reader {
       };
       return (await axe.run()).violations;
     });
-    const said = violations.map(({ id, impact, help, nodes }) =>
+    const fields = violations.map(({ id, impact, help, nodes }) =>
       `${id} (${impact}): ${help}\n  ${nodes.map((node) => node.html).join("\n  ")}`);
-    assert.deepEqual(said, [], `at ${this.page.url()}`);
+    assert.deepEqual(fields, [], `at ${this.page.url()}`);
   }
 
-  /** Forgets what was meant to go wrong, and did. */
+  /** Removes expected errors. Fails if there was none. */
   forgive(what: RegExp): void {
     const others = this.errors.filter((error) => !what.test(error));
-    assert.notEqual(others.length, this.errors.length, `nothing was like ${what}`);
+    assert.notEqual(others.length, this.errors.length, `no error matched ${what}`);
     this.errors = others;
   }
 
-  /** Ends the visit; nothing may have gone wrong. */
+  /** Closes the page. Fails if it had unexpected errors. */
   async leave(): Promise<void> {
     await this.page.context().close();
     assert.deepEqual(this.errors, []);

@@ -1,33 +1,33 @@
-/** Schedules on their page: made, changed and run by the real broker, and drawn on a calendar. */
+/** Creating, editing and running schedules, and their calendar. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
-import type { Page, Queue, Schedule } from "../src/answers.ts";
+import type { Page, Queue, Schedule } from "../src/types.ts";
 import { startBroker, type Broker } from "./broker.ts";
-import { Door } from "./door.ts";
+import { Client } from "./client.ts";
 import { openBrowser, Reader } from "./reader.ts";
 
 const BERLIN = { timezoneId: "Europe/Berlin" };
 
 let broker: Broker;
 let browser: Browser;
-let door: Door;
+let client: Client;
 
 before(async () => {
   broker = await startBroker();
   browser = await openBrowser();
-  door = await Door.open(broker.native, { client_id: "tester" });
-  await door.say("DECLARE queue:reports");
+  client = await Client.open(broker.native, { client_id: "tester" });
+  await client.send("DECLARE queue:reports");
 });
 
 after(async () => {
   await browser.close();
-  door.close();
+  client.close();
   await broker.stop();
 });
 
-async function set(name: string, said: Record<string, unknown>): Promise<void> {
-  const body = JSON.stringify({ to: "queue:reports", payload: name, ...said });
+async function set(name: string, fields: Record<string, unknown>): Promise<void> {
+  const body = JSON.stringify({ to: "queue:reports", payload: name, ...fields });
   const headers = { "Content-Type": "application/json" };
   const path = `${broker.url}/v1/schedules/${name}`;
   const answer = await fetch(path, { method: "PUT", headers, body });
@@ -43,36 +43,42 @@ async function schedule(name: string): Promise<Schedule | undefined> {
   return items.find((one) => one.name === name);
 }
 
-test("a schedule is made while its next times are shown", async () => {
+test("a schedule is created while its next times are shown", async () => {
   const reader = await Reader.open(browser, `${broker.url}/#/schedules`, BERLIN);
   const { page } = reader;
-  await reader.reads(/There is none yet/);
+  await reader.reads(/There are no schedules yet/);
   await reader.click(reader.button("New schedule"));
   const dialog = page.getByRole("dialog");
   await page.getByLabel("Name", { exact: true }).fill("daily");
-  await page.getByLabel("When").fill("0 6 31 2 *");
-  await reader.reads(/is never due: no month has such a day/);
+  await page.getByLabel("Cron expression").fill("0 6 31 2 *");
+  await reader.reads(/is never due, because that day does not occur/);
   reader.forgive(/^400 .*\/calendar/);
-  await page.getByLabel("When").fill("30 6 * * *");
+  await page.getByLabel("Cron expression").fill("30 6 * * *");
   await page.getByLabel("Time zone").fill("Asia/Tokyo");
-  await reader.reads("At 06:30. Next:");
+  await reader.reads("At 06:30. Next runs:");
   await reader.reads(/, 2[23]:30$/);
   await reader.reads("06:30 in Asia/Tokyo");
   assert.equal(await dialog.locator("li").count(), 5);
   assert(await page.locator("#zones option").count() > 300);
-  await page.getByLabel("Publish to").fill("queue:reports");
+  await page.getByLabel("Destination").fill("queue:reports");
   await page.getByLabel("Body").fill('{"kind":"daily"}');
   await page.getByLabel("Headers").fill("source: calendar");
-  await page.getByLabel("Each message expires after").fill("12 h");
+  await page.getByLabel("Message TTL").fill("12 h");
   await reader.isUsable();
   await reader.shoot("schedule-dialog");
-  await reader.click(reader.button("Make the schedule"));
-  await reader.reads("daily is scheduled.");
+  await reader.click(reader.button("Create the schedule"));
+  await reader.reads("Saved schedule daily.");
   await reader.click(reader.button("New schedule"));
   await page.getByLabel("Name", { exact: true }).fill("daily");
-  await page.getByLabel("Publish to").fill("queue:reports");
-  await reader.click(reader.button("Make the schedule"));
-  await reader.reads("There is a schedule daily.");
+  await page.getByLabel("Destination").fill("queue:reports");
+  await reader.click(reader.button("Create the schedule"));
+  await reader.reads("Schedule daily already exists.");
+  // The dialog is taller than the window, and must scroll to its error.
+  await page.waitForFunction(() => {
+    const error = document.querySelector("dialog [role=alert]");
+    const { x = 0, y = 0 } = error?.getBoundingClientRect() ?? {};
+    return document.elementFromPoint(x + 20, y + 20) === error;
+  });
   const { cron, zone, ttl_ms } = (await schedule("daily")) ?? {};
   assert.deepEqual([cron, zone, ttl_ms], ["30 6 * * *", "Asia/Tokyo", 43_200_000]);
   await reader.leave();
@@ -83,41 +89,41 @@ test("a schedule is run, paused, edited and deleted", async () => {
   const reader = await Reader.open(browser, `${broker.url}/#/schedules`, BERLIN);
   const { ready } = await read<Queue>("queues/reports");
   await reader.click(reader.button("Run now: weekly"));
-  await reader.reads("weekly has run.");
+  await reader.reads("Ran schedule weekly.");
   assert.equal((await read<Queue>("queues/reports")).ready, ready + 1);
   await reader.click(reader.button("Pause weekly"));
-  await reader.reads("weekly is paused.");
+  await reader.reads("Paused schedule weekly.");
   assert.equal((await schedule("weekly"))?.paused, true);
   await reader.click(reader.button("Resume weekly"));
-  await reader.reads("weekly goes on.");
+  await reader.reads("Resumed schedule weekly.");
   assert.equal((await schedule("weekly"))?.paused, false);
 
   await reader.click(reader.button("Edit weekly"));
-  await reader.page.getByLabel("When").fill("0 9 * * tue");
+  await reader.page.getByLabel("Cron expression").fill("0 9 * * tue");
   await reader.click(reader.button("Save"));
-  await reader.reads("weekly is scheduled.");
+  await reader.reads("Saved schedule weekly.");
   assert.equal((await schedule("weekly"))?.cron, "0 9 * * tue");
-  // Its message stays as it was.
+  // Editing a schedule keeps its message.
   await reader.click(reader.button("Run now: weekly"));
-  await reader.reads("weekly has run.");
+  await reader.reads("Ran schedule weekly.");
   const { items } = await read<Page<{ message: { payload: string } }>>("queues/reports/messages");
   assert.deepEqual(items.map((one) => one.message.payload), ["weekly", "weekly"]);
 
   await reader.click(reader.button("Delete weekly"));
   await reader.click(reader.button("Delete the schedule"));
-  await reader.reads("Schedule weekly is deleted.");
+  await reader.reads("Deleted schedule weekly.");
   assert.equal(await schedule("weekly"), undefined);
   await reader.leave();
 });
 
-test("a schedule whose run waits says why", async () => {
-  await door.say("DECLARE queue:full max_length:1");
+test("a blocked schedule shows the reason", async () => {
+  await client.send("DECLARE queue:full max_length:1");
   await set("eager", { cron: "* * * * * *", to: "queue:full" });
   const reader = await Reader.open(browser, `${broker.url}/#/schedules`, BERLIN);
-  await reader.reads(/Its last run waits: queue full is full/);
+  await reader.reads(/The last run is blocked: .*is full/);
   await reader.isUsable();
-  await reader.shoot("schedule-waits");
-  await door.say("DELETE schedule:eager");
+  await reader.shoot("schedule-blocked");
+  await client.send("DELETE schedule:eager");
   await reader.leave();
 });
 
@@ -128,7 +134,7 @@ test("the calendar has each day of a schedule, and counts many runs", async () =
   await set("secondly", { cron: "* * * * * *", paused: true });
   const reader = await Reader.open(browser, `${broker.url}/#/schedules`, BERLIN);
   const { page } = reader;
-  // The next month is complete, and has no change of the clocks in most of the year.
+  // The next month is complete, and its 15th is never a day on which the clocks change.
   await reader.click(reader.button("Next"));
   const day = page.locator(".calendar li").filter({ hasText: /^\w+ 15/ });
   await day.getByText("24 × hourly").waitFor();

@@ -1,4 +1,4 @@
-/** What people come for at night, each in at most five clicks from the first page. */
+/** Common on-call tasks. Each must take at most five clicks from the overview. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
@@ -31,31 +31,32 @@ function task(name: string, act: (reader: Reader) => Promise<void>): void {
   });
 }
 
-task("why does this queue not move?", async (reader) => {
+task("why is this queue stuck?", async (reader) => {
   await reader.click(reader.link("Queues"));
   await reader.click(reader.link("thumbnails"));
-  await reader.reads("Nothing is delivered: the queue is paused.");
+  await reader.reads("No messages are delivered because the queue is paused.");
 });
 
 task("which consumer is slow?", async (reader) => {
   await reader.click(reader.link("Connections"));
+  await reader.click(reader.link("Consumers"));
   const first = reader.page.locator("tbody tr").first();
   await first.getByText("report-builder").waitFor();
   await first.getByText("slow").waitFor();
 });
 
-task("send back all that failed with “timeout”", async (reader) => {
+task("redrive the messages that failed with “timeout”", async (reader) => {
   await reader.click(reader.link("Dead letters"));
-  await reader.click(reader.button("Send back: timeout"));
+  await reader.click(reader.button("Redrive: timeout"));
   await reader.reads(/messages? to orders-eu/);
-  await reader.click(reader.button(/^Send \d+ messages? back$/));
-  await reader.reads(/on the way back/);
+  await reader.click(reader.button(/^Redrive \d+ messages?$/));
+  await reader.reads(/^Redriving/);
 });
 
 task("where does a message with the key eu.paid go?", async (reader) => {
   await reader.click(reader.link("Routing"));
-  await reader.page.getByLabel("with the key").fill("eu.paid");
-  await reader.reads(/It reaches 3 queues/);
+  await reader.page.getByLabel("Routing key").fill("eu.paid");
+  await reader.reads(/routed to 3 queues/);
   const lit = reader.page.locator("svg a.is-lit");
   assert.deepEqual((await lit.locator("title").allTextContents()).sort(), [
     "exchange:audit", "exchange:orders", "queue:audit-log", "queue:invoices", "queue:orders-eu",
@@ -63,8 +64,8 @@ task("where does a message with the key eu.paid go?", async (reader) => {
 });
 
 task("is the disk getting full?", async (reader) => {
-  await reader.click(reader.link("Log and disk"));
-  await reader.reads(/The disk has room: .* are free/);
+  await reader.click(reader.link("Storage"));
+  await reader.reads(/The disk has enough space: .* free/);
 });
 
 task("who published this?", async (reader) => {

@@ -1,20 +1,20 @@
-/** Schedules on the days of a month or a week, in the reader's zone. */
+/** A month or week view of scheduled runs, in local time. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import type { Schedule } from "../answers.ts";
+import type { Schedule } from "../types.ts";
 import { reason } from "../api.ts";
 import { daysOf, dueOn, OF_DAY_MAX, turn, type DayOfRuns, type View } from "../calendar.ts";
-import { Problem } from "../parts.tsx";
+import { Problem } from "../components.tsx";
 import { link, setQuery, type Route } from "../route.ts";
-import { clock, exact } from "../words.ts";
+import { clock, exact } from "../format.ts";
 
-/** So many schedules have room on a day of a month; a week shows all. */
+/** The most schedules that a day shows in the month view. The week view shows all. */
 const OF_DAY_SHOWN = 4;
 
 interface CalendarProps {
   schedules: Schedule[];
   route: Route;
-  /** None for who may not change schedules. */
+  /** Undefined if the user may not change schedules. */
   open: ((schedule: Schedule) => void) | undefined;
 }
 
@@ -24,7 +24,7 @@ export function Calendar({ schedules, route, open }: CalendarProps): JSX.Element
   const of = Number.isNaN(chosen.getTime()) ? new Date() : chosen;
   const now = Date.now();
   const all = daysOf(view, of);
-  // Weeks that are over have nothing to show.
+  // Omit past weeks.
   const days = all.slice(7 * all.filter((day, at) => at > 0 && at % 7 === 0 && day <= now).length);
   const { due, problem } = useDue(days, schedules);
   const go = (by: 1 | -1) => { setQuery({ day: date(turn(view, of, by)) }); };
@@ -35,7 +35,7 @@ export function Calendar({ schedules, route, open }: CalendarProps): JSX.Element
     <section class="calendar" aria-label="Calendar">
       <div class="tools">
         <h2 aria-live="polite">{title}</h2>
-        {/* What was due before nobody knows: schedules change. */}
+        {/* Past runs are unknown, because schedules may have changed since. */}
         <button disabled={(days[0] ?? 0) <= now} onClick={() => { go(-1); }}>Previous</button>
         <button onClick={() => { go(1); }}>Next</button>
         {(["month", "week"] as const).map((one) => (
@@ -71,7 +71,7 @@ interface Entry {
   runs: DayOfRuns;
 }
 
-/** What is due on a day and not over: single runs by their time, then what runs often. */
+/** Returns a day's remaining runs: single runs in order of time, then repeating schedules. */
 function entries(
   schedules: Schedule[],
   runsOf: (schedule: Schedule) => DayOfRuns | undefined,
@@ -122,13 +122,13 @@ function Day({ start, isOver, isToday, entries, shown, open }: DayProps): JSX.El
   );
 }
 
-/** The time of a single run, or how many there are. */
+/** Returns the time of a single run, or the number of runs. */
 function often({ times: [first = 0, ...others], isMore }: DayOfRuns): string {
   if (others.length === 0) return clock(first);
   return isMore ? `${exact(OF_DAY_MAX)}+ ×` : `${exact(others.length + 1)} ×`;
 }
 
-/** The due times of all schedules, as they come; what is there is not asked again. */
+/** Loads and caches the run times of all schedules. */
 function useDue(days: number[], schedules: Schedule[]): {
   due: Map<string, DayOfRuns[]>;
   problem: string;
@@ -156,7 +156,7 @@ function keyOf(days: number[], { cron, zone }: Schedule): string {
   return JSON.stringify([days[0], days.length, cron, zone]);
 }
 
-/** A day as it stands in addresses: 2026-12-21. */
+/** Formats a date for a URL: 2026-12-21. */
 function date(of: Date): string {
   const two = (value: number) => String(value).padStart(2, "0");
   return `${of.getFullYear()}-${two(of.getMonth() + 1)}-${two(of.getDate())}`;

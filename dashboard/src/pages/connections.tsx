@@ -1,22 +1,28 @@
-/** Who is connected, and who consumes what; the slow ones first. */
+/** The lists of connections and of consumers. */
 import type { JSX } from "preact";
-import type { Consumer, Page as PageOf, Session } from "../answers.ts";
-import { useLive } from "../live.ts";
-import { Ago, Count, Empty, Page, Pending, Speed, Table, Tag } from "../parts.tsx";
+import { useState } from "preact/hooks";
+import { at, change, refresh } from "../api.ts";
+import {
+  Ago, Count, Empty, Page, Pending, Rate, Search, Table, Tag, Truncated,
+} from "../components.tsx";
+import { Dialog, notify } from "../dialog.tsx";
+import { bytes, contains, nameOf, plural, protocol } from "../format.ts";
+import { useList } from "../live.ts";
+import { useRates } from "../rates.ts";
 import { link, type Route } from "../route.ts";
-import { useSpeeds } from "../speeds.ts";
-import { bytes, protocol } from "../words.ts";
-import { Consumers } from "./consumers.tsx";
+import type { Channel, Consumer, Session } from "../types.ts";
+import { useMayAll } from "../user.ts";
+import { clientName, Consumers } from "./consumers.tsx";
 
-const COUNT = 1000;
-/** Speeds are made of two answers. */
+/** A rate needs two responses, so these lists are polled more often than others. */
 const EVERY_MS = 3000;
 
 export function ConnectionsPage({ route }: { route: Route }): JSX.Element {
-  const isOfSessions = route.query.get("show") === "connections";
+  const showsConsumers = route.query.get("show") === "consumers";
+  const search = route.query.get("search") ?? "";
   const tabs = [
-    { name: "Consumers", show: "", isHere: !isOfSessions },
-    { name: "Connections", show: "connections", isHere: isOfSessions },
+    { name: "Connections", show: "", isHere: !showsConsumers },
+    { name: "Consumers", show: "consumers", isHere: showsConsumers },
   ];
   return (
     <Page title="Connections">
@@ -31,68 +37,167 @@ export function ConnectionsPage({ route }: { route: Route }): JSX.Element {
           </a>
         ))}
       </nav>
-      {isOfSessions ? <Sessions /> : <AllConsumers />}
+      <div class="tools">
+        <Search label={showsConsumers ? "Search consumers" : "Search connections"} value={search} />
+      </div>
+      {showsConsumers ? <AllConsumers search={search} /> : <AllConnections search={search} />}
     </Page>
   );
 }
 
-function AllConsumers(): JSX.Element {
-  const { data, problem } = useLive<PageOf<Consumer>>(`subscriptions?count=${COUNT}`, EVERY_MS);
+function AllConsumers({ search }: { search: string }): JSX.Element {
+  const { data, problem } = useList<Consumer>("subscriptions", EVERY_MS);
   if (!data) return <Pending problem={problem} />;
-  if (data.items.length === 0) return <Empty>There are no consumers.</Empty>;
-  return <><Consumers of={data.items} /><More than={data} /></>;
+  const isShown = (one: Consumer) =>
+    contains(search, clientName(one), nameOf(one.to), protocol(one.door));
+  const none = search ? `No consumer matches “${search}”.` : "There are no consumers.";
+  return (
+    <>
+      {data.items.some(isShown)
+        ? <Consumers of={data.items} isShown={isShown} />
+        : <Empty>{none}</Empty>}
+      <Truncated list={data} />
+    </>
+  );
 }
 
-function Sessions(): JSX.Element {
-  const { data, problem } = useLive<PageOf<Session>>(`sessions?count=${COUNT}`, EVERY_MS);
+function AllConnections({ search }: { search: string }): JSX.Element {
+  const { data, problem } = useList<Session>("sessions", EVERY_MS);
+  const [closing, setClosing] = useState<Session | null>(null);
+  const mayClose = useMayAll("configure");
+  const published = useRates(data?.items, (one) => one.session, (one) => one.published);
+  const settled = useRates(data?.items, (one) => one.session, (one) => one.settled);
   if (!data) return <Pending problem={problem} />;
-  if (data.items.length === 0) return <Empty>No clients are connected.</Empty>;
-  return <><SessionTable of={data.items} /><More than={data} /></>;
+  const found = data.items.filter((one) =>
+    contains(search, clientName(one), one.user, one.source, protocol(one.door)));
+  const none = search ? `No connection matches “${search}”.` : "No clients are connected.";
+  return (
+    <>
+      {found.length === 0 ? <Empty>{none}</Empty> : (
+        <Table label="Connections" head={<Head />}>
+          {found.map((one) => (
+            <Row
+              key={one.session}
+              one={one}
+              rates={[published.get(one.session), settled.get(one.session)]}
+              close={mayClose ? () => { setClosing(one); } : null}
+            />
+          ))}
+        </Table>
+      )}
+      <Truncated list={data} />
+      {closing && <Close connection={closing} close={() => { setClosing(null); }} />}
+    </>
+  );
 }
 
-const bySession = (one: Session) => one.session;
-const published = (one: Session) => one.published;
-const settled = (one: Session) => one.settled;
-
-function SessionTable({ of }: { of: Session[] }): JSX.Element {
-  const publishes = useSpeeds(of, bySession, published);
-  const handles = useSpeeds(of, bySession, settled);
-  const head = (
+function Head(): JSX.Element {
+  return (
     <>
       <th>Client</th>
-      <th class="wide">User</th>
       <th class="wide">Protocol</th>
-      <th class="wide">From</th>
-      <th class="number wide">Connected for</th>
-      <th class="number">Publishes /s</th>
-      <th class="number">Handles /s</th>
-      <th class="number wide">Has now</th>
-      <th class="number wide">On its way</th>
+      <th class="number wide">Connected</th>
+      <th class="number wide">Consumers</th>
+      <th class="number">Unacked</th>
+      <th class="number wide">Publish rate</th>
+      <th class="number wide">Ack rate</th>
+      <th class="number wide">Send buffer</th>
+      <th><span class="unseen">Actions</span></th>
+    </>
+  );
+}
+
+interface RowProps {
+  one: Session;
+  rates: [published: number | undefined, settled: number | undefined];
+  /** Null if the user may not close connections. */
+  close: (() => void) | null;
+}
+
+function Row({ one, rates: [published, settled], close }: RowProps): JSX.Element {
+  const [isOpen, setOpen] = useState(false);
+  const { channels } = one;
+  return (
+    <>
+      <tr>
+        <th scope="row">
+          {clientName(one)}
+          {one.stalled && <Tag isBad>not reading</Tag>}
+          <span class="hint under">{[one.user, one.source].filter(Boolean).join(" from ")}</span>
+          {channels.length > 0 && (
+            <button class="quiet small disclosure" aria-expanded={isOpen}
+              onClick={() => { setOpen(!isOpen); }}>
+              {plural(channels.length, "channel")}
+            </button>
+          )}
+        </th>
+        <td class="wide short">{protocol(one.door)}</td>
+        <td class="number wide"><Ago since={one.since} ago /></td>
+        <td class="number wide"><Count of={one.subscriptions} /></td>
+        <td class="number"><Count of={one.open} /></td>
+        <td class="number wide"><Rate of={published} /></td>
+        <td class="number wide"><Rate of={settled} /></td>
+        <td class="number wide">{bytes(one.held_bytes)}</td>
+        <td class="number">
+          {close && (
+            <button class="quiet small" aria-label={`Close ${clientName(one)}`} onClick={close}>
+              Close
+            </button>
+          )}
+        </td>
+      </tr>
+      {isOpen && channels.length > 0 && (
+        <tr class="expanded">
+          <td colSpan={9}><Channels of={channels} label={`Channels of ${one.session}`} /></td>
+        </tr>
+      )}
+    </>
+  );
+}
+
+function Channels({ of, label }: { of: Channel[]; label: string }): JSX.Element {
+  const head = (
+    <>
+      <th>Channel</th>
+      <th class="number">Consumers</th>
+      <th class="number">Unacked</th>
+      <th class="number wide">Published</th>
+      <th class="number wide">Acked</th>
     </>
   );
   return (
-    <Table label="Connections" head={head}>
-      {of.map((one) => (
-        <tr key={one.session}>
-          <th scope="row">
-            {one.client_id || (one.door === "http" ? "a request" : `session ${one.session}`)}
-            {one.stalled && <Tag isBad>does not read</Tag>}
-          </th>
-          <td class="wide">{one.user || "–"}</td>
-          <td class="wide">{protocol(one.door)}</td>
-          <td class="wide">{one.source ?? "–"}</td>
-          <td class="number wide"><Ago since={one.since} /></td>
-          <td class="number"><Speed of={publishes.get(one.session)} /></td>
-          <td class="number"><Speed of={handles.get(one.session)} /></td>
-          <td class="number wide"><Count of={one.open} /></td>
-          <td class="number wide">{bytes(one.held_bytes)}</td>
+    <Table label={label} head={head}>
+      {of.map((channel) => (
+        <tr key={channel.number}>
+          <td>{channel.number}</td>
+          <td class="number"><Count of={channel.consumers} /></td>
+          <td class="number"><Count of={channel.unacked} /></td>
+          <td class="number wide"><Count of={channel.published} /></td>
+          <td class="number wide"><Count of={channel.settled} /></td>
         </tr>
       ))}
     </Table>
   );
 }
 
-function More({ than }: { than: PageOf<unknown> }): JSX.Element | null {
-  if (!than.next) return null;
-  return <p class="hint">These are the first {than.items.length}; there are more.</p>;
+function Close({ connection, close }: { connection: Session; close: () => void }): JSX.Element {
+  const name = clientName(connection);
+  const act = async () => {
+    await change("DELETE", at`sessions/${connection.session}`);
+    notify(`Closed ${name}.`);
+    // The connection ends shortly after the response.
+    setTimeout(refresh, 500);
+  };
+  return (
+    <Dialog title={`Close ${name}?`} verb="Close the connection" isDangerous act={act}
+      close={close}>
+      <ul class="bullets">
+        {connection.open > 0 && (
+          <li>{plural(connection.open, "unacked message")} will be requeued.</li>
+        )}
+        <li>Any exclusive queues of this connection will be deleted with their messages.</li>
+        <li>The client may reconnect. To lock it out, remove its user or change the password.</li>
+      </ul>
+    </Dialog>
+  );
 }

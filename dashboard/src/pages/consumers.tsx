@@ -1,24 +1,28 @@
-/** A table of consumers: who is slow, and why. */
+/** A table of consumers, with the slow ones first. */
 import type { JSX } from "preact";
-import type { Consumer } from "../answers.ts";
-import { Ago, Count, Speed, Table, Tag } from "../parts.tsx";
-import { link } from "../route.ts";
-import { useSpeeds } from "../speeds.ts";
-import { nameOf, plural, protocol } from "../words.ts";
+import type { Consumer } from "../types.ts";
+import { Ago, Count, Rate, ResourceLink, Table, Tag } from "../components.tsx";
+import { useRates } from "../rates.ts";
+import { plural, protocol } from "../format.ts";
 
-/** A delivery that is open for longer than this makes its consumer slow. */
+/** A consumer is slow if it leaves a message unacked for longer than this. */
 const SLOW_MS = 10_000;
 
-/** Says what holds a consumer up, if anything does. */
+/** Returns the client ID, or the connection's ID if the client did not send one. */
+export function clientName(one: Pick<Consumer, "client_id" | "session">): string {
+  return one.client_id || `connection ${one.session}`;
+}
+
+/** Returns the reason why a consumer is slow, or an empty string. */
 export function slowness(consumer: Consumer): string {
   const { oldest, stalled, dropped } = consumer;
-  if (stalled) return "does not read what it is sent";
-  if (oldest && Date.now() - oldest > SLOW_MS) return "takes long to settle";
+  if (stalled) return "not reading";
+  if (oldest && Date.now() - oldest > SLOW_MS) return "slow to ack";
   if (dropped > 0) return `missed ${plural(dropped, "live message")}`;
   return "";
 }
 
-/** The slow ones first, longest first; the others by their names, so that they stay in place. */
+/** Sorts slow consumers first, by their oldest unacked message, and the others by client ID. */
 export function bySlowness(a: Consumer, b: Consumer): number {
   const [slowA, slowB] = [slowness(a), slowness(b)].map(Boolean);
   if (slowA !== slowB) return slowA ? -1 : 1;
@@ -28,30 +32,32 @@ export function bySlowness(a: Consumer, b: Consumer): number {
 
 interface ConsumersProps {
   of: Consumer[];
-  /** They all belong to one queue, whose page this is. */
+  /** Filters the rows. Rates are calculated from the whole list, so that they survive a search. */
+  isShown?: (one: Consumer) => boolean;
+  /** Set on a queue's page, which needs no column for the source. */
   isOfOne?: boolean;
 }
 
-export function Consumers({ of, isOfOne }: ConsumersProps): JSX.Element {
+export function Consumers({ of, isShown = () => true, isOfOne }: ConsumersProps): JSX.Element {
   const head = (
     <>
       <th>Consumer</th>
-      {!isOfOne && <th>Reads from</th>}
+      {!isOfOne && <th>Source</th>}
       <th class="wide">Protocol</th>
-      <th class="number">Handles /s</th>
-      <th class="number wide">Has now</th>
-      <th class="number wide">Longest for</th>
-      <th class="wide">Slow?</th>
+      <th class="number">Ack rate</th>
+      <th class="number wide">Unacked</th>
+      <th class="number wide">Prefetch</th>
+      <th class="number wide">Oldest unacked</th>
     </>
   );
-  const speeds = useSpeeds(of, nameOfOne, (one) => one.settled);
+  const rates = useRates(of, nameOfOne, (one) => one.settled);
   return (
     <Table label="Consumers" head={head}>
-      {[...of].sort(bySlowness).map((one, at) => (
+      {of.filter(isShown).sort(bySlowness).map((one, at) => (
         <Row
           key={`${nameOfOne(one)} ${at}`}
           one={one}
-          speed={speeds.get(nameOfOne(one))}
+          rate={rates.get(nameOfOne(one))}
           isOfOne={isOfOne ?? false}
         />
       ))}
@@ -65,30 +71,30 @@ function nameOfOne(one: Consumer): string {
 
 interface RowProps {
   one: Consumer;
-  speed: number | undefined;
+  rate: number | undefined;
   isOfOne: boolean;
 }
 
-function Row({ one, speed, isOfOne }: RowProps): JSX.Element {
+function Row({ one, rate, isOfOne }: RowProps): JSX.Element {
   const why = slowness(one);
-  const [kind] = one.to.split(":", 1);
-  const name = nameOf(one.to);
+  // Larger limits stand for "unlimited".
+  const prefetch = one.credit && one.credit < 2 ** 31 ? one.credit : null;
   return (
     <tr>
       <th scope="row">
-        {one.client_id || `session ${one.session}`}
-        {why && <Tag isBad>slow</Tag>}
+        {clientName(one)}
+        {why && <Tag isBad>{why}</Tag>}
       </th>
       {!isOfOne && (
-        <td>{kind === "queue" ? <a href={link(["queues", name])}>{name}</a> : `${name}, live`}</td>
+        <td class="breakable">
+          <ResourceLink to={one.to} />{one.credit == null && <Tag>live</Tag>}
+        </td>
       )}
       <td class="wide short">{protocol(one.door)}</td>
-      <td class="number"><Speed of={speed} /></td>
-      <td class="number wide">
-        <Count of={one.open} />{one.credit ? <span class="hint"> of {one.credit}</span> : ""}
-      </td>
+      <td class="number"><Rate of={rate} /></td>
+      <td class="number wide"><Count of={one.open} /></td>
+      <td class="number wide">{prefetch ? <Count of={prefetch} /> : "–"}</td>
       <td class="number wide">{one.oldest ? <Ago since={one.oldest} /> : "–"}</td>
-      <td class="wide">{why || <span class="zero">no</span>}</td>
     </tr>
   );
 }

@@ -1,10 +1,10 @@
-/** What a message says: headers, properties and body. All of it is text, whoever wrote it. */
+/** The properties, headers and body of a message. All of them are rendered as plain text. */
 import type { JSX } from "preact";
-import type { Message } from "../answers.ts";
+import type { Message } from "../types.ts";
 import { hexadecimal, ownHeaders, pretty } from "../message.ts";
-import { bytes } from "../words.ts";
+import { bytes } from "../format.ts";
 
-/** Names with their values; those without a value are left out. */
+/** A list of labels and values. Empty values are omitted. */
 export function Pairs({ of }: { of: Record<string, string | null | undefined> }): JSX.Element {
   return (
     <dl class="pairs">
@@ -23,9 +23,9 @@ export function Content({ of }: { of: Message }): JSX.Element {
       <Pairs of={{
         "Content type": of.content_type,
         "Content encoding": of.content_encoding,
-        "Correlation id": of.correlation_id,
+        "Correlation ID": of.correlation_id,
         "Reply to": of.reply_to,
-        Application: of.app_id,
+        "App ID": of.app_id,
       }} />
       {headers.length > 0 && (
         <dl class="pairs headers" aria-label="Headers">
@@ -38,10 +38,10 @@ export function Content({ of }: { of: Message }): JSX.Element {
         </dl>
       )}
       {binary !== null && (
-        <p class="hint">{bytes(binary.length)} that are no text, in hexadecimal:</p>
+        <p class="hint">Binary body ({bytes(binary.length)}), shown in hexadecimal:</p>
       )}
       <pre class="body" tabIndex={0}>
-        {binary === null ? pretty(of.payload ?? "") || "no body" : hexadecimal(binary)}
+        {binary === null ? pretty(of.payload ?? "") || "(empty)" : hexadecimal(binary)}
       </pre>
     </>
   );

@@ -1,14 +1,14 @@
-/** Dead letters as a work bench: by cause and error, one or all, as they are or mended. */
+/** Dead letters, grouped by cause and error, and the messages of one group. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { DeadGroup } from "../answers.ts";
+import type { DeadGroup } from "../types.ts";
 import { useLive } from "../live.ts";
-import { useMay } from "../me.ts";
-import { Ago, Count, Empty, Page, Pending, Table } from "../parts.tsx";
+import { useMay } from "../user.ts";
+import { Ago, Count, Empty, Page, Pending, Table } from "../components.tsx";
 import { link, type Route } from "../route.ts";
-import { cause, nameOf, plural } from "../words.ts";
+import { cause, nameOf, plural, sentence } from "../format.ts";
 import { Messages } from "./messages.tsx";
-import { SendBack, type Selection } from "./send-back.tsx";
+import { RedriveDialog, type Selection } from "./redrive.tsx";
 import { Workers } from "./workers.tsx";
 
 interface Groups {
@@ -32,11 +32,11 @@ function AllGroups(): JSX.Element {
   if (!data) return <Page title="Dead letters"><Pending problem={problem} /></Page>;
   const head = (
     <>
-      <th>Why</th>
+      <th>Reason</th>
       <th class="number">Messages</th>
-      <th class="number wide">Last</th>
-      <th class="number wide">First</th>
-      <th><span class="unseen">What to do</span></th>
+      <th class="number wide">Newest</th>
+      <th class="number wide">Oldest</th>
+      <th><span class="unseen">Actions</span></th>
     </>
   );
   const total = data.groups.reduce((sum, group) => sum + group.messages, 0);
@@ -47,13 +47,13 @@ function AllGroups(): JSX.Element {
     >
       <Workers />
       {data.groups.length === 0 && (
-        <Empty command="courant set queue:NAME max-attempts=5">
-          There are none. Messages that fail too often are kept here if their queue says how often
-          that is:
+        <Empty>
+          There are no dead letters. To keep the messages that fail, set “Maximum attempts” or a
+          “Dead-letter destination” in the settings of a <a href={link(["queues"])}>queue</a>.
         </Empty>
       )}
       {!data.is_complete && (
-        <p class="callout">There are more than were counted; the groups show the first of them.</p>
+        <p class="callout">There are too many dead letters to count, so some are not included.</p>
       )}
       {data.groups.length > 0 && (
         <Table label="Dead letters by cause and error" head={head}>
@@ -61,13 +61,13 @@ function AllGroups(): JSX.Element {
             <Group
               key={JSON.stringify([group.queue, group.from, group.cause, group.error])}
               group={group}
-              sendBack={may("consume") ? () => { select(group); } : undefined}
+              redrive={may("consume") ? () => { select(group); } : undefined}
             />
           ))}
         </Table>
       )}
       {selection && (
-        <SendBack selection={selection} close={() => { select(null); }} />
+        <RedriveDialog selection={selection} close={() => { select(null); }} />
       )}
     </Page>
   );
@@ -75,12 +75,12 @@ function AllGroups(): JSX.Element {
 
 interface GroupProps {
   group: DeadGroup;
-  sendBack: (() => void) | undefined;
+  redrive: (() => void) | undefined;
 }
 
-function Group({ group, sendBack }: GroupProps): JSX.Element {
+function Group({ group, redrive }: GroupProps): JSX.Element {
   const { queue, from, error } = group;
-  const why = error || cause(group.cause);
+  const why = error || sentence(cause(group.cause));
   return (
     <tr>
       <th scope="row">
@@ -91,9 +91,9 @@ function Group({ group, sendBack }: GroupProps): JSX.Element {
       <td class="number wide"><Ago since={group.newest} ago /></td>
       <td class="number wide"><Ago since={group.oldest} ago /></td>
       <td class="number">
-        {sendBack && (
-          <button class="small" aria-label={`Send back: ${why}`} onClick={sendBack}>
-            Send back
+        {redrive && (
+          <button class="small" aria-label={`Redrive: ${why}`} onClick={redrive}>
+            Redrive
           </button>
         )}
       </td>
@@ -103,24 +103,27 @@ function Group({ group, sendBack }: GroupProps): JSX.Element {
 
 function OneGroup({ selection }: { selection: Selection }): JSX.Element {
   const [isAsking, setAsking] = useState(false);
+  const may = useMay();
   const { queue, error, from } = selection;
-  const why = selection.cause ? cause(selection.cause) : "dead letters";
+  const why = selection.cause ? cause(selection.cause) : "";
   const only = Object.fromEntries(
     Object.entries({ cause: selection.cause, error, from }).filter(([, value]) => value !== null),
   ) as Record<string, string>;
   return (
     <Page
-      title={error || why}
-      about={<span class="hint">{why}{from && ` in ${nameOf(from)}`}</span>}
+      title={error || sentence(why) || "Dead letters"}
+      about={<span class="hint">{error && why} in {from ? nameOf(from) : queue}</span>}
     >
       <div class="tools">
         <a class="button" href={link(["dead-letters"])}>All dead letters</a>
-        <button class="primary" onClick={() => { setAsking(true); }}>Send all of these back</button>
+        {may("consume") && (
+          <button class="primary" onClick={() => { setAsking(true); }}>Redrive all</button>
+        )}
       </div>
       <Workers />
       <Messages queue={queue} only={only} />
       {isAsking && (
-        <SendBack selection={selection} close={() => { setAsking(false); }} />
+        <RedriveDialog selection={selection} close={() => { setAsking(false); }} />
       )}
     </Page>
   );

@@ -1,95 +1,210 @@
-/** Messages of a queue, looked at without taking them. */
+/** Browses and filters the messages of a queue without consuming them. */
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
-import type { Finding, Page as PageOf, Waiting } from "../answers.ts";
-import { at, change, readAgain, withQuery } from "../api.ts";
-import { Dialog, tell } from "../dialog.tsx";
-import { useLive } from "../live.ts";
-import { death, preview } from "../message.ts";
-import { Card, Empty, Findings, Pending, Tag } from "../parts.tsx";
-import { cause, moment, plural } from "../words.ts";
+import { useEffect, useState } from "preact/hooks";
+import { at, change, refresh, request, withQuery } from "../api.ts";
+import { Count, Empty, Pending, Table, Tag } from "../components.tsx";
+import { Dialog, notify } from "../dialog.tsx";
+import { bytes, cause, exact, moment, plural } from "../format.ts";
+import { useLive, usePolled } from "../live.ts";
+import { attemptsOf, death, matches, preview, sizeOf, type Filter } from "../message.ts";
+import type { Finding, Page, QueuedMessage } from "../types.ts";
 import { Content, Pairs } from "./content.tsx";
-import { Mend } from "./mend.tsx";
+import { DeadLetterActions } from "./dead-letter.tsx";
+import { Findings } from "./findings.tsx";
 
+/** The size of a page. A search stops once it has found at least this many messages. */
 const COUNT = 25;
+/** A search reads at most this many batches of this size before the user has to continue it. */
+const SEARCH = { batches: 20, count: 100 };
+const NO_FILTER: Filter = { text: "", state: "" };
 
-/** A list does not move under the reader's hand; an empty one is looked at again. */
-function whileEmpty(page: PageOf<Waiting>): number {
-  return page.items.length === 0 ? 3000 : 0;
+const STATES: Record<string, string> = {
+  ready: "Ready",
+  delivered: "Unacked",
+  delayed: "Delayed",
+  blocked: "Blocked by key",
+  leaving: "Being removed",
+};
+
+interface Found extends Page<QueuedMessage> {
+  /** The number of messages that were compared with the filter. Null without a filter. */
+  searched: number | null;
+}
+
+/** Loads the next page. The broker cannot search bodies, so the filter is applied here. */
+async function load(
+  path: string,
+  after: string | null,
+  filter: Filter,
+  signal: AbortSignal,
+): Promise<Found> {
+  const get = (after: string | null, count: number) =>
+    request<Page<QueuedMessage>>("GET", withQuery(path, { after, count }), undefined, signal);
+  if (!filter.text && !filter.state) return { ...await get(after, COUNT), searched: null };
+  const found = { items: [] as QueuedMessage[], next: after, searched: 0 };
+  for (let batch = 0; batch < SEARCH.batches; batch++) {
+    const { items, next } = await get(found.next, SEARCH.count);
+    found.items.push(...items.filter((one) => matches(one, filter)));
+    found.searched += items.length;
+    found.next = next;
+    if (!next || found.items.length >= COUNT) break;
+  }
+  return found;
+}
+
+/** Only an empty, unfiltered list is polled, so that rows do not move while the user reads them. */
+function whileEmpty({ items, searched }: Found): number {
+  return items.length === 0 && searched === null ? 3000 : 0;
 }
 
 interface MessagesProps {
   queue: string;
-  /** Only dead letters of this cause and the like. */
+  /** Query parameters that select a group of dead letters. */
   only?: Record<string, string>;
 }
 
 export function Messages({ queue, only }: MessagesProps): JSX.Element {
-  const [pages, setPages] = useState<string[]>([]);
-  const [open, setOpen] = useState("");
-  const query = { ...only, after: pages.at(-1) ?? "", count: COUNT };
-  const path = withQuery(at`queues/${queue}/messages`, query);
-  const { data, problem } = useLive<PageOf<Waiting>>(path, whileEmpty);
+  const [{ filter, pages }, setView] = useState({ filter: NO_FILTER, pages: [] as string[] });
+  const path = withQuery(at`queues/${queue}/messages`, only ?? {});
+  const after = pages.at(-1) ?? null;
+  const key = withQuery(path, { after, ...filter });
+  const { data, problem } = usePolled(key, (end) => load(path, after, filter, end), whileEmpty);
+  const turnTo = (pages: string[]) => { setView({ filter, pages }); };
   if (!data) return <Pending problem={problem} />;
+  const { items, next, searched } = data;
+  const none = searched !== null ? "No messages match the filter."
+    : pages.length > 0 ? "There are no more messages."
+    : only ? "No dead letters are left in this group." : "This queue has no messages.";
   return (
-    <Card
-      title="Oldest first"
-      side={<button class="small" onClick={readAgain}>Read again</button>}
-    >
-      {data.items.length === 0 && pages.length === 0 && (
-        <Empty>{only ? "None of them is left." : "This queue has no messages."}</Empty>
-      )}
-      <ul class="messages">
-        {data.items.map((one) => (
-          <li key={one.id}>
-            <Line one={one} isOpen={open === one.id} toggle={() => {
-              setOpen(open === one.id ? "" : one.id);
-            }} />
-            {open === one.id && <Details queue={queue} one={one} />}
-          </li>
-        ))}
-      </ul>
-      {(pages.length > 0 || data.next) && (
+    <>
+      <div class="tools">
+        <FilterFields apply={(filter) => { setView({ filter, pages: [] }); }} />
+        <span class="hint" role="status">
+          {searched === null
+            ? "Oldest first"
+            : `${plural(items.length, "match", "matches")} in ${plural(searched, "message")}`}
+        </span>
+        <button class="end" onClick={refresh}>Refresh</button>
+      </div>
+      {problem && <Pending problem={problem} />}
+      {items.length === 0
+        ? <Empty>{none}{searched !== null && next && " Choose Next to search further."}</Empty>
+        : <MessageTable queue={queue} of={items} />}
+      {(pages.length > 0 || next) && (
         <div class="pages">
-          <button disabled={pages.length === 0} onClick={() => { setPages([]); }}>First</button>
+          <button disabled={pages.length === 0} onClick={() => { turnTo(pages.slice(0, -1)); }}>
+            Previous
+          </button>
           <button
-            disabled={!data.next}
-            onClick={() => { if (data.next) setPages([...pages, data.next]); }}
+            disabled={!next || next === after}
+            onClick={() => { if (next) turnTo([...pages, next]); }}
           >
             Next
           </button>
         </div>
       )}
-    </Card>
+    </>
   );
 }
 
-interface LineProps {
-  one: Waiting;
+/** The filter's fields. A change is applied once the user pauses typing. */
+function FilterFields({ apply }: { apply: (filter: Filter) => void }): JSX.Element {
+  const [typed, setTyped] = useState(NO_FILTER);
+  useEffect(() => {
+    if (typed === NO_FILTER) return;
+    const timer = setTimeout(() => { apply(typed); }, 250);
+    return () => { clearTimeout(timer); };
+  }, [typed]);
+  return (
+    <>
+      <input
+        type="search"
+        placeholder="Filter by body, ID, key or header"
+        aria-label="Filter messages"
+        value={typed.text}
+        onInput={(event) => { setTyped({ ...typed, text: event.currentTarget.value }); }}
+      />
+      <select
+        aria-label="State"
+        value={typed.state}
+        onChange={(event) => { setTyped({ ...typed, state: event.currentTarget.value }); }}
+      >
+        <option value="">All states</option>
+        {Object.entries(STATES).filter(([state]) => state !== "leaving").map(([state, label]) => (
+          <option key={state} value={state}>{label}</option>
+        ))}
+      </select>
+    </>
+  );
+}
+
+function MessageTable({ queue, of }: { queue: string; of: QueuedMessage[] }): JSX.Element {
+  const [open, setOpen] = useState("");
+  const head = (
+    <>
+      <th>Time</th>
+      <th class="wide">ID</th>
+      <th class="number wide">Size</th>
+      <th class="number wide">Attempts</th>
+      <th class="wide">State</th>
+      <th>Body</th>
+    </>
+  );
+  return (
+    <Table label="Messages" head={head}>
+      {of.map((one) => (
+        <Row
+          key={one.id}
+          queue={queue}
+          one={one}
+          isOpen={open === one.id}
+          toggle={() => { setOpen(open === one.id ? "" : one.id); }}
+        />
+      ))}
+    </Table>
+  );
+}
+
+interface RowProps {
+  queue: string;
+  one: QueuedMessage;
   isOpen: boolean;
   toggle: () => void;
 }
 
-function Line({ one, isOpen, toggle }: LineProps): JSX.Element {
+function Row({ queue, one, isOpen, toggle }: RowProps): JSX.Element {
+  const size = sizeOf(one.message);
   return (
-    <button type="button" class="line" aria-expanded={isOpen} onClick={toggle}>
-      <code class="preview">{preview(one.message)}</code>
-      {one.failed > 0 && <Tag isBad>{plural(one.failed, "failed attempt")}</Tag>}
-      {one.state !== "ready" && <Tag>{one.state}</Tag>}
-      <span class="hint">{one.client_id || one.user}</span>
-    </button>
+    <>
+      <tr>
+        <td class="short">{one.enqueued ? moment(one.enqueued) : "–"}</td>
+        <td class="short wide"><code>{one.id}</code></td>
+        <td class="number wide" title={`${exact(size)} B`}>{bytes(size)}</td>
+        <td class="number wide"><Count of={attemptsOf(one)} /></td>
+        <td class="short wide">
+          {STATES[one.state] ?? one.state}
+          {one.failed > 0 && <Tag isBad>{exact(one.failed)} failed</Tag>}
+        </td>
+        <td class="preview">
+          <button class="quiet small disclosure" aria-expanded={isOpen} onClick={toggle}>
+            <code>{preview(one.message)}</code>
+          </button>
+        </td>
+      </tr>
+      {isOpen && <tr class="expanded"><td colSpan={6}><Details queue={queue} one={one} /></td></tr>}
+    </>
   );
 }
 
-function Details({ queue, one }: { queue: string; one: Waiting }): JSX.Element {
-  const [isAsked, setAsked] = useState(false);
-  // What is ready waits for what the whole queue waits for.
+function Details({ queue, one }: { queue: string; one: QueuedMessage }): JSX.Element {
+  const [isDeleting, setDeleting] = useState(false);
+  // For a ready message, the explanation would only repeat that of the queue.
   const isHeld = one.state !== "ready" && one.state !== "leaving";
   const path = withQuery(at`queues/${queue}/explain`, { message: one.id });
   const { data } = useLive<{ findings: Finding[] }>(isHeld ? path : null, 0);
   const remove = async () => {
     await change("DELETE", at`queues/${queue}/messages/${one.id}`);
-    tell("The message is deleted.");
+    notify("Deleted the message.");
   };
   return (
     <div class="details">
@@ -97,40 +212,43 @@ function Details({ queue, one }: { queue: string; one: Waiting }): JSX.Element {
       <Pairs of={facts(one)} />
       <Content of={one.message} />
       <div class="buttons start">
-        {death(one.message, "queue") && <Mend queue={queue} message={one} />}
-        <button class="small" onClick={() => { setAsked(true); }}>Delete</button>
+        {death(one.message, "queue") && <DeadLetterActions queue={queue} message={one} />}
+        <button class="small" onClick={() => { setDeleting(true); }}>Delete</button>
       </div>
-      {isAsked && (
+      {isDeleting && (
         <Dialog
           title="Delete this message?"
           verb="Delete the message"
           isDangerous
           act={remove}
-          close={() => { setAsked(false); }}
+          close={() => { setDeleting(false); }}
         >
-          <p>It goes for good, and is no dead letter.</p>
+          <p>The message will be deleted permanently. It will not be dead-lettered.</p>
         </Dialog>
       )}
     </div>
   );
 }
 
-/** Who published it, where to, and what became of it since. */
-function facts({ id, message, client_id, user, until, reason }: Waiting): Record<string, string> {
-  const died = death(message, "queue");
-  const exchange = died ? death(message, "exchange") : message.exchange;
-  const queue = died ? `queue ${died}` : "this queue";
+/** Returns the origin and the delivery history of a message. */
+function facts(one: QueuedMessage): Record<string, string> {
+  const { message, client_id, user, until } = one;
+  const origin = death(message, "queue");
+  const exchange = origin ? death(message, "exchange") : message.exchange;
+  const queue = origin ? `queue ${origin}` : "this queue";
   const why = [cause(death(message, "cause")), death(message, "error")].filter(Boolean).join(": ");
   return {
+    ID: one.id,
+    State: STATES[one.state] ?? one.state,
+    Size: bytes(sizeOf(message)),
+    Attempts: exact(attemptsOf(one)),
     "Published by": [client_id, user && `user ${user}`].filter(Boolean).join(", ") || "unknown",
     "Published to": exchange ? `exchange ${exchange}` : queue,
-    "With the key": (died ? death(message, "key") : message.key) ?? "",
-    "At its publisher's time": message.timestamp ? moment(message.timestamp) : "",
-    "Died in": died && `${died}, ${moment(Number(death(message, "time")))}`,
-    Because: died && why,
-    "Failed attempts": death(message, "attempts"),
-    "Waits until": until ? moment(until) : "",
-    "Last failure": reason ?? "",
-    Id: id,
+    "Routing key": (origin ? death(message, "key") : message.key) ?? "",
+    "Publisher's timestamp": message.timestamp ? moment(message.timestamp) : "",
+    "Dead-lettered from": origin && `${origin}, ${moment(Number(death(message, "time")))}`,
+    Reason: origin && why,
+    "Delayed until": until ? moment(until) : "",
+    "Last error": one.reason ?? "",
   };
 }

@@ -1,30 +1,33 @@
-/** The whole broker at a glance: what is wrong first, then how much moves and waits. */
+/** The overview: warnings first, then rates, queue lengths and resource usage. */
 import type { JSX } from "preact";
-import type { History, Overview, Page as PageOf, Queue } from "../answers.ts";
+import type { Finding, History, Overview, Page as PageOf, Queue } from "../types.ts";
+import { at } from "../api.ts";
 import { useLive } from "../live.ts";
 import {
-  Ago, Card, Command, Count, Empty, Figure, Meter, Page, Pending, Problem, Speed,
-} from "../parts.tsx";
-import { Plot, type Line } from "../plot.tsx";
+  Ago, Card, Count, Empty, Figure, Meter, Page, Pending, Rate,
+} from "../components.tsx";
+import { Chart, type Line } from "../chart.tsx";
 import { link } from "../route.ts";
-import { bytes, count, exact, plural, rate, sentence, span } from "../words.ts";
+import { bytes, count, exact, plural, rate, sentence, span } from "../format.ts";
+import { Remedy } from "./findings.tsx";
+import { NewQueueButton } from "./new-queue.tsx";
 
 export const RATES: Line[] = [
-  { label: "published", of: "published", colour: 1 },
-  { label: "delivered", of: "delivered", colour: 2 },
-  { label: "settled", of: "settled", colour: 3 },
+  { label: "Publish", of: "published", color: 1 },
+  { label: "Deliver", of: "delivered", color: 2 },
+  { label: "Ack", of: "settled", color: 3 },
 ];
 
-export const BACKLOG: Line[] = [{ label: "waiting", of: "waiting", colour: 1 }];
+export const BACKLOG: Line[] = [{ label: "Ready", of: "waiting", color: 1 }];
 
 export function OverviewPage(): JSX.Element {
   const { data, problem } = useLive<Overview>("overview");
-  // It is for those who may inspect everything, as the disk is.
+  // The history needs the same permission as the disk figures.
   const history = useLive<History>(data?.disk ? "history" : null, 10_000);
   if (!data) return <Page title="Overview"><Pending problem={problem} /></Page>;
   const about = (
     <span class="hint">
-      version {data.version}, up for {span(data.now - data.started)}
+      Version {data.version}, up for {span(data.now - data.started)}
     </span>
   );
   return (
@@ -34,16 +37,16 @@ export function OverviewPage(): JSX.Element {
       {history.data && (
         <div class="columns">
           <Card>
-            <Plot title="Messages a second" history={history.data} lines={RATES} say={rate} />
+            <Chart title="Messages per second" history={history.data} lines={RATES} format={rate} />
           </Card>
           <Card>
-            <Plot title="Messages that wait" history={history.data} lines={BACKLOG} say={count} />
+            <Chart title="Queued messages" history={history.data} lines={BACKLOG} format={count} />
           </Card>
         </div>
       )}
       <div class="columns">
-        <Fullest />
-        <Room overview={data} />
+        <Longest />
+        <Resources overview={data} />
       </div>
     </Page>
   );
@@ -52,24 +55,22 @@ export function OverviewPage(): JSX.Element {
 function Alarms({ overview }: { overview: Overview }): JSX.Element {
   const { problems, stuck } = overview;
   if (problems.length === 0 && stuck.length === 0) {
-    return <p class="callout good">Everything moves.</p>;
+    return <p class="callout good">No alarms, and no queues are stuck.</p>;
   }
   return (
     <>
-      {problems.map((text) => <Problem key={text} text={sentence(text)} />)}
+      {problems.map((text) => (
+        <p key={text} class="callout bad" role="alert">
+          {sentence(text)}. {overview.disk && <a href={link(["storage"])}>View storage</a>}
+        </p>
+      ))}
       {stuck.length > 0 && (
         <Card
           class="alarm"
-          title={plural(stuck.length, "queue does not move", "queues do not move")}
+          title={plural(stuck.length, "queue is stuck", "queues are stuck")}
         >
           <ul class="stuck">
-            {stuck.map(({ queue, sentence, command }) => (
-              <li key={queue}>
-                <a href={link(["queues", queue])}>{queue}</a>
-                <span>{sentence}</span>
-                {command && <Command text={command} />}
-              </li>
-            ))}
+            {stuck.map((one) => <Stuck key={one.queue} name={one.queue} finding={one} />)}
           </ul>
         </Card>
       )}
@@ -77,29 +78,37 @@ function Alarms({ overview }: { overview: Overview }): JSX.Element {
   );
 }
 
+function Stuck({ name, finding }: { name: string; finding: Finding }): JSX.Element {
+  // The queue carries the permissions that decide which remedy is offered.
+  const { data: queue } = useLive<Queue>(at`queues/${name}`, 15_000);
+  return (
+    <li>
+      <a href={link(["queues", name])}>{name}</a>
+      <span>{finding.sentence}</span>
+      {queue && <Remedy finding={finding} queue={queue} />}
+    </li>
+  );
+}
+
 function Figures({ overview }: { overview: Overview }): JSX.Element {
   const { rates, ready, delayed, open, oldest, dead_letters: dead } = overview;
-  const later = delayed > 0 ? `${count(delayed)} more for their time` : "for a consumer";
   return (
     <dl class="figures">
-      <Figure label="Published" hint="a second"><Speed of={rates.published} /></Figure>
-      <Figure label="Settled" hint="a second"><Speed of={rates.settled} /></Figure>
-      <Figure label="Waiting" hint={later}><Count of={ready} /></Figure>
-      <Figure label="Being handled" hint={plural(overview.consumers, "consumer")}>
-        <Count of={open} />
-      </Figure>
+      <Figure label="Publish rate"><Rate of={rates.published} /></Figure>
+      <Figure label="Ack rate"><Rate of={rates.settled} /></Figure>
+      <Figure label="Ready"><Count of={ready} /></Figure>
+      <Figure label="Unacked"><Count of={open} /></Figure>
+      <Figure label="Delayed"><Count of={delayed} /></Figure>
       <Figure
-        label="Oldest waits"
-        hint={oldest
-          ? <a href={link(["queues", oldest.queue])}>{oldest.queue}</a>
-          : "nothing waits"}
+        label="Oldest message"
+        hint={oldest && <a href={link(["queues", oldest.queue])}>{oldest.queue}</a>}
       >
         {oldest ? <Ago since={oldest.since} /> : "–"}
       </Figure>
       <Figure
         label="Dead letters"
         tone={dead > 0 ? "warn" : ""}
-        hint={dead > 0 ? <a href={link(["dead-letters"])}>look at them</a> : "none"}
+        hint={dead > 0 && <a href={link(["dead-letters"])}>View</a>}
       >
         <Count of={dead} />
       </Figure>
@@ -107,20 +116,18 @@ function Figures({ overview }: { overview: Overview }): JSX.Element {
   );
 }
 
-function Fullest(): JSX.Element {
+function Longest(): JSX.Element {
   const { data, problem } = useLive<PageOf<Queue>>("queues?sort=ready&descending=true&count=6");
-  if (!data) return <Card title="Fullest queues"><Pending problem={problem} /></Card>;
+  if (!data) return <Card title="Longest queues"><Pending problem={problem} /></Card>;
   const full = data.items.filter((queue) => queue.ready > 0);
   const most = full[0]?.ready ?? 1;
   return (
-    <Card title="Fullest queues" side={<a href={link(["queues"])}>All queues</a>}>
+    <Card title="Longest queues" side={<a href={link(["queues"])}>All queues</a>}>
       {data.items.length === 0 && (
-        <Empty command='courant pub queue:hello "first message" --declare'>
-          There is no queue yet. This makes one, with a message in it:
-        </Empty>
+        <Empty action={<NewQueueButton />}>There are no queues yet.</Empty>
       )}
-      {data.items.length > 0 && full.length === 0 && <Empty>No message waits in any queue.</Empty>}
-      <ul class="fullest">
+      {data.items.length > 0 && full.length === 0 && <Empty>No queue has ready messages.</Empty>}
+      <ul class="longest">
         {full.map((queue) => (
           <li key={queue.name}>
             <a href={link(["queues", queue.name])}>{queue.name}</a>
@@ -133,25 +140,26 @@ function Fullest(): JSX.Element {
   );
 }
 
-function Room({ overview }: { overview: Overview }): JSX.Element {
+function Resources({ overview }: { overview: Overview }): JSX.Element {
   const { disk, memory, connections } = overview;
   return (
-    <Card title="The broker" side={disk && <a href={link(["storage"])}>Log and disk</a>}>
+    <Card title="Broker" side={disk && <a href={link(["storage"])}>Storage</a>}>
       {disk && (
         <>
-          <p class="room">
-            <b>{bytes(disk.free)}</b> of {bytes(disk.capacity)} free on the disk; the log
-            takes {bytes(disk.log)}
+          <p class="usage">
+            Disk: <b>{bytes(disk.free)}</b> free of {bytes(disk.capacity)}. The write-ahead log
+            uses {bytes(disk.log)}.
           </p>
-          <Meter part={1 - disk.free / disk.capacity} label="Disk in use" />
+          <Meter part={1 - disk.free / disk.capacity} label="Disk usage" />
         </>
       )}
       {memory && (
         <>
-          <p class="room">
-            <b>{bytes(memory.used)}</b> of memory used; publishing stops at {bytes(memory.limit)}
+          <p class="usage">
+            Memory: <b>{bytes(memory.used)}</b> used. Publishers are blocked
+            at {bytes(memory.limit)}.
           </p>
-          <Meter part={memory.used / memory.limit} label="Memory in use" />
+          <Meter part={memory.used / memory.limit} label="Memory usage" />
         </>
       )}
       <dl class="pairs">

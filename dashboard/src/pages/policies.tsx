@@ -1,12 +1,12 @@
 /** The policies and operator policies of the namespace. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Page as PageOf, Policy } from "../answers.ts";
+import type { Page as PageOf, Policy } from "../types.ts";
 import { change } from "../api.ts";
-import { Dialog, tell } from "../dialog.tsx";
+import { Dialog, notify } from "../dialog.tsx";
 import { useLive } from "../live.ts";
-import { useMay } from "../me.ts";
-import { Card, Empty, Page, Pending, Table } from "../parts.tsx";
+import { useMayAll } from "../user.ts";
+import { Card, Empty, Page, Pending, Table } from "../components.tsx";
 import { display, SETTINGS } from "../settings.ts";
 import { nameOf, pathOf, PolicyDialog, TARGETS } from "./policy.tsx";
 
@@ -22,7 +22,7 @@ const SECTIONS = [
 export function PoliciesPage(): JSX.Element {
   const { data, problem } = useLive<PageOf<Policy>>("policies");
   const [question, setQuestion] = useState<Question>(null);
-  const mayChange = useMay()("configure");
+  const mayChange = useMayAll("configure");
   const close = () => { setQuestion(null); };
   return (
     <Page title="Policies">
@@ -113,7 +113,7 @@ function Row({ policy, open }: RowProps): JSX.Element {
 function Delete({ policy, close }: { policy: Policy; close: () => void }): JSX.Element {
   const act = async () => {
     await change("DELETE", pathOf(policy));
-    tell(`Deleted ${nameOf(policy)}.`);
+    notify(`Deleted ${nameOf(policy)}.`);
   };
   return (
     <Dialog title={`Delete ${nameOf(policy)}?`} verb="Delete the policy" isDangerous act={act}

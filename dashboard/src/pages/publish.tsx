@@ -1,24 +1,32 @@
-/** Publishes a test message to a queue. */
+/** Publishes a test message to a queue or an exchange. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { change, Refused } from "../api.ts";
-import { Dialog, tell } from "../dialog.tsx";
+import { change, ApiError } from "../api.ts";
+import { Dialog, notify } from "../dialog.tsx";
+import { nameOf, plural } from "../format.ts";
 import { readHeaders } from "../headers.ts";
-import { Field } from "../parts.tsx";
+import { Field } from "../components.tsx";
 
 export interface NewMessage {
   to: string;
+  key?: string;
   payload?: string;
   payload_base64?: string;
   properties: Record<string, unknown>;
 }
 
-/** Publishes one message; throws if it was refused. */
-export async function publish(message: NewMessage): Promise<void> {
-  interface Outcome { queues?: number; detail?: string; status?: number }
+interface Outcome {
+  queues?: number;
+  detail?: string;
+  status?: number;
+}
+
+/** Publishes one message and returns the number of queues that received it. Throws on an error. */
+export async function publish(message: NewMessage): Promise<number> {
   const body = { messages: [message] };
   const { outcomes: [outcome] } = await change<{ outcomes: Outcome[] }>("POST", "publish", body);
-  if (outcome?.detail) throw new Refused(outcome.status ?? 0, outcome.detail);
+  if (outcome?.detail) throw new ApiError(outcome.status ?? 0, outcome.detail);
+  return outcome?.queues ?? 0;
 }
 
 function isJson(text: string): boolean {
@@ -30,13 +38,13 @@ function isJson(text: string): boolean {
   }
 }
 
-/** A message as it is typed. */
+/** The text in the fields of a message. */
 export interface Draft {
   body: string;
   headers: string;
 }
 
-/** What goes with the body of a draft. */
+/** Returns the content type and the headers of a draft. */
 export function propertiesOf({ body, headers }: Draft): Record<string, unknown> {
   const content_type = isJson(body) ? "application/json" : "text/plain";
   return { content_type, headers: readHeaders(headers) };
@@ -57,7 +65,7 @@ export function DraftFields({ draft, change }: DraftProps): JSX.Element {
           onInput={(event) => { change({ ...draft, body: event.currentTarget.value }); }}
         />
       </Field>
-      <Field label="Headers" hint="One a line, as in source: web">
+      <Field label="Headers" hint="One per line, such as source: web">
         <textarea
           rows={2}
           value={draft.headers}
@@ -69,18 +77,29 @@ export function DraftFields({ draft, change }: DraftProps): JSX.Element {
 }
 
 interface PublishProps {
-  queue: string;
+  /** `queue:NAME` or `exchange:NAME`. */
+  to: string;
   close: () => void;
 }
 
-export function Publish({ queue, close }: PublishProps): JSX.Element {
+export function Publish({ to, close }: PublishProps): JSX.Element {
   const [draft, setDraft] = useState<Draft>({ body: '{"test": true}', headers: "" });
+  const [key, setKey] = useState("");
+  const isRouted = to.startsWith("exchange:");
   const act = async () => {
-    await publish({ to: `queue:${queue}`, payload: draft.body, properties: propertiesOf(draft) });
-    tell("Published, and on disk.");
+    const queues = await publish({ to, key, payload: draft.body, properties: propertiesOf(draft) });
+    if (!isRouted) notify("Published the message.");
+    else if (queues > 0) notify(`Published the message to ${plural(queues, "queue")}.`);
+    else notify("Published the message, but it was not routed to any queue.", true);
   };
   return (
-    <Dialog title={`Publish to ${queue}`} verb="Publish" isWide act={act} close={close}>
+    <Dialog title={`Publish to ${nameOf(to)}`} verb="Publish" isWide act={act} close={close}>
+      {isRouted && (
+        <Field label="Routing key">
+          <input spellcheck={false} value={key}
+            onInput={(event) => { setKey(event.currentTarget.value); }} />
+        </Field>
+      )}
       <DraftFields draft={draft} change={setDraft} />
     </Dialog>
   );

@@ -1,21 +1,23 @@
-/** One queue: why it does or does not move, its messages, and its settings. */
+/** The page of one queue: its status, consumers, bindings, messages and settings. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Consumer, Finding, History, Page as PageOf, Queue } from "../answers.ts";
-import { ask, at, change, withQuery } from "../api.ts";
-import { attempt, Dialog, tell } from "../dialog.tsx";
-import { useLive } from "../live.ts";
-import { useMay } from "../me.ts";
-import { Ago, Card, Count, Empty, Figure, Findings, Page, Pending, Speed, Tag } from "../parts.tsx";
-import { Plot } from "../plot.tsx";
+import { at, change, request, withQuery } from "../api.ts";
+import { Chart } from "../chart.tsx";
+import { Ago, Card, Count, Empty, Figure, Page, Pending, Rate, Tag } from "../components.tsx";
+import { Dialog, notify } from "../dialog.tsx";
+import { bytes, cause, count, exact, plural, rate, sentence } from "../format.ts";
+import { useList, useLive } from "../live.ts";
 import { link, type Route } from "../route.ts";
 import { inEffect } from "../settings.ts";
-import { bytes, cause, count, exact, plural, rate, typed } from "../words.ts";
+import type { Consumer, Finding, History, Queue } from "../types.ts";
+import { useMay } from "../user.ts";
+import { Bindings, useBindings } from "./bindings.tsx";
 import { Consumers } from "./consumers.tsx";
+import { Findings, togglePause } from "./findings.tsx";
 import { Messages } from "./messages.tsx";
 import { BACKLOG, RATES } from "./overview.tsx";
 import { Publish } from "./publish.tsx";
-import { keeps, Rewind } from "./rewind.tsx";
+import { retains, Rewind } from "./rewind.tsx";
 import { QueueSettings } from "./settings.tsx";
 
 export function QueuePage({ route }: { route: Route }): JSX.Element {
@@ -26,16 +28,15 @@ export function QueuePage({ route }: { route: Route }): JSX.Element {
   const may = useMay(queue);
   if (!queue) return <Page title={name}><Pending problem={problem} /></Page>;
   const tabs = [
-    { path: "", name: "Now" },
+    { path: "", name: "Summary" },
     ...(may("consume") ? [{ path: "messages", name: "Messages" }] : []),
     { path: "settings", name: "Settings" },
   ];
-  const isPaused = inEffect(queue).paused === true;
   return (
-    <Page title={name} about={isPaused && <Tag isBad>paused</Tag>}>
+    <Page title={name} about={<span><QueueTags queue={queue} /></span>}>
       {problem && <Pending problem={problem} />}
       <Actions queue={queue} />
-      <nav class="tabs" aria-label={`Parts of ${name}`}>
+      <nav class="tabs" aria-label={`Sections of ${name}`}>
         {tabs.map((one) => (
           <a
             key={one.path}
@@ -46,162 +47,153 @@ export function QueuePage({ route }: { route: Route }): JSX.Element {
           </a>
         ))}
       </nav>
-      {tab === "" && <Now queue={queue} />}
+      {tab === "" && <Summary queue={queue} />}
       {tab === "messages" && <Messages queue={name} />}
       {tab === "settings" && <QueueSettings queue={queue} />}
     </Page>
   );
 }
 
-type Question = "" | "publish" | "rewind" | "purge" | "delete";
+export function QueueTags({ queue }: { queue: Queue }): JSX.Element {
+  const { paused, durable } = inEffect(queue);
+  return (
+    <>
+      {paused === true && <Tag isBad>paused</Tag>}
+      {durable === false && <Tag>transient</Tag>}
+    </>
+  );
+}
 
 function Actions({ queue }: { queue: Queue }): JSX.Element {
-  const [question, setQuestion] = useState<Question>("");
+  const [dialog, setDialog] = useState<"" | "publish" | "rewind" | "purge" | "delete">("");
   const may = useMay(queue);
-  const { name } = queue;
-  const isPaused = inEffect(queue).paused === true;
-  const close = () => { setQuestion(""); };
-  const pause = () => attempt(async () => {
-    const source = queue.applied?.sources.paused;
-    if (source === "operator_policy" || (source && isPaused)) {
-      const policy = `${source.replace("_", " ")} "${queue.applied?.[source] ?? ""}"`;
-      throw new Error(`Cannot ${isPaused ? "resume" : "pause"} queue "${name}": ` +
-        `${policy} controls this setting. Change it on the Policies page.`);
-    }
-    await change("PATCH", at`queues/${name}`, { paused: !isPaused });
-    return isPaused ? "Messages are delivered again." : "Paused. Messages still come in.";
-  });
+  const isEmpty = queue.ready + queue.delayed === 0;
+  const close = () => { setDialog(""); };
   return (
     <div class="tools">
-      {may("publish") && (
-        <button onClick={() => { setQuestion("publish"); }}>Publish</button>
-      )}
-      {may("configure") && <button onClick={pause}>{isPaused ? "Resume" : "Pause"}</button>}
-      {may("consume") && (
-        <button disabled={queue.ready === 0} onClick={() => { setQuestion("purge"); }}>
-          Purge
+      {may("publish") && <button onClick={() => { setDialog("publish"); }}>Publish</button>}
+      {may("configure") && (
+        <button onClick={() => togglePause(queue)}>
+          {inEffect(queue).paused === true ? "Resume" : "Pause"}
         </button>
       )}
-      {may("consume") && <button onClick={() => { setQuestion("rewind"); }}>Rewind</button>}
-      {may("configure") && <button onClick={() => { setQuestion("delete"); }}>Delete</button>}
-      {question === "publish" && <Publish queue={name} close={close} />}
-      {question === "rewind" && <Rewind queue={queue} close={close} />}
-      {question === "purge" && <Purge queue={queue} close={close} />}
-      {question === "delete" && <Delete queue={queue} close={close} />}
+      {may("consume") && (
+        <button disabled={isEmpty} onClick={() => { setDialog("purge"); }}>Purge</button>
+      )}
+      {may("consume") && <button onClick={() => { setDialog("rewind"); }}>Rewind</button>}
+      {may("configure") && <button onClick={() => { setDialog("delete"); }}>Delete</button>}
+      {dialog === "publish" && <Publish to={`queue:${queue.name}`} close={close} />}
+      {dialog === "rewind" && <Rewind queue={queue} close={close} />}
+      {dialog === "purge" && <Purge queue={queue} close={close} />}
+      {dialog === "delete" && <Delete queue={queue} close={close} />}
     </div>
   );
 }
 
-interface QuestionProps {
+interface DialogProps {
   queue: Queue;
   close: () => void;
 }
 
-function Purge({ queue, close }: QuestionProps): JSX.Element {
+function Purge({ queue, close }: DialogProps): JSX.Element {
   const act = async () => {
     const done = await change<{ messages: number }>("DELETE", at`queues/${queue.name}/messages`);
-    tell(`${plural(done.messages, "message")} deleted.`);
+    notify(`Purged ${plural(done.messages, "message")}.`);
   };
   return (
     <Dialog title={`Purge ${queue.name}?`} verb="Delete the messages" isDangerous act={act}
       close={close}>
       <p>
-        {plural(queue.ready, "message that waits is", "messages that wait are")} deleted for good.
-        What a consumer has now stays.
+        This permanently deletes {plural(queue.ready, "ready message")}
+        {queue.delayed > 0 && ` and ${plural(queue.delayed, "delayed message")}`}. Unacked messages
+        are not affected.
       </p>
     </Dialog>
   );
 }
 
-function Delete({ queue, close }: QuestionProps): JSX.Element {
-  const held = queue.ready + queue.open + queue.delayed;
+function Delete({ queue, close }: DialogProps): JSX.Element {
+  const { name, ready, open, delayed, retained, subscriptions } = queue;
+  const bindings = useBindings(`queue:${name}`).data?.items.length ?? 0;
   const act = async () => {
-    await ask("DELETE", at`queues/${queue.name}`);
-    tell(`Queue ${queue.name} is deleted.`);
+    // A refresh would only find the queue missing.
+    await request("DELETE", at`queues/${name}`);
+    notify(`Deleted queue ${name}.`);
     location.hash = link(["queues"]);
   };
   return (
-    <Dialog title={`Delete ${queue.name}?`} verb="Delete the queue" isDangerous act={act}
+    <Dialog title={`Delete queue ${name}?`} verb="Delete the queue" isDangerous act={act}
       close={close}>
-      <p>
-        The queue goes for good, with {plural(held, "message")} in it
-        and {plural(queue.subscriptions, "consumer")} subscribed to it.
-      </p>
+      <ul class="bullets">
+        <li>
+          {ready + open + delayed === 0
+            ? "The queue is empty."
+            : `${plural(ready + open + delayed, "message")} will be lost: ${exact(ready)} ready, ` +
+              `${exact(open)} unacked and ${exact(delayed)} delayed.`}
+        </li>
+        {retained > 0 && <li>{plural(retained, "retained message")} will be lost.</li>}
+        {bindings > 0 && <li>{plural(bindings, "binding")} will be removed.</li>}
+        {subscriptions > 0 && <li>{plural(subscriptions, "consumer")} will be canceled.</li>}
+      </ul>
+      <p>This cannot be undone.</p>
     </Dialog>
   );
 }
 
-const PLOTS = [
-  { title: "Messages a second", lines: RATES, say: rate },
-  { title: "Messages that wait", lines: BACKLOG, say: count },
+const CHARTS = [
+  { title: "Messages per second", lines: RATES, format: rate },
+  { title: "Queued messages", lines: BACKLOG, format: count },
 ];
 
-interface PlotsProps {
-  history: History;
-  pick: ((time: number) => void) | undefined;
-}
-
-function Plots({ history, pick }: PlotsProps): JSX.Element {
-  return (
-    <div>
-      <div class="columns">
-        {PLOTS.map((plot) => (
-          <Card key={plot.title}><Plot {...plot} history={history} pick={pick} /></Card>
-        ))}
-      </div>
-      {pick && <p class="hint">Click on a plot to deliver again what was published since then.</p>}
-    </div>
-  );
-}
-
-function Now({ queue }: { queue: Queue }): JSX.Element {
+function Summary({ queue }: { queue: Queue }): JSX.Element {
   const { name } = queue;
   const explained = useLive<{ findings: Finding[] }>(at`queues/${name}/explain`, 10_000);
-  const history = useLive<History>(at`queues/${name}/history`, 30_000);
-  const of = withQuery("subscriptions", { of: `queue:${name}`, count: 100 });
-  const consumers = useLive<PageOf<Consumer>>(of, 3000);
-  const [since, setSince] = useState<number | null>(null);
-  const pick = useMay(queue)("consume") ? setSince : undefined;
+  const { data: history } = useLive<History>(at`queues/${name}/history`, 30_000);
+  const consumers = useList<Consumer>(withQuery("subscriptions", { of: `queue:${name}` }), 3000);
+  const bindings = useBindings(`queue:${name}`);
+  const may = useMay(queue);
   return (
     <>
-      <Card title="What it waits for">
+      <Card title="Status">
         {explained.data
-          ? <Findings of={explained.data.findings} />
+          ? <Findings of={explained.data.findings} queue={queue} />
           : <Pending problem={explained.problem} />}
       </Card>
       <Figures queue={queue} />
-      {history.data && <Plots history={history.data} pick={pick} />}
-      {since !== null && (
-        <Rewind queue={queue} since={since} close={() => { setSince(null); }} />
+      {history && (
+        <div class="columns">
+          {CHARTS.map((chart) => (
+            <Card key={chart.title}><Chart {...chart} history={history} /></Card>
+          ))}
+        </div>
       )}
       <Card title="Consumers">
-        {consumers.data?.items.length === 0 && (
-          <Empty command={`courant ls messages ${typed("queue", name)}`}>
-            This queue has no subscriptions. To list its messages without consuming them, run:
-          </Empty>
-        )}
+        {consumers.data?.items.length === 0 && <Empty>This queue has no consumers.</Empty>}
         {consumers.data
           ? consumers.data.items.length > 0 && <Consumers of={consumers.data.items} isOfOne />
           : <Pending problem={consumers.problem} />}
       </Card>
-      <Left of={queue} />
+      <Bindings title="Bindings" list={bindings} to={`queue:${name}`} mayChange={may("configure")}>
+        This queue has no bindings, so it receives only messages that are published to it by name.
+      </Bindings>
+      <Removed from={queue} />
     </>
   );
 }
 
 function Figures({ queue }: { queue: Queue }): JSX.Element {
   const { rates } = queue;
-  const later = queue.delayed > 0 ? `${count(queue.delayed)} more for their time` : undefined;
   return (
     <dl class="figures">
-      <Figure label="In" hint="a second"><Speed of={rates?.published} /></Figure>
-      <Figure label="Out" hint="a second"><Speed of={rates?.delivered} /></Figure>
-      <Figure label="Waiting" hint={later}><Count of={queue.ready} /></Figure>
-      <Figure label="Being handled"><Count of={queue.open} /></Figure>
-      <Figure label="Oldest waits">{queue.oldest ? <Ago since={queue.oldest} /> : "–"}</Figure>
+      <Figure label="Ready"><Count of={queue.ready} /></Figure>
+      <Figure label="Unacked"><Count of={queue.open} /></Figure>
+      <Figure label="Delayed"><Count of={queue.delayed} /></Figure>
+      <Figure label="Publish rate"><Rate of={rates?.published} /></Figure>
+      <Figure label="Deliver rate"><Rate of={rates?.delivered} /></Figure>
+      <Figure label="Oldest message">{queue.oldest ? <Ago since={queue.oldest} /> : "–"}</Figure>
       <Figure label="Size">{bytes(queue.bytes)}</Figure>
-      {keeps(queue) && (
-        <Figure label="Handled and kept" hint={bytes(queue.retained_bytes)}>
+      {retains(queue) && (
+        <Figure label="Retained" hint={bytes(queue.retained_bytes)}>
           <Count of={queue.retained} />
         </Figure>
       )}
@@ -209,18 +201,15 @@ function Figures({ queue }: { queue: Queue }): JSX.Element {
   );
 }
 
-/** What became of messages that no consumer handled. */
-function Left({ of }: { of: Queue }): JSX.Element | null {
-  const causes = Object.entries(of.left).filter(([, messages]) => messages > 0);
+/** The numbers of messages that left the queue without an ack, by cause. */
+function Removed({ from }: { from: Queue }): JSX.Element | null {
+  const causes = Object.entries(from.left).filter(([, messages]) => messages > 0);
   if (causes.length === 0) return null;
   return (
-    <Card
-      title="Left without being handled"
-      side={<a href={link(["dead-letters"])}>Dead letters</a>}
-    >
+    <Card title="Removed without an ack" side={<a href={link(["dead-letters"])}>Dead letters</a>}>
       <dl class="pairs">
         {causes.map(([name, messages]) => (
-          <div key={name}><dt>{cause(name)}</dt><dd>{exact(messages)}</dd></div>
+          <div key={name}><dt>{sentence(cause(name))}</dt><dd>{exact(messages)}</dd></div>
         ))}
       </dl>
     </Card>

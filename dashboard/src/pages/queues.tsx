@@ -1,24 +1,27 @@
-/** All queues: the broker searches, sorts and pages, so that any number of them is quick. */
+/** The list of queues. The broker searches, sorts and paginates it, so it can be any length. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Page as PageOf, Queue } from "../answers.ts";
+import type { Page as PageOf, Queue } from "../types.ts";
 import { withQuery } from "../api.ts";
 import { useLive } from "../live.ts";
-import { Ago, Count, Empty, Page, Pending, Speed, Table, Tag } from "../parts.tsx";
+import { Ago, Count, Empty, Page, Pending, Rate, Search, Table } from "../components.tsx";
 import { link, setQuery, type Route } from "../route.ts";
-import { inEffect } from "../settings.ts";
-import { bytes, exact } from "../words.ts";
+import { bytes, exact } from "../format.ts";
+import { NewQueueButton } from "./new-queue.tsx";
+import { QueueTags } from "./queue.tsx";
 
 const COUNT = 50;
 
-/** Columns that can be sorted, by the words of the broker. */
+/** The columns, with the broker's sort key for those that have one. */
 const COLUMNS = [
-  { sort: "name", name: "Queue", class: "" },
-  { sort: "ready", name: "Waiting", class: "number" },
-  { sort: "open", name: "Handled now", class: "number wide" },
-  { sort: "published", name: "In /s", class: "number" },
-  { sort: "delivered", name: "Out /s", class: "number" },
-  { sort: "oldest", name: "Oldest waits", class: "number wide" },
+  { sort: "name", name: "Name", class: "" },
+  { sort: "ready", name: "Ready", class: "number" },
+  { sort: "open", name: "Unacked", class: "number" },
+  { sort: null, name: "Delayed", class: "number wide" },
+  { sort: null, name: "Consumers", class: "number wide" },
+  { sort: "published", name: "Publish rate", class: "number wide" },
+  { sort: "delivered", name: "Deliver rate", class: "number wide" },
+  { sort: "oldest", name: "Oldest message", class: "number wide" },
   { sort: "bytes", name: "Size", class: "number wide" },
 ] as const;
 
@@ -26,7 +29,7 @@ export function QueuesPage({ route }: { route: Route }): JSX.Element {
   const search = route.query.get("search") ?? "";
   const sort = route.query.get("sort") ?? "name";
   const descending = route.query.get("descending") ?? "";
-  // Pages belong to one order and one search.
+  // Changing the search or the order returns to the first page.
   const order = JSON.stringify([search, sort, descending]);
   const [turned, setTurned] = useState<{ order: string; pages: string[] }>({ order, pages: [] });
   const pages = turned.order === order ? turned.pages : [];
@@ -39,16 +42,11 @@ export function QueuesPage({ route }: { route: Route }): JSX.Element {
   return (
     <Page title="Queues">
       <div class="tools">
-        <input
-          type="search"
-          placeholder="Search queues"
-          aria-label="Search queues"
-          value={search}
-          onInput={(event) => { setQuery({ search: event.currentTarget.value }); }}
-        />
+        <Search label="Search queues" value={search} />
         <span class="hint" role="status">
           {data && (total === 1 ? "1 queue" : `${exact(total)} queues`)}
         </span>
+        <NewQueueButton />
       </div>
       {(problem ?? !data) && <Pending problem={problem} />}
       {data?.items.length === 0 && <NoQueues search={search} />}
@@ -77,7 +75,7 @@ export function QueuesPage({ route }: { route: Route }): JSX.Element {
 
 function Head({ sort, descending }: { sort: string; descending: string }): JSX.Element {
   const by = (name: string) => {
-    // Numbers are interesting from the top, names from A.
+    // The first click sorts names in ascending order and numbers in descending order.
     const isUp = sort === name ? descending === "true" : name === "name";
     setQuery({ sort: name, descending: isUp ? "" : "true" });
   };
@@ -86,43 +84,40 @@ function Head({ sort, descending }: { sort: string; descending: string }): JSX.E
     <>
       {COLUMNS.map((column) => (
         <th
-          key={column.sort}
+          key={column.name}
           class={column.class}
           aria-sort={sort === column.sort ? order : undefined}
         >
-          <button type="button" onClick={() => { by(column.sort); }}>{column.name}</button>
+          {column.sort
+            ? <button type="button" onClick={() => { by(column.sort); }}>{column.name}</button>
+            : column.name}
         </th>
       ))}
-      <th class="number wide">Consumers</th>
     </>
   );
 }
 
 function Row({ queue }: { queue: Queue }): JSX.Element {
-  // Dead letters wait for people.
+  // A dead-letter queue normally has no consumers.
   const isIdle = queue.ready > 0 && queue.subscriptions === 0 && !queue.name.endsWith("/dead");
   return (
     <tr>
       <th scope="row">
         <a href={link(["queues", queue.name])}>{queue.name}</a>
-        {inEffect(queue).paused === true && <Tag isBad>paused</Tag>}
+        <QueueTags queue={queue} />
       </th>
       <td class="number"><Count of={queue.ready} /></td>
-      <td class="number wide"><Count of={queue.open} /></td>
-      <td class="number"><Speed of={queue.rates?.published} /></td>
-      <td class="number"><Speed of={queue.rates?.delivered} /></td>
+      <td class="number"><Count of={queue.open} /></td>
+      <td class="number wide"><Count of={queue.delayed} /></td>
+      <td class={`number wide ${isIdle ? "warn-text" : ""}`}>{queue.subscriptions}</td>
+      <td class="number wide"><Rate of={queue.rates?.published} /></td>
+      <td class="number wide"><Rate of={queue.rates?.delivered} /></td>
       <td class="number wide">{queue.oldest ? <Ago since={queue.oldest} /> : "–"}</td>
       <td class="number wide">{bytes(queue.bytes)}</td>
-      <td class={`number wide ${isIdle ? "warn-text" : ""}`}>{queue.subscriptions}</td>
     </tr>
   );
 }
 
 function NoQueues({ search }: { search: string }): JSX.Element {
-  if (search) return <Empty>No queue has “{search}” in its name.</Empty>;
-  return (
-    <Empty command='courant pub queue:hello "first message" --declare'>
-      There is no queue yet. This makes one, with a message in it:
-    </Empty>
-  );
+  return <Empty>{search ? `No queue matches “${search}”.` : "There are no queues yet."}</Empty>;
 }

@@ -1,57 +1,55 @@
-/** Delivers again what a queue keeps: to its consumers, or in a new queue. */
+/** Replays a queue's retained messages, in the same queue or in a new one. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Queue } from "../answers.ts";
+import type { Queue } from "../types.ts";
 import { at, change } from "../api.ts";
-import { Dialog, tell } from "../dialog.tsx";
-import { Field } from "../parts.tsx";
+import { Dialog, notify } from "../dialog.tsx";
+import { Field } from "../components.tsx";
 import { inEffect, read, write } from "../settings.ts";
 import { link } from "../route.ts";
-import { bytes, clock, day, plural } from "../words.ts";
+import { bytes, clock, day, plural } from "../format.ts";
 
-/** Whether a queue keeps what was handled. */
-export function keeps(queue: Queue): boolean {
+/** Returns true if a queue retains acknowledged messages. */
+export function retains(queue: Queue): boolean {
   const { retain, retain_bytes } = inEffect(queue);
   return retain != null || retain_bytes != null || queue.retained > 0;
 }
 
 interface RewindProps {
   queue: Queue;
-  /** The moment that was picked; an hour ago if none was. */
-  since?: number;
   close: () => void;
 }
 
 export function Rewind(props: RewindProps): JSX.Element {
-  return keeps(props.queue) ? <Again {...props} /> : <Keep {...props} />;
+  return retains(props.queue) ? <Replay {...props} /> : <EnableRetention {...props} />;
 }
 
-function Again({ queue, since, close }: RewindProps): JSX.Element {
+function Replay({ queue, close }: RewindProps): JSX.Element {
   const { name } = queue;
-  const [typed, setTyped] = useState(() => local(since ?? Date.now() - 3_600_000));
+  const [typed, setTyped] = useState(() => local(Date.now() - 3_600_000));
   const [isFork, setFork] = useState(false);
-  const [to, setTo] = useState(`${name}-again`);
+  const [to, setTo] = useState(`${name}-replay`);
   const from = new Date(typed).getTime();
   const act = async () => {
     const path = isFork ? at`queues/${name}/fork` : at`queues/${name}/rewind`;
-    const said = { since: from, ...(isFork && { name: to }) };
-    const { messages } = await change<{ messages: number }>("POST", path, said);
+    const fields = { since: from, ...(isFork && { name: to }) };
+    const { messages } = await change<{ messages: number }>("POST", path, fields);
     if (isFork) {
-      tell(`Queue ${to} is made, with ${plural(messages, "message")}.`);
+      notify(`Created queue ${to} with ${plural(messages, "message")}.`);
       location.hash = link(["queues", to]);
     } else {
-      tell(`${plural(messages, "message is", "messages are")} delivered again.`);
+      notify(`Requeued ${plural(messages, "message")}.`);
     }
   };
   return (
     <Dialog
       title={`Rewind ${name}`}
-      verb={isFork ? "Make the queue" : "Deliver again"}
+      verb={isFork ? "Create the queue" : "Replay messages"}
       isReady={!Number.isNaN(from)}
       act={act}
       close={close}
     >
-      <Field label="Since">
+      <Field label="Published since">
         <input
           type="datetime-local"
           step="1"
@@ -60,13 +58,13 @@ function Again({ queue, since, close }: RewindProps): JSX.Element {
           onInput={(event) => { setTyped(event.currentTarget.value); }}
         />
       </Field>
-      <Field label="Where">
+      <Field label="Replay into">
         <select
           value={isFork ? "fork" : ""}
           onChange={(event) => { setFork(event.currentTarget.value === "fork"); }}
         >
-          <option value="">in this queue</option>
-          <option value="fork">in a new queue</option>
+          <option value="">This queue</option>
+          <option value="fork">A new queue</option>
         </select>
       </Field>
       {isFork && (
@@ -76,16 +74,16 @@ function Again({ queue, since, close }: RewindProps): JSX.Element {
       )}
       {!Number.isNaN(from) && (
         <p class="plan">
-          Deliver again what was published since {moment(from)}
-          {isFork ? `, in ${to}. ${name} stays as it is.` : "."}
+          Retained messages published since {moment(from)} will be
+          {isFork ? ` copied to ${to}. Queue ${name} will not change.` : " delivered again."}
         </p>
       )}
       {risks(queue, isFork).map((text) => (
         <p key={text} class="callout bad" role="alert">{text}</p>
       ))}
       <p class="hint">
-        {plural(queue.retained, "message")} that {queue.retained === 1 ? "was" : "were"} handled
-        {queue.retained === 1 ? " is" : " are"} kept, {bytes(queue.retained_bytes)}.
+        The queue retains {plural(queue.retained, "acknowledged message")}
+        {" "}({bytes(queue.retained_bytes)}).
       </p>
     </Dialog>
   );
@@ -109,21 +107,21 @@ function risks(queue: Queue, isFork: boolean): string[] {
   return found;
 }
 
-/** Offers to keep messages from now on, where none are kept. */
-function Keep({ queue, close }: RewindProps): JSX.Element {
+/** Offers to turn on retention for a queue that has nothing to replay. */
+function EnableRetention({ queue, close }: RewindProps): JSX.Element {
   const [typed, setTyped] = useState("24 h");
   const act = async () => {
-    const retain = read("time", typed, "Keep them for");
+    const retain = read("time", typed, "Retention time");
     await change("PATCH", at`queues/${queue.name}`, { retain });
-    tell(`Handled messages are kept for ${typed} from now on.`);
+    notify(`New messages are now retained for ${typed}.`);
   };
   return (
-    <Dialog title={`Rewind ${queue.name}`} verb="Keep messages" act={act} close={close}>
+    <Dialog title={`Rewind ${queue.name}`} verb="Turn on retention" act={act} close={close}>
       <p>
-        This queue keeps nothing that was handled, so there is nothing to deliver again. It can keep
-        what comes from now on.
+        This queue does not retain acknowledged messages, so there is nothing to replay. Turn on
+        retention to be able to replay the messages that arrive from now on.
       </p>
-      <Field label="Keep them for" hint="As in 24 h, from when they came">
+      <Field label="Retention time" hint="For example, 24 h. It counts from a message's arrival.">
         <input
           required
           value={typed}
@@ -134,12 +132,12 @@ function Keep({ queue, close }: RewindProps): JSX.Element {
   );
 }
 
-/** A moment as its field takes it, in the reader's zone: 2026-12-21T14:05:10. */
+/** Formats a time for a `datetime-local` field: 2026-12-21T14:05:10. */
 function local(ms: number): string {
   return new Date(ms).toLocaleString("sv").replace(" ", "T");
 }
 
-/** 14:05:10 today, with its day on others. */
+/** Formats a time of day, with the date unless it is today. */
 function moment(ms: number): string {
   const isToday = new Date(ms).toDateString() === new Date().toDateString();
   return isToday ? clock(ms) : `${clock(ms)} on ${day(ms)}`;

@@ -1,16 +1,17 @@
-/** Exchanges, bindings and queues as a picture; the way of a message is lit. */
+/** A diagram of exchanges, bindings and queues that highlights the route of a message. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import type { Binding, Exchange, Page as PageOf, Route as Way } from "../answers.ts";
-import { ask, reason } from "../api.ts";
+import type { Binding, Exchange, Page as PageOf, Route as Way } from "../types.ts";
+import { request, reason } from "../api.ts";
 import { draw, edges, reachable, WIDTH, type Edge, type Line, type Picture } from "../graph.ts";
 import { readHeaders } from "../headers.ts";
 import { useLive } from "../live.ts";
-import { Card, Empty, Field, Page, Pending, Problem } from "../parts.tsx";
+import { Card, Empty, Field, Page, Pending, Problem } from "../components.tsx";
 import { link, setQuery, type Route } from "../route.ts";
-import { nameOf, plural, typed } from "../words.ts";
+import { nameOf, plural } from "../format.ts";
+import { NewExchangeButton } from "./exchanges.tsx";
 
-/** More than this is no picture any more: then only the way itself is shown. */
+/** The most edges in a diagram. Beyond that, only the selected exchange's part is shown. */
 const EDGES_MAX = 120;
 
 export function RoutingPage({ route }: { route: Route }): JSX.Element {
@@ -24,8 +25,8 @@ export function RoutingPage({ route }: { route: Route }): JSX.Element {
   if (known.length === 0) {
     return (
       <Page title="Routing">
-        <Empty command="courant declare exchange:logs --kind topic">
-          There is no exchange or topic yet: messages go to queues by their names. This makes one:
+        <Empty action={<NewExchangeButton />}>
+          There are no exchanges yet, so messages can only be published directly to queues.
         </Empty>
       </Page>
     );
@@ -34,10 +35,10 @@ export function RoutingPage({ route }: { route: Route }): JSX.Element {
   const from = route.query.get("from") ?? busiest?.name ?? known[0]?.name ?? "";
   return (
     <Page title="Routing">
-      <Lit
+      <Tester
         exchanges={known}
         all={edges(bindings.data.items, known)}
-        isWhole={!bindings.data.next}
+        isComplete={!bindings.data.next}
         from={from}
         messageKey={route.query.get("key") ?? ""}
       />
@@ -45,27 +46,27 @@ export function RoutingPage({ route }: { route: Route }): JSX.Element {
   );
 }
 
-interface LitProps {
+interface TesterProps {
   exchanges: Exchange[];
   all: Edge[];
-  isWhole: boolean;
+  isComplete: boolean;
   from: string;
   messageKey: string;
 }
 
-function Lit({ exchanges, all, isWhole, from, messageKey }: LitProps): JSX.Element {
+function Tester({ exchanges, all, isComplete, from, messageKey }: TesterProps): JSX.Element {
   const [headers, setHeaders] = useState("");
   const { way, problem } = useWay(from, messageKey, headers);
   const steps = way ? edges(way.steps, []) : [];
   const place = `exchange:${from}`;
-  const isPicture = isWhole && all.length <= EDGES_MAX;
+  const isPicture = isComplete && all.length <= EDGES_MAX;
   const near = reachable(all, place);
   const kinds = new Map(exchanges.map(({ name, kind }) => [`exchange:${name}`, kind]));
-  const shown = isPicture ? all : near.length <= EDGES_MAX && isWhole ? near : steps;
+  const shown = isPicture ? all : near.length <= EDGES_MAX && isComplete ? near : steps;
   return (
     <>
       <div class="tools question">
-        <Field label="A message to">
+        <Field label="Exchange">
           <select
             value={from}
             onChange={(event) => { setQuery({ from: event.currentTarget.value }); }}
@@ -73,15 +74,15 @@ function Lit({ exchanges, all, isWhole, from, messageKey }: LitProps): JSX.Eleme
             {exchanges.map(({ name }) => <option key={name} value={name}>{name}</option>)}
           </select>
         </Field>
-        <Field label="with the key">
+        <Field label="Routing key">
           <input
             value={messageKey}
-            placeholder="as in a.b"
+            placeholder="For example, eu.paid"
             onInput={(event) => { setQuery({ key: event.currentTarget.value }); }}
           />
         </Field>
         {exchanges.find(({ name }) => name === from)?.kind === "headers" && (
-          <Field label="and the headers">
+          <Field label="Headers">
             <textarea
               rows={2}
               placeholder="type: video"
@@ -92,13 +93,13 @@ function Lit({ exchanges, all, isWhole, from, messageKey }: LitProps): JSX.Eleme
         )}
       </div>
       {problem && <Problem text={problem} />}
-      {way && <Answer way={way} />}
+      {way && <Result way={way} />}
       <Steps of={steps} />
       <Card class="drawn">
         {shown.length === 0
           ? (
-            <Empty command={`courant bind ${typed("exchange", from)} queue:NAME`}>
-              Nothing is bound here.
+            <Empty action={<a class="button" href={link(["exchanges", from])}>View exchange</a>}>
+              This exchange has no bindings.
             </Empty>
           )
           : (
@@ -115,7 +116,7 @@ function Lit({ exchanges, all, isWhole, from, messageKey }: LitProps): JSX.Eleme
   );
 }
 
-/** Asks the broker where such a message would go, a moment after the last key was pressed. */
+/** Asks the broker how a message would be routed, once the user pauses typing. */
 function useWay(from: string, key: string, headers: string): { way: Way | null; problem: string } {
   const [way, setWay] = useState<Way | null>(null);
   const [problem, setProblem] = useState("");
@@ -123,7 +124,7 @@ function useWay(from: string, key: string, headers: string): { way: Way | null; 
     const end = new AbortController();
     const read = async () => {
       const message = { to: `exchange:${from}`, key, headers: readHeaders(headers) };
-      setWay(await ask<Way>("POST", "route", message, end.signal));
+      setWay(await request<Way>("POST", "route", message, end.signal));
       setProblem("");
     };
     const timer = setTimeout(() => {
@@ -141,27 +142,29 @@ function useWay(from: string, key: string, headers: string): { way: Way | null; 
   return { way, problem };
 }
 
-function Answer({ way }: { way: Way }): JSX.Element {
-  const live = way.live > 0 ? `, and ${plural(way.live, "live subscriber")}` : "";
+function Result({ way }: { way: Way }): JSX.Element {
+  const live = way.live > 0 ? ` It also reaches ${plural(way.live, "live subscriber")}.` : "";
   if (way.queues.length === 0) {
     return (
       <p class="callout" role="status">
-        It reaches no queue{live || ": it is dropped, unless its publisher wants it back"}.
+        {way.live > 0
+          ? `The message reaches ${plural(way.live, "live subscriber")}, but no queue.`
+          : "The message is unroutable. It is dropped, or returned if it is marked as mandatory."}
       </p>
     );
   }
   return (
     <p class="callout" role="status">
-      It reaches {plural(way.queues.length, "queue")}:{" "}
+      The message is routed to {plural(way.queues.length, "queue")}:{" "}
       {way.queues.map((name, at) => (
         <>{at > 0 && ", "}<a href={link(["queues", name])}>{name}</a></>
       ))}
-      {live}.
+      .{live}
     </p>
   );
 }
 
-/** The way in words, for windows that are too small for the picture. */
+/** The route as a list, for windows that are too narrow for the diagram. */
 function Steps({ of }: { of: Edge[] }): JSX.Element {
   return (
     <ul class="card steps">
@@ -194,7 +197,7 @@ function Drawing({ picture, kinds, steps, from, isLit }: DrawingProps): JSX.Elem
         viewBox={`0 0 ${width} ${height}`}
         style={{ maxWidth: `${width}px`, minWidth: `${0.6 * width}px` }}
       >
-        {/* The way lies above the other lines. */}
+        {/* The highlighted route is drawn last, on top of the other lines. */}
         {[false, true].map((is) => (
           <g key={is} class={tone(is)}>
             {lines.filter((line) => isOnWay(line) === is).map((line) => (

@@ -1,23 +1,23 @@
-/** Makes a schedule or changes one; what a line means is shown while it is typed. */
+/** The dialog that creates or edits a schedule, with a preview of its next runs. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import type { Due, Schedule } from "../answers.ts";
-import { ask, at, change, reason, Refused } from "../api.ts";
-import { Dialog, tell } from "../dialog.tsx";
-import { Field } from "../parts.tsx";
+import type { Due, Schedule } from "../types.ts";
+import { request, at, change, reason, ApiError } from "../api.ts";
+import { Dialog, notify } from "../dialog.tsx";
+import { Field } from "../components.tsx";
 import { read, write } from "../settings.ts";
-import { clock, day } from "../words.ts";
+import { clock, day } from "../format.ts";
 import { DraftFields, propertiesOf, type Draft } from "./publish.tsx";
 
 const HERE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 const ZONES = [...new Set(["UTC", HERE, ...Intl.supportedValuesOf("timeZone")])];
 
-const MISSED = { once: "one for all of them", all: "each of them", skip: "none" };
+const MISSED = { once: "Run once", all: "Run all of them", skip: "Skip them" };
 
 interface ScheduleDialogProps {
-  /** None for a new one. */
+  /** Null for a new schedule. */
   schedule: Schedule | null;
-  /** The names that a new one can't have. */
+  /** The names of the existing schedules. */
   taken: string[];
   close: () => void;
 }
@@ -32,7 +32,7 @@ export function ScheduleDialog({ schedule, taken, close }: ScheduleDialogProps):
     ttl: write("time", schedule?.ttl_ms),
     missed: schedule?.missed ?? "once",
   });
-  // The broker shows no message of a schedule: it stays, or another one is written.
+  // The broker does not return a schedule's message, so it can only be kept or replaced.
   const [draft, setDraft] = useState<Draft | null>(schedule ? null : { body: "", headers: "" });
   const field = (name: keyof typeof typed): Typed => ({
     value: typed[name],
@@ -41,38 +41,40 @@ export function ScheduleDialog({ schedule, taken, close }: ScheduleDialogProps):
     },
   });
   const act = async () => {
-    const { name, ttl, ...said } = typed;
-    // The broker would change that one.
-    if (!schedule && taken.includes(name)) throw new Refused(0, `There is a schedule ${name}.`);
-    const ttl_ms = Number(read("time", ttl, "Each message expires after"));
+    const { name, ttl, ...fields } = typed;
+    // A PUT would replace the existing schedule.
+    if (!schedule && taken.includes(name)) {
+      throw new ApiError(0, `Schedule ${name} already exists. Edit it, or choose another name.`);
+    }
+    const ttl_ms = Number(read("time", ttl, "Message TTL"));
     await change("PUT", at`schedules/${name}`, {
-      ...said,
-      key: said.to.startsWith("exchange:") ? said.key : "",
-      // In seconds; 0 is never.
+      ...fields,
+      key: fields.to.startsWith("exchange:") ? fields.key : "",
+      // The TTL is in seconds, and 0 means none.
       ttl: ttl_ms / 1000,
       ...(draft && { payload: draft.body, ...propertiesOf(draft) }),
     });
-    tell(`${name} is scheduled.`);
+    notify(`Saved schedule ${name}.`);
   };
   return (
     <Dialog
       title={schedule ? `Edit ${schedule.name}` : "New schedule"}
-      verb={schedule ? "Save" : "Make the schedule"}
+      verb={schedule ? "Save" : "Create the schedule"}
       isWide
       act={act}
       close={close}
     >
       <div class="pair">
         {!schedule && <Field label="Name"><input required {...field("name")} /></Field>}
-        <Field label="Publish to" hint="queue:NAME, topic:NAME or exchange:NAME">
+        <Field label="Destination" hint="queue:NAME, topic:NAME or exchange:NAME">
           <input required spellcheck={false} {...field("to")} />
         </Field>
         {typed.to.startsWith("exchange:") && (
-          <Field label="With the key"><input {...field("key")} /></Field>
+          <Field label="Routing key"><input {...field("key")} /></Field>
         )}
       </div>
       <div class="pair">
-        <Field label="When" hint="Minute, hour, day of the month, month, weekday">
+        <Field label="Cron expression" hint="Minute, hour, day of month, month, day of week">
           <input required spellcheck={false} {...field("cron")} />
         </Field>
         <Zone {...field("zone")} />
@@ -83,7 +85,7 @@ export function ScheduleDialog({ schedule, taken, close }: ScheduleDialogProps):
         : (
           <div class="buttons start">
             <button type="button" onClick={() => { setDraft({ body: "", headers: "" }); }}>
-              Write another message
+              Replace the message
             </button>
           </div>
         )}
@@ -92,7 +94,7 @@ export function ScheduleDialog({ schedule, taken, close }: ScheduleDialogProps):
   );
 }
 
-/** What a field shows, and what follows it. */
+/** The value and the input handler of a field. */
 interface Typed {
   value: string;
   onInput: (event: { currentTarget: { value: string } }) => void;
@@ -101,10 +103,10 @@ interface Typed {
 function Rest({ ttl, missed }: { ttl: Typed; missed: Typed }): JSX.Element {
   return (
     <div class="pair">
-      <Field label="Each message expires after" hint="As in 12 h">
+      <Field label="Message TTL" hint="For example, 12 h">
         <input placeholder="not set" {...ttl} />
       </Field>
-      <Field label="Runs missed while the broker was away" hint="What is made up for">
+      <Field label="Missed runs" hint="Runs that were due while the broker was down">
         <select {...missed}>
           {Object.entries(MISSED).map(([word, text]) => (
             <option key={word} value={word}>{text}</option>
@@ -115,7 +117,7 @@ function Rest({ ttl, missed }: { ttl: Typed; missed: Typed }): JSX.Element {
   );
 }
 
-/** A list that is searched by typing. */
+/** A time zone field with suggestions. */
 function Zone(props: Typed): JSX.Element {
   return (
     <Field label="Time zone" hint="Type to search">
@@ -135,7 +137,7 @@ function Zone(props: Typed): JSX.Element {
   );
 }
 
-/** A line in words with its next times, or why there are none. */
+/** Describes a cron expression and lists its next runs, or shows why it is invalid. */
 function Preview({ cron, zone }: Pick<Schedule, "cron" | "zone">): JSX.Element {
   const [due, setDue] = useState<Due | null>(null);
   const [problem, setProblem] = useState("");
@@ -144,13 +146,13 @@ function Preview({ cron, zone }: Pick<Schedule, "cron" | "zone">): JSX.Element {
     const path = `calendar?${new URLSearchParams({ cron, zone })}`;
     const look = async () => {
       try {
-        setDue(await ask<Due>("GET", path, undefined, end.signal));
+        setDue(await request<Due>("GET", path, undefined, end.signal));
         setProblem("");
       } catch (problem) {
         if (!end.signal.aborted) setProblem(reason(problem));
       }
     };
-    // Nobody is told that a word is wrong while still typing it.
+    // Wait for a pause in typing before reporting an error.
     const timer = setTimeout(() => void look(), 300);
     return () => {
       clearTimeout(timer);
@@ -160,7 +162,7 @@ function Preview({ cron, zone }: Pick<Schedule, "cron" | "zone">): JSX.Element {
   if (problem) return <p class="callout bad" role="status">{problem}</p>;
   return (
     <div class="plan due" role="status">
-      <p>{due ? `${due.about}. Next:` : "Looking when that is …"}</p>
+      <p>{due ? `${due.about}. Next runs:` : "Loading…"}</p>
       <ol>
         {due?.next.map((time, at) => (
           <li key={time}>
@@ -179,9 +181,9 @@ interface ElsewhereProps {
   zone: string;
 }
 
-/** What a clock in the zone of a schedule shows, where the reader's shows something else. */
+/** The time in the schedule's zone, if it differs from local time. */
 function Elsewhere({ time, local, zone }: ElsewhereProps): JSX.Element | null {
-  // Swedes write it as the broker does: 2026-12-21 06:00:00.
+  // The Swedish locale has the same format as the broker: 2026-12-21 06:00:00.
   if (local.startsWith(new Date(time).toLocaleString("sv"))) return null;
   return <span class="hint"> {local.slice(11, 16)} in {zone}</span>;
 }

@@ -1,14 +1,14 @@
-/** Messages that are published when a calendar says so. */
+/** The list and the calendar of schedules. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Page as PageOf, Schedule } from "../answers.ts";
+import type { Page as PageOf, Schedule } from "../types.ts";
 import { at, change } from "../api.ts";
-import { attempt, Dialog, tell } from "../dialog.tsx";
+import { attempt, Dialog, notify } from "../dialog.tsx";
 import { useLive } from "../live.ts";
-import { useMay } from "../me.ts";
-import { Ago, Empty, Page, Pending, Table, Tag } from "../parts.tsx";
-import { link, type Route } from "../route.ts";
-import { clock, day, nameOf } from "../words.ts";
+import { useMay } from "../user.ts";
+import { Ago, Empty, Page, Pending, ResourceLink, Table, Tag } from "../components.tsx";
+import type { Route } from "../route.ts";
+import { clock, day } from "../format.ts";
 import { Calendar } from "./calendar.tsx";
 import { ScheduleDialog } from "./schedule.tsx";
 
@@ -30,8 +30,8 @@ export function SchedulesPage({ route }: { route: Route }): JSX.Element {
       {(problem ?? !data) && <Pending problem={problem} />}
       {data?.items.length === 0 && (
         <Empty>
-          There is none yet. A schedule publishes a message when a calendar says so, as each morning
-          at six.
+          There are no schedules yet. A schedule publishes a message at regular times, such as every
+          morning at 6:00.
         </Empty>
       )}
       {data && data.items.length > 0 && (
@@ -41,7 +41,7 @@ export function SchedulesPage({ route }: { route: Route }): JSX.Element {
             route={route}
             open={may("configure") ? edit : undefined}
           />
-          {data.next && <p class="callout">There are more schedules; these are the first.</p>}
+          {data.next && <p class="callout">Only the first 1,000 schedules are shown.</p>}
           <div class="stacked">
             <Table label="Schedules" head={<Head />}>
               {data.items.map((one) => (
@@ -74,8 +74,8 @@ function Head(): JSX.Element {
       <th>Schedule</th>
       <th>Next run</th>
       <th class="wide">Last run</th>
-      <th class="wide">Publishes to</th>
-      <th><span class="unseen">What to do</span></th>
+      <th class="wide">Destination</th>
+      <th><span class="unseen">Actions</span></th>
     </>
   );
 }
@@ -91,24 +91,22 @@ function Row({ schedule, edit, end }: RowProps): JSX.Element {
   const may = useMay();
   const run = () => attempt(async () => {
     await change("POST", at`schedules/${name}/run`);
-    return `${name} has run.`;
+    return `Ran schedule ${name}.`;
   });
   const pause = () => attempt(async () => {
     await change("PUT", at`schedules/${name}`, { paused: !paused });
-    return paused ? `${name} goes on.` : `${name} is paused.`;
+    return paused ? `Resumed schedule ${name}.` : `Paused schedule ${name}.`;
   });
   return (
     <tr>
       <th scope="row">
-        {name}{paused && <Tag isBad>paused</Tag>}{problem && <Tag isBad>waiting</Tag>}
+        {name}{paused && <Tag isBad>paused</Tag>}{problem && <Tag isBad>blocked</Tag>}
         <span class="hint under">{schedule.about}, {schedule.zone}</span>
-        {problem && <span class="hint under warn-text">Its last run waits: {problem}</span>}
+        {problem && <span class="hint under warn-text">The last run is blocked: {problem}</span>}
       </th>
       <td class="short">{next ? <>{day(next)}, {clock(next)}</> : "–"}</td>
       <td class="short wide">{ran ? <Ago since={ran} ago /> : "–"}</td>
-      <td class="wide">
-        {to.startsWith("queue:") ? <a href={link(["queues", nameOf(to)])}>{nameOf(to)}</a> : to}
-      </td>
+      <td class="wide"><ResourceLink to={to} /></td>
       <td class="number">
         {may("publish") && (
           <button class="quiet small" aria-label={`Run now: ${name}`} onClick={run}>Run now</button>
@@ -131,12 +129,12 @@ function Row({ schedule, edit, end }: RowProps): JSX.Element {
 function Delete({ name, close }: { name: string; close: () => void }): JSX.Element {
   const act = async () => {
     await change("DELETE", at`schedules/${name}`);
-    tell(`Schedule ${name} is deleted.`);
+    notify(`Deleted schedule ${name}.`);
   };
   return (
-    <Dialog title={`Delete ${name}?`} verb="Delete the schedule" isDangerous act={act}
+    <Dialog title={`Delete schedule ${name}?`} verb="Delete the schedule" isDangerous act={act}
       close={close}>
-      <p>It publishes nothing any more. What it has published stays.</p>
+      <p>The schedule will stop publishing. Messages that it has already published are kept.</p>
     </Dialog>
   );
 }

@@ -1,11 +1,11 @@
-/** The settings tab of a queue: the settings in effect, and a form for the queue's own. */
+/** The settings tab of a queue, and the setting fields that dialogs also use. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Queue } from "../answers.ts";
+import type { Queue, Settings } from "../types.ts";
 import { at, change } from "../api.ts";
 import { attempt } from "../dialog.tsx";
-import { useMay } from "../me.ts";
-import { Card, Table } from "../parts.tsx";
+import { useMay } from "../user.ts";
+import { Card, Field, Table } from "../components.tsx";
 import { link } from "../route.ts";
 import { display, GROUPS, inEffect, read, SETTINGS, write, type Setting } from "../settings.ts";
 
@@ -67,7 +67,7 @@ function OwnSettings({ queue }: { queue: Queue }): JSX.Element {
       ]);
       await change("PATCH", at`queues/${queue.name}`, Object.fromEntries(values));
       setTyped({});
-      return "The settings were saved.";
+      return "Saved the settings.";
     });
   };
   return (
@@ -127,6 +127,79 @@ export function SettingField(props: SettingFieldProps): JSX.Element {
     <div class="setting">
       <label for={id}>{label}{about && <small>{about}</small>}</label>
       {control}
+    </div>
+  );
+}
+
+/** The text in the field of each setting that a `SettingList` contains. */
+export type Texts = Record<string, string>;
+
+export function textsOf(settings: Settings): Texts {
+  return Object.fromEntries(SETTINGS.filter(({ name }) => name in settings)
+    .map(({ name, form }) => [name, write(form, settings[name])]));
+}
+
+/** Parses the fields. An unchanged field keeps its exact value, such as an empty routing key. */
+export function settingsOf(texts: Texts, old: Settings): Settings {
+  const oldTexts = textsOf(old);
+  return Object.fromEntries(SETTINGS.filter(({ name }) => name in texts).map((setting) => {
+    const { name, form, label } = setting;
+    const text = texts[name] ?? "";
+    const value = text === oldTexts[name] ? old[name] : read(form, text, label);
+    if (value == null) throw new Error(`${label}: enter a value, or remove the setting.`);
+    return [name, value];
+  }));
+}
+
+function firstText({ form }: Setting): string {
+  if (form === "yes") return "true";
+  return typeof form === "object" ? form[0] ?? "" : "";
+}
+
+interface SettingListProps {
+  texts: Texts;
+  change: (texts: Texts) => void;
+  /** Selects the settings that can be added. */
+  offers: (setting: Setting) => boolean;
+}
+
+/** An editable list of settings, for a dialog. */
+export function SettingList({ texts, change, offers }: SettingListProps): JSX.Element {
+  const add = ({ currentTarget }: { currentTarget: HTMLSelectElement }) => {
+    const setting = SETTINGS.find((one) => one.name === currentTarget.value);
+    if (setting) change({ ...texts, [setting.name]: firstText(setting) });
+    currentTarget.value = "";
+  };
+  const remove = (name: string) => {
+    change(Object.fromEntries(Object.entries(texts).filter(([other]) => other !== name)));
+  };
+  return (
+    <div>
+      {SETTINGS.filter(({ name }) => name in texts).map((setting) => (
+        <div key={setting.name} class="removable">
+          <SettingField
+            setting={setting}
+            value={texts[setting.name] ?? ""}
+            change={(text) => { change({ ...texts, [setting.name]: text }); }}
+          />
+          <button type="button" class="quiet small" aria-label={`Remove ${setting.name}`}
+            onClick={() => { remove(setting.name); }}>
+            Remove
+          </button>
+        </div>
+      ))}
+      <Field label="Add a queue setting">
+        <select onChange={add}>
+          <option value="">Select a setting</option>
+          {GROUPS.map(({ title, settings }) => (
+            <optgroup key={title} label={title}>
+              {settings.filter((one) => offers(one) && !(one.name in texts)).map((one) => (
+                <option key={one.name} value={one.name}>{one.label}</option>
+              ))}
+            </optgroup>
+          ))}
+        </select>
+      </Field>
     </div>
   );
 }

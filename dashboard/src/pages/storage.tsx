@@ -1,55 +1,87 @@
-/** Whether the disk gets full, what takes it, and the counters of the broker. */
+/** Disk and memory usage, a forecast for the disk, and the broker's counters. */
 import type { JSX } from "preact";
-import type { Disk, History, Overview } from "../answers.ts";
+import type { Disk, History, Overview } from "../types.ts";
 import { useLive } from "../live.ts";
-import { Card, Empty, Figure, Meter, Page, Pending, Problem } from "../parts.tsx";
-import { Plot } from "../plot.tsx";
-import { bytes, exact, moment, sentence, span } from "../words.ts";
+import { Card, Empty, Figure, Meter, Page, Pending, Problem } from "../components.tsx";
+import { Chart } from "../chart.tsx";
+import { bytes, exact, moment, sentence, span } from "../format.ts";
 import { Workers } from "./workers.tsx";
+
+/** Labels for the counters whose names are not self-explanatory. */
+const LABELS: Record<string, string> = {
+  alarm_refused: "Rejected during an alarm",
+  attempts_spent: "Reached maximum attempts",
+  batches_committed: "WAL batches committed",
+  chunk_bytes: "Queue index memory",
+  corrupt: "Corrupt messages",
+  cpu_us: "CPU time",
+  damaged: "Corrupt WAL ranges",
+  dead_lettered: "Dead-lettered",
+  dedup_keys_forgotten: "Deduplication keys evicted",
+  denied: "Permission denials",
+  disk_alarm_since: "Disk alarm since",
+  disk_free_bytes: "Free disk space",
+  disk_full: "Rejected on a full disk",
+  live_delivered: "Delivered to live subscribers",
+  live_dropped_closed: "Live drops: connection closing",
+  live_dropped_crowded: "Live drops: all buffers full",
+  live_dropped_slow: "Live drops: slow subscriber",
+  memory_alarm_since: "Memory alarm since",
+  memory_closed: "Connections over memory limit",
+  noops: "WAL records without effect",
+  pages_loaded: "Index pages loaded",
+  queue_deleted: "Deleted with their queue",
+  rejected: "Rejected by consumers",
+  settled: "Acked, nacked or rejected",
+  silent_closed: "Idle connections closed",
+  slow_closed: "Slow connections closed",
+  spans_dropped: "Trace spans dropped",
+  transient_alarm_since: "Transient queues full since",
+};
 
 export function StoragePage(): JSX.Element {
   const { data, problem } = useLive<Overview>("overview");
   const history = useLive<History>(data?.disk ? "history" : null, 10_000);
   const stats = useLive<Record<string, number>>("stats", 10_000);
-  if (!data) return <Page title="Log and disk"><Pending problem={problem} /></Page>;
+  if (!data) return <Page title="Storage"><Pending problem={problem} /></Page>;
   const { disk, memory } = data;
   if (!disk || !memory) {
     return (
-      <Page title="Log and disk">
-        <Empty>This is for users who may inspect everything in the namespace.</Empty>
+      <Page title="Storage">
+        <Empty>This page requires the inspect permission for the whole namespace.</Empty>
       </Page>
     );
   }
   return (
-    <Page title="Log and disk">
+    <Page title="Storage">
       {data.problems.map((text) => <Problem key={text} text={sentence(text)} />)}
       <p class={`callout ${isTight(disk) ? "bad" : data.problems.length > 0 ? "" : "good"}`}>
         {forecast(disk, history.data)}
       </p>
       <dl class="figures">
-        <Figure label="Free on the disk" hint={`of ${bytes(disk.capacity)}`}>
+        <Figure label="Free disk space" hint={`of ${bytes(disk.capacity)}`}>
           {bytes(disk.free)}
         </Figure>
-        <Figure label="The log takes" hint="shrinks as messages go">{bytes(disk.log)}</Figure>
-        <Figure label="Messages in queues">{bytes(data.bytes)}</Figure>
-        <Figure label="Memory" hint={`publishing stops at ${bytes(memory.limit)}`}>
+        <Figure label="Write-ahead log" hint="on disk">{bytes(disk.log)}</Figure>
+        <Figure label="Queued messages">{bytes(data.bytes)}</Figure>
+        <Figure label="Memory" hint={`publishers are blocked at ${bytes(memory.limit)}`}>
           {bytes(memory.used)}
         </Figure>
       </dl>
-      <Meter part={1 - disk.free / disk.capacity} label="Disk in use" />
+      <Meter part={1 - disk.free / disk.capacity} label="Disk usage" />
       <Workers />
       {history.data && (
         <Card>
-          <Plot
-            title="Size of all messages"
+          <Chart
+            title="Size of queued messages"
             history={history.data}
-            lines={[{ label: "in queues", of: "bytes", colour: 1 }]}
-            say={bytes}
+            lines={[{ label: "Total", of: "bytes", color: 1 }]}
+            format={bytes}
           />
         </Card>
       )}
       {stats.data && (
-        <Card title="Counted since the start">
+        <Card title="Counters since startup">
           <dl class="pairs counters">
             {Object.entries(stats.data).map(([name, value]) => value !== 0 && (
               <Counter key={name} name={name} value={value} />
@@ -67,24 +99,24 @@ function Counter({ name, value }: { name: string; value: number }): JSX.Element 
     : name.endsWith("_us") ? span(value / 1000)
     : name.endsWith("_since") ? moment(value)
     : exact(value);
-  return <div><dt>{words}</dt><dd>{shown}</dd></div>;
+  return <div><dt>{LABELS[name] ?? sentence(words)}</dt><dd>{shown}</dd></div>;
 }
 
 function isTight(disk: Disk): boolean {
   return disk.capacity > 0 && disk.free / disk.capacity < 0.1;
 }
 
-/** Says when the disk would be full if messages went on piling up as in the samples. */
+/** Describes the free space, and estimates when the disk will be full at the current growth. */
 export function forecast(disk: Disk, history: History | undefined): string {
-  const state = isTight(disk) ? "The disk is nearly full" : "The disk has room";
-  const room = `${state}: ${bytes(disk.free)} of ${bytes(disk.capacity)} are free.`;
+  const state = isTight(disk) ? "The disk is nearly full" : "The disk has enough space";
+  const space = `${state}: ${bytes(disk.free)} of ${bytes(disk.capacity)} free.`;
   const known = (history?.bytes ?? []).flatMap((size, at) => (size === null ? [] : [{ size, at }]));
   const [first, last] = [known[0], known.at(-1)];
   const ms = first && last && history ? (last.at - first.at) * history.step : 0;
-  // Less than five minutes say nothing about a day.
-  if (!first || !last || ms < 300_000) return room;
+  // Less than five minutes of samples is too little for a forecast.
+  if (!first || !last || ms < 300_000) return space;
   const perMs = (last.size - first.size) / ms;
   const left = perMs > 0 ? disk.free / perMs : Infinity;
-  if (left > 30 * 86_400_000) return `${room} The queues do not grow towards that.`;
-  return `${room} If the queues go on growing as now, that is enough for ${span(left)}.`;
+  if (left > 30 * 86_400_000) return `${space} At the current rate, it lasts more than 30 days.`;
+  return `${space} At the current rate, it will be full in ${span(left)}.`;
 }

@@ -1,8 +1,8 @@
-/** Users and their roles. Secrets are nowhere in it. */
+/** Users and their roles. The broker never sends their credentials. */
 import type { JSX } from "preact";
-import type { Page as PageOf, User } from "../answers.ts";
+import type { Page as PageOf, User } from "../types.ts";
 import { useLive } from "../live.ts";
-import { Empty, Page, Pending, Table } from "../parts.tsx";
+import { Command, Empty, Page, Pending, Table } from "../components.tsx";
 
 export function UsersPage(): JSX.Element {
   const { data, problem } = useLive<PageOf<User>>("users", 10_000);
@@ -17,16 +17,16 @@ export function UsersPage(): JSX.Element {
   return (
     <Page title="Users">
       {data.items.length === 0 ? (
-        <Empty command="courant user hash" isOffline>
-          There are no users: everybody on this machine may do everything, and nobody else may
-          connect. Users are written in the configuration; this makes the hash of a password for it:
+        <Empty action={<Command text="courant user hash" />}>
+          There are no users, so local clients connect without credentials and have all permissions.
+          Users are defined in the configuration file. This command hashes a password for it:
         </Empty>
       ) : (
         <Table label="Users" head={head}>
           {data.items.map((user) => (
             <tr key={user.name}>
               <th scope="row">{user.name}</th>
-              <td>{user.roles.join(", ") || "none: may do nothing"}</td>
+              <td>{user.roles.join(", ") || "No roles"}</td>
               <td class="number">{user.sessions}</td>
             </tr>
           ))}

@@ -1,4 +1,4 @@
-/** Numbers, sizes and times as people read them. Exact values belong into a title beside them. */
+/** Formats numbers, sizes, times and keywords for display. */
 
 const STEPS = [
   { from: 1e9, unit: "bn" },
@@ -6,7 +6,7 @@ const STEPS = [
   { from: 1e3, unit: "k" },
 ];
 
-/** 999, 9,999, 12.3 k, 1.2 M. */
+/** Abbreviates a count: 999, 9,999, 12.3 k, 1.2 M. */
 export function count(value: number): string {
   if (value < 10_000) return exact(Math.round(value));
   const { from, unit } = STEPS.find((step) => value >= step.from * 0.9995) ?? { from: 1, unit: "" };
@@ -17,12 +17,12 @@ export function exact(value: number): string {
   return value.toLocaleString("en");
 }
 
-/** A number a second: 0, 0.4, 12, 1,203. */
+/** Formats a rate: 0, 0.4, 12, 1,203. */
 export function rate(value: number): string {
   return value > 0 && value < 9.95 ? String(Number(value.toFixed(1))) : count(value);
 }
 
-/** 512 B, 1.5 KiB, 23 GiB. */
+/** Formats a size: 512 B, 1.5 KiB, 23 GiB. */
 export function bytes(value: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   let power = 0;
@@ -34,7 +34,7 @@ export function bytes(value: number): string {
   return `${power === 0 ? size : digits(size)} ${units[power] ?? ""}`;
 }
 
-/** Three digits at most. */
+/** Rounds to at most three digits. */
 function digits(value: number): string {
   return String(value < 99.95 ? Number(value.toFixed(1)) : Math.round(value));
 }
@@ -46,7 +46,7 @@ const UNITS: [string, number][] = [
   ["s", 1000],
 ];
 
-/** How long: 12 s, 3 min, 2 h 5 min, 4 d 2 h. */
+/** Formats a duration: 12 s, 3 min, 2 h 5 min, 4 d 2 h. */
 export function span(ms: number): string {
   const first = UNITS.findIndex(([, size]) => ms >= size);
   const [unit, size] = UNITS[first] ?? ["s", 1000];
@@ -57,7 +57,7 @@ export function span(ms: number): string {
   return rest > 0 ? `${whole} ${rest} ${smaller}` : whole;
 }
 
-/** A moment in the reader's zone. */
+/** Formats a local time, with the date unless it is today. */
 export function moment(ms: number): string {
   const day = new Date(ms).toDateString() === new Date().toDateString();
   return new Date(ms).toLocaleString(undefined, {
@@ -68,43 +68,43 @@ export function moment(ms: number): string {
   });
 }
 
-/** The time of day in the reader's zone: 06:00, or 06:00:30. */
+/** Formats a local time of day: 06:00, or 06:00:30. */
 export function clock(ms: number): string {
   const time = { hour: "2-digit", minute: "2-digit" } as const;
   const seconds = ms % 60_000 === 0 ? {} : { second: "2-digit" } as const;
   return new Date(ms).toLocaleTimeString(undefined, { ...time, ...seconds });
 }
 
-/** A day with its weekday: Mon 21 Dec. */
+/** Formats a date with its weekday: Mon 21 Dec. */
 export function day(ms: number): string {
   const year = new Date(ms).getFullYear() === new Date().getFullYear() ? {} : { year: "numeric" };
   const parts = { weekday: "short", day: "numeric", month: "short", ...year } as const;
   return new Date(ms).toLocaleDateString(undefined, parts as Intl.DateTimeFormatOptions);
 }
 
-/** A sentence of the broker, which begins them small. Not for those that may begin with a name. */
+/** Capitalizes a message from the broker. Do not use it on text that can start with a name. */
 export function sentence(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-/** 1 message, 2 messages. */
+/** Formats a count with its noun: 1 message, 2 messages. */
 export function plural(value: number, one: string, many = `${one}s`): string {
   return `${count(value)} ${value === 1 ? one : many}`;
 }
 
 const CAUSES: Record<string, string> = {
-  "max-attempts": "failed too often",
+  "max-attempts": "maximum attempts reached",
   rejected: "rejected by a consumer",
   expired: "expired",
-  overflow: "no room in the queue",
+  overflow: "queue overflow",
 };
 
-/** Why a message died, in words. */
+/** Describes why a message was dead-lettered or dropped. */
 export function cause(name: string): string {
   return CAUSES[name.replaceAll("_", "-")] ?? name.replaceAll(/[-_]/g, " ");
 }
 
-const DOORS: Record<string, string> = {
+const PROTOCOLS: Record<string, string> = {
   text: "native text",
   binary: "native binary",
   amqp: "AMQP",
@@ -113,26 +113,17 @@ const DOORS: Record<string, string> = {
   websocket: "WebSocket",
 };
 
-/** The protocol that somebody speaks. */
-export function protocol(door: string): string {
-  return DOORS[door] ?? door;
+/** Returns the display name of a protocol. */
+export function protocol(name: string): string {
+  return PROTOCOLS[name] ?? name;
 }
 
-/** The name in queue:NAME or exchange:NAME. */
+/** Returns the name in `queue:NAME` or `exchange:NAME`. */
 export function nameOf(place: string): string {
   return place.slice(place.indexOf(":") + 1);
 }
 
-/** A name behind its kind as one word of a shell command. */
-export function typed(kind: string, name: string): string {
-  const word = `${kind}:${name.replaceAll(/[%\p{Bidi_Control}\p{Cc}]/gu, encodeURIComponent)}`;
-  return /^[\w\-./:%]+$/.test(word) ? word : `'${word.replaceAll("'", "%27")}'`;
-}
-
-/** Adds the namespace to a command, quoted for a shell, unless it is the default one. */
-export function inNamespace(command: string, namespace: string): string {
-  if (namespace === "/") return command;
-  const isPlain = /^[\w\-./]+$/.test(namespace);
-  const word = isPlain ? namespace : `'${namespace.replaceAll("'", "'\\''")}'`;
-  return `${command} --namespace=${word}`;
+/** Returns true if any of the fields contains the search text, ignoring case. */
+export function contains(search: string, ...fields: (string | null | undefined)[]): boolean {
+  return fields.some((field) => field?.toLowerCase().includes(search.trim().toLowerCase()));
 }

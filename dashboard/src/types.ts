@@ -1,4 +1,4 @@
-/** What the broker answers, as in /openapi.json. Times are milliseconds since 1970. */
+/** The broker's responses, as described by /openapi.json. Times are milliseconds since 1970. */
 
 export type Permission = "publish" | "consume" | "configure" | "inspect";
 
@@ -14,7 +14,9 @@ export interface Me {
   namespace: string;
   namespaces: string[];
   may: Permission[];
-  /** Whether everything may be inspected, in all namespaces. */
+  /** The permissions that the user has on every name in the namespace. */
+  may_all: Permission[];
+  /** Whether the user may inspect everything in all namespaces. */
   sees_all?: boolean;
 }
 
@@ -47,7 +49,7 @@ export interface Overview {
   status: "ok" | "failing";
   problems: string[];
   queues: number;
-  /** Null for whoever may not inspect everything in the namespace, as are disk and memory. */
+  /** Null without the inspect permission for the whole namespace, as are disk and memory. */
   connections: number | null;
   consumers: number;
   ready: number;
@@ -104,7 +106,7 @@ export interface Queue {
   delayed: number;
   open: number;
   bytes: number;
-  /** What was handled and is kept, to be delivered again. */
+  /** The number of acknowledged messages that are kept for replay. */
   retained: number;
   retained_bytes: number;
   subscriptions: number;
@@ -122,8 +124,14 @@ export interface Exchange {
   name: string;
   kind: string;
   internal: boolean;
+  auto_delete: boolean;
+  /** The number of bindings that have this exchange as their source. */
   bindings: number;
   alternate?: string | null;
+  policy?: string;
+  /** The policy's alternate exchange, which applies if `alternate` is absent. */
+  policy_alternate?: string;
+  may?: Permission[];
 }
 
 export interface Rule {
@@ -150,9 +158,9 @@ export interface Consumer {
   dropped: number;
   client_id: string;
   door: string;
-  /** How many messages it has settled; a live one settles none. */
+  /** The number of acks, nacks and rejects. Null for a live subscription. */
   settled: number | null;
-  /** Since when it has had the oldest that it has not. */
+  /** When its oldest unacked message was delivered. */
   oldest: number | null;
 }
 
@@ -168,7 +176,17 @@ export interface Session {
   held_bytes: number;
   stalled: boolean;
   dropped: number;
-  /** Both since the session began. */
+  /** Totals since the client connected. */
+  published: number;
+  settled: number;
+  /** Empty unless the protocol is AMQP. */
+  channels: Channel[];
+}
+
+export interface Channel {
+  number: number;
+  consumers: number;
+  unacked: number;
   published: number;
   settled: number;
 }
@@ -197,10 +215,12 @@ export interface Message {
   timestamp?: number | null;
 }
 
-export interface Waiting {
+export interface QueuedMessage {
   id: string;
   state: string;
   until?: number | null;
+  /** When the message entered the queue. */
+  enqueued?: number;
   deliveries: number;
   failed: number;
   reason?: string;
@@ -248,7 +268,7 @@ export interface User {
 export interface Schedule {
   name: string;
   cron: string;
-  /** The same in words. */
+  /** A description of the cron expression. */
   about: string;
   zone: string;
   missed: "once" | "all" | "skip";
@@ -256,16 +276,16 @@ export interface Schedule {
   to: string;
   key?: string;
   ttl_ms?: number | null;
-  /** None while it is paused. */
+  /** Empty while the schedule is paused. */
   next: number[];
   ran?: number | null;
-  /** Why its last run waits. */
+  /** The reason why the last run is still pending. */
   problem?: string | null;
 }
 
 export interface Due {
   about: string;
   next: number[];
-  /** The same as a clock in the schedule's zone shows them: 2026-12-21 06:00:00+01:00. */
+  /** The same times in the schedule's time zone, such as 2026-12-21 06:00:00+01:00. */
   local: string[];
 }

@@ -1,10 +1,10 @@
-/** Small pieces that all pages are made of. */
+/** Small components that the pages share. */
 import type { ComponentChildren, JSX } from "preact";
-import { useContext, useEffect, useRef, useState } from "preact/hooks";
-import type { Finding } from "./answers.ts";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { visible } from "./controls.ts";
-import { Reader } from "./me.ts";
-import { count, exact, inNamespace, moment, rate, span } from "./words.ts";
+import { count, exact, moment, nameOf, rate, span } from "./format.ts";
+import { link, setQuery } from "./route.ts";
+import type { Page as PageOf } from "./types.ts";
 
 interface Children { children?: ComponentChildren }
 
@@ -13,7 +13,7 @@ export function Page(props: { title: string; about?: ComponentChildren } & Child
   useEffect(() => {
     document.title = `${visible(props.title)} · Courant`;
   }, [props.title]);
-  // Screen readers begin at the new page, as after a click on any link.
+  // Move screen readers to the new page, as a full page load would.
   useEffect(() => heading.current?.focus({ preventScroll: true }), []);
   return (
     <>
@@ -42,7 +42,7 @@ export function Card(
   );
 }
 
-/** A figure that is read from afar. */
+/** A prominent number with a label. */
 export function Figure(
   props: { label: string; hint?: ComponentChildren; tone?: string } & Children,
 ): JSX.Element {
@@ -62,18 +62,18 @@ export function Count({ of }: { of: number }): JSX.Element {
   return <span class={of === 0 ? "zero" : ""} title={exact(of)}>{short}</span>;
 }
 
-/** A word about a thing, behind its name. */
+/** A badge that follows a name. */
 export function Tag({ isBad, children }: { isBad?: boolean } & Children): JSX.Element {
   return <>{" "}<span class={isBad ? "tag warn" : "tag"}>{children}</span></>;
 }
 
-/** So many a second. */
-export function Speed({ of }: { of: number | undefined }): JSX.Element {
+/** A rate per second. */
+export function Rate({ of }: { of: number | undefined }): JSX.Element {
   if (of === undefined) return <>–</>;
-  return <span class={of === 0 ? "zero" : ""}>{rate(of)}</span>;
+  return <span class={of === 0 ? "zero" : ""}>{rate(of)}<span class="unit">/s</span></span>;
 }
 
-/** How long something lasts, or how long `ago` it was; since when exactly is its title. */
+/** The time that has passed since `since`. The tooltip has the exact time. */
 export function Ago({ since, ago }: { since: number; ago?: boolean }): JSX.Element {
   return (
     <time dateTime={new Date(since).toISOString()} title={moment(since)}>
@@ -82,9 +82,9 @@ export function Ago({ since, ago }: { since: number; ago?: boolean }): JSX.Eleme
   );
 }
 
-/** A bar that fills up; its colour says when that becomes a problem. */
+/** A usage bar, which changes color as it fills. */
 export function Meter(props: { part: number; label: string }): JSX.Element {
-  // A file system that does not tell its size makes no number.
+  // The fraction is NaN if the file system does not report its size.
   const part = Math.min(1, Math.max(0, props.part || 0));
   const tone = part > 0.9 ? "bad" : part > 0.75 ? "warn" : "";
   return (
@@ -101,13 +101,13 @@ export function Meter(props: { part: number; label: string }): JSX.Element {
   );
 }
 
-/** A command for the terminal, with a button that copies it. */
+/** A shell command with a button that copies it. */
 export function Command({ text }: { text: string }): JSX.Element {
   const code = useRef<HTMLElement>(null);
   const [isCopied, setCopied] = useState(false);
   const copy = async () => {
     if (code.current) getSelection()?.selectAllChildren(code.current);
-    // Browsers have the clipboard only behind TLS and on this machine; the text is selected then.
+    // The clipboard needs HTTPS or localhost. Elsewhere, the text is only selected.
     const hasClipboard = isSecureContext;
     if (hasClipboard) await navigator.clipboard.writeText(text).catch(() => undefined);
     setCopied(hasClipboard);
@@ -130,49 +130,51 @@ export function Command({ text }: { text: string }): JSX.Element {
   );
 }
 
-export function Findings({ of }: { of: Finding[] }): JSX.Element {
-  return (
-    <ul class="findings">
-      {of.map((finding) => (
-        <li key={finding.sentence}>
-          <p>{finding.sentence}</p>
-          {finding.command && <Command text={finding.command} />}
-        </li>
-      ))}
-    </ul>
-  );
-}
-
-interface EmptyProps extends Children {
-  /** A suggested command. It must be safe to paste: it may not consume or delete anything. */
-  command?: string;
-  /** Set for a command that does not connect to a broker, and so takes no namespace. */
-  isOffline?: boolean;
-}
-
-/** Explains why there is nothing to show, and suggests a next step. */
-export function Empty(props: EmptyProps): JSX.Element {
-  const { namespace } = useContext(Reader);
+/** Explains why there is nothing to show. `action` offers a next step. */
+export function Empty(props: { action?: ComponentChildren } & Children): JSX.Element {
   return (
     <div class="empty">
       <p>{props.children}</p>
-      {props.command && (
-        <Command text={props.isOffline ? props.command : inNamespace(props.command, namespace)} />
-      )}
+      {props.action}
     </div>
   );
 }
 
-/** What is shown before the first answer, and when there is none. */
+/** A search field whose text is the `search` parameter of the page's URL. */
+export function Search({ label, value }: { label: string; value: string }): JSX.Element {
+  return (
+    <input
+      type="search"
+      placeholder={label}
+      aria-label={label}
+      value={value}
+      onInput={(event) => { setQuery({ search: event.currentTarget.value }); }}
+    />
+  );
+}
+
+/** A link to the page of a `queue:NAME`, `topic:NAME` or `exchange:NAME`. */
+export function ResourceLink({ to }: { to: string }): JSX.Element {
+  const page = to.startsWith("queue:") ? "queues" : "exchanges";
+  return <a href={link([page, nameOf(to)])}>{nameOf(to)}</a>;
+}
+
+/** Notes that a list was too long to load completely. */
+export function Truncated({ list }: { list: PageOf<unknown> }): JSX.Element | null {
+  if (!list.next) return null;
+  return <p class="hint">Only the first {exact(list.items.length)} were loaded.</p>;
+}
+
+/** Stands in for data that is loading or has failed to load. */
 export function Pending({ problem }: { problem: string | undefined }): JSX.Element {
-  return problem ? <Problem text={problem} /> : <p class="hint pending">Loading …</p>;
+  return problem ? <Problem text={problem} /> : <p class="hint pending">Loading…</p>;
 }
 
 export function Problem({ text }: { text: string }): JSX.Element {
   return <p class="callout bad" role="alert">{text}</p>;
 }
 
-/** A table that scrolls by itself where the window is narrow. */
+/** A table that scrolls horizontally in a narrow window. */
 export function Table(props: { label: string; head: ComponentChildren } & Children): JSX.Element {
   return (
     <div class="table" role="region" aria-label={props.label} tabIndex={0}>
@@ -184,7 +186,7 @@ export function Table(props: { label: string; head: ComponentChildren } & Childr
   );
 }
 
-/** A field with its name, and what it is about. */
+/** A form field with a label and an optional hint. */
 export function Field(props: { label: string; hint?: string } & Children): JSX.Element {
   return (
     <label class="field">

@@ -1,46 +1,46 @@
-/** Sends one dead letter back, as it is or with another body or other headers. */
+/** Redrives one dead letter, either unchanged or with an edited body and headers. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Waiting } from "../answers.ts";
-import { at, change, Refused } from "../api.ts";
-import { attempt, Dialog, tell } from "../dialog.tsx";
+import type { QueuedMessage } from "../types.ts";
+import { at, change, ApiError } from "../api.ts";
+import { attempt, Dialog, notify } from "../dialog.tsx";
 import { readHeaders, writeHeaders } from "../headers.ts";
 import { death, ownHeaders, pretty } from "../message.ts";
-import { Field } from "../parts.tsx";
-import { nameOf } from "../words.ts";
+import { Field } from "../components.tsx";
+import { nameOf } from "../format.ts";
 import { publish, type NewMessage } from "./publish.tsx";
 
-interface MendProps {
+interface DeadLetterProps {
   queue: string;
-  message: Waiting;
+  message: QueuedMessage;
 }
 
-interface Refusals {
+interface Failures {
   refused: { problem: { status: number; detail: string } }[];
 }
 
-/** Some requests settle many messages, and refuse each by itself. */
-function check({ refused: [first] }: Refusals): void {
-  if (first) throw new Refused(first.problem.status, first.problem.detail);
+/** Throws the first error of a request that reports a result for each message. */
+function check({ refused: [first] }: Failures): void {
+  if (first) throw new ApiError(first.problem.status, first.problem.detail);
 }
 
-/** Browsers cannot hold all whole numbers of 64 bits: such a header would change on its way. */
-function isExact({ message }: Waiting): boolean {
+/** Returns false if a header has an integer that is too large for JavaScript to preserve. */
+function isExact({ message }: QueuedMessage): boolean {
   const values = Object.values(ownHeaders(message));
   return values.every((value) => !Number.isInteger(value) || Number.isSafeInteger(value));
 }
 
-export function Mend({ queue, message }: MendProps): JSX.Element {
+export function DeadLetterActions({ queue, message }: DeadLetterProps): JSX.Element {
   const [isOpen, setOpen] = useState(false);
-  const sendBack = () => attempt(async () => {
-    check(await change<Refusals>("POST", at`queues/${queue}/move`, { messages: [message.id] }));
-    return "The message is back in its queue.";
+  const redrive = () => attempt(async () => {
+    check(await change<Failures>("POST", at`queues/${queue}/move`, { messages: [message.id] }));
+    return "Redrove the message to its original queue.";
   });
   return (
     <>
-      <button class="small primary" onClick={sendBack}>Send back</button>
+      <button class="small primary" onClick={redrive}>Redrive</button>
       {isExact(message) && (
-        <button class="small" onClick={() => { setOpen(true); }}>Edit and send back</button>
+        <button class="small" onClick={() => { setOpen(true); }}>Edit and redrive</button>
       )}
       {isOpen && (
         <Editor queue={queue} message={message} close={() => { setOpen(false); }} />
@@ -49,7 +49,7 @@ export function Mend({ queue, message }: MendProps): JSX.Element {
   );
 }
 
-function Editor(props: MendProps & { close: () => void }): JSX.Element {
+function Editor(props: DeadLetterProps & { close: () => void }): JSX.Element {
   const { queue, message: { id, message } } = props;
   const shown = pretty(message.payload ?? "");
   const [body, setBody] = useState(shown);
@@ -63,31 +63,31 @@ function Editor(props: MendProps & { close: () => void }): JSX.Element {
     };
     const payload: Pick<NewMessage, "payload" | "payload_base64"> = message.payload_base64
       ? { payload_base64: message.payload_base64 }
-      // What nobody touched goes back byte for byte.
+      // An unedited body is published byte for byte.
       : { payload: body === shown ? (message.payload ?? "") : body };
-    // In this order: if the second fails, the message is there twice, never lost.
+    // Publish first. If the ack then fails, the message is duplicated rather than lost.
     await publish({ to, ...payload, properties });
-    check(await change<Refusals>("POST", at`queues/${queue}/settle`, { ack: [id] }));
-    tell(`The message is in ${nameOf(to)}, as you changed it.`);
+    check(await change<Failures>("POST", at`queues/${queue}/settle`, { ack: [id] }));
+    notify(`Published the edited message to ${nameOf(to)}.`);
   };
   return (
-    <Dialog title="Edit and send back" verb="Send back" isWide act={act} close={props.close}>
+    <Dialog title="Edit and redrive" verb="Redrive" isWide act={act} close={props.close}>
       <Field label="Body">
         <textarea
           rows={10}
-          value={message.payload_base64 ? "bytes that are no text, sent as they are" : body}
+          value={message.payload_base64 ? "A binary body cannot be edited." : body}
           disabled={Boolean(message.payload_base64)}
           onInput={(event) => { setBody(event.currentTarget.value); }}
         />
       </Field>
-      <Field label="Headers" hint="One a line, as in source: web">
+      <Field label="Headers" hint="One per line, such as source: web">
         <textarea
           rows={3}
           value={headers}
           onInput={(event) => { setHeaders(event.currentTarget.value); }}
         />
       </Field>
-      <Field label="To" hint="queue:NAME, topic:NAME or exchange:NAME">
+      <Field label="Destination" hint="queue:NAME, topic:NAME or exchange:NAME">
         <input value={to} onInput={(event) => { setTo(event.currentTarget.value); }} required />
       </Field>
     </Dialog>

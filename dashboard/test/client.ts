@@ -1,4 +1,4 @@
-/** A client of the text protocol: enough of it to publish, consume and fail like an application. */
+/** A minimal client for the text protocol, which can publish, consume and nack. */
 import { connect, type Socket } from "node:net";
 
 export interface Delivery {
@@ -7,12 +7,12 @@ export interface Delivery {
   attempt: number;
 }
 
-/** What a name or value needs to stand in a command line. */
+/** Escapes a name or a value for use in a command. */
 export function escaped(text: string): string {
   return text.replace(/[%\s\p{Cc}]/gu, encodeURIComponent);
 }
 
-export class Door {
+export class Client {
   #socket: Socket;
   #rest = Buffer.alloc(0);
   #replies: { done: (line: string) => void; failed: (reason: Error) => void }[] = [];
@@ -25,20 +25,20 @@ export class Door {
       while (this.#frame());
     });
     socket.on("close", () => {
-      for (const reply of this.#replies.splice(0)) reply.failed(new Error("the broker hung up"));
+      for (const reply of this.#replies.splice(0)) reply.failed(new Error("connection closed"));
     });
     socket.on("error", () => undefined);
   }
 
-  static async open(address: string, hello: Record<string, unknown>): Promise<Door> {
+  static async open(address: string, hello: Record<string, unknown>): Promise<Client> {
     const [host, port] = address.split(":");
-    const door = new Door(connect(Number(port), host));
-    await door.say(`CONNECT ${JSON.stringify(hello)}`);
-    return door;
+    const client = new Client(connect(Number(port), host));
+    await client.send(`CONNECT ${JSON.stringify(hello)}`);
+    return client;
   }
 
-  /** Sends a command, and gives its OK. */
-  say(line: string, body?: string): Promise<string> {
+  /** Sends a command and returns its OK line. */
+  send(line: string, body?: string): Promise<string> {
     const size = body === undefined ? "" : ` ${Buffer.byteLength(body)}\n${body}`;
     this.#socket.write(`${line}${size}\n`);
     return new Promise((done, failed) => this.#replies.push({ done, failed }));
@@ -46,14 +46,14 @@ export class Door {
 
   async subscribe(line: string, deliver: (delivery: Delivery) => void): Promise<void> {
     this.#deliver = deliver;
-    await this.say(line);
+    await this.send(line);
   }
 
   close(): void {
     this.#socket.destroy();
   }
 
-  /** Takes one line of the broker, with its body; false if it is not whole yet. */
+  /** Processes one line from the broker, with its body. Returns false if it is incomplete. */
   #frame(): boolean {
     const end = this.#rest.indexOf(10);
     if (end < 0) return false;

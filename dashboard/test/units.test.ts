@@ -1,39 +1,33 @@
-/** What is computed without a browser: words, typed values, addresses and the picture's layout. */
+/** Unit tests that need no browser: formatting, parsing, URLs and the diagram's layout. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Binding } from "../src/answers.ts";
+import type { Binding } from "../src/types.ts";
 import { at, withQuery } from "../src/api.ts";
 import { daysOf, runsOf, turn } from "../src/calendar.ts";
 import { visible } from "../src/controls.ts";
 import { draw, edges, reachable, WIDTH } from "../src/graph.ts";
 import { readHeaders, writeHeaders } from "../src/headers.ts";
-import { pretty } from "../src/message.ts";
+import { pretty, sizeOf } from "../src/message.ts";
 import { read, write } from "../src/settings.ts";
 import { link, parse } from "../src/route.ts";
-import * as words from "../src/words.ts";
+import * as format from "../src/format.ts";
 
 test("numbers are short, and never rounded up to four digits", () => {
   const counts = [0, 999, 9999, 10_000, 12_345, 999_949, 999_950, 1_234_567, 5e9];
-  assert.deepEqual(counts.map(words.count),
+  assert.deepEqual(counts.map(format.count),
     ["0", "999", "9,999", "10 k", "12.3 k", "1 M", "1 M", "1.2 M", "5 bn"]);
-  assert.deepEqual([0, 0.04, 0.42, 9.96, 1203.4].map(words.rate),
+  assert.deepEqual([0, 0.04, 0.42, 9.96, 1203.4].map(format.rate),
     ["0", "0", "0.4", "10", "1,203"]);
-  assert.deepEqual([0, 1023, 1024, 1536, 1048575, 5e12].map(words.bytes),
+  assert.deepEqual([0, 1023, 1024, 1536, 1048575, 5e12].map(format.bytes),
     ["0 B", "1023 B", "1 KiB", "1.5 KiB", "1 MiB", "4.5 TiB"]);
-  assert.deepEqual([0, 900, 59_999, 60_000, 7_500_000, 180_000_000].map(words.span),
+  assert.deepEqual([0, 900, 59_999, 60_000, 7_500_000, 180_000_000].map(format.span),
     ["0 s", "under 1 s", "59 s", "1 min", "2 h 5 min", "2 d 2 h"]);
 });
 
-test("a name is one word for a shell", () => {
-  assert.equal(words.typed("queue", "orders/eu"), "queue:orders/eu");
-  assert.equal(words.typed("queue", "a b'; rm 50%"), "'queue:a b%27; rm 50%25'");
-  assert.equal(words.typed("queue", "a\u202Eb"), "queue:a%E2%80%AEb");
-});
-
-test("a command names its namespace", () => {
-  assert.equal(words.inNamespace("ls", "/"), "ls");
-  assert.equal(words.inNamespace("ls", "shop"), "ls --namespace=shop");
-  assert.equal(words.inNamespace("ls", "a'$(b)"), "ls --namespace='a'\\''$(b)'");
+test("the size of a body is counted in bytes", () => {
+  assert.equal(sizeOf({ payload: "é€" }), 5);
+  const sizes = ["/w==", "//8=", "////"].map((payload_base64) => sizeOf({ payload_base64 }));
+  assert.deepEqual(sizes, [1, 2, 3]);
 });
 
 test("names that a browser or proxy would change are encoded twice", () => {
@@ -63,7 +57,7 @@ test("settings are read as they are written", () => {
   assert.equal(read("count", " "), null);
   for (const [form, text] of [["time", "5"], ["time", "soon"], ["bytes", "-1"], ["count", "1 k"],
     ["count", "0.5"]] as const) {
-    assert.throws(() => read(form, text), /is not understood/, text);
+    assert.throws(() => read(form, text), /is not valid/, text);
   }
 });
 
@@ -84,7 +78,7 @@ test("JSON gets line breaks, and nothing else changes", () => {
   for (const other of ["plain", "{broken", "12.0", '"text"']) assert.equal(pretty(other), other);
 });
 
-test("any name survives an address", () => {
+test("any name survives a URL", () => {
   Object.assign(globalThis, { location: { hash: "#/queues?namespace=a%2Fb" } });
   const names = ["orders/dead", "a b", "50%", "?x=1&y#z", "ünï", "<img>", ".", "..", "a\\b"];
   for (const name of names) {
@@ -96,7 +90,7 @@ test("any name survives an address", () => {
   assert.deepEqual(parse("#/queues/50%").path, ["queues", "50%"]);
 });
 
-test("the picture has no box on another, and circles end", () => {
+test("the diagram has no overlapping boxes, even with cycles", () => {
   const bind = (from: string, to: string): Binding => ({ from, to, rule: { key: "k" } });
   const all = edges([
     bind("a", "exchange:b"), bind("b", "exchange:c"), bind("c", "exchange:a"),

@@ -1,50 +1,42 @@
-/** Lines over time, with a legend that follows the pointer. */
+/** A time series chart. The legend shows the values under the pointer. */
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
-import type { History } from "./answers.ts";
+import type { History } from "./types.ts";
 
 export interface Line {
   label: string;
   of: "published" | "delivered" | "settled" | "waiting" | "bytes";
-  /** The number of its colour in app.css. */
-  colour: number;
+  /** The number of its color in app.css. */
+  color: number;
 }
 
-interface PlotProps {
+interface ChartProps {
   title: string;
   history: History;
   lines: Line[];
-  say: (value: number) => string;
-  /** Takes the moment that somebody clicked on, in milliseconds since 1970. */
-  pick?: ((time: number) => void) | undefined;
+  format: (value: number) => string;
 }
 
 const HEIGHT = 170;
-/** Steps between the times below a plot, in seconds. */
+/** The possible tick intervals of the time axis, in seconds. */
 const MINUTES = [1, 2, 5, 10, 15, 30, 60].map((minutes) => minutes * 60);
-/** Steps between the values beside it: 1, 2, 5, 10 and so on; sizes double. */
+/** The possible tick intervals of the value axis: 1, 2, 5, 10 and so on, or powers of two. */
 const NUMBERS = Array.from({ length: 13 }, (_, power) =>
   [1, 2, 5].map((digit) => digit * 10 ** power)).flat();
 const SIZES = Array.from({ length: 50 }, (_, at) => 2 ** at);
 
-export function Plot({ title, history, lines, say, pick }: PlotProps): JSX.Element {
+export function Chart({ title, history, lines, format }: ChartProps): JSX.Element {
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
   const [index, setIndex] = useState<number | null>(null);
-  const latest = useRef(pick);
-  latest.current = pick;
   const isDark = useDark();
   const data = columns(history, lines);
   useEffect(() => {
     const parent = box.current;
     if (!parent) return;
-    const made = new uPlot(options(parent, lines, say, setIndex), data, parent);
+    const made = new uPlot(options(parent, lines, format, setIndex), data, parent);
     plot.current = made;
-    made.over.addEventListener("click", ({ offsetX }) => {
-      // Whole seconds are what people type.
-      latest.current?.(Math.floor(made.posToVal(offsetX, "x")) * 1000);
-    });
     const observer = new ResizeObserver(() => {
       if (parent.clientWidth > 0) made.setSize({ width: parent.clientWidth, height: HEIGHT });
     });
@@ -58,38 +50,38 @@ export function Plot({ title, history, lines, say, pick }: PlotProps): JSX.Eleme
   const times = data[0];
   const shown = index === null || index >= times.length ? times.length - 1 : index;
   const value = (line: number) => data[line + 1]?.[shown];
-  const summary = lines.map((line, at) => `${line.label} ${say(value(at) ?? 0)}`).join(", ");
+  const summary = lines.map((line, at) => `${line.label} ${format(value(at) ?? 0)}`).join(", ");
   return (
-    <figure class="plot">
+    <figure class="chart">
       <figcaption>
         <h2>{title}</h2>
         <span class="hint">{index === null ? "now" : clock(times[shown] ?? 0)}</span>
         <ul class="legend">
           {lines.map((line, at) => (
             <li key={line.of}>
-              <i class={`line-${line.colour}`} />
-              {line.label} <b>{value(at) == null ? "–" : say(value(at) ?? 0)}</b>
+              <i class={`line-${line.color}`} />
+              {line.label} <b>{value(at) == null ? "–" : format(value(at) ?? 0)}</b>
             </li>
           ))}
         </ul>
       </figcaption>
       <div
         ref={box}
-        class={pick ? "canvas pick" : "canvas"}
+        class="canvas"
         role="img"
         aria-label={`${title}: ${summary}`}
         hidden={times.length === 0}
       />
-      {times.length === 0 && <p class="empty">The first sample comes within a minute.</p>}
+      {times.length === 0 && <p class="empty">The first sample arrives within a minute.</p>}
     </figure>
   );
 }
 
-/** The samples since the first, in the way of uPlot: times in seconds, then a column a line. */
+/** Converts a history to uPlot's format: times in seconds, then one column per line. */
 function columns(history: History, lines: Line[]): [number[], ...(number | null)[][]] {
   const length = history.waiting.length;
   const found = history.waiting.findIndex((value) => value !== null);
-  // One that is missing before them: a line has two ends.
+  // Include a missing sample if necessary, because the axis needs two points.
   const first = found < 0 ? length : Math.max(0, Math.min(found, length - 2));
   const time = (at: number) => (history.end - (length - 1 - at) * history.step) / 1000;
   const times = Array.from({ length: length - first }, (_, at) => time(first + at));
@@ -104,16 +96,16 @@ function clock(seconds: number): string {
 function options(
   parent: HTMLElement,
   lines: Line[],
-  say: (value: number) => string,
+  format: (value: number) => string,
   follow: (index: number | null) => void,
 ): uPlot.Options {
   const style = getComputedStyle(parent);
-  const colour = (name: string) => style.getPropertyValue(name);
+  const color = (name: string) => style.getPropertyValue(name);
   const axis = {
-    stroke: colour("--muted"),
+    stroke: color("--muted"),
     font: `11px ${style.fontFamily}`,
     ticks: { show: false },
-    grid: { stroke: colour("--line"), width: 1 },
+    grid: { stroke: color("--line"), width: 1 },
   };
   return {
     width: parent.clientWidth || 300,
@@ -122,7 +114,7 @@ function options(
     padding: [10, 18, 0, 0],
     cursor: { y: false, drag: { x: false, y: false }, points: { size: 6 } },
     scales: {
-      // Five minutes at least, so that the first samples are not drawn as wide as the window.
+      // Show at least five minutes, so that the first samples are not stretched.
       x: { range: (_, min, max) => [Math.min(min, max - 300), max] },
       y: { range: (_, __, max) => [0, Math.max(4, max * 1.1)] },
     },
@@ -140,22 +132,22 @@ function options(
         size: 52,
         space: 34,
         incrs: lines[0]?.of === "bytes" ? SIZES : NUMBERS,
-        values: (_, values) => values.map(say),
+        values: (_, values) => values.map(format),
       },
     ],
     series: [
       {},
       ...lines.map((line, at) => ({
         label: line.label,
-        stroke: colour(`--line-${line.colour}`),
+        stroke: color(`--line-${line.color}`),
         width: 1.5,
-        ...(at === 0 ? { fill: colour(`--fill-${line.colour}`) } : {}),
-        // A single sample is no line.
+        ...(at === 0 ? { fill: color(`--fill-${line.color}`) } : {}),
+        // A single sample is drawn as a point.
         points: { show: (self: uPlot, at: number) => isSingle(self.data[at]), size: 5 },
       })),
     ],
     hooks: {
-      // Outside the plot the pointer is at -10.
+      // uPlot reports -10 while the pointer is outside the chart.
       setCursor: [({ cursor }) => { follow(cursor.left === -10 ? null : (cursor.idx ?? null)); }],
     },
   };
@@ -165,7 +157,7 @@ function isSingle(samples: ArrayLike<unknown> | undefined): boolean {
   return Array.from(samples ?? []).filter((value) => value !== null).length === 1;
 }
 
-/** Canvases do not change their colours by themselves. */
+/** Tracks the color scheme, because a canvas must be redrawn when it changes. */
 function useDark(): boolean {
   const [query] = useState(() => matchMedia("(prefers-color-scheme: dark)"));
   const [isDark, setDark] = useState(query.matches);
