@@ -554,7 +554,7 @@ fn what_is_wrong_with_users_and_roles_is_said() {
     assert!(matches!(clear, AccessError::PasswordHash { .. }));
     assert!(!clear.to_string().contains("hunter2"), "{clear}");
     let missing = with(&|u| u.roles.push("absent".into()));
-    let text = "the user \"u\" has the role \"absent\", which does not exist";
+    let text = "user \"u\" has the role \"absent\", which does not exist";
     assert_eq!(missing.to_string(), text);
     let r = std::slice::from_ref(&r);
     assert!(matches!(refused(&[good.clone(), good], r), AccessError::UserTwice { .. }));

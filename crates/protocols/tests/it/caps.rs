@@ -51,16 +51,16 @@ async fn the_source_is_named() {
     let mut first = connect(&listening).await;
     assert_eq!(
         told(&listening).await,
-        "ERR 610 too-many-unauthenticated too many connections from this source have not logged in \
-         (127.0.0.1); log in sooner, or with fewer connections at a time\n"
+        "ERR 610 too-many-unauthenticated too many unauthenticated connections from this source \
+         (127.0.0.1); log in sooner, or open fewer connections at a time\n"
     );
     assert_eq!(line(&mut first, "CONNECT\n").await, "OK\n");
     let mut second = connect(&listening).await;
     assert_eq!(line(&mut second, "CONNECT\n").await, "OK\n");
     assert_eq!(
         told(&listening).await,
-        "ERR 600 too-many-connections too many connections (127.0.0.1); close some, or raise the \
-         limit\n"
+        "ERR 600 too-many-connections too many connections (127.0.0.1); close unused connections, \
+         or raise the limit\n"
     );
     listening.set_source_caps(SourceCaps { connections_max: 3, ..caps });
     let mut third = connect(&listening).await;
@@ -88,15 +88,15 @@ async fn what_is_used_up_is_named() {
         ("DECLARE topic:t", "OK"),
         (
             "DECLARE topic:t name:s",
-            "ERR 612 namespace-quota the namespace has used up its quota of exchanges and \
-             bindings; remove some of what is in it, or raise the quota",
+            "ERR 612 namespace-quota the namespace has reached its quota of exchanges and \
+             bindings; raise the quota, or remove what the namespace no longer needs",
         ),
         // Nothing is half made.
         ("DECLARE queue:q", "OK"),
         (
             "DECLARE queue:r",
-            "ERR 612 namespace-quota the namespace has used up its quota of queues and exchanges \
-             and bindings; remove some of what is in it, or raise the quota",
+            "ERR 612 namespace-quota the namespace has reached its quota of queues and exchanges \
+             and bindings; raise the quota, or remove what the namespace no longer needs",
         ),
         ("DECLARE queue:q", "OK"),
         ("DELETE topic:t", "OK"),
@@ -112,8 +112,8 @@ async fn what_is_used_up_is_named() {
     let mut another = connect(&listening).await;
     assert_eq!(
         line(&mut another, "CONNECT\n").await,
-        "ERR 609 too-many-sessions too many sessions in this namespace, or of this user; close \
-         some, or raise the limit\n"
+        "ERR 609 too-many-sessions too many sessions in this namespace or for this user; close \
+         unused sessions, or raise the limit\n"
     );
     broker.set_limits(Limits::default());
     assert_eq!(broker.limits(), Limits::default());

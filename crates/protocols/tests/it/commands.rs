@@ -62,7 +62,7 @@ async fn queues_have_policies() {
         ("DECLARE queue:q max_length:5 overflow:drop-oldest message_ttl:1000 req:1", "OK req:1"),
         (
             "DECLARE queue:q max_length:6 overflow:drop-oldest",
-            "ERR 205 declared-otherwise q exists…",
+            "ERR 205 declared-otherwise q already exists…",
         ),
         ("DECLARE queue:q passive:yes", "OK ready:0 open:0 bytes:0 subscriptions:0"),
         ("DECLARE queue:no passive:yes", "ERR 201 no-such-queue queue no does not exist;…"),
@@ -84,9 +84,12 @@ async fn exchanges_have_kinds_and_alternates() {
         ("DECLARE exchange:e kind:topic alternate:lost", "OK"),
         (
             "DECLARE exchange:e kind:topic",
-            "ERR 205 declared-otherwise e exists with another alternate;…",
+            "ERR 205 declared-otherwise e already exists with a different value for alternate;…",
         ),
-        ("DECLARE exchange:e kind:hash", "ERR 205 declared-otherwise e exists with another kind;…"),
+        (
+            "DECLARE exchange:e kind:hash",
+            "ERR 205 declared-otherwise e already exists with a different value for kind;…",
+        ),
         ("DECLARE exchange:f alternate:no", "ERR 203 no-such-exchange exchange no does not…"),
         ("PUB exchange:lost 0\n", "ERR 214 exchange-internal…"),
         ("DECLARE queue:q", "OK"),
@@ -315,7 +318,8 @@ async fn time_to_live_credit_and_names_given() {
         ("DECLARE queue:q max_length:1", "OK"),
         (
             "DECLARE queue:q max_length:2",
-            "ERR 205 declared-otherwise q exists with another max_length;…",
+            "ERR 205 declared-otherwise q already exists with a different value for \
+             max_length;…",
         ),
         ("PUB queue:q ttl:100000 1\n1", "OK msg_id:…"),
         ("PUB queue:q 1\n2", "ERR 403 queue-full…"),
@@ -331,7 +335,7 @@ async fn subscribers_are_declared_and_deleted() {
         ("DECLARE topic:t name:s", "ERR 202 no-such-topic topic t does…"),
         ("DECLARE topic:t", "OK"),
         ("DECLARE topic:t name:s max_length:9", "OK"),
-        ("DECLARE topic:t name:s max_length:8", "ERR 205 declared-otherwise t/s exists…"),
+        ("DECLARE topic:t name:s max_length:8", "ERR 205 declared-otherwise t/s already exists…"),
         ("PUB topic:t 2\nhi", "OK msg_id:…"),
         // Waits for the disk, behind the message.
         ("DECLARE queue:other", "OK"),

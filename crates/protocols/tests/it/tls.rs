@@ -278,19 +278,19 @@ fn what_is_wrong_with_files_is_said() {
     let signature = changed(&middle, 2, 'A');
     let nothing = String::new();
     let cases: [(&[&String], &String, &str); 10] = [
-        (&[&own, &no_base64, &root], &private, "certificate 2 in FILE is damaged"),
-        (&[&own, &line_lost, &root], &private, "certificate 2 in FILE is damaged"),
-        (&[&own, &middle, &too_short], &private, "certificate 3 in FILE is damaged"),
+        (&[&own, &no_base64, &root], &private, "certificate 2 in FILE is corrupt"),
+        (&[&own, &line_lost, &root], &private, "certificate 2 in FILE is corrupt"),
+        (&[&own, &middle, &too_short], &private, "certificate 3 in FILE is corrupt"),
         (
             &[&own, &signature, &root],
             &private,
-            "certificate 2 in FILE is damaged, or certificate 3",
+            "the signature of certificate 2 in FILE does not match certificate 3",
         ),
-        (&[], &private, "FILE has no certificate in PEM"),
-        (&[&private], &private, "FILE has no certificate in PEM"),
-        (&[&own], &own, "KEY has no private key in PEM"),
-        (&[&own, &middle], &nothing, "KEY has no private key in PEM"),
-        (&[&own, &middle], &other_key, "the key KEY does not belong to the certificate FILE"),
+        (&[], &private, "FILE contains no PEM certificate"),
+        (&[&private], &private, "FILE contains no PEM certificate"),
+        (&[&own], &own, "KEY contains no unencrypted PEM private key"),
+        (&[&own, &middle], &nothing, "KEY contains no unencrypted PEM private key"),
+        (&[&own, &middle], &other_key, "the key KEY does not match the certificate FILE"),
         (&[&root, &middle, &own], &private, "the key KEY belongs to certificate 3 in FILE"),
     ];
     for (chain, keys, expected) in cases {

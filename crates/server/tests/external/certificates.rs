@@ -158,7 +158,7 @@ fn a_certificate_says_who_somebody_is() {
     {
         assert_eq!(code(certificate, user), "86", "{certificate} as {user}");
     }
-    assert!(ground.ask(door, "eve", &mqtt("")).contains("certificate are not right"));
+    assert!(ground.ask(door, "eve", &mqtt("")).contains("invalid user name, password, token"));
     assert_eq!(ground.ask(door, "forged", &mqtt("")), "no TLS");
     let connect = |certificate| ground.ask(native, certificate, &hex(b"CONNECT\n"));
     assert!(connect("ann").starts_with("OK"));
@@ -170,7 +170,7 @@ fn a_certificate_says_who_somebody_is() {
     // Who is taken out of the list is not let in any more.
     ground.configure("", &PEOPLE.replace("\"ann\"", "\"bob\""));
     server.signal(Signal::HUP).unwrap();
-    until("the users are read again", || server.stderr().contains("read again"));
+    until("the users are read again", || server.stderr().contains("configuration: reloaded"));
     assert!(connect("ann").starts_with("ERR 301 bad-credentials "));
 }
 

@@ -164,7 +164,9 @@ fn a_busy_collector_is_asked_again_and_what_it_refuses_is_counted() {
     until("the span is counted", is_one);
     publish(&broker, PARENT);
     collector.span(&json!({"name": "publish q"}));
-    until("the log says so", || broker.server().stderr().contains("takes exports again"));
+    until("the log says so", || {
+        broker.server().stderr().contains("exports to the collector have resumed")
+    });
     assert!(is_one() && broker.server().stderr().contains("400 Bad Request"));
 }
 

@@ -37,21 +37,20 @@ fn a_list_has_all_its_columns() {
     ] {
         broker.done(line);
     }
-    let bindings = "from  queue  exchange  key  weight\n\
+    let bindings = "From  Queue  Exchange  Key  Weight\n\
                     x     q                a.*\n\
                     y            x                   7\n";
     assert_eq!(broker.done("ls bindings"), bindings);
     let queues = broker.done("ls queues");
     let titles: Vec<&str> = queues.lines().next().unwrap().split_whitespace().collect();
-    let all = ["queue", "ready", "open", "bytes", "subscriptions", "max_length", "message_ttl"];
+    let all = ["Queue", "Ready", "Unacked", "Size", "Consumers", "max_length", "message_ttl"];
     assert_eq!(titles, all);
     assert_eq!(on_terminal(&broker, 200, "ls queues"), queues);
     let narrow = on_terminal(&broker, 45, "ls queues");
     let lines: Vec<&str> = narrow.lines().collect();
-    assert_eq!(lines[0], "queue  ready  open  bytes  subscriptions", "{narrow}");
-    let rest =
-        "no room for max_length, message_ttl; to see everything: courant ls queues | less -S";
-    assert_eq!(lines[3], rest, "{narrow}");
+    assert_eq!(lines[0], "Queue  Ready  Unacked  Size  Consumers", "{narrow}");
+    let fix = "To see everything, add \"| less -S\" to the command.";
+    assert_eq!(lines[3..], ["", "Not shown: max_length, message_ttl", fix], "{narrow}");
 }
 
 #[test]
@@ -60,8 +59,8 @@ fn what_goes_into_no_queue_is_explained() {
     broker.done("declare exchange logs");
     broker.done("declare topic news");
     let told = |line: &str| on_terminal(&broker, 200, line);
-    let start = "1 message confirmed; 1 went into no queue: ";
-    let said = format!("{start}exchange:logs has no bindings; add one with courant bind\n");
+    let start = "1 message confirmed, 1 not routed to any queue: ";
+    let said = format!("{start}exchange:logs has no bindings. Add one with \"courant bind\"\n");
     assert_eq!(told("pub exchange:logs x -k info"), said);
     assert_eq!(told("pub topic:news x"), format!("{start}topic:news has no subscribers\n"));
     let live = broker.begin("sub topic:news --live");
@@ -70,12 +69,12 @@ fn what_goes_into_no_queue_is_explained() {
     drop(live);
     broker.done("declare queue errors");
     broker.done("bind exchange:logs queue:errors -k error");
-    let why = "no binding of exchange:logs matches the key \"info\"; to see its bindings: \
+    let why = "no binding of exchange:logs matches the key \"info\". To list its bindings, run: \
                courant ls bindings exchange:logs\n";
     assert_eq!(told("pub exchange:logs x -k info"), format!("{start}{why}"));
     assert_eq!(told("pub exchange:logs x -k error"), "1 message confirmed\n");
-    let back = broker.refused("pub exchange:logs x -k info --mandatory", "came back");
-    assert!(back.ends_with(&format!("1 of 1 messages came back: {why}")), "{back}");
+    let back = broker.refused("pub exchange:logs x -k info --mandatory", "returned as unroutable");
+    assert!(back.ends_with(&format!("1 of 1 message returned as unroutable: {why}")), "{back}");
 }
 
 /// A terminal of its own, in which the password is typed; what it shows.

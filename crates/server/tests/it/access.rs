@@ -131,7 +131,7 @@ fn ask(client: &mut Client, command: &str) -> String {
 }
 
 fn reload(server: &Server) {
-    reload_until(server, "read again");
+    reload_until(server, "configuration: reloaded");
 }
 
 /// Sends SIGHUP and waits until the log has `part` once more.
@@ -204,9 +204,9 @@ fn the_command_line_logs_in_over_tls() {
     assert!(lengths.iter().filter(|length| **length >= 1_000_000).count() == 2, "{lengths:?}");
     let denied = ground.shop(address, &["pub", "queue:stock", "no"], b"");
     assert_eq!(denied.code(), Some(1));
-    assert!(denied.stderr.contains("refused: 300 not-allowed"), "{}", denied.stderr);
+    assert!(denied.stderr.contains("error 300 not-allowed"), "{}", denied.stderr);
     let clear = ground.boss(address, &["pub", "queue:orders.eu", "no"]);
-    assert!(clear.stderr.contains("refused: 305 tls-required"), "{}", clear.stderr);
+    assert!(clear.stderr.contains("error 305 tls-required"), "{}", clear.stderr);
 }
 
 #[test]

@@ -192,7 +192,7 @@ fn a_filter_that_is_not_permitted_any_more_ends() {
     assert_eq!(other.subscribe("sensors/b/+", 1).unwrap(), 1);
     ground.write(&SENSORS.replace("sensors.#", "sensors.b.#"));
     server.signal(Signal::HUP).unwrap();
-    until("the users are read again", || server.stderr().contains("read again"));
+    until("the users are read again", || server.stderr().contains("configuration: reloaded"));
     for mut client in [live, kept, group] {
         assert!(is_closed(&mut client));
     }

@@ -101,8 +101,8 @@ fn alarm(short: &str, reason: &str, number: u32) {
     assert_eq!(marked.broker.done("get queue:q --count 9"), "3\n4\n");
     let log = marked.broker.server().stderr();
     let parts: &[&str] = match reason {
-        "memory" => &["memory is short", "limits.memory_max_bytes", "enough memory again"],
-        _ => &["the disk is short", "limits.disk_free_min_bytes", "room on the disk again"],
+        "memory" => &["memory alarm raised", "limits.memory_max_bytes", "memory alarm cleared"],
+        _ => &["disk alarm raised", "limits.disk_free_min_bytes", "disk alarm cleared"],
     };
     assert!(parts.iter().all(|part| log.contains(part)), "{log}");
 }
@@ -207,8 +207,8 @@ fn pub_waits_while_publishing_is_held_back() {
     marked.reload(WELL);
     let ended = running.end().expect("it ends");
     assert_eq!(ended.code(), Some(0), "{ended:?}");
-    assert!(ended.stderr.contains("waiting: refused: 613 memory-alarm"), "{ended:?}");
-    assert!(ended.stderr.contains("going on"), "{ended:?}");
+    assert!(ended.stderr.contains("waiting: error 613 memory-alarm"), "{ended:?}");
+    assert!(ended.stderr.contains("publishing resumed"), "{ended:?}");
     let got = broker.done("get queue:q --count 3000");
     assert!(got.lines().eq(lines.iter().map(String::as_str)), "each once, in order");
 }

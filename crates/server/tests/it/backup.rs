@@ -80,19 +80,19 @@ fn half_a_backup_is_never_taken_for_a_whole_one() {
     running.signal(Signal::KILL).unwrap();
     running.end().unwrap();
     assert!(!broker.folder().join("b.tar").exists());
-    refused(&broker, "courant check b.tar.part", "cut off");
+    refused(&broker, "courant check b.tar.part", "truncated");
     done(&broker, "courant backup b.tar --data data && courant check b.tar");
     let whole = fs::read(broker.folder().join("b.tar")).unwrap();
     let last = whole.windows(9).rposition(|name| name == b"manifest\0").unwrap();
     for cut in [600, whole.len() / 2, last, last + 520] {
         fs::write(broker.folder().join("half.tar"), &whole[..cut]).unwrap();
-        refused(&broker, "courant restore half.tar --data new", "cut off");
-        refused(&broker, "courant restore - --data new < half.tar", "cut off");
+        refused(&broker, "courant restore half.tar --data new", "truncated");
+        refused(&broker, "courant restore - --data new < half.tar", "truncated");
     }
     refused(&broker, "courant check .", "half.tar");
     // They left nothing in the way, and a folder's newest whole backup counts.
     let ended = broker.shell("courant restore . --data new");
-    assert!(ended.stderr.contains("passed over: ./half.tar"), "{ended:?}");
+    assert!(ended.stderr.contains("skipped an unusable backup: ./half.tar"), "{ended:?}");
     assert!(ended.success().unwrap().contains("1 queue"));
     refused(&broker, "courant restore b.tar --data new", "not empty");
     broker.shell("mkdir part && head -c 2000000 b.tar | tar -x -C part");
@@ -134,7 +134,11 @@ fn a_series_copies_what_is_new_and_is_restored_as_of_a_time() {
     assert_eq!(restored(&broker, &format!("{restore} --before {between}")), 0..COUNT);
     done(&broker, "cmp mine.toml new/courant.toml");
     assert!(done(&broker, "courant check series").contains("16000 messages"));
-    refused(&broker, &format!("{restore} --before 2020-01-01"), "no backup in");
+    refused(
+        &broker,
+        &format!("{restore} --before 2020-01-01"),
+        "has no backup from before 2020-01-01",
+    );
     // What is older than a full backup can go.
     back_up("--full");
     assert!(back_up("").1 < full_bytes / 2);
@@ -165,8 +169,8 @@ fn damage_is_named_in_the_log_and_in_the_backup() {
     courant_e2e::traffic::append_body(5000, 256, &mut body);
     for offset in [find(b"my users"), find(&body)] {
         flip(&broker, "b.tar", offset);
-        refused(&broker, "courant check b.tar", "damaged");
-        refused(&broker, "courant restore b.tar --data new", "damaged");
+        refused(&broker, "courant check b.tar", "is corrupt");
+        refused(&broker, "courant restore b.tar --data new", "is corrupt");
         flip(&broker, "b.tar", offset);
     }
     let segment = done(&broker, "cd data && ls *.segment | head -1").trim().to_owned();

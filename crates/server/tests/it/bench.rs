@@ -107,7 +107,7 @@ fn a_broker_of_its_own_goes_with_it_and_reports_are_compared() {
         let (save, html) = (file(&format!("{name}.json")), file(&format!("{name}.html")));
         let line = format!("bench live durable {SHORT} --save {save} --html {html}");
         let table = alone(&data, &line).success().unwrap();
-        assert!(table.contains("a broker of its own") && table.contains("live 1→1"), "{table}");
+        assert!(table.contains("temporary broker") && table.contains("live 1→1"), "{table}");
         assert!(table.lines().all(|line| line.chars().count() <= 100), "{table}");
         assert_eq!(std::fs::read_dir(&data).unwrap().count(), 0, "its folder is gone");
         let page = std::fs::read_to_string(html).unwrap();
@@ -124,7 +124,7 @@ fn a_broker_of_its_own_goes_with_it_and_reports_are_compared() {
     std::fs::write(&b, "{}").unwrap();
     let ended = broker.run(&format!("bench compare {a} {b}"));
     assert_eq!(ended.code(), Some(1));
-    assert!(ended.stderr.contains("is no report of courant bench"), "{ended:?}");
+    assert!(ended.stderr.contains("is not a valid report from `courant bench"), "{ended:?}");
 }
 
 #[test]
@@ -150,7 +150,13 @@ fn who_may_not_look_at_the_broker_still_measures_it() {
         assert!(load["rounds"][1]["messages"].as_u64() > Some(0), "{load}");
         assert!(load["rounds"][1]["broker_cpu_us"].is_null(), "{load}");
     }
-    assert!(report["remarks"][0].as_str().unwrap().contains("STATS is refused: 300"), "{report}");
+    assert!(
+        report["remarks"][0]
+            .as_str()
+            .unwrap()
+            .contains("STATS failed: the broker returned error 300"),
+        "{report}"
+    );
 }
 
 #[test]
@@ -162,7 +168,7 @@ fn wrong_usage_and_a_missing_broker_are_told_apart() {
     // No server can listen on port 0.
     let ended = broker.run("bench live --addr 127.0.0.1:0");
     assert_eq!(ended.code(), Some(1), "{ended:?}");
-    assert!(ended.stderr.contains("no broker listens on 127.0.0.1:0"), "{ended:?}");
+    assert!(ended.stderr.contains("no broker is listening on 127.0.0.1:0"), "{ended:?}");
 }
 
 #[test]
@@ -181,7 +187,7 @@ fn a_broker_that_dies_is_said_to_be_gone() {
         assert_eq!(ended.code(), Some(1), "{load}: {ended:?}");
         let told = format!("{}: {load}", broker.address());
         assert!(ended.stderr.contains(&told), "{ended:?}");
-        assert!(ended.stderr.contains("the broker is gone"), "{ended:?}");
+        assert!(ended.stderr.contains("lost the connection to the broker"), "{ended:?}");
         assert!(ended.stdout.contains("failed"), "{ended:?}");
     }
 }

@@ -51,9 +51,9 @@ impl Ground {
     fn change(&self, text: &str) {
         std::fs::write(&self.file, text).unwrap();
         let server = self.broker.server();
-        let times = server.stderr().matches("read again").count();
+        let times = server.stderr().matches("configuration: reloaded").count();
         server.signal(Signal::HUP).unwrap();
-        until(|| server.stderr().matches("read again").count() > times);
+        until(|| server.stderr().matches("configuration: reloaded").count() > times);
     }
 }
 

@@ -42,7 +42,7 @@ fn version_1_certificates_and_rsa_pss_keys_are_served() {
         let config = format!("tls.certificate = '{}'\ntls.key = 'other.pem'", file.display());
         std::fs::write(broker.folder().join("c.toml"), config).unwrap();
         let ended = broker.shell("courant config check c.toml");
-        assert!(ended.stderr.contains("does not belong"), "{name}: {ended:?}");
+        assert!(ended.stderr.contains("does not match the certificate"), "{name}: {ended:?}");
     }
 }
 
@@ -135,6 +135,30 @@ fn the_cli_accepts_a_self_signed_ca_certificate_as_curl_does() {
         assert_eq!(connects(&pem, &pem), is_accepted, "{case}");
     }
     assert!(!connects(&ca(|_| ()), &ca(|_| ())), "another certificate");
+}
+
+#[test]
+fn the_cli_explains_why_a_handshake_failed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (served, trusted) = (directory.path().join("tls.pem"), directory.path().join("ca.pem"));
+    let other_name = |it: &mut CertificateParams| {
+        it.subject_alt_names = vec![rcgen::SanType::DnsName("b".try_into().unwrap())];
+    };
+    let expired = |it: &mut CertificateParams| it.not_after = date_time_ymd(2000, 1, 1);
+    let is_ca = |it: &mut CertificateParams| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    std::fs::write(&trusted, self_signed(|_| ())).unwrap();
+    for (pem, ca, cause) in [
+        (self_signed(other_name), &served, "is for another host name"),
+        (self_signed(expired), &served, "has expired"),
+        (self_signed(|_| ()), &trusted, "is not signed by a trusted CA"),
+        (self_signed(is_ca), &trusted, "is self-signed or a CA certificate"),
+    ] {
+        std::fs::write(&served, pem).unwrap();
+        let broker = start(&served, &[]);
+        let (port, ca) = (broker.server().address().unwrap().port(), ca.display());
+        let ended = broker.shell(&format!("courant stats --addr localhost:{port} --ca {ca}"));
+        assert!(ended.stderr.contains(&format!("certificate {cause}\n")), "{ended:?}");
+    }
 }
 
 #[test]

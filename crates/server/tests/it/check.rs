@@ -65,11 +65,11 @@ fn a_whole_folder_is_said_to_be_whole() {
     assert_eq!((ended.code(), ended.stderr.as_str()), (Some(0), ""));
     assert_eq!(
         without_sizes(&ended.stdout),
-        "log       1 segment, #.# KiB, 5 records, closed in order\n\
+        "WAL       1 segment, #.# KiB, 5 records, clean shutdown\n\
          snapshot  none\n\
          queues    1 queue, 3 messages\n\
          \n\
-         whole: nothing is damaged\n"
+         intact: no corruption found\n"
     );
     let shown = courant(&["inspect"], folder.path()).success().expect("it is shown");
     assert_eq!(
@@ -82,7 +82,7 @@ fn a_whole_folder_is_said_to_be_whole() {
          lane  origin    last seq\n\
          0          0  4294967300\n\
          \n\
-         queue   messages  bytes   oldest  policies\n\
+         queue   messages  bytes   oldest  settings\n\
          orders         3   69 B  4000002\n\
          \n\
          snapshot: none\n"
@@ -99,14 +99,14 @@ fn a_folder_in_use_and_no_folder_are_refused() {
     let server = Server::start(folder.path()).expect("the broker starts");
     let ended = courant(&["check"], folder.path());
     assert_eq!(ended.code(), Some(1));
-    assert!(ended.stderr.contains("is in use: stop its broker first"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("is in use. Stop the broker first"), "{}", ended.stderr);
     server.stop().expect("an orderly stop");
     let ended = courant(&["check"], &folder.path().join("nowhere"));
     assert_eq!(ended.code(), Some(1));
     assert!(!folder.path().join("nowhere").exists(), "a check makes no folder");
     let empty = tempfile::tempdir().expect("a temporary directory");
     let ended = courant(&["inspect"], empty.path());
-    assert!(ended.stderr.contains("holds no log"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("does not contain a write-ahead log"), "{}", ended.stderr);
     assert_eq!(std::fs::read_dir(empty.path()).expect("the folder").count(), 0);
 }
 
@@ -117,7 +117,7 @@ fn a_damaged_body_is_named_with_its_message_and_queue() {
     let at = flip(&file, b"order number 2", 3);
     let ended = courant(&["check"], folder.path());
     assert_eq!(ended.code(), Some(1));
-    assert!(ended.stdout.contains("message 4000003 of queue orders"), "{}", ended.stdout);
+    assert!(ended.stdout.contains("message 4000003 in queue orders"), "{}", ended.stdout);
     assert!(ended.stdout.contains("queue orders: 1 of 3 messages cannot be read:\n    4000003"));
     let json = courant(&["check", "--json"], folder.path()).stdout;
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
@@ -149,7 +149,10 @@ fn a_damaged_head_is_refused_by_both_at_the_same_place() {
     let (name, offset) = place.split_once(", offset ").expect("an offset");
     let refused = Server::start(folder.path()).expect_err("the broker refuses");
     let refused = format!("{refused:#}");
-    assert!(refused.contains(&format!("{name} is rotten at {offset}")), "{place}: {refused}");
+    assert!(
+        refused.contains(&format!("{name} is corrupt at offset {offset}")),
+        "{place}: {refused}"
+    );
 }
 
 #[test]
@@ -158,10 +161,10 @@ fn quarantine_leaves_everything_but_the_damaged_record() {
     flip(&segment(folder.path()), b"order number 2", -48);
     let ended = courant(&["check", "--quarantine"], folder.path());
     assert_eq!(ended.code(), Some(0), "{}", ended.stderr);
-    assert!(ended.stdout.ends_with("whole: nothing is damaged\n"), "{}", ended.stdout);
+    assert!(ended.stdout.ends_with("intact: no corruption found\n"), "{}", ended.stdout);
     let aside = folder.path().join("quarantine-1");
     let page = std::fs::read_to_string(aside.join("what-this-is.txt")).expect("the page");
-    assert!(page.contains("lane 0: what is between 4294967298 and 4294967300"), "{page}");
+    assert!(page.contains("lane 0: frames between 4294967298 and 4294967300"), "{page}");
     let server = Server::start(folder.path()).expect("the broker starts");
     let mut client = Client::connect(server.address().expect("ready")).expect("a connection");
     client.line("SUB queue:orders sub_id:s credit:10").expect("a subscription");
@@ -185,9 +188,9 @@ fn both_copies_of_the_manifest_are_made_anew() {
     Server::start(folder.path()).expect_err("the broker refuses");
     let ended = courant(&["check"], folder.path());
     assert_eq!(ended.code(), Some(1));
-    assert!(ended.stdout.contains("manifest.2, offset 0: the list of segments"));
+    assert!(ended.stdout.contains("manifest.2, offset 0: invalid manifest"));
     let ended = courant(&["check", "--quarantine"], folder.path());
     assert_eq!(ended.code(), Some(0), "{}{}", ended.stdout, ended.stderr);
-    assert!(ended.stdout.ends_with("whole: nothing is damaged\n"), "{}", ended.stdout);
+    assert!(ended.stdout.ends_with("intact: no corruption found\n"), "{}", ended.stdout);
     Server::start(folder.path()).expect("the broker starts").stop().expect("an orderly stop");
 }

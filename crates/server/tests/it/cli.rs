@@ -46,7 +46,7 @@ fn a_body_may_be_an_argument_or_all_of_stdin() {
 fn what_a_refusal_says_can_be_typed() {
     let broker = Broker::start();
     let ended = broker.run("pub queue:a%20b x");
-    let said = "courant: refused: 201 no-such-queue: queue a b does not exist; declare it first: \
+    let said = "courant: error 201 no-such-queue: queue a b does not exist; declare it first: \
                 courant declare queue:a%20b, or add --declare\n";
     assert_eq!(ended.stderr, said);
     broker.done("declare queue:a%20b");
@@ -59,7 +59,7 @@ fn a_cause_is_said_once() {
     for (arguments, cause) in [
         ("inspect /nowhere", "No such file or directory"),
         ("serve --native 127.0.0.1:0 --data /dev/null", "File exists"),
-        ("config import polestar /dev/null", "the name has to end in"),
+        ("config import polestar /dev/null", "the file name must end in"),
         ("pub queue:q x --ca /nowhere", "No such file or directory"),
     ] {
         let ended = broker.run(arguments);
@@ -96,7 +96,7 @@ fn wrong_usage_ends_with_two_and_no_broker_with_one() {
     let broker = Broker::start();
     for arguments in [
         &["pub"][..],
-        &["pub", "orders", "x"],
+        &["pub", "stack:orders", "x"],
         &["sub", "queue:a", "--count", "none"],
         &["sub", "queue:a", "--live"],
         &["frobnicate"],
@@ -245,8 +245,8 @@ fn a_subscription_goes_on_when_the_broker_was_killed() {
     running.signal(Signal::TERM).unwrap();
     let ended = running.end().unwrap();
     assert_eq!(ended.code(), Some(0), "{ended:?}");
-    assert_eq!(ended.stderr.matches("waiting for the broker").count(), 2, "{ended:?}");
-    assert_eq!(ended.stderr.matches("connected again").count(), 2, "{ended:?}");
+    assert_eq!(ended.stderr.matches(". Reconnecting").count(), 2, "{ended:?}");
+    assert_eq!(ended.stderr.matches("reconnected").count(), 2, "{ended:?}");
 }
 
 #[test]
@@ -269,7 +269,7 @@ fn a_subscription_ends_when_nothing_has_come_for_a_while() {
     broker.run_with("pub queue:q --lines", "1\n2\n").success().unwrap();
     let ended = broker.run("sub queue:q -n 3 --timeout 2s");
     assert_eq!((ended.code(), ended.stdout.as_str()), (Some(1), "1\n2\n"), "{ended:?}");
-    assert_eq!(ended.stderr, "courant: no message for 2s: 2 of 3 have arrived\n");
+    assert_eq!(ended.stderr, "courant: timed out after 2s without a message: received 2 of 3\n");
     broker.refused("get queue:q", "402 nothing-waiting");
 }
 
@@ -452,7 +452,7 @@ fn other_suggested_commands_are_quoted_and_have_the_namespace() {
     let line = "addr=$COURANT_ADDR; COURANT_ADDR=127.0.0.1:0 \
                 courant plan 'my file.toml' --namespace shop --addr $addr";
     let plan = broker.shell(line).success().unwrap();
-    let command = plan.split_once("to do just this: ").unwrap().1;
+    let command = plan.split_once("To apply exactly this plan, run: ").unwrap().1;
     broker.shell(&format!("COURANT_ADDR=127.0.0.1:0 {command}")).success().unwrap();
     broker.done("show queue:new --namespace shop");
 }
@@ -520,6 +520,6 @@ fn dlq_show_labels_headers_by_name() {
     let id = broker.json("dlq ls queue:q --json")[0]["msg_id"].as_str().unwrap().to_owned();
     let shown = broker.done(&format!("dlq show queue:q {id}"));
     let rows: Vec<Vec<_>> = shown.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert!(rows.contains(&vec!["header", "color", "red"]), "{shown}");
-    assert!(rows.iter().all(|row| !["h", "hi"].contains(&row[0])), "{shown}");
+    assert!(rows.contains(&vec!["Header", "color", "red"]), "{shown}");
+    assert!(rows.iter().all(|row| !["H", "Hi", "Headers", "Integer"].contains(&row[0])), "{shown}");
 }

@@ -84,7 +84,7 @@ fn get_takes_what_was_printed_and_nothing_else() {
     assert_eq!(messages.iter().map(|it| &it["body"]).collect::<Vec<_>>(), ["2", "3"]);
     broker.kill();
     let stderr = broker.refused("get queue:q", "402 nothing-waiting");
-    assert!(stderr.starts_with("courant: refused: "), "{stderr}");
+    assert!(stderr.starts_with("courant: error 402 "), "{stderr}");
 }
 
 #[test]
@@ -100,10 +100,7 @@ fn show_and_a_routing_key() {
     assert_eq!(shown[0]["queue"], "errors", "{shown:?}");
     assert_eq!(shown[0]["ready"], 1, "{shown:?}");
     let table = broker.done("show queue:errors");
-    assert!(
-        table.lines().any(|line| line.starts_with("bytes ") && line.ends_with(" B")),
-        "{table}"
-    );
+    assert!(table.lines().any(|line| line.starts_with("Size ") && line.ends_with(" B")), "{table}");
     assert_eq!(broker.done("get queue:errors --count 5"), "broken\n");
     broker.refused("show queue:nothing", "201 no-such-queue");
     broker.refused("show exchange:nothing", "no-such-exchange");
@@ -150,7 +147,7 @@ fn lists_page_through_everything_and_purge_empties() {
     assert_eq!(queues[1099]["ready"], 1);
     let table = broker.done("ls queues");
     assert_eq!(table.lines().count(), 1101, "titles, and a line for each");
-    assert!(table.starts_with("queue  ready  open "), "{table}");
+    assert!(table.starts_with("Queue  Ready  Unacked "), "{table}");
     assert_eq!(broker.done("purge queue:q1099"), "purged queue:q1099 messages 1\n");
     let again = json!({"purged": "queue:q1099", "messages": 0});
     assert_eq!(broker.json("purge queue:q1099 --json"), [again]);
@@ -207,7 +204,7 @@ fn show_tells_what_belongs_to_a_thing() {
         broker.done(&format!("pub exchange:logs {number} --key app.web.error"));
     }
     let table = broker.done("show queue:errors");
-    for wanted in ["message_ttl", "bindings\nfrom ", "subscriptions\nsession ", "app.*.error"] {
+    for wanted in ["message_ttl", "Bindings\nFrom ", "Consumers\nConnection ", "app.*.error"] {
         assert!(table.contains(wanted), "{wanted} is not in\n{table}");
     }
     let of_queue = broker.json("ls subscriptions queue:errors --json");
@@ -256,7 +253,7 @@ fn what_reaches_nobody_comes_back_with_its_body() {
     let expected = json!({"returned": "exchange:logs", "key": "info", "reason": "unroutable",
         "body": "lost?"});
     assert_eq!(returned, expected);
-    assert!(sentence.contains("1 of 1 messages came back"), "{sentence}");
+    assert!(sentence.contains("1 of 1 message returned as unroutable"), "{sentence}");
     broker.done("pub queue:errors short --ttl 1ms");
     broker.done("pub queue:errors long --ttl 1h");
     std::thread::sleep(std::time::Duration::from_millis(5));
@@ -292,7 +289,7 @@ fn stats_count() {
     assert_eq!(counters.len(), 1);
     assert_eq!(counters[0]["published"], 1, "{counters:?}");
     let table = broker.done("stats");
-    assert!(table.starts_with("counter "), "{table}");
+    assert!(table.starts_with("Counter "), "{table}");
     let published = table.lines().find(|line| line.starts_with("published "));
     assert_eq!(published.and_then(|line| line.split_whitespace().nth(1)), Some("1"), "{table}");
 }

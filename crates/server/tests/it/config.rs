@@ -152,7 +152,7 @@ fn faults_stop_the_start_and_are_all_named() {
         for part in [
             "courant.yaml: unknown key native.adress; did you mean native.address?",
             "unknown key nativ",
-            "native.ping_every = 15: must be a time from 10ms to 1h",
+            "native.ping_every = 15: must be a duration from 10ms to 1h",
             "data: the variable NOBODY_HAS_SET_THIS is not set",
         ] {
             assert!(ended.stderr.contains(part), "{part}: {}", ended.stderr);
@@ -193,12 +193,18 @@ fn what_is_checked_is_what_serve_needs() {
     let people = format!("users: [{{name: a, token_hashes: ['{token}']}}]\n");
     let nowhere = format!("{data}tls: {{certificate: /nowhere, key: /nowhere}}\n");
     for (text, part) in [
-        (format!("{data}native: {{address: '0.0.0.0:0'}}\n"), "without users only loopback"),
+        (
+            format!("{data}native: {{address: '0.0.0.0:0'}}\n"),
+            "without users can use only loopback",
+        ),
         (format!("{data}{people}native: {{address: '192.0.2.1:0'}}\n"), "192.0.2.1"),
         (format!("data: {blocked}/data\n"), "blocked/data"),
         (format!("data: {blocked}\n"), "blocked"),
         (nowhere, "cannot read /nowhere"),
-        (format!("{data}users: [{{name: a, password_hash: x}}]\n"), "password hash of the user"),
+        (
+            format!("{data}users: [{{name: a, password_hash: x}}]\n"),
+            "invalid password hash for user",
+        ),
     ] {
         let file = folder.file("courant.yaml", &text);
         for arguments in [&["config", "check", &file][..], &["serve", "--config", &file]] {
@@ -392,7 +398,8 @@ fn logs_in_json_have_an_object_a_line() {
     let log = server.stop().unwrap().stderr;
     let lines: Vec<serde_json::Value> =
         log.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-    let opened = lines.iter().find(|line| line["message"] == "opened").expect("a line");
+    let opened =
+        lines.iter().find(|line| line["message"] == "opened the data directory").expect("a line");
     assert_eq!(opened["level"], "INFO", "{opened}");
     assert!(opened["timestamp"].is_string() && opened["ms"].is_number(), "{opened}");
 }
@@ -435,21 +442,21 @@ fn reload_in_every_way(server: &Server, file: &Path) {
         server.signal(Signal::HUP).expect("a signal");
     };
     reload("[log]\nlevel = \"info\"\n");
-    let log = wait_logged(server, "configuration: read again", 1);
+    let log = wait_logged(server, "configuration: reloaded", 1);
     assert!(log.contains("log.level: error -> info"), "{log}");
     // Half of it is right, and none of it is taken.
     reload("[log]\nlevel = \"trace\"\n[native]\nadress = \"x\"\n");
-    let log = wait_logged(server, "configuration: nothing was changed", 1);
+    let log = wait_logged(server, "configuration: reload failed, so nothing was changed", 1);
     assert!(log.contains("did you mean native.address?"), "{log}");
     assert!(!log.contains("trace"), "{log}");
     reload("data = \"/elsewhere\"\n[log]\nlevel = \"info\"\n");
-    let log = wait_logged(server, "configuration: read again", 2);
+    let log = wait_logged(server, "configuration: reloaded", 2);
     assert!(!log.contains("/elsewhere"), "a flag says where the data is: {log}");
     reload("[log]\nlevel = \"info\"\n[memory]\ncache_bytes = \"1 MiB\"\n");
     wait_logged(server, "memory.cache_bytes: 32 MiB -> 1 MiB needs a restart", 1);
     std::fs::remove_file(file).expect("the file");
     server.signal(Signal::HUP).expect("a signal");
-    wait_logged(server, "configuration: nothing was changed", 2);
+    wait_logged(server, "configuration: reload failed, so nothing was changed", 2);
     // It becomes quieter, and says so.
     reload("[log]\nlevel = \"error\"\n");
     wait_logged(server, "log.level: info -> error", 1);
@@ -460,7 +467,7 @@ fn a_hangup_without_a_file_ends_nothing() {
     let folder = Folder::new();
     let server = folder.start(&[]);
     server.signal(Signal::HUP).unwrap();
-    wait_logged(&server, "configuration: read again", 1);
+    wait_logged(&server, "configuration: reloaded", 1);
     Client::connect(server.address().unwrap()).expect("it serves");
     server.stop().unwrap();
 }
@@ -519,7 +526,7 @@ fn users_and_roles_are_reloaded() {
     let reload = |text: String, times: usize| {
         std::fs::write(&file, text).unwrap();
         server.signal(Signal::HUP).unwrap();
-        wait_logged(&server, "configuration: read again", times)
+        wait_logged(&server, "configuration: reloaded", times)
     };
     reload([user("stays", "all"), user("goes", "reads"), ROLES.to_owned()].concat(), 1);
     assert_eq!(number(goes.publish("queue:q", b"2")), 300);
@@ -577,7 +584,7 @@ fn certificates_are_reloaded() {
     let mut clear = Client::connect(server.address().unwrap()).unwrap();
     assert_eq!(publish(&first), Some(0));
     certify(&folder);
-    reload(&tls, "read the certificate");
+    reload(&tls, "certificate reloaded");
     assert_eq!((publish(&first), publish(&certificate)), (Some(1), Some(0)));
     let second = folder.file("second.pem", &std::fs::read_to_string(&certificate).unwrap());
     folder.file("key.pem", "no key");
@@ -597,8 +604,8 @@ fn options_that_do_not_go_together_stop_the_start() {
     let data = folder.data();
     let data = data.to_str().unwrap();
     for (arguments, part) in [
-        (&["--native-tls-required"][..], "native.tls_required: it needs tls.certificate"),
-        (&["--tls-key", "k"], "tls.certificate: it is needed beside tls.key"),
+        (&["--native-tls-required"][..], "native.tls_required: requires tls.certificate"),
+        (&["--tls-key", "k"], "tls.certificate: must be set together with tls.key"),
         (&["--tls-key", "k", "--tls-certificate", "/nowhere"], "cannot read /nowhere"),
     ] {
         let ended = run(&[&["serve", "--data", data], arguments].concat(), &[]);

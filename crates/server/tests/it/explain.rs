@@ -50,13 +50,13 @@ fn what_a_queue_waits_for_is_named() {
         client.message().expect("one of each");
     }
     for (what, cause, command) in [
-        ("queue:alone", "no consumer is subscribed", "courant ls messages queue:alone"),
-        ("queue:busy", "as their credit allows", "courant ls subscriptions queue:busy"),
+        ("queue:alone", "has no consumers", "courant ls messages queue:alone"),
+        ("queue:busy", "reached their prefetch limit", "courant ls subscriptions queue:busy"),
         ("queue:paused", "the queue is paused", "courant resume queue:paused"),
-        ("queue:late", "for its time; the first in ", "courant ls messages queue:late"),
+        ("queue:late", "are delayed. The next one is due in ", "courant ls messages queue:late"),
         ("queue:keys", "the same ordering key", "courant ls messages queue:keys"),
-        ("queue:full", "publishers wait", "courant set queue:full max-length=2"),
-        ("queue:dead", "became dead letters", "courant dlq ls queue:dead"),
+        ("queue:full", "Publishers are blocked", "courant set queue:full max-length=2"),
+        ("queue:dead", "has dead-lettered 1 message", "courant dlq ls queue:dead"),
         ("exchange:x --key other", "no binding", "courant ls bindings exchange:x"),
     ] {
         explains(&broker, what, cause, command);
@@ -64,7 +64,7 @@ fn what_a_queue_waits_for_is_named() {
     let waiting = broker.json("ls messages queue:keys --json");
     let id = waiting[1]["msg_id"].as_str().expect("an id");
     let said = broker.done(&format!("explain queue:keys {id}"));
-    assert!(said.starts_with("It waits until an earlier message"), "{said}");
+    assert!(said.starts_with("The message is waiting for an earlier message"), "{said}");
     assert!(broker.done("explain exchange:x --key k").contains("1 queue: alone"));
 }
 
@@ -79,8 +79,8 @@ fn an_alarm_is_named() {
         ])
     });
     broker.done("declare queue q");
-    until("the alarm is on", || broker.done("explain queue:q").contains("memory is short"));
-    explains(&broker, "queue:q", "Nothing can be published", "courant stats");
+    until("the alarm is on", || broker.done("explain queue:q").contains("low on memory"));
+    explains(&broker, "queue:q", "An alarm is raised", "courant stats");
 }
 
 /// A broker with one user, who may do these things, the folder of its configuration, and that one's
@@ -111,7 +111,9 @@ fn a_permission_that_lacks_is_named() {
         broker_of("reader", "configure = [\"#\"]\ninspect = [\"#\"]\n");
     broker.done(&format!("declare exchange x --token {token}"));
     let said = broker.done(&format!("explain exchange:x --token {token}"));
-    assert_eq!(said, "You may not publish to exchange x: ask for that.\n");
+    let expected = "You lack the publish permission for exchange x. Ask an administrator to add it \
+                    to the publish patterns of your role.\n";
+    assert_eq!(said, expected);
 }
 
 #[test]
@@ -130,7 +132,8 @@ fn a_message_knows_who_published_it_also_as_a_dead_letter() {
     assert_eq!((&dead["user"], &dead["client_id"]), (&"anna".into(), &"courant pub".into()));
     let id = dead["msg_id"].as_str().expect("an id");
     let said = done(&broker, &format!("explain queue:dead {id}"));
-    assert!(said.starts_with("It was published by user anna, client courant pub.\n"), "{said}");
+    let publisher = "The message was published by user anna, client courant pub.\n";
+    assert!(said.starts_with(publisher), "{said}");
 }
 
 #[test]

@@ -97,7 +97,8 @@ fn a_message_from_hand_to_hand() {
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/a%2Fb"]).is(204);
     let twice = ["-H", "Courant-Delay: 1s", "-H", "Courant-Deliver-At: 9", "-d", "x"];
     let twice = broker.curl(&[&twice[..], &["/v1/queues/a%2Fb/messages"]].concat()).is(400);
-    assert_eq!(twice["detail"], "a message has delay or deliver_at, not both", "{twice}");
+    let detail = "cannot set both delay and deliver_at; remove one of them";
+    assert_eq!(twice["detail"], detail, "{twice}");
     let sent = broker.curl(&["-d", "plain text", "/v1/queues/a%2Fb/messages"]).is(200);
     assert_eq!((&sent["confirm"], &sent["queues"]), (&json!("committed"), &json!(1)), "{sent}");
     let claim = ["-X", "POST", "/v1/queues/a%2Fb/claim?max=10&lease=30s"];
@@ -344,7 +345,7 @@ fn a_port_that_was_asked_for_has_to_be_free() {
     };
     let refused = start(&["--http", &address]).wait_with_output().expect("its end");
     let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("see --http"), "{said}");
+    assert!(!refused.status.success() && said.contains("change --http"), "{said}");
     // The default port may be in use. If another process holds it and then exits, try again.
     courant_e2e::broker::until("the broker starts without its default HTTP port", || {
         let _held = std::net::TcpListener::bind("127.0.0.1:7531");
@@ -361,7 +362,7 @@ fn a_port_that_was_asked_for_has_to_be_free() {
         let _ = broker.kill();
         let _ = broker.wait();
         assert!(ready.starts_with("native door ready"), "{logged}");
-        logged.contains("no HTTP door")
+        logged.contains("starting without HTTP")
     });
 }
 

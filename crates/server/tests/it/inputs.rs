@@ -74,7 +74,7 @@ fn polestar_files_can_have_comments() {
 fn polestar_numbers_can_be_text() {
     let json = r#"{"ip": "127.0.0.1", "port": 24353.0, "readTimeout": "30000"}"#;
     let text = import("polestar", "p.json", json).success().unwrap();
-    assert!(text.contains(":24353\"") && text.contains("ping_every = \"15000ms\""), "{text}");
+    assert!(text.contains(":24353\"") && text.contains("ping_interval = \"15000ms\""), "{text}");
 }
 
 #[test]

@@ -95,7 +95,7 @@ fn the_log_says_who_came_and_who_was_refused() {
     logged(&server, &["login refused", "user=\"eve\"", "source=127.0.0.1", reason]);
     // The broker logs the summary every 10 s. Only a soak run waits for it.
     if soak_seed().is_some() {
-        logged(&server, &["without a line for each", "refused="]);
+        logged(&server, &["suppressed log lines", "refused="]);
     }
     let log = server.stderr();
     assert!(log.matches("login refused").count() < 300, "{log}");
@@ -137,7 +137,7 @@ fn a_damaged_certificate_is_refused_at_the_start_and_by_a_reload() {
     let launch = Launch::new(&folder.path().join("data")).unwrap();
     let launch = launch.with("COURANT_TLS_CERTIFICATE", &chain.display());
     let launch = launch.with("COURANT_TLS_KEY", &key.display());
-    let said = format!("certificate 2 in {} is damaged", chain.display());
+    let said = format!("certificate 2 in {} is corrupt", chain.display());
 
     std::fs::write(&chain, format!("{pem}{damaged}{pem}")).unwrap();
     let refused = launch.start().unwrap_err();

@@ -121,7 +121,7 @@ fn one_refusal_and_nothing_of_it_is_done() {
     client.put("queue:nowhere", b"result").expect("kept");
     client.line(&format!("ACK msg_id:{handle}")).expect("kept");
     let refused = client.refused("COMMIT").expect("refused");
-    assert!(refused.sentence.contains("nothing was done"), "{refused}");
+    assert!(refused.sentence.contains("the transaction was rolled back"), "{refused}");
     assert!(client.drain("q").expect("nothing").is_empty());
     client.line(&format!("ACK msg_id:{handle} confirm:synced")).expect("it is still open");
     client.line("BEGIN").expect("begun");

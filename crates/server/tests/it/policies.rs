@@ -118,7 +118,7 @@ fn topology_files_carry_policies_and_the_options_of_amqp() {
 #[test]
 fn invalid_policies_are_rejected_with_the_cause() {
     let broker = Broker::start();
-    broker.refused(&["policy", "set", "p", "(", "max-length=1"], "not a regular expression");
+    broker.refused(&["policy", "set", "p", "(", "max-length=1"], "not a valid regular expression");
     broker.refused(
         &["policy", "set", "p", "", "--definition", r#"{"max-length": "x"}"#],
         "x-max-length",
@@ -175,7 +175,7 @@ fn explain_and_resume_name_the_policy_that_pauses_a_queue() {
     it.queues(&["q"]);
     it.send("q", "m");
     assert!(broker.done("explain queue:q").contains("the policy \"hold\" pauses the queue"));
-    broker.refused("resume queue:q", "the policy \"hold\" pauses q");
+    broker.refused("resume queue:q", "queue \"q\": the policy \"hold\" pauses it");
 }
 
 #[test]

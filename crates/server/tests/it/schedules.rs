@@ -120,7 +120,7 @@ fn what_can_never_run_is_refused_with_what_to_do() {
     let refused = broker.refused(&set("0 0 30 2 *", "UTC", "queue:q"), "220 bad-schedule");
     assert!(refused.contains("never due"), "{refused}");
     let refused = broker.refused(&set("0 0 * * *", "Europe/Atlantis", "queue:q"), "220 ");
-    assert!(refused.contains("write an IANA name such as Europe/Berlin"), "{refused}");
+    assert!(refused.contains("Use an IANA name such as Europe/Berlin"), "{refused}");
     let refused = broker.refused(&set("every day", "UTC", "queue:q"), "220 ");
     assert!(refused.contains("minute, hour, day, month and weekday"), "{refused}");
     broker.refused(&set("0 0 * * *", "UTC", "queue:nowhere"), "201 no-such-queue");

@@ -26,7 +26,7 @@ fn a_live_subscriber_that_does_not_read_is_seen_with_what_it_missed() {
     let (mut client, mut frozen) = (broker.client(), named(&broker, "frozen"));
     client.line("DECLARE topic:t").unwrap();
     frozen.line("SUB topic:t sub_id:f mode:live").unwrap();
-    assert_eq!(broker.done("ls sessions --slow"), "no slow sessions\n");
+    assert_eq!(broker.done("ls sessions --slow"), "no slow connections\n");
     let mut sent = 0;
     until("something is dropped", || {
         client.put("topic:t", &BODY).unwrap();
@@ -42,10 +42,10 @@ fn a_live_subscriber_that_does_not_read_is_seen_with_what_it_missed() {
     assert_eq!(listed[0]["stalled"], true);
     assert_eq!(listed[0]["dropped"], json!(dropped));
     let shown = broker.done("stats");
-    let (_, slow) = shown.split_once("slow clients").expect("who it is");
+    let (_, slow) = shown.split_once("Slow clients").expect("who it is");
     assert!(slow.contains("frozen") && slow.contains(&dropped.to_string()), "{shown}");
     let shown = broker.done("show topic:t");
-    assert!(shown.contains("dropped") && shown.contains(&dropped.to_string()), "{shown}");
+    assert!(shown.contains("Dropped") && shown.contains(&dropped.to_string()), "{shown}");
 
     // The binary door says the same.
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -81,7 +81,7 @@ fn a_consumer_that_does_not_read_is_seen_and_loses_nothing() {
         !broker.json("ls subscriptions queue:q --slow --json").is_empty()
     });
     let shown = broker.done("stats");
-    let (_, slow) = shown.split_once("slow clients").expect("who it is");
+    let (_, slow) = shown.split_once("Slow clients").expect("who it is");
     assert!(slow.contains("frozen") && slow.contains("yes"), "{shown}");
     for _ in 0..sent {
         assert_eq!(frozen.message().unwrap().body, BODY);

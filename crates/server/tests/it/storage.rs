@@ -126,7 +126,7 @@ fn a_panic_under_the_shard_lock_ends_the_process_and_loses_nothing() {
     let handle = client.message().unwrap().handle.unwrap();
     client.send(format!("ACK msg_id:{handle}\n").as_bytes()).unwrap();
     until("the broker exits", || !server.is_alive());
-    until("it names the cause", || server.stderr().contains("courant: could not end cleanly"));
+    until("it names the cause", || server.stderr().contains("courant: the shutdown was not clean"));
     assert!(server.stderr().contains("a panic under the shard lock"), "{}", server.stderr());
 
     let server = launch.start().unwrap();

@@ -54,7 +54,7 @@ fn a_broker_becomes_what_a_file_says() {
     broker.done("declare queue more");
     let late = broker.run(&format!("apply {file} --delete --plan {plan}"));
     assert_eq!(late.code(), Some(1));
-    assert!(late.stderr.contains("overtaken"), "{}", late.stderr);
+    assert!(late.stderr.contains("is out of date"), "{}", late.stderr);
 
     // What comes and goes by itself is compared if the file names it, and else left alone.
     broker.done("declare queue passing --auto-delete");
@@ -65,7 +65,7 @@ fn a_broker_becomes_what_a_file_says() {
 
     // What is not in the file stays unless it is said.
     let left = broker.done(&format!("plan {file}"));
-    assert!(left.contains("--delete would remove:\n- queue:more with 0 messages"), "{left}");
+    assert!(left.contains("--delete would remove them:\n- queue:more with 0 messages"), "{left}");
     broker.done(&format!("apply {file} --delete"));
     assert_eq!(broker.done("export"), "[queues.orders]\nmax_length = 5\n");
     assert_eq!(broker.done("get queue:orders"), "hello\n", "messages stay");

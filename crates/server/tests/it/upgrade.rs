@@ -64,7 +64,7 @@ fn the_wait_ends_with_its_time_or_a_second_signal() {
         }
         let exit = broker.terminate(WITHIN);
         assert!(exit.status.success(), "{exit:?}");
-        assert_eq!(exit.stderr.contains("not settled within"), !is_signalled_twice);
+        assert_eq!(exit.stderr.contains("still unacked when `drain` expired"), !is_signalled_twice);
         broker.start_again();
         assert_eq!(bodies(&broker.client().drain("q").unwrap()), ["one", "two"]);
     }

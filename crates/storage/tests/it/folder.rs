@@ -127,7 +127,7 @@ fn a_rotten_body_is_listed_and_the_others_are_read() {
     assert_eq!(seqs, [Seq(2)]);
     let mut body = Vec::new();
     let error = wal.read(LaneId(4), Seq(2), &mut body).unwrap_err();
-    assert!(error.to_string().ends_with("is rotten at 1088"), "{error}");
+    assert!(error.to_string().ends_with("is corrupt at offset 1088"), "{error}");
     wal.read(LaneId(4), Seq(3), &mut body).unwrap();
     assert_eq!(body, b"body");
 }
@@ -210,6 +210,8 @@ fn a_list_without_a_segment_is_refused_and_nothing_is_made() {
         disk.damage(name, |bytes| bytes.clone_from(old));
     }
     let opened = Wal::open(disk.mount(), small());
-    assert!(matches!(&opened, Err(OpenError::Rotten { what, .. }) if what.contains("a list")));
+    assert!(
+        matches!(&opened, Err(OpenError::Rotten { what, .. }) if what.contains("omits a segment"))
+    );
     assert_eq!(segments().count(), 1);
 }

@@ -72,7 +72,7 @@ fn caught(defect: Defect) -> Failure {
 #[test]
 fn a_confirm_before_the_sync_is_caught() {
     let failure = caught(Defect::ConfirmBeforeSync);
-    assert!(failure.what.contains("frames were confirmed"), "{failure}");
+    assert!(failure.what.contains("confirmed frames were lost"), "{failure}");
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_rewritten_segment_that_is_not_synced_is_caught() {
 #[test]
 fn a_checkpoint_ahead_of_the_log_is_caught() {
     let failure = caught(Defect::CheckpointAhead);
-    assert!(failure.what.contains("not opened"), "{failure}");
+    assert!(failure.what.contains("recovery failed"), "{failure}");
 }
 
 #[test]

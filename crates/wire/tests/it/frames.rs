@@ -63,7 +63,7 @@ fn commands_that_there_are_not() {
         assert_eq!(refused(&frame(number, &[REQ, b"anything"]), &Limits::DEFAULT), error);
         assert_eq!(refused(&frame(number, &[]), &Limits::DEFAULT), error);
     }
-    assert_eq!(WireError::UnknownCommand { number: 10 }.to_string(), "there is no command 0x0a");
+    assert_eq!(WireError::UnknownCommand { number: 10 }.to_string(), "unknown command 0x0a");
 }
 
 #[test]
@@ -156,15 +156,15 @@ fn what_does_not_go_together() {
             error => panic!("{error}"),
         }
     }
-    let two = ("confirm at level written", "confirm at level memory");
+    let two = ("confirm level written", "confirm level memory");
     conflict(CommandKind::Publish, &[&[0x0c], QUEUE, &[0; 4]], two.0, two.1);
-    conflict(CommandKind::Publish, &[b"\0\x01\x01q\x01k", &[0; 4]], "a key", "a queue");
-    conflict(CommandKind::Get, &[b"\0\0\x01\x01\x01q\x01k"], "a key", "a queue");
+    conflict(CommandKind::Publish, &[b"\0\x01\x01q\x01k", &[0; 4]], "a routing key", "a queue");
+    conflict(CommandKind::Get, &[b"\0\0\x01\x01\x01q\x01k"], "a routing key", "a queue");
     let handle = &[&[0; 8], HANDLE].concat();
-    let two = ("extend", "a reply when it is on disk");
+    let two = ("extend", "a synced reply");
     conflict(CommandKind::Settle, &[&[4, 1], handle], two.0, two.1);
     for verdict in 2..=4 {
-        let two = ("all earlier ones", "another verdict than ack");
+        let two = ("a cumulative acknowledgment", "a verdict other than ack");
         conflict(CommandKind::Settle, &[&[verdict, 2], handle], two.0, two.1);
     }
     let handle = &[&[0, 0, 0, 0, 0, 0, 0, 1], HANDLE].concat();
@@ -184,7 +184,7 @@ fn what_does_not_go_together() {
     let topic = b"\x02\x01t\x00";
     subscribe(0, topic, b"\0", [1, 0, 0], "credit", "flags without 0x04");
     subscribe(2, topic, b"\x01s", [0, 0, 0], "a subscriber", "live");
-    subscribe(3, topic, b"\0", [0, 0, 0], "settling as it is sent", "live");
+    subscribe(3, topic, b"\0", [0, 0, 0], "automatic acknowledgment", "live");
     subscribe(6, topic, b"\0", [1, 0, 0], "credit", "live");
     subscribe(2, topic, b"\0", [0, 1, 0], "credit bytes", "live");
     subscribe(2, topic, b"\0", [0, 0, 1], "visibility", "live");

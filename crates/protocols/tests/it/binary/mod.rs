@@ -324,7 +324,7 @@ async fn publishers_are_told_of_alarms() {
     let (broker, listening) = open_with(options).await;
     let mut client = Client::new(&listening).await;
     client.publishes(2, to(QUEUE, "q", ""), &["a", "b"]).await;
-    client.hears(&["BLOCKED memory", "REFUSED 2:0+2 613 Nothing memory is short"]).await;
+    client.hears(&["BLOCKED memory", "REFUSED 2:0+2 613 Nothing publishing is blocked"]).await;
     broker.set_limits(short(1 << 50));
     client.hears(&["UNBLOCKED"]).await;
 }
@@ -341,7 +341,7 @@ async fn lines_are_answered_as_in_text() {
     client.says(say("PURGE queue:a")).await;
     client.hears(&["OK 6 0 messages:0"]).await;
     client.says(say("DECLARE queue:b")).await;
-    client.hears(&["REFUSED 6:0+0 205 Nothing b exists with another"]).await;
+    client.hears(&["REFUSED 6:0+0 205 Nothing b already exists with a different value"]).await;
     client.says(say("DECLARE queue:b nonsense:1")).await;
     client.hears(&["REFUSED 6:0+0 103 Nothing"]).await;
     client.says(say("PUB queue:b 2")).await;

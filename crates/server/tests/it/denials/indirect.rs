@@ -28,7 +28,7 @@ fn a_schedule_runs_with_the_current_permissions_of_its_owner() {
     site.await_log(&["permission denied", "ann", "schedule"]);
     site.reload("");
     site.kill();
-    site.await_log(&["a scheduled message has to wait", "the access of ann was revoked"]);
+    site.await_log(&["cannot publish a scheduled message", "access was revoked for ann"]);
     assert_eq!(published(&site), 1);
     site.reload(&owner);
     until("it runs again", || published(&site) == 2);

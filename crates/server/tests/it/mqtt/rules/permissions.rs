@@ -93,10 +93,12 @@ fn acks_explain_a_denial() {
     let mut client = site.mqtt("reader", "r", 0);
     client.publish(("t", "x"), 1, 1).unwrap();
     let denial = reason_text(&client.expect(PacketKind::PubAck).unwrap().body);
-    assert!(denial.contains("lacks the publish permission for topic \"t\""), "{denial}");
+    assert!(denial.contains("cannot publish to topic \"t\""), "{denial}");
+    assert!(denial.contains("lacks the publish permission"), "{denial}");
     client.send(&packet(0x82, &[&[0, 1, 0], &text("$SYS/#"), &[0]])).unwrap();
     let denial = reason_text(&client.expect(PacketKind::SubAck).unwrap().body);
-    assert!(denial.contains("lacks the consume permission for topic \"$SYS/#\""), "{denial}");
+    assert!(denial.contains("cannot consume from topic \"$SYS/#\""), "{denial}");
+    assert!(denial.contains("lacks the consume permission"), "{denial}");
 }
 
 #[test]
