@@ -14,6 +14,9 @@ mod encoding;
 #[path = "../../crates/server/src/quantity.rs"]
 #[allow(dead_code, reason = "a target looks at files only")]
 mod quantity;
+#[path = "../../crates/server/src/visible.rs"]
+#[allow(dead_code, reason = "a target looks at files only")]
+mod visible;
 
 use config::{Environment, Flags, OPTIONS, Sources};
 use libfuzzer_sys::fuzz_target;
