@@ -56,6 +56,7 @@ mod proxy;
 mod queues;
 mod rabbitmq;
 mod readme;
+mod references;
 mod restart;
 mod routing;
 mod schedules;

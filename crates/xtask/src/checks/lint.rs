@@ -56,8 +56,10 @@ pub(crate) fn fix() -> Result<()> {
         "--allow-staged",
     ]))?;
     // Generated pages are written by the tests that check them.
-    let mut pages = process::cargo(&root);
-    pages.args(["test", "-q", "--workspace", "--lib"]).env("COURANT_WRITE", "1");
-    process::run(&mut pages)?;
+    for tests in [&["--lib"][..], &["--test", "it", "references::"]] {
+        let mut pages = process::cargo(&root);
+        pages.args(["test", "-q", "--workspace"]).args(tests).env("COURANT_WRITE", "1");
+        process::run(&mut pages)?;
+    }
     process::run(process::cargo(&root).args(["fmt", "--all"]))
 }
