@@ -8,6 +8,7 @@ import contextlib
 import os
 import re
 import shlex
+import signal
 import subprocess
 import sys
 import tempfile
@@ -16,8 +17,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 COURANT, PAGE = sys.argv[1], Path(sys.argv[2]).read_text()
-LANGUAGES = ["Python", "Node.js"]
-PROGRAMS = {"courant": COURANT, "python": sys.executable, "node": "node"}
+LANGUAGES = ["Python", "Node.js", "Go"]
+PROGRAMS = {"courant": COURANT, "python": sys.executable}
+# Go takes the client library from Debian's package instead of downloading a module.
+GO_ENV = {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
 TIMEOUT = 60
 
 
@@ -37,6 +40,12 @@ def masked(output: str) -> list[list[str]]:
     return [line.split() for line in output.splitlines()]
 
 
+def kill(process: "subprocess.Popen[str]") -> None:
+    """Kills a command's process group, which includes the program that `go run` starts."""
+    if process.poll() is None:
+        os.killpg(process.pid, signal.SIGKILL)
+
+
 class Shell:
     """Runs the page's commands in a directory."""
 
@@ -44,22 +53,28 @@ class Shell:
         self.directory = directory
         inherited = {k: v for k, v in os.environ.items() if not k.startswith("COURANT_")}
         self.env = inherited | {"PYTHONUNBUFFERED": "1", "COURANT_ADDR": "127.0.0.1:0"}
+        self.env |= GO_ENV | {"GOTMPDIR": directory}
 
     @contextlib.contextmanager
     def start(self, line: str) -> Iterator["subprocess.Popen[str]"]:
         """Starts a command, which is killed at the end of the block or after the timeout."""
         program, *arguments = shlex.split(line)
-        command = [PROGRAMS[program], *arguments]
+        command = [PROGRAMS.get(program, program), *arguments]
         with subprocess.Popen(
-            command, cwd=self.directory, env=self.env, stdout=subprocess.PIPE, text=True
+            command,
+            cwd=self.directory,
+            env=self.env,
+            stdout=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
         ) as process:
-            watchdog = threading.Timer(TIMEOUT, process.kill)
+            watchdog = threading.Timer(TIMEOUT, kill, [process])
             watchdog.start()
             try:
                 yield process
             finally:
                 watchdog.cancel()
-                process.kill()
+                kill(process)
 
     def run(self, line: str) -> str:
         with self.start(line) as process:
@@ -86,7 +101,15 @@ def save_programs(text: str, directory: str, port: str) -> None:
     assert len(programs) == 2, "expected a publisher and a worker"
     for name, source in programs:
         assert source.count("5672") == 1, f"{name} must name the port, so that it can be replaced"
-        Path(directory, name).write_text(source.replace("5672", port))
+        path = Path(directory, name)
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(source.replace("5672", port))
+
+
+def lint_go(shell: Shell) -> None:
+    unformatted = shell.run("gofmt -l .")
+    assert not unformatted, f"gofmt would change:\n{unformatted}"
+    shell.run("go vet ./...")
 
 
 def follow(language: str, shell: Shell) -> None:
@@ -120,6 +143,8 @@ def main() -> None:
             with shell.start(f"{serve} --mqtt off --http off") as broker:
                 shell.env["COURANT_ADDR"] = f"127.0.0.1:{ready_port(broker, 'native')}"
                 save_programs(section(language), directory, ready_port(broker, "amqp"))
+                if language == "Go":
+                    lint_go(shell)
                 follow(language, shell)
         print(f"first-worker.md works with {language}", file=sys.stderr)
 

@@ -9,10 +9,15 @@ use crate::process;
 /// (program, Debian package, what needs it)
 pub(crate) type Package = (&'static str, &'static str, &'static str);
 
+/// A file that shows whether the library is installed.
+const GO_CLIENT: &str = "/usr/share/gocode/src/github.com/rabbitmq/amqp091-go/connection.go";
+
 const PACKAGES: &[Package] = &[
     ("chromium", "chromium", "opens the dashboard and the API reference"),
     ("curl", "curl", "calls the HTTP API"),
     ("git", "git", "lists the files of the tree"),
+    ("go", "golang-go", "runs the Go programs of the worker tutorial"),
+    (GO_CLIENT, "golang-github-rabbitmq-amqp091-go-dev", "is the AMQP client for Go"),
     ("ip", "iproute2", "sets up a network namespace"),
     ("/usr/sbin/mosquitto", "mosquitto", "bridges to the broker"),
     ("mosquitto_sub", "mosquitto-clients", "is an MQTT client"),
