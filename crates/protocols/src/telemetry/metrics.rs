@@ -58,11 +58,8 @@ impl Metric {
 pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<Metric> {
     let label = |name, value: &str| Labels::from([(name, value.to_owned())]);
     let version = label("version", env!("CARGO_PKG_VERSION"));
-    let mut all = vec![Metric::new(
-        "build_info",
-        "Always 1. The label is the version of Courant.",
-        [(version, 1)],
-    )];
+    let help = "Always 1. The label is the version of Courant.";
+    let mut all = vec![Metric::new("build_info", help, [(version, 1)])];
     let stats = broker.stats();
     all.extend(stats.explained().map(counter));
     let is_on = |alarm| u64::from(broker.alarms().any(|on| on == alarm));

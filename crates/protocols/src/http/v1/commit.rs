@@ -68,11 +68,8 @@ pub(crate) async fn commit(
     let verdicts = acked.chain(reject.iter().map(|id| (id, Verdict::Reject)));
     let verdicts = verdicts.map(|(id, verdict)| {
         let (message, lease) = id.parts();
-        let lease = lease.ok_or_else(|| {
-            Problem::bad(format!(
-                "ID {id} has no lease; send the ID exactly as the claim returned it"
-            ))
-        })?;
+        let fix = "send the ID exactly as the claim returned it";
+        let lease = lease.ok_or_else(|| Problem::bad(format!("ID {id} has no lease; {fix}")))?;
         Ok((Handle { seq: message.seq, lease }, verdict))
     });
     let verdicts = verdicts.collect::<Result<Vec<_>, Problem>>()?;

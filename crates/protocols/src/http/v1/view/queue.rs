@@ -1,7 +1,6 @@
 //! The JSON representation of a queue.
 
-use super::Policies;
-use crate::http::v1::overview::{Rates, words};
+use super::{Policies, Rates, words};
 use courant::{ListedQueue, View};
 use serde::Serialize;
 use serde_json::Value as Json;

@@ -4,7 +4,7 @@ use crate::http::input::some_whole;
 use crate::http::message::header;
 use crate::http::problem::Problem;
 use crate::http::schema;
-use crate::http::v1::overview::words;
+use crate::http::v1::view::words;
 use courant::{
     BindingRule, ExchangeKind, Header, HeaderFilter, HeaderMode, ListedBinding, ListedExchange,
     Target, Value,
