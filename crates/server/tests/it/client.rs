@@ -126,10 +126,13 @@ fn all_that_is_said_of_a_message_comes_with_it() {
         let header = Property::Header(Header { name: "k", value: Value::Text("v") });
         assert!(back.properties().iter().eq([header]));
         let mut publisher = client.publisher(&nowhere, PublisherOptions::default());
+        // The failure is reported once, by whichever call comes first after it.
+        let mut failures = Vec::new();
         for message in [NewMessage::from("fine"), lost, NewMessage::from("fine")] {
-            let _ = publisher.send(message).await;
+            failures.extend(publisher.send(message).await.err());
         }
-        let unconfirmed = publisher.flush().await.unwrap_err();
+        failures.extend(publisher.flush().await.err());
+        let [unconfirmed] = &failures[..] else { panic!("expected one failure: {failures:?}") };
         assert_eq!(unconfirmed.number, 1);
         assert!(matches!(unconfirmed.error, PublishError::Returned(_)), "{unconfirmed}");
         let twice = NewMessage::new("").with(said[2]).with(said[2]);
