@@ -10,6 +10,7 @@ mod lines;
 mod modules;
 mod panics;
 mod sizes;
+mod terms;
 
 pub(crate) use lines::count;
 
@@ -58,7 +59,7 @@ pub(crate) fn run() -> Result<()> {
     if findings.is_empty() {
         return Ok(());
     }
-    bail!("{} house rules broken (STYLE.md says why they exist)", findings.len())
+    bail!("tidy failed with {} findings. STYLE.md explains the rules", findings.len())
 }
 
 /// (findings, remarks that fail nothing)
@@ -70,6 +71,7 @@ fn check(root: &Path) -> Result<(Vec<Finding>, Vec<String>)> {
     findings.extend(sizes::check(&tree.files, &tree.sources));
     findings.extend(panics::check(&tree.sources));
     findings.extend(documents::check(&tree.files, &tree.documents));
+    findings.extend(terms::check(&tree.documents, &tree.sources));
     findings.sort_by(|a, b| (&a.path, a.line, a.rule).cmp(&(&b.path, b.line, b.rule)));
     Ok((findings, sizes::notes(&tree.sources)))
 }
