@@ -13,16 +13,33 @@ const COMPACT_BYTES_MAX: usize = 64 << 10;
 /// A growing batch gets a buffer of at most this many times its size. The tail counts capacity, so
 /// a larger one would push other batches out of it.
 const SLACK_MAX: usize = 4;
+/// The largest size that is expected of a batch just because earlier ones were large.
+const EXPECTED_BYTES_MAX: usize = 4 << 20;
 
-/// Empty batches, in ascending order of capacity.
+/// The spare buffers.
 #[derive(Debug, Default)]
-pub(crate) struct Spares(Vec<OpenBatch>);
+pub(crate) struct Spares {
+    /// Empty batches, in ascending order of capacity.
+    batches: Vec<OpenBatch>,
+    /// The sizes of the last two batches, which predict the size of the next one.
+    recent_bytes: [usize; 2],
+}
 
 impl Spares {
     /// Returns an empty batch.
     pub(crate) fn take(&mut self) -> OpenBatch {
-        let small = self.0.iter().rposition(|spare| spare.buffer_bytes() <= SMALL_BYTES_MAX);
-        small.map(|at| self.0.remove(at)).unwrap_or_default()
+        // A batch that is likely to move to a large buffer should do so while it is still short.
+        let max = if self.expected_bytes() > SMALL_BYTES_MAX {
+            COMPACT_BYTES_MAX
+        } else {
+            SMALL_BYTES_MAX
+        };
+        let small = self.batches.iter().rposition(|spare| spare.buffer_bytes() <= max);
+        small.map(|at| self.batches.remove(at)).unwrap_or_default()
+    }
+
+    fn expected_bytes(&self) -> usize {
+        self.recent_bytes[0].max(self.recent_bytes[1]).min(EXPECTED_BYTES_MAX)
     }
 
     /// Returns true if `open` should be passed to [`Self::grow`] before `more` bytes are added.
@@ -33,10 +50,10 @@ impl Spares {
 
     /// Moves `open` to a buffer that has capacity for `more` bytes.
     pub(crate) fn grow(&mut self, open: &mut OpenBatch, more: usize) {
-        let needed = open.padded_bytes_with(more);
+        let needed = open.padded_bytes_with(more).max(self.expected_bytes());
         let fits = needed..=needed.saturating_mul(SLACK_MAX);
-        let found = self.0.iter().rposition(|spare| fits.contains(&spare.buffer_bytes()));
-        let mut other = found.map(|at| self.0.remove(at)).unwrap_or_default();
+        let found = self.batches.iter().rposition(|spare| fits.contains(&spare.buffer_bytes()));
+        let mut other = found.map(|at| self.batches.remove(at)).unwrap_or_default();
         if found.is_none() {
             // `more` is only an upper bound, so a huge one is left to the vector's own growth.
             let capacity = needed.min(BYTES_MAX).next_power_of_two();
@@ -56,6 +73,7 @@ impl Spares {
     /// Moves a small batch out of a buffer that is much too large for it.
     pub(crate) fn compact(&mut self, mut batch: OpenBatch) -> OpenBatch {
         let len = batch.bytes_mut().len();
+        self.recent_bytes = [len, self.recent_bytes[0]];
         if len > COMPACT_BYTES_MAX || batch.capacity_bytes() <= 2 * len {
             return batch;
         }
@@ -66,20 +84,20 @@ impl Spares {
 
     /// Frees the large buffers.
     pub(crate) fn shrink(&mut self) {
-        self.0.retain(|spare| spare.buffer_bytes() <= SMALL_BYTES_MAX);
+        self.batches.retain(|spare| spare.buffer_bytes() <= SMALL_BYTES_MAX);
     }
 
     /// Adds a buffer. If there are too many, the smallest goes, because it is cheapest to replace.
     fn keep(&mut self, mut batch: OpenBatch) {
-        let kept: usize = self.0.iter().map(OpenBatch::capacity_bytes).sum();
+        let kept: usize = self.batches.iter().map(OpenBatch::capacity_bytes).sum();
         if kept + batch.capacity_bytes() > BYTES_MAX {
             return;
         }
         batch.clear();
-        let at = self.0.partition_point(|spare| spare.buffer_bytes() <= batch.buffer_bytes());
-        self.0.insert(at, batch);
-        if self.0.len() > SPARES_MAX {
-            self.0.remove(0);
+        let at = self.batches.partition_point(|spare| spare.buffer_bytes() <= batch.buffer_bytes());
+        self.batches.insert(at, batch);
+        if self.batches.len() > SPARES_MAX {
+            self.batches.remove(0);
         }
     }
 }
@@ -109,13 +127,30 @@ mod tests {
             assert!(!Spares::should_grow(&open, 1000) && Spares::should_grow(&open, 3 << 20));
             spares.grow(&mut open, 3 << 20);
             assert!(!Spares::should_grow(&open, 3 << 20));
-            assert!(spares.0.iter().all(|spare| spare.buffer_bytes() <= SMALL_BYTES_MAX));
+            assert!(spares.batches.iter().all(|spare| spare.buffer_bytes() <= SMALL_BYTES_MAX));
             buffers.push(open.bytes_mut().as_ptr());
             let batch = open.into_batch(Ticket(0));
             assert_eq!((batch.find(LaneId(0), Seq(1)), batch.body(at)), (Some(at), &b"body"[..]));
             spares.recycle(batch);
         }
         assert_eq!(buffers[0], buffers[1]);
+    }
+
+    #[test]
+    fn after_a_large_batch_the_next_ones_move_only_once() {
+        let grown = |spares: &mut Spares| {
+            let mut open = spares.take();
+            spares.grow(&mut open, 100 << 10);
+            open.buffer_bytes()
+        };
+        let (mut spares, mut large) = (Spares::default(), OpenBatch::new());
+        large.push(META, &[], &[&vec![0; 3 << 20]]);
+        spares.compact(large);
+        assert_eq!(grown(&mut spares), 4 << 20);
+        for _ in 0..2 {
+            spares.compact(OpenBatch::new());
+        }
+        assert_eq!(grown(&mut spares), 128 << 10);
     }
 
     #[test]
@@ -126,8 +161,8 @@ mod tests {
             batch.bytes_mut().reserve_exact(bytes);
             spares.keep(batch);
         }
-        assert_eq!(spares.0.len(), 3);
+        assert_eq!(spares.batches.len(), 3);
         spares.shrink();
-        assert_eq!(spares.0.len(), 1);
+        assert_eq!(spares.batches.len(), 1);
     }
 }
