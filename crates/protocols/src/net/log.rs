@@ -120,7 +120,8 @@ impl ConnectionLog {
             let Stranger { source, user, client_id } = stranger;
             let (user, client_id) = (user.map(cut), client_id.map(cut));
             let reason = End::Refused(refusal).to_string();
-            tracing::info!(user, %source, client_id, reason, error, "login rejected");
+            // Tools that block addresses after failed logins match on this text.
+            tracing::info!(user, %source, client_id, reason, error, "login refused");
         }
     }
 
@@ -140,7 +141,7 @@ impl ConnectionLog {
             tracing::info!(
                 logged_in,
                 ended,
-                rejected = refused,
+                refused,
                 "suppressed log lines about further connections"
             );
         }

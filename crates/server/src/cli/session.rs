@@ -130,11 +130,10 @@ fn unconnected(error: ConnectError, address: &str, is_tls: bool) -> anyhow::Erro
                 "no broker is listening there",
                 &format!("Check the address, or start a broker with: {}", serve_command(address)),
             ),
-            ErrorKind::InvalidData if is_tls => failed(
-                &format!("the TLS handshake failed: {error}"),
-                "Pass the CA of the broker's certificate with --ca. If the broker has no \
-                 certificate, connect without --tls, --ca or courants://.",
-            ),
+            ErrorKind::InvalidData if is_tls => {
+                let (why, fix) = tls_failure(&error);
+                failed(&format!("the TLS handshake failed: {why}"), fix)
+            }
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
                 failed("the server closed the connection", &check_port)
             }
@@ -151,6 +150,42 @@ fn unconnected(error: ConnectError, address: &str, is_tls: bool) -> anyhow::Erro
         }
         ConnectError::Tls(error) => error.into(),
     }
+}
+
+/// Returns why a TLS handshake failed, and how to fix it.
+fn tls_failure(error: &std::io::Error) -> (String, &'static str) {
+    use rustls::CertificateError as Invalid;
+    const PASS_CA: &str = "Pass the CA of the broker's certificate with --ca.";
+    const REPLACE: &str = "Give the broker a new certificate.";
+    let invalid = match error.get_ref().and_then(|it| it.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(invalid)) => invalid,
+        Some(rustls::Error::InvalidMessage(_)) => {
+            let fix =
+                "Connect without --tls, --ca or courants://, or give the broker a certificate.";
+            return ("the server does not use TLS".into(), fix);
+        }
+        _ => return (error.to_string(), "Check the broker's log and its TLS settings."),
+    };
+    // Some causes exist only as the debug text of an error type that rustls does not export.
+    let is = |name| format!("{invalid:?}").contains(name);
+    let (why, fix) = match invalid {
+        Invalid::NotValidForName | Invalid::NotValidForNameContext { .. } => {
+            ("is for another host name", "Connect with a name or address that it lists.")
+        }
+        Invalid::Expired | Invalid::ExpiredContext { .. } => ("has expired", REPLACE),
+        Invalid::NotValidYet | Invalid::NotValidYetContext { .. } => {
+            ("is not valid yet", "Check this machine's clock.")
+        }
+        Invalid::UnknownIssuer | Invalid::BadSignature => {
+            ("is not signed by a trusted CA", PASS_CA)
+        }
+        _ if is("CaUsedAsEndEntity") => {
+            ("is self-signed or a CA certificate", "Pass that certificate with --ca.")
+        }
+        _ if is("UnsupportedCertVersion") => ("is X.509 version 1", REPLACE),
+        _ => ("is not a valid server certificate", REPLACE),
+    };
+    (format!("the broker's certificate {why}"), fix)
 }
 
 pub(crate) fn with_port(address: &str) -> String {

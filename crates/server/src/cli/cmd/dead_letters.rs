@@ -242,7 +242,9 @@ async fn queues(endpoint: &Endpoint, json: bool) -> anyhow::Result<()> {
         table.write(&mut text, &rows);
         text.push_str(&table.footer());
     }
-    print(if text.is_empty() && !json { "no dead letters\n" } else { &text })
+    let none = "no queue has a name that ends in /dead. For a queue with the dead-letter setting, \
+                run: courant dlq ls QUEUE\n";
+    print(if text.is_empty() && !json { none } else { &text })
 }
 
 async fn list(

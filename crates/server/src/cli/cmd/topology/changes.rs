@@ -307,7 +307,12 @@ impl fmt::Display for Step {
                 change.options.iter().try_for_each(|(key, value)| {
                     let mut escaped = Vec::new();
                     courant_wire::escape(&mut escaped, value);
-                    write!(f, " {key}:{}", percent_encoded(&String::from_utf8_lossy(&escaped)))
+                    let text = percent_encoded(&String::from_utf8_lossy(&escaped));
+                    if text.contains("%20") {
+                        write!(f, " {key}:\"{}\"", text.replace('"', "%22").replace("%20", " "))
+                    } else {
+                        write!(f, " {key}:{text}")
+                    }
                 })
             }
             Self::DeleteSchedule(name) => write!(f, "- schedule:{}", Escaped(name)),
