@@ -107,7 +107,7 @@ fn drain_a_full_disk(protocol: &str) {
         scope.spawn(|| {
             while !is_done.load(Ordering::SeqCst) {
                 resumed.fetch_add(publish(&mut publisher), Ordering::SeqCst);
-                std::thread::sleep(Duration::from_millis(20));
+                std::thread::sleep(Duration::from_millis(100));
             }
         });
         let addresses = site.addresses();
@@ -134,9 +134,13 @@ fn repeat(protocol: &str) {
     if let Some(reason) = volume::why_not(Kind::Tmpfs) {
         return println!("skipped: {reason}");
     }
-    for _ in 0..if soak_seed().is_some() { 20 } else { 1 } {
-        drain_a_full_disk(protocol);
-    }
+    // A round spends most of its time waiting for compaction, so several run at once.
+    let (threads, rounds) = if soak_seed().is_some() { (10, 2) } else { (1, 1) };
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| (0..rounds).for_each(|_| drain_a_full_disk(protocol)));
+        }
+    });
 }
 
 #[test]
