@@ -141,6 +141,14 @@ impl Endpoint {
         &self.namespace
     }
 
+    /// Names the user in a message.
+    pub(crate) fn who(&self) -> String {
+        match (&self.token, &self.user) {
+            (None, Some(user)) => format!("user {user:?}"),
+            _ => "this user".to_owned(),
+        }
+    }
+
     /// Returns the same broker and credentials with another namespace.
     pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
         Self { namespace: namespace.to_owned(), ..self.clone() }
@@ -160,8 +168,15 @@ impl Endpoint {
         let inherits_other = inherited("COURANT_NAMESPACE").is_some_and(|it| it != "/")
             || self.url_namespace.as_ref().is_some_and(|it| it != "/");
         let root = inherits_other.then(|| "/".to_owned());
+        let namespace = self.namespace_argument().or(root).map(|it| format!(" --namespace {it}"));
+        namespace.unwrap_or_default() + &self.address_flags()
+    }
+
+    /// Like [`Self::flags`], without the namespace.
+    pub(crate) fn address_flags(&self) -> String {
+        let environment = Environment::read();
+        let inherited = |name: &str| environment.get(name).filter(|value| !value.is_empty());
         let mut flags = Vec::new();
-        flags.extend(self.namespace_argument().or(root).map(|it| format!(" --namespace {it}")));
         let is_other =
             inherited("COURANT_ADDR").map_or(self.addr != ADDRESS_DEFAULT, |it| *it != *self.addr);
         if is_other && self.addr_source == Some(ValueSource::CommandLine) {

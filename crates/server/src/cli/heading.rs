@@ -53,6 +53,16 @@ pub(crate) fn heading(key: &str) -> String {
     letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }
 
+/// Returns the label of a message's field, which tells the publisher from the consumer.
+pub(crate) fn message_heading(key: &str) -> String {
+    match key {
+        "session" => "Delivered to".to_owned(),
+        "user" => "Publisher".to_owned(),
+        "client_id" => "Publisher client ID".to_owned(),
+        _ => heading(key),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

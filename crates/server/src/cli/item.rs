@@ -52,6 +52,8 @@ const COUNTS: &[&str] = &[
     "retained",
     "settled",
 ];
+const OMITTED_IF_ZERO: &[&str] =
+    &["delayed", "retained", "retained_bytes", "dropped", "deliveries", "failed"];
 const TIMES: &[&str] = &["age", "idle"];
 const MOMENTS: &[&str] = &["since", "next", "ran"];
 const FLAGS: &[&str] = &["internal", "more", "stalled", "operator"];
@@ -183,6 +185,11 @@ impl Item {
 
     /// Formats all values of a key for display.
     pub(crate) fn cell(&self, key: &str) -> String {
+        // The broker omits some counts if they are zero.
+        let is_count = OMITTED_IF_ZERO.contains(&key) || key.starts_with("left_");
+        if is_count && self.get(key).is_none() {
+            return shown(key, "0");
+        }
         let values = self.iter().filter(|(name, _)| *name == key);
         values.map(|(_, value)| shown(key, value)).collect::<Vec<_>>().join(" ")
     }
@@ -220,6 +227,9 @@ pub(crate) fn object<'a>(members: impl IntoIterator<Item = (&'a str, Value)>) ->
 
 /// Formats a value for display, with its unit.
 pub(crate) fn shown(key: &str, value: &str) -> String {
+    if (key, value) == ("state", "delivered") {
+        return "unacked".to_owned();
+    }
     // These fields are strings in JSON, and scripts depend on that.
     let kind = if ["until", "timestamp"].contains(&key) { Kind::Timestamp } else { Kind::of(key) };
     kind.shown(value)

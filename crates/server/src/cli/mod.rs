@@ -1,6 +1,7 @@
 //! The command line. `cmd/` has one file per command, and the other files are their helpers.
 
 pub(crate) mod cmd;
+pub(crate) mod conflict;
 pub(crate) mod destination;
 pub(crate) mod endpoint;
 pub(crate) mod failure;
@@ -13,6 +14,8 @@ pub(crate) mod moment;
 pub(crate) mod progress;
 pub(crate) mod refused;
 pub(crate) mod session;
+pub(crate) mod similar;
+pub(crate) mod suggested;
 pub(crate) mod table;
 pub(crate) mod url;
 pub(crate) mod verdict;

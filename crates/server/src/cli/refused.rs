@@ -1,39 +1,77 @@
 //! Formats a broker error for users: its number, name, message and suggested fix.
 //!
-//! The broker suggests fixes as text protocol commands, which this module translates to `courant`
-//! commands.
+//! The broker words its errors for all protocols. This module rewords them in terms of `courant`
+//! commands and flags.
 
 use std::fmt;
 
 use courant_client::Refusal;
+use courant_wire::text::DestinationKind;
 
-use crate::cli::destination::{Escaped, KINDS};
+use crate::cli::destination::{Destination, KINDS};
+use crate::cli::endpoint::Endpoint;
+use crate::cli::session::Session;
 use crate::shell;
+
+/// The commands that need an object to exist, and for which creating it is a likely fix.
+const DECLARE_HELPS: &[&str] =
+    &["pub", "sub", "get", "bind", "declare", "schedule", "mv", "apply", "import"];
+
+/// The texts that follow an unquoted name in the broker's messages.
+const AFTER_NAME: &[&str] = &[
+    " does not exist;",
+    " does not retain ",
+    " is full;",
+    " is not empty;",
+    " is exclusive to ",
+    " has consumers;",
+    " has bindings;",
+    " already exists;",
+];
 
 /// An error that the broker returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refused {
     refusal: Refusal,
-    /// Whether the failed command has a `--declare` flag.
-    has_declare: bool,
+    /// The name of the failed command, such as `purge`, if it is known.
+    command: String,
     /// The flags to append to a suggested command.
     flags: String,
+    /// An existing object that the user may have meant.
+    similar: Option<Box<Destination>>,
 }
 
 impl Refused {
-    /// Returns the error of a command that has no `--declare` flag.
+    /// Returns an error without the context of a command.
     pub(crate) fn of(refusal: Refusal) -> Self {
-        Self { refusal, has_declare: false, flags: String::new() }
+        Self { refusal, command: String::new(), flags: String::new(), similar: None }
     }
 
-    /// Returns the error of `courant pub` or `courant sub`.
-    pub(crate) fn with_declare(refusal: Refusal) -> Self {
-        Self { refusal, has_declare: true, flags: String::new() }
+    /// Returns the error of a request in a session.
+    pub(crate) fn in_session(refusal: Refusal, session: &Session) -> Self {
+        Self { command: session.command.clone(), flags: session.flags.clone(), ..Self::of(refusal) }
     }
 
-    /// Points the suggested command at the broker and namespace that `flags` name.
-    pub(crate) fn on(self, flags: &str) -> Self {
-        Self { flags: flags.to_owned(), ..self }
+    /// Returns the error of a login, with the flags that fix it.
+    pub(crate) fn at_login(refusal: Refusal, endpoint: &Endpoint) -> Self {
+        let wrong = refusal.sentence.split(';').next().unwrap_or_default();
+        let sentence = match refusal.name.as_str() {
+            "not-allowed" => format!(
+                "{} has no role in namespace {:?}. Choose another namespace with --namespace or \
+                 COURANT_NAMESPACE, or give the user a role in this one",
+                endpoint.who(),
+                endpoint.namespace()
+            ),
+            "credentials-required" => format!(
+                "{wrong}. Pass --user (or set COURANT_USER) and set COURANT_PASSWORD, or set \
+                 COURANT_TOKEN"
+            ),
+            "tls-required" => format!(
+                "{wrong}. Pass --tls, or --ca FILE if the broker's certificate is from a private CA"
+            ),
+            _ => return Self::of(refusal),
+        };
+        Self::of(Refusal { sentence, ..refusal })
     }
 
     /// Returns the number of the error.
@@ -41,30 +79,101 @@ impl Refused {
         self.refusal.number
     }
 
-    /// Returns the message up to its suggested command, and the equivalent `courant` command.
-    fn missing(&self) -> Option<(&str, String)> {
-        let (wrong, command) = self.refusal.sentence.split_once(": DECLARE ")?;
-        let (kind, name) = command.split_once(':')?;
-        let command = match self.refusal.name.as_str() {
-            "no-such-subscriber" => "courant declare subscriber TOPIC NAME".to_owned(),
-            _ if KINDS.contains(&kind) => {
-                format!("courant declare {}", shell::word(&format!("{kind}:{}", Escaped(name))))
-            }
+    /// Returns the option that differs, if a declaration conflicts with an existing object.
+    pub(crate) fn conflicting_option(&self) -> Option<&str> {
+        let (_, rest) = self.refusal.sentence.rsplit_once(" with a different value for ")?;
+        rest.split(';').next().filter(|_| self.refusal.name == "declared-otherwise")
+    }
+
+    /// Replaces the message with a more specific one.
+    pub(crate) fn reword(&mut self, sentence: String) {
+        self.refusal.sentence = sentence;
+    }
+
+    /// Names an existing object that the user may have meant.
+    pub(crate) fn suggest(&mut self, similar: Option<Destination>) {
+        self.similar = similar.map(Box::new);
+    }
+
+    /// Returns the queue, topic or exchange that does not exist, if that is the error.
+    pub(crate) fn missing(&self) -> Option<Destination> {
+        let kind = match self.refusal.name.as_str() {
+            "no-such-queue" => DestinationKind::Queue,
+            "no-such-topic" => DestinationKind::Topic,
+            "no-such-exchange" => DestinationKind::Exchange,
             _ => return None,
         };
-        let flag = if self.has_declare && kind != "exchange" { ", or add --declare" } else { "" };
-        Some((wrong, format!("{command}{}{flag}", self.flags)))
+        let (_, command) = self.refusal.sentence.split_once("; declare it first: DECLARE ")?;
+        Some(Destination { kind, name: command.split_once(':')?.1.to_owned() })
     }
+
+    fn describe_missing(&self, missing: &Destination) -> String {
+        let (kind, flags, command) = (missing.kind.name(), &self.flags, self.command.as_str());
+        let wrong = format!("{kind} \"{}\" does not exist", missing.name);
+        let has_flag = matches!(command, "pub" | "sub") && kind != "exchange";
+        let flag = if has_flag { ", or add --declare" } else { "" };
+        let declare =
+            format!("declare it first: courant declare {}{flags}{flag}", shell::word(missing));
+        match (self.similar.as_ref().map(shell::word), DECLARE_HELPS.contains(&command)) {
+            (Some(similar), true) => format!("{wrong}. Did you mean {similar}? If not, {declare}"),
+            (Some(similar), false) => format!("{wrong}. Did you mean {similar}?"),
+            (None, true) => format!("{wrong}; {declare}"),
+            (None, false) => {
+                format!("{wrong}. To list the {kind}s, run: courant ls {kind}s{flags}")
+            }
+        }
+    }
+
+    /// Names the command in a denial, where the broker can name only the permission.
+    fn describe_denial(&self) -> Option<String> {
+        let (command, sentence) = (self.command.as_str(), &self.refusal.sentence);
+        if matches!(command, "" | "pub" | "sub" | "get") {
+            return None;
+        }
+        let actions = ["consume from ", "access the messages of ", "configure ", "inspect "];
+        let rest = sentence.strip_prefix("cannot ")?;
+        let rest = actions.iter().find_map(|action| rest.strip_prefix(action))?;
+        Some(format!("cannot run \"courant {command}\" on {rest}"))
+    }
+
+    fn sentence(&self) -> String {
+        if let Some(missing) = self.missing() {
+            return self.describe_missing(&missing);
+        }
+        let sentence = &self.refusal.sentence;
+        match self.refusal.name.as_str() {
+            "not-allowed" => self.describe_denial().unwrap_or_else(|| sentence.clone()),
+            "no-such-subscriber" => match sentence.split_once("; declare it first: ") {
+                Some((wrong, _)) if self.command == "delete" => wrong.to_owned(),
+                Some((wrong, _)) => format!(
+                    "{wrong}; declare it first: courant declare subscriber TOPIC NAME{}",
+                    self.flags
+                ),
+                None => sentence.clone(),
+            },
+            _ => with_quoted_name(sentence)
+                .unwrap_or_else(|| sentence.clone())
+                .replace(" without if_empty", " without --if-empty")
+                .replace(" without if_unused", " without --if-unused"),
+        }
+    }
+}
+
+/// Quotes the name in a message such as `queue full is full; ...`.
+fn with_quoted_name(sentence: &str) -> Option<String> {
+    let (kind, rest) = sentence.split_once(' ')?;
+    if !(KINDS.contains(&kind) || kind == "schedule") || rest.starts_with('"') {
+        return None;
+    }
+    let end = AFTER_NAME.iter().filter_map(|after| rest.rfind(after)).max()?;
+    let (name, rest) = rest.split_at(end);
+    Some(format!("{kind} \"{name}\"{rest}"))
 }
 
 impl fmt::Display for Refused {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Refusal { number, name, sentence, .. } = &self.refusal;
-        write!(formatter, "error {number} {name}: ")?;
-        match self.missing() {
-            Some((wrong, command)) => write!(formatter, "{wrong}: {command}"),
-            None => formatter.write_str(sentence),
-        }
+        let Refusal { number, name, .. } = &self.refusal;
+        write!(formatter, "error {number} {name}: {}", self.sentence())
     }
 }
 
@@ -76,27 +185,26 @@ mod tests {
 
     use super::*;
 
-    fn refusal(number: u16, name: &str, sentence: &str) -> Refusal {
+    fn shown(command: &str, name: &str, sentence: &str) -> String {
         let (name, sentence) = (name.to_owned(), sentence.to_owned());
-        Refusal { number, name, sentence, retry: Retry::Changed }
+        let refusal = Refusal { number: 1, name, sentence, retry: Retry::Changed };
+        Refused { command: command.to_owned(), ..Refused::of(refusal) }.sentence()
     }
 
     #[test]
-    fn what_is_missing_can_be_declared_by_what_is_shown() {
+    fn the_fix_for_a_missing_queue_depends_on_the_command() {
         let sentence = "queue a b does not exist; declare it first: DECLARE queue:a b";
-        let missing = refusal(201, "no-such-queue", sentence);
-        let shown = "error 201 no-such-queue: queue a b does not exist; declare it first: \
-                     courant declare queue:a%20b";
-        assert_eq!(Refused::of(missing.clone()).to_string(), shown);
-        let with_flag = format!("{shown}, or add --declare");
-        assert_eq!(Refused::with_declare(missing).to_string(), with_flag);
+        let of = |command| shown(command, "no-such-queue", sentence);
+        let declare = "queue \"a b\" does not exist; declare it first: courant declare queue:a%20b";
+        assert_eq!(of("get"), declare);
+        assert_eq!(of("pub"), format!("{declare}, or add --declare"));
+        assert!(of("delete").ends_with("run: courant ls queues"));
     }
 
     #[test]
-    fn any_other_refusal_is_as_it_is() {
-        assert_eq!(
-            Refused::with_declare(refusal(700, "log-poisoned", "the log is closed")).to_string(),
-            "error 700 log-poisoned: the log is closed"
-        );
+    fn names_are_quoted_and_other_messages_are_unchanged() {
+        let full = shown("pub", "queue-full", "queue full is full; wait");
+        assert_eq!(full, "queue \"full\" is full; wait");
+        assert_eq!(shown("pub", "log-poisoned", "the log is closed"), "the log is closed");
     }
 }

@@ -11,8 +11,10 @@ use courant_wire::text::{Fields, request};
 
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::warn;
 use crate::cli::item::Item;
 use crate::cli::refused::Refused;
+use crate::cli::similar;
 use crate::cli::url::{PORT_DEFAULT, port_advice};
 use crate::shell;
 
@@ -23,6 +25,8 @@ pub(crate) struct Session {
     pub(crate) address: String,
     /// The flags that a suggested command needs to reach the same broker and namespace.
     pub(crate) flags: String,
+    /// The name of the command that has opened the session, such as `purge`.
+    pub(crate) command: String,
 }
 
 /// The response to a command, and the items that preceded it.
@@ -46,9 +50,10 @@ impl Session {
     ) -> anyhow::Result<Self> {
         let address = with_port(&endpoint.addr);
         let options = change(endpoint.options(&address, client_id)?);
+        let command = client_id.trim_start_matches("courant ").to_owned();
         match Client::connect(options).await {
-            Ok(client) => Ok(Self { client, address, flags: endpoint.flags() }),
-            Err(error) => Err(unconnected(error, &address, endpoint.is_tls())),
+            Ok(client) => Ok(Self { client, address, flags: endpoint.flags(), command }),
+            Err(error) => Err(unconnected(error, &address, endpoint)),
         }
     }
 
@@ -64,20 +69,58 @@ impl Session {
 
     /// Sends the text protocol command that `write` produces.
     pub(crate) async fn ask(&self, write: impl FnOnce(&mut Vec<u8>)) -> anyhow::Result<Answer> {
-        self.command(write).await.map_err(|error| self.failed(error))
+        match self.request(write).await {
+            Ok(answer) => Ok(answer),
+            Err(error) => Err(self.with_suggestion(self.failed(error)).await),
+        }
+    }
+
+    /// Adds a similar name to an error about a missing queue, topic or exchange.
+    pub(crate) async fn with_suggestion(&self, mut error: anyhow::Error) -> anyhow::Error {
+        if let Some(refused) = error.downcast_mut::<Refused>()
+            && let Some(missing) = refused.missing()
+        {
+            refused.suggest(similar::find(self, &missing).await);
+        }
+        error
+    }
+
+    /// Returns the first page of a list, or `None` if the request fails.
+    pub(crate) async fn first_page(&self, what: &str) -> Option<Vec<Item>> {
+        let line = format!("LIST {what} count:1000");
+        Some(self.request(|out| out.extend_from_slice(line.as_bytes())).await.ok()?.items)
+    }
+
+    /// Warns if the broker's lists omit objects because of the user's permissions.
+    pub(crate) async fn warn_if_restricted(&self, endpoint: &Endpoint) {
+        // Only a user who can inspect the whole namespace gets the number of connections.
+        let overview = self.request(|out| out.extend_from_slice(b"LIST overview count:1"));
+        let is_restricted = match overview.await {
+            Ok(answer) => answer.items.iter().all(|item| item.get("connections").is_none()),
+            Err(RequestError::Refused(refusal)) => refusal.name == "not-allowed",
+            Err(_) => false,
+        };
+        if is_restricted {
+            warn(&format!(
+                "the result may be incomplete, because {} lacks the inspect permission for some \
+                 or all names in namespace {:?}",
+                endpoint.who(),
+                endpoint.namespace()
+            ));
+        }
     }
 
     /// Creates a queue or topic if it is missing. An existing one keeps its settings.
     pub(crate) async fn declare(&self, destination: &Destination) -> anyhow::Result<()> {
         let Destination { kind, name } = destination;
         let declare = |out: &mut _| request::declare_line(out, *kind, name.as_bytes()).end();
-        match self.command(declare).await {
+        match self.request(declare).await {
             Err(RequestError::Refused(refusal)) if refusal.name == "declared-otherwise" => Ok(()),
             declared => declared.map(drop).map_err(|error| self.failed(error)),
         }
     }
 
-    async fn command(&self, write: impl FnOnce(&mut Vec<u8>)) -> Result<Answer, RequestError> {
+    async fn request(&self, write: impl FnOnce(&mut Vec<u8>)) -> Result<Answer, RequestError> {
         let mut line = Vec::new();
         write(&mut line);
         let line = String::from_utf8(line).map_err(|_| RequestError::Unsayable)?;
@@ -89,7 +132,7 @@ impl Session {
     /// Explains a failed request.
     pub(crate) fn failed(&self, error: RequestError) -> anyhow::Error {
         match error {
-            RequestError::Refused(refusal) => Refused::of(refusal).on(&self.flags).into(),
+            RequestError::Refused(refusal) => Refused::in_session(refusal, self).into(),
             RequestError::Unknown | RequestError::Closed => self.lost(),
             error @ (RequestError::Unsayable | RequestError::AnswerTooLarge) => error.into(),
         }
@@ -117,7 +160,7 @@ impl Session {
 }
 
 /// Explains why a connection failed, and suggests a fix where one is known.
-fn unconnected(error: ConnectError, address: &str, is_tls: bool) -> anyhow::Error {
+fn unconnected(error: ConnectError, address: &str, endpoint: &Endpoint) -> anyhow::Error {
     let failed = |why: &str, fix: &str| {
         let fix = port_advice(address).unwrap_or_else(|| fix.to_owned());
         anyhow!("cannot connect to {address}: {why}\n{fix}")
@@ -130,7 +173,7 @@ fn unconnected(error: ConnectError, address: &str, is_tls: bool) -> anyhow::Erro
                 "no broker is listening there",
                 &format!("Check the address, or start a broker with: {}", serve_command(address)),
             ),
-            ErrorKind::InvalidData if is_tls => {
+            ErrorKind::InvalidData if endpoint.is_tls() => {
                 let (why, fix) = tls_failure(&error);
                 failed(&format!("the TLS handshake failed: {why}"), fix)
             }
@@ -141,7 +184,7 @@ fn unconnected(error: ConnectError, address: &str, is_tls: bool) -> anyhow::Erro
         },
         ConnectError::TimedOut => failed("the server did not respond", &check_port),
         ConnectError::Protocol => failed("it is not the native port of a broker", &check_port),
-        ConnectError::Refused(refusal) => Refused::of(refusal).into(),
+        ConnectError::Refused(refusal) => Refused::at_login(refusal, endpoint).into(),
         ConnectError::Tls(TlsError::NoRoots) => {
             anyhow!("found no trusted CA certificates. Pass a PEM file with --ca")
         }

@@ -76,7 +76,7 @@ impl Table {
 
     /// Returns a line that tells how to see the complete table, or nothing if it is complete.
     pub(crate) fn footer(&self) -> String {
-        if self.is_incomplete() { footer(&self.omitted()) } else { String::new() }
+        if self.is_incomplete() { footer(&self.omitted(), self.width_max) } else { String::new() }
     }
 
     /// Returns the widths of the columns that are shown.
@@ -148,13 +148,20 @@ impl Table {
     }
 }
 
-/// Returns the note below a table that did not fit the terminal.
-pub(crate) fn footer(omitted: &[String]) -> String {
+/// Returns the note below a table that did not fit the terminal. It names as many of the
+/// omitted columns as fit on one line.
+pub(crate) fn footer(omitted: &[String], width_max: Option<usize>) -> String {
     const FIX: &str = "To see everything, add \"| less -S\" to the command.";
     if omitted.is_empty() {
         return format!("\nSome values are shortened. {FIX}\n");
     }
-    format!("\nNot shown: {}\n{FIX}\n", omitted.join(", "))
+    let line = |named: usize| match (omitted[..named].join(", "), omitted.len() - named) {
+        (names, 0) => format!("Not shown: {names}"),
+        (names, more) => format!("Not shown: {names} and {more} more"),
+    };
+    let fits = |line: &String| width_max.is_none_or(|max| width(line) <= max);
+    let line = (1..=omitted.len()).rev().map(line).find(fits).unwrap_or_else(|| line(1));
+    format!("\n{line}\n{FIX}\n")
 }
 
 /// Returns the number of terminal columns that a cell takes after it is escaped.

@@ -43,14 +43,15 @@ fn a_list_has_all_its_columns() {
     assert_eq!(broker.done("ls bindings"), bindings);
     let queues = broker.done("ls queues");
     let titles: Vec<&str> = queues.lines().next().unwrap().split_whitespace().collect();
-    let all = ["Queue", "Ready", "Unacked", "Size", "Consumers", "max_length", "message_ttl"];
+    let all =
+        ["Queue", "Ready", "Unacked", "Size", "Consumers", "Delayed", "max_length", "message_ttl"];
     assert_eq!(titles, all);
     assert_eq!(on_terminal(&broker, 200, "ls queues"), queues);
     let narrow = on_terminal(&broker, 45, "ls queues");
     let lines: Vec<&str> = narrow.lines().collect();
     assert_eq!(lines[0], "Queue  Ready  Unacked  Size  Consumers", "{narrow}");
     let fix = "To see everything, add \"| less -S\" to the command.";
-    assert_eq!(lines[3..], ["", "Not shown: max_length, message_ttl", fix], "{narrow}");
+    assert_eq!(lines[3..], ["", "Not shown: Delayed, max_length, message_ttl", fix], "{narrow}");
 }
 
 #[test]

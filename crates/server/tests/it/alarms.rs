@@ -151,7 +151,7 @@ fn what_is_held_for_a_namespace_is_bounded() {
     assert!((4..20).contains(&taken), "{taken}");
     assert_eq!(refusal(&mut client, "queue:t"), 612);
     client.publish("queue:d", &body).expect("durable messages are on disk");
-    assert_eq!(broker.done("purge queue:t"), format!("purged queue:t messages {taken}\n"));
+    assert_eq!(broker.done("purge queue:t"), format!("purged {taken} messages from queue:t\n"));
     until("there is room", || client.publish("queue:t", b"again").is_ok());
 }
 

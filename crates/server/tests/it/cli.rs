@@ -46,7 +46,7 @@ fn a_body_may_be_an_argument_or_all_of_stdin() {
 fn what_a_refusal_says_can_be_typed() {
     let broker = Broker::start();
     let ended = broker.run("pub queue:a%20b x");
-    let said = "courant: error 201 no-such-queue: queue a b does not exist; declare it first: \
+    let said = "courant: error 201 no-such-queue: queue \"a b\" does not exist; declare it first: \
                 courant declare queue:a%20b, or add --declare\n";
     assert_eq!(ended.stderr, said);
     broker.done("declare queue:a%20b");
@@ -434,7 +434,7 @@ fn a_suggested_declaration_is_safe_to_paste_and_has_the_namespace() {
     let broker = Broker::start();
     broker.done(&["declare", "namespace", "my shop;"]);
     let (queue, namespace) = ("queue:a$(id>ran)'", "my%20shop;");
-    let error = broker.refused(&["show", queue, "--namespace", namespace], "201 ");
+    let error = broker.refused(&["get", queue, "--namespace", namespace], "201 ");
     broker.shell(error.split_once("declare it first: ").unwrap().1).success().unwrap();
     assert!(!broker.folder().join("ran").exists());
     broker.done(&["show", queue, "--namespace", namespace]);

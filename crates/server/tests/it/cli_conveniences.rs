@@ -66,7 +66,7 @@ fn a_url_has_the_login_and_the_namespace_and_is_never_printed() {
     let url = format!("courant://{ADMIN}:{PASSWORD}@{address}/a%2Fb");
     run_at(&url, "pub orders one --declare").success().unwrap();
     assert_eq!(run_at(&root, "peek orders --namespace a/b").stdout, "one\n");
-    let missing = run_at(&url, "peek orders --namespace /");
+    let missing = run_at(&url, "get orders --namespace /");
     assert!(missing.stderr.contains("declare queue:orders --namespace /\n"), "{missing:?}");
     assert_eq!(run_at(&url, &format!("peek orders --addr {root}")).code(), Some(1));
     run_at(&url, "peek --help").success().unwrap();

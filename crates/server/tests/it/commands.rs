@@ -37,7 +37,7 @@ fn a_destination_is_one_word_or_two() {
         ("pub queue q two", ""),
         ("get queue q -n 1", "one\n"),
         ("sub queue q -n 1", "two\n"),
-        ("purge queue q", "purged queue:q messages 0\n"),
+        ("purge queue q", "purged 0 messages from queue:q\n"),
         ("delete subscriber t s", "deleted topic:t subscriber s\n"),
         ("delete queue r", "deleted queue:r\n"),
         ("delete topic:t", "deleted topic:t\n"),
@@ -148,7 +148,7 @@ fn lists_page_through_everything_and_purge_empties() {
     let table = broker.done("ls queues");
     assert_eq!(table.lines().count(), 1101, "titles, and a line for each");
     assert!(table.starts_with("Queue  Ready  Unacked "), "{table}");
-    assert_eq!(broker.done("purge queue:q1099"), "purged queue:q1099 messages 1\n");
+    assert_eq!(broker.done("purge queue:q1099"), "purged 1 message from queue:q1099\n");
     let again = json!({"purged": "queue:q1099", "messages": 0});
     assert_eq!(broker.json("purge queue:q1099 --json"), [again]);
     broker.refused("get queue:q1099", "402 nothing-waiting");
@@ -204,7 +204,7 @@ fn show_tells_what_belongs_to_a_thing() {
         broker.done(&format!("pub exchange:logs {number} --key app.web.error"));
     }
     let table = broker.done("show queue:errors");
-    for wanted in ["message_ttl", "Bindings\nFrom ", "Consumers\nConnection ", "app.*.error"] {
+    for wanted in ["message_ttl", "Bindings\nFrom ", "Consumers\nQueue ", "app.*.error"] {
         assert!(table.contains(wanted), "{wanted} is not in\n{table}");
     }
     let of_queue = broker.json("ls subscriptions queue:errors --json");

@@ -32,7 +32,10 @@ fn dead_letters_outlive_kills_and_go_back_by_their_error() {
     broker.kill();
     until("all are there", || ready(&broker, "jobs/dead") == 3);
     assert_eq!(ready(&broker, "jobs"), 0);
-    assert_eq!(broker.done("dlq redrive queue:jobs --error timeout --dry-run"), "found 2\n");
+    assert_eq!(
+        broker.done("dlq redrive queue:jobs --error timeout --dry-run"),
+        "2 dead letters in queue:jobs/dead would be redriven\n"
+    );
     assert_eq!(broker.done("dlq redrive queue:jobs --error timeout"), "redriven 2\n");
     broker.kill();
     let mut client = broker.client();

@@ -20,6 +20,7 @@ mod certificates;
 mod check;
 mod cli;
 mod cli_conveniences;
+mod cli_guidance;
 mod client;
 mod commands;
 mod concepts;

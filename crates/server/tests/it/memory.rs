@@ -40,10 +40,10 @@ fn acknowledged_messages_come_again_and_go_into_a_fork() {
     broker.kill();
     assert_eq!(bodies(&broker.client().drain("q").expect("messages")), ["a", "b", "c"]);
     let to_second = format!("rewind queue:q --to-message {}", ids[1]);
-    assert_eq!(broker.done(&to_second), "rewound queue:q messages 2\n");
+    assert_eq!(broker.done(&to_second), "redelivering 2 messages from queue:q\n");
     assert_eq!(
         broker.done("fork queue:q queue:copy"),
-        "forked queue:q into queue:copy messages 3\n"
+        "forked queue:q into queue:copy with 3 messages\n"
     );
     broker.kill();
     let mut client = broker.client();
@@ -55,7 +55,7 @@ fn acknowledged_messages_come_again_and_go_into_a_fork() {
     client.put("topic:t", b"told").expect("published");
     client.drain("t/s").expect("messages");
     let rewound = broker.done("rewind topic:t --subscriber s --all");
-    assert_eq!(rewound, "rewound topic:t subscriber s messages 1\n");
+    assert_eq!(rewound, "redelivering 1 message from topic:t subscriber s\n");
     broker.refused("rewind queue:nowhere --all", "201 no-such-queue");
     broker.done("declare queue plain");
     broker.refused("rewind queue:plain --all", "221 nothing-retained");

@@ -10,7 +10,8 @@
 use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
 
-use clap::builder::Resettable;
+use clap::builder::{PossibleValue, Resettable};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 
 use crate::cli::destination::{Destination, KINDS};
@@ -52,6 +53,38 @@ pub(super) fn normalize(
     // The parser reports a type that has no name.
     normal.extend(place.kind);
     normal
+}
+
+/// Gives a usage error the usage line of the help, and the choices for a missing argument.
+///
+/// The parser's own line lists the options that the environment sets as if they were required.
+pub(super) fn clarify(
+    mut error: clap::Error,
+    mut root: Command,
+    words: &[OsString],
+) -> clap::Error {
+    if error.get(ContextKind::Usage).is_none() {
+        return error;
+    }
+    root.build();
+    let mut command = &root;
+    for word in words.iter().skip(1) {
+        let Some(subcommand) = command.find_subcommand(word) else { break };
+        command = subcommand;
+    }
+    if error.kind() == ErrorKind::MissingRequiredArgument
+        && let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg)
+        && let Some(arg) = command.get_positionals().find(|arg| missing.contains(&arg.to_string()))
+    {
+        let values = arg.get_possible_values();
+        let names: Vec<_> = values.iter().map(PossibleValue::get_name).collect();
+        if !names.is_empty() {
+            let tip = format!("{arg} is one of {}", names.join(", "));
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+        }
+    }
+    error.insert(ContextKind::Usage, ContextValue::StyledStr(command.clone().render_usage()));
+    error
 }
 
 /// How far a command line has been read.

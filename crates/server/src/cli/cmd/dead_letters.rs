@@ -12,18 +12,25 @@ use crate::cli::cmd::move_messages::{Done, parse_id};
 use crate::cli::cmd::peek::field_row;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::print;
+use crate::cli::folder_report::{plural, print};
 use crate::cli::item::{self, Item};
+use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table, terminal_width};
 
 /// The suffix of the default dead-letter queues.
 const DEAD: &str = "/dead";
 
+/// On a narrower terminal, the body comes before the less important columns.
+const WIDE: usize = 100;
+
 const HELP: &str = "\
 If a queue has the max-attempts or dead-letter setting, a message is dead-lettered
 when it runs out of attempts, is rejected, expires or overflows the queue. QUEUE
 can be the original queue or its QUEUE/dead queue.
+
+The Failures column counts the failed attempts before a message was dead-lettered.
+A reject does not count as one.
 
 Examples:
   courant dlq ls
@@ -184,15 +191,32 @@ async fn holder(session: &Session, queue: &Destination) -> anyhow::Result<Destin
     }
 }
 
+/// Returns the next page of the dead letters of `origin`. A dead-letter queue that does not exist
+/// yet is empty, unless the user has named it.
+async fn next_page(
+    session: &Session,
+    pages: &mut Pages<'_>,
+    origin: &Destination,
+) -> anyhow::Result<Option<Vec<Item>>> {
+    let is_unused = |error: &anyhow::Error| {
+        let missing = error.downcast_ref().and_then(Refused::missing);
+        missing.is_some_and(|missing| missing != *origin)
+    };
+    match pages.next(session).await {
+        Err(error) if is_unused(&error) => Ok(None),
+        page => page,
+    }
+}
+
 /// Visits the dead letters that match a filter, one page at a time.
 async fn each(
     session: &Session,
-    queue: &Destination,
+    (origin, queue): (&Destination, &Destination),
     filter: &Filter,
     mut see: impl FnMut(Vec<Item>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut pages = Pages::of("messages", Some(queue));
-    while let Some(mut items) = pages.next(session).await? {
+    while let Some(mut items) = next_page(session, &mut pages, origin).await? {
         items.retain(|item| filter.takes(item));
         see(items)?;
     }
@@ -206,7 +230,6 @@ impl DeadLetters {
             What::List(List { queue: None, json, endpoint, .. }) => queues(&endpoint, json).await,
             What::List(List { queue: Some(queue), filter, json, endpoint }) => {
                 let session = Session::open(&endpoint, "courant dlq").await?;
-                let queue = holder(&session, &queue).await?;
                 list(&session, &queue, &filter, json).await
             }
             What::Show(show) => show.run().await,
@@ -249,20 +272,24 @@ async fn queues(endpoint: &Endpoint, json: bool) -> anyhow::Result<()> {
 
 async fn list(
     session: &Session,
-    queue: &Destination,
+    origin: &Destination,
     filter: &Filter,
     json: bool,
 ) -> anyhow::Result<()> {
-    let titles = ["ID", "Cause", "Attempts", "Time", "Error", "Body"];
-    let mut table = Table::new(titles.map(|title| (title, Align::Left))).fitted(terminal_width());
+    let queue = holder(session, origin).await?;
+    let titles = ["ID", "Cause", "Failures", "Time", "Error", "Body"];
+    let width = terminal_width();
+    let is_narrow = width.is_some_and(|width| width < WIDE);
+    let order = if is_narrow { [0, 1, 5, 4, 2, 3] } else { [0, 1, 2, 3, 4, 5] };
+    let mut table = Table::new(order.map(|column| (titles[column], Align::Left))).fitted(width);
     let mut is_empty = true;
-    each(session, queue, filter, |items| {
+    each(session, (origin, &queue), filter, |items| {
         is_empty &= items.is_empty();
         let mut text = String::new();
         if json {
             text.extend(items.iter().map(|item| format!("{}\n", item.json())));
         } else if !items.is_empty() {
-            let rows = items.iter().map(row);
+            let rows = items.iter().map(row).map(|row| order.map(|column| row[column].clone()));
             table.write(&mut text, &rows.collect::<Vec<_>>());
         }
         print(&text)
@@ -289,7 +316,7 @@ impl Show {
         let session = Session::open(&self.endpoint, "courant dlq").await?;
         let queue = holder(&session, &self.queue).await?;
         let mut pages = Pages::of("messages", Some(&queue));
-        while let Some(items) = pages.next(&session).await? {
+        while let Some(items) = next_page(&session, &mut pages, &self.queue).await? {
             let is_it = |item: &&Item| item.get("msg_id") == Some(self.message.as_str());
             let Some(item) = items.iter().find(is_it) else { continue };
             if self.json {
@@ -315,12 +342,16 @@ impl Chosen {
         let session = Session::open(&self.endpoint, "courant dlq").await?;
         let queue = holder(&session, &self.queue).await?;
         let mut ids = Vec::new();
-        each(&session, &queue, &self.filter, |items| {
+        each(&session, (&self.queue, &queue), &self.filter, |items| {
             let found = items.iter().filter_map(|item| item.get("msg_id"));
             ids.extend(found.map(str::to_owned));
             Ok(())
         })
         .await?;
+        if self.dry_run && !self.json {
+            let found = plural(ids.len() as u64, "dead letter", "dead letters");
+            return print(&format!("{found} in {queue} would be {word}\n"));
+        }
         if self.dry_run {
             let count = ids.len().to_string();
             return crate::cli::cmd::print_done(self.json, &[("found", &count)]);

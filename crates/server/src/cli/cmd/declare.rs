@@ -5,6 +5,7 @@ use courant_wire::text::{DestinationKind, Line, request};
 
 use crate::cli::cmd::policies::Policies;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::conflict;
 use crate::cli::destination::{Escaped, parse_name, parse_name_of};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::session::Session;
@@ -155,8 +156,13 @@ impl Declare {
     /// Declares the object.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let common = self.what.common();
-        let answer = Session::once(&common.endpoint, "courant declare", |out| self.what.write(out));
-        let answer = answer.await?;
+        let session = Session::open(&common.endpoint, "courant declare").await?;
+        let mut command = Vec::new();
+        self.what.write(&mut command);
+        let answer = match session.ask(|out| out.extend_from_slice(&command)).await {
+            Ok(answer) => answer.item,
+            Err(error) => return Err(conflict::with_values(error, &session, &command).await),
+        };
         // Only a name that the broker chose is in its answer.
         let name = answer.get("queue").unwrap_or_else(|| self.what.name());
         let declared = format!("{}:{}", self.what.kind(), Escaped(name));

@@ -9,7 +9,8 @@ use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::cli::session::Session;
-use crate::visible::{one_line, percent_encoded};
+use crate::cli::suggested::Suggestions;
+use crate::visible::one_line;
 
 const HELP: &str = "\
 For a queue, the command explains what its messages, consumers and publishers are
@@ -62,6 +63,7 @@ impl Explain {
             }
             line.end();
         };
+        let suggestions = Suggestions::of(&self.endpoint);
         let mut text = String::new();
         for item in session.ask(write).await?.items {
             if self.json {
@@ -70,7 +72,7 @@ impl Explain {
                 text.push_str(&one_line(item.get("sentence").unwrap_or_default()));
                 if let Some(command) = item.get("command") {
                     text.push_str("\n    ");
-                    text.push_str(&percent_encoded(command));
+                    text.push_str(&suggestions.command(command));
                 }
             }
             text.push('\n');

@@ -72,14 +72,16 @@ impl Get {
         let mut taken = 0;
         while taken < self.count {
             let wanted = u16::try_from(self.count - taken).unwrap_or(BATCH).min(BATCH);
-            let messages = session.client.claim(&queue, wanted).await;
-            let messages = messages.map_err(|error| session.failed(error))?;
+            let messages = match session.client.claim(&queue, wanted).await {
+                Ok(messages) => messages,
+                Err(error) => return Err(session.with_suggestion(session.failed(error)).await),
+            };
             if messages.is_empty() {
                 if taken == 0 {
                     let Destination { name, .. } = &self.queue;
                     bail!(
-                        "error 402 nothing-waiting: queue {name} has no ready messages. To wait \
-                         for one, run: courant sub {} -n 1{}",
+                        "error 402 nothing-waiting: queue \"{name}\" has no ready messages. To \
+                         wait for one, run: courant sub {} -n 1{}",
                         shell::word(&self.queue),
                         session.flags
                     );

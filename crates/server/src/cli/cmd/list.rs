@@ -10,7 +10,7 @@ use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
-use crate::cli::heading::heading;
+use crate::cli::heading::{heading, message_heading};
 use crate::cli::item::{Item, align, shown};
 use crate::cli::session::{Answer, Session};
 use crate::cli::table::{self, Align, Table, terminal_width};
@@ -29,6 +29,10 @@ dropped live messages for it.
 You see the objects that you have the inspect permission for, and the consumers of
 those objects. To see other clients' connections, you need that permission for the
 whole namespace. An AMQP connection is listed once, with the totals of its channels.
+
+The list of queues always starts with the columns Queue, Ready, Unacked, Size,
+Consumers and Delayed. Other columns appear only if they have a value, so use --json
+in scripts.
 
 Examples:
   courant ls queues
@@ -155,12 +159,14 @@ impl List {
         pages.with_internal = self.internal;
         let mut columns: Option<Columns> = None;
         let width = terminal_width();
+        let mut is_empty = true;
         while let Some(items) = pages.next(&session).await? {
             let items = items.iter().map(|item| item.effective(false));
             let items: Vec<_> = match self.what {
                 What::Topics => items.filter_map(Item::into_topic).collect(),
                 _ => items.collect(),
             };
+            is_empty &= items.is_empty();
             let mut text = String::new();
             if self.json {
                 text.extend(items.iter().map(|item| format!("{}\n", item.json())));
@@ -172,7 +178,10 @@ impl List {
             print(&text)?;
         }
         print(&columns.as_ref().map(Columns::footer).unwrap_or_default())?;
-        if columns.is_none() && !self.json {
+        if is_empty && self.of.is_none() {
+            session.warn_if_restricted(&self.endpoint).await;
+        }
+        if is_empty && !self.json {
             let which = if self.slow { "slow " } else { "" };
             print(&format!("no {which}{}\n", self.what.name()))?;
         }
@@ -282,11 +291,22 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// Returns the most important fields in order. All other fields follow them.
+/// The columns that every list of queues has.
+const QUEUE_COLUMNS: &[&str] = &["queue", "ready", "open", "bytes", "subscriptions", "delayed"];
+
+/// Returns the most important fields in order. All other fields follow them alphabetically.
 fn first_columns(what: &str) -> &'static [&'static str] {
     match what {
         "bindings" => &["from", "queue", "exchange", "key", "weight", "match"],
-        "subscriptions" => &["session", "sub_id", "queue", "exchange", "mode", "key", "client_id"],
+        "queues" => QUEUE_COLUMNS,
+        "exchanges" => &["exchange", "topic", "kind", "bindings"],
+        "workers" => &["worker", "kind", "queue", "done", "ready"],
+        "policies" => &["policy", "pattern", "apply_to", "priority", "operator"],
+        "schedules" => &["schedule", "cron", "zone", "next", "ran", "to", "key", "owner"],
+        "messages" => &["msg_id", "state", "bytes", "payload", "deliveries", "failed"],
+        "subscriptions" => {
+            &["queue", "exchange", "session", "credit", "open", "client_id", "key", "mode"]
+        }
         "sessions" => &[
             "session",
             "client_id",
@@ -297,6 +317,7 @@ fn first_columns(what: &str) -> &'static [&'static str] {
             "door",
             "subscriptions",
             "open",
+            "since",
         ],
         _ => &[],
     }
@@ -310,22 +331,26 @@ pub(crate) struct Columns {
     /// The headings of the fields that first appeared after the columns were chosen. It is `None`
     /// if the width is unlimited, because those fields then follow the columns.
     late: Option<Vec<String>>,
+    width: Option<usize>,
 }
 
 impl Columns {
     /// All fields of `items`, or as many as fit into `width`.
     pub(crate) fn of(what: &str, items: &[Item], width: Option<usize>) -> Self {
-        let mut keys: Vec<String> = Vec::new();
+        let always = if what == "queues" { QUEUE_COLUMNS } else { &[] };
+        let mut keys: Vec<String> = always.iter().map(|key| (*key).to_owned()).collect();
         for (key, _) in items.iter().flat_map(Item::iter) {
             if !keys.iter().any(|known| known == key) {
                 keys.push(key.to_owned());
             }
         }
         let first = first_columns(what);
+        keys.sort();
         keys.sort_by_key(|key| first.iter().position(|first| first == key).unwrap_or(first.len()));
         let rest = width.is_none().then(|| (String::new(), Align::Left));
-        let table = Table::new(keys.iter().map(|key| (heading(key), align(key))).chain(rest));
-        Self { keys, table: table.fitted(width), late: width.map(|_| Vec::new()) }
+        let label = if what == "messages" { message_heading } else { heading };
+        let table = Table::new(keys.iter().map(|key| (label(key), align(key))).chain(rest));
+        Self { keys, table: table.fitted(width), late: width.map(|_| Vec::new()), width }
     }
 
     /// Appends the rows of items.
@@ -337,7 +362,7 @@ impl Columns {
     /// Returns the note below a table that did not fit the terminal, or nothing.
     pub(crate) fn footer(&self) -> String {
         match self.late.as_ref().filter(|late| !late.is_empty()) {
-            Some(late) => table::footer(&[self.table.omitted(), late.clone()].concat()),
+            Some(late) => table::footer(&[self.table.omitted(), late.clone()].concat(), self.width),
             None => self.table.footer(),
         }
     }
@@ -386,6 +411,8 @@ mod tests {
         let queues = ["queue:q ready:1 durable:no", "queue:long ready:2 max_length:5"];
         let (shown, left_out) = table("queues", &queues, Some(12));
         assert_eq!(shown, "Queue  Ready\nq          1\nlong       2\n");
+        assert!(left_out.contains("Not shown: Unacked and 5 more\n"), "{left_out}");
+        let left_out = table("queues", &queues, Some(50)).1;
         assert!(left_out.contains("Not shown: durable, max_length\n"), "{left_out}");
         assert_eq!(table("queues", &queues, Some(100)).1, "");
         assert_eq!(table("queues", &queues, Some(5)).0, "Queue\nq\nlong\n");
@@ -394,7 +421,7 @@ mod tests {
     #[test]
     fn what_comes_later_stands_behind() {
         let item = |text: &str| Item::of(Fields::new(text.as_bytes()));
-        let mut columns = Columns::of("queues", &[item("queue:a ready:1")], None);
+        let mut columns = Columns::of("workers", &[item("queue:a ready:1")], None);
         let mut text = String::new();
         columns.write(&mut text, &[item("queue:b ready:2 max_length:5")]);
         assert_eq!(text, "Queue  Ready\nb          2  max_length:5\n");

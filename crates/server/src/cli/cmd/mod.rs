@@ -137,7 +137,9 @@ impl Cli {
     ) -> Result<Self, clap::Error> {
         let mut command = arguments::without_empty_variables(Self::command());
         let words = arguments::normalize(&command, words.into_iter().map(Into::into));
-        let matches = command.try_get_matches_from_mut(words)?;
+        let matches = command.try_get_matches_from_mut(&words);
+        let matches =
+            matches.map_err(|error| arguments::clarify(error, Self::command(), &words))?;
         Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
     }
 }

@@ -14,7 +14,7 @@ use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::unless_left;
 use crate::cli::form::json_peeked;
-use crate::cli::heading::heading;
+use crate::cli::heading::message_heading;
 use crate::cli::item::{Item, shown};
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table};
@@ -117,6 +117,6 @@ pub(super) fn field_row(key: &str, value: &str) -> [String; 2] {
     match value.split_once('=').filter(|_| is_header) {
         Some((name @ "dead-letter-time", ms)) => [format!("Header {name}"), shown("since", ms)],
         Some((name, value)) => [format!("Header {name}"), value.to_owned()],
-        None => [heading(key), shown(key, value)],
+        None => [message_heading(key), shown(key, value)],
     }
 }

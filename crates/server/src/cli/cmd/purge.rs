@@ -7,6 +7,7 @@ use crate::cli::cmd::move_messages::{Done, parse_id};
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::{plural, print};
 use crate::cli::session::Session;
 
 const HELP: &str = "\
@@ -53,6 +54,10 @@ impl Purge {
         });
         let answer = answer.await?;
         let messages = answer.get("messages").unwrap_or("0");
+        if !self.json {
+            let messages = plural(messages.parse()?, "message", "messages");
+            return print(&format!("purged {messages} from {}\n", self.queue));
+        }
         print_done(self.json, &[("purged", &self.queue.to_string()), ("messages", messages)])
     }
 }

@@ -196,10 +196,11 @@ impl Rewind {
         };
         let messages = self.of.ask(&self.endpoint, ("REWIND", None), start).await?;
         let (name, to) = (self.of.name(), self.to.map(moment_text));
-        if self.dry_run && !self.json {
+        if !self.json {
             let messages = plural(messages.parse()?, "message", "messages");
             let since = to.map(|to| format!(" published since {to}")).unwrap_or_default();
-            return print(&format!("would redeliver {messages}{since} from {name}\n"));
+            let verb = if self.dry_run { "would redeliver" } else { "redelivering" };
+            return print(&format!("{verb} {messages}{since} from {name}\n"));
         }
         let mut words =
             vec![(if self.dry_run { "would_rewind" } else { "rewound" }, name.as_str())];
@@ -221,6 +222,10 @@ impl Fork {
             Start { since_ms: self.from, message: self.from_message.as_deref(), is_dry_run: false };
         let messages = self.of.ask(&self.endpoint, ("FORK", Some(&self.new)), start).await?;
         let (name, new) = (self.of.name(), self.new.to_string());
+        if !self.json {
+            let messages = plural(messages.parse()?, "message", "messages");
+            return print(&format!("forked {name} into {new} with {messages}\n"));
+        }
         print_done(self.json, &[("forked", &name), ("into", &new), ("messages", &messages)])
     }
 }

@@ -109,7 +109,7 @@ pub(crate) struct Pause {
 impl Set {
     /// Changes the settings.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        change(&self.endpoint, &self.queue, &self.changes).await?;
+        change(&self.endpoint, "courant set", &self.queue, &self.changes).await?;
         print_done(self.json, &[("changed", &self.queue.to_string())])
     }
 }
@@ -117,23 +117,24 @@ impl Set {
 impl Pause {
     /// Stops the deliveries. The queue still accepts messages.
     pub(crate) async fn pause(self) -> anyhow::Result<()> {
-        self.set("yes", "paused").await
+        self.set("courant pause", "yes", "paused").await
     }
 
     /// Resumes the deliveries.
     pub(crate) async fn resume(self) -> anyhow::Result<()> {
-        self.set("no", "resumed").await
+        self.set("courant resume", "no", "resumed").await
     }
 
-    async fn set(self, value: &str, done: &str) -> anyhow::Result<()> {
+    async fn set(self, command: &str, value: &str, done: &str) -> anyhow::Result<()> {
         let changes = [Change { policy: "paused", value: value.to_owned() }];
-        change(&self.endpoint, &self.queue, &changes).await?;
+        change(&self.endpoint, command, &self.queue, &changes).await?;
         print_done(self.json, &[(done, &self.queue.to_string())])
     }
 }
 
 async fn change(
     endpoint: &Endpoint,
+    command: &str,
     queue: &Destination,
     changes: &[Change],
 ) -> anyhow::Result<()> {
@@ -143,7 +144,7 @@ async fn change(
         let each = changes.iter();
         each.fold(line, |line, it| line.text(it.policy, it.value.as_bytes())).end();
     };
-    Session::once(endpoint, "courant set", write).await.map(drop)
+    Session::once(endpoint, command, write).await.map(drop)
 }
 
 #[cfg(test)]

@@ -31,6 +31,8 @@ Counters start at zero when the broker starts. Slow clients are listed below the
 with their dropped live messages and buffered bytes. --json prints only the
 counters. For the clients, use \"courant ls connections --slow --json\".
 
+Counters whose names end in _us are shown in seconds, and in microseconds with --json.
+
 --watch refreshes the output and adds per-second rates until you press Ctrl-C.
 
 Examples:

@@ -202,6 +202,7 @@ impl Publish {
         let outcome = run.drive(&mut signals).await;
         let counts = run.counts;
         if let Err(error) = outcome {
+            let error = run.session.with_suggestion(error).await;
             return Err(if self.lines {
                 anyhow!("{}\n{}", sentence(&error), counts.summary())
             } else {
@@ -427,7 +428,7 @@ impl<'a> Run<'a> {
     fn failed(&self, error: PublishError, number: u64) -> anyhow::Error {
         let error = match error {
             PublishError::Refused(refusal) => {
-                anyhow!(Refused::with_declare(refusal).on(&self.session.flags))
+                anyhow!(Refused::in_session(refusal, &self.session))
             }
             PublishError::Unknown | PublishError::Closed => return self.session.lost(),
             error => anyhow!(error),

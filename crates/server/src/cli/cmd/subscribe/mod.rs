@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
-use courant_client::{EndOfSubscription, Message, Mode, RequestError, Subscription};
+use courant_client::{EndOfSubscription, Message, Mode, Subscription};
 use courant_wire::text::DestinationKind;
 use tokio::io::Stdin;
 use tokio::time::{Sleep, sleep};
@@ -50,9 +50,9 @@ const LAST_PAGE_TIME_MAX: Duration = Duration::from_secs(5);
 
 const HELP: &str = "\
 Each message is acknowledged after it is written to stdout. Messages that were not
-written are requeued. To consume only some messages, use -n instead of head(1),
-because a message counts as written once it is in the pipe. Bodies are printed
-unchanged, so use --json if they can contain line breaks.
+written are requeued. To consume an exact number of messages, use -n instead of
+head(1), which can read more lines than it prints. Those messages are lost. Bodies
+are printed unchanged, so use --json if they can contain line breaks.
 
 If the broker restarts, the command reconnects. Messages whose acks were lost with
 the connection are printed again.
@@ -172,10 +172,8 @@ impl Subscribe {
             session.declare(&self.destination).await?;
         }
         let subscription = match session.client.subscribe(self.subscribe()?).await {
-            Err(RequestError::Refused(refusal)) => {
-                bail!(Refused::with_declare(refusal).on(&session.flags))
-            }
-            subscribed => subscribed.map_err(|error| session.failed(error))?,
+            Ok(subscription) => subscription,
+            Err(error) => return Err(session.with_suggestion(session.failed(error)).await),
         };
         let verdicts = self.manual_ack.then(|| Lines::new(tokio::io::stdin(), VERDICT_BYTES_MAX));
         let run = Run {
@@ -261,7 +259,9 @@ struct Stopped {
 
 impl Run {
     async fn drive(mut self, signals: &mut Signals) -> anyhow::Result<()> {
-        let (mut printer, reader) = (Printer::new(), Reader::watch());
+        let Subscribe { live, manual_ack, count, .. } = self.subscribe;
+        let mut printer = Printer::new(!live && !manual_ack && count.is_none());
+        let reader = Reader::watch();
         // From the first signal on.
         let mut last_page_deadline: Option<Pin<Box<Sleep>>> = None;
         let mut idle = self.idle();
@@ -273,6 +273,8 @@ impl Run {
                 return self.close().await;
             }
             let max = usize::try_from(self.wanted).unwrap_or(TURN).min(TURN);
+            let max = max.min(printer.capacity(&self.page));
+            let watches_reader = printer.watches_reader();
             let reads = max > 0 && self.page.text.len() < PAGE_BYTES_MAX;
             tokio::select! {
                 (page, written) = printer.finish() => match written {
@@ -287,7 +289,7 @@ impl Run {
                     }
                     Err(error) => return Err(error).context("cannot write to stdout"),
                 },
-                () = reader.gone() => {
+                () = reader.gone(), if !watches_reader => {
                     // The reader has closed the pipe while no write was pending to detect it.
                     let _ = self.close().await;
                     return Ok(());
@@ -351,7 +353,7 @@ impl Run {
                 let reason = match end {
                     EndOfSubscription::Closed => self.session.lost(),
                     EndOfSubscription::Refused(refusal) => {
-                        Refused::with_declare(refusal).on(&self.session.flags).into()
+                        Refused::in_session(refusal, &self.session).into()
                     }
                     end @ EndOfSubscription::Cancelled(_) => anyhow!(end),
                 };

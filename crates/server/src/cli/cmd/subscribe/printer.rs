@@ -1,13 +1,27 @@
 //! Writes pages of messages to stdout, one at a time, however slowly it is read.
+//!
+//! A write to a pipe succeeds before anything reads it, so `sub | head -1` would consume a full
+//! page. Output to a pipe therefore starts slowly: a page has at most as many messages as have
+//! been read so far, and it counts as written only when the pipe is empty again.
 
 use std::future::Future;
 use std::io;
 use std::os::fd::AsFd;
 use std::pin::Pin;
+use std::time::Duration;
 
 use courant_client::Message;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FileType, fstat};
 use tokio::io::{AsyncWriteExt, Interest, Stdout};
 use tokio::net::unix::pipe;
+use tokio::time::{Instant, sleep};
+
+/// The slow start ends after this many messages have been read.
+const SLOW_START_MESSAGES: usize = 1000;
+/// The slow start also ends if the reader leaves a page in the pipe for this long.
+const READ_TIME_MAX: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Messages that go to stdout together.
 #[derive(Debug, Default)]
@@ -17,50 +31,92 @@ pub(super) struct Page {
     pub(super) messages: Vec<Message>,
 }
 
-type Writing = Pin<Box<dyn Future<Output = (Stdout, Page, io::Result<()>)>>>;
+/// The result is true if the reader is known to have read the page.
+type Writing = Pin<Box<dyn Future<Output = (Stdout, Page, io::Result<bool>)>>>;
 
-async fn write(mut stdout: Stdout, page: Page) -> (Stdout, Page, io::Result<()>) {
-    let written = match stdout.write_all(&page.text).await {
-        Ok(()) => stdout.flush().await,
-        Err(error) => Err(error),
+async fn write(mut stdout: Stdout, page: Page, waits: bool) -> (Stdout, Page, io::Result<bool>) {
+    let written = async {
+        stdout.write_all(&page.text).await?;
+        stdout.flush().await?;
+        if waits { wait_until_read().await } else { Ok(false) }
     };
+    let written = written.await;
     (stdout, page, written)
 }
 
-/// Stdout: either at rest, or with a page on its way.
-pub(super) enum Printer {
+/// Waits until the pipe is empty. Returns false on timeout, and fails if the reader closes it.
+async fn wait_until_read() -> io::Result<bool> {
+    let (stdout, deadline) = (io::stdout(), Instant::now() + READ_TIME_MAX);
+    while Instant::now() < deadline {
+        // This is checked first, because a reader can empty the pipe just before it exits.
+        let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
+        let is_closed = poll(&mut polled, Some(&Timespec::default())).is_ok_and(|count| count > 0);
+        match rustix::io::ioctl_fionread(&stdout) {
+            Ok(0) => return Ok(true),
+            Ok(_) if is_closed => return Err(io::ErrorKind::BrokenPipe.into()),
+            Ok(_) => sleep(POLL_INTERVAL).await,
+            Err(_) => break,
+        }
+    }
+    Ok(false)
+}
+
+/// Writes to stdout.
+pub(super) struct Printer {
+    state: State,
+    /// The number of messages that have been read, until the slow start ends.
+    read: Option<usize>,
+}
+
+enum State {
     Resting(Stdout),
     Writing(Writing),
     Gone,
 }
 
 impl Printer {
-    pub(super) fn new() -> Self {
-        Self::Resting(tokio::io::stdout())
+    /// Only a pipe starts slowly.
+    pub(super) fn new(starts_slowly: bool) -> Self {
+        let is_pipe = fstat(io::stdout())
+            .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo);
+        let read = (starts_slowly && is_pipe).then_some(0);
+        Self { state: State::Resting(tokio::io::stdout()), read }
     }
 
     pub(super) fn is_resting(&self) -> bool {
-        matches!(self, Self::Resting(_))
+        matches!(self.state, State::Resting(_))
     }
 
-    /// Starts to write a page. One that is on its way stays where it is.
+    /// Returns true if the pending write detects a closed pipe itself.
+    pub(super) fn watches_reader(&self) -> bool {
+        self.read.is_some() && !self.is_resting()
+    }
+
+    /// Returns how many more messages the next page can take.
+    pub(super) fn capacity(&self, page: &Page) -> usize {
+        self.read.map_or(usize::MAX, |read| read.max(1).saturating_sub(page.messages.len()))
+    }
+
+    /// Starts to write a page, unless another one is still being written.
     pub(super) fn start(&mut self, page: &mut Page) {
-        match std::mem::replace(self, Self::Gone) {
-            Self::Resting(stdout) => {
-                *self = Self::Writing(Box::pin(write(stdout, std::mem::take(page))));
+        self.state = match std::mem::replace(&mut self.state, State::Gone) {
+            State::Resting(stdout) => {
+                State::Writing(Box::pin(write(stdout, std::mem::take(page), self.read.is_some())))
             }
-            busy => *self = busy,
-        }
+            busy => busy,
+        };
     }
 
-    /// Waits for the page on its way; for ever without one. Loses nothing when it is given up.
+    /// Waits for the pending write, or forever if there is none. This is cancel safe.
     pub(super) async fn finish(&mut self) -> (Page, io::Result<()>) {
-        let Self::Writing(writing) = self else {
+        let State::Writing(writing) = &mut self.state else {
             return std::future::pending().await;
         };
         let (stdout, page, written) = writing.await;
-        *self = Self::Resting(stdout);
-        (page, written)
+        self.state = State::Resting(stdout);
+        let read = self.read.map(|read| read + page.messages.len());
+        self.read = read.filter(|read| matches!(written, Ok(true)) && *read < SLOW_START_MESSAGES);
+        (page, written.map(drop))
     }
 }
 

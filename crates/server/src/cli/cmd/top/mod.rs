@@ -16,11 +16,12 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{print, size};
 use crate::cli::item::Item;
 use crate::cli::session::Session;
+use crate::cli::suggested::Suggestions;
 use crate::cli::table::{Align, Table, terminal_width};
 use crate::clock;
 use crate::quantity::parse_seconds;
 use crate::serve::signals::Signals;
-use crate::visible::{one_line, percent_encoded};
+use crate::visible::one_line;
 
 /// The number of queues that are shown if stdout is not a terminal.
 const QUEUES_SHOWN: usize = 20;
@@ -101,17 +102,22 @@ struct Overview {
     problems: Vec<Item>,
     stuck: Vec<Item>,
     queues: Vec<Item>,
-    /// The flags to append to a suggested command.
-    flags: String,
+    suggestions: Suggestions,
 }
 
 impl Overview {
-    async fn ask(session: &Session, sort: Sort, count: usize) -> anyhow::Result<Self> {
+    async fn ask(
+        session: &Session,
+        endpoint: &Endpoint,
+        sort: Sort,
+        count: usize,
+    ) -> anyhow::Result<Self> {
         let write = |out: &mut Vec<u8>| {
             let line = Line::new(out, b"LIST overview").token("sort", sort.as_str().as_bytes());
             line.number("count", count as u64).end();
         };
-        Ok(Self { flags: session.flags.clone(), ..Self::of(session.ask(write).await?.items) })
+        let suggestions = Suggestions::of(endpoint);
+        Ok(Self { suggestions, ..Self::of(session.ask(write).await?.items) })
     }
 
     fn of(items: Vec<Item>) -> Self {
@@ -150,14 +156,12 @@ impl Overview {
         for stuck in &self.stuck {
             let said = |key| one_line(stuck.get(key).unwrap_or_default());
             let _ = writeln!(text, "  {}: {}", said("stuck"), said("sentence"));
-            let _ = writeln!(
-                text,
-                "      {}",
-                percent_encoded(stuck.get("command").unwrap_or_default())
-            );
+            if let Some(command) = stuck.get("command") {
+                let _ = writeln!(text, "      {}", self.suggestions.command(command));
+            }
         }
         if self.queues.is_empty() {
-            let command = format!("courant declare queue NAME{}", self.flags);
+            let command = self.suggestions.command("courant declare queue NAME");
             text.push_str("\nNo queues to show. A new queue can take 10 seconds to appear.\n");
             let _ = writeln!(text, "To create one, run: {command}");
             return text;
@@ -275,7 +279,7 @@ impl Top {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant top").await?;
         if self.json || !io::stdout().is_terminal() {
-            let overview = Overview::ask(&session, self.sort, QUEUES_SHOWN).await?;
+            let overview = Overview::ask(&session, &self.endpoint, self.sort, QUEUES_SHOWN).await?;
             let text = overview.text(self.sort, clock::now(), terminal_width());
             return print(&if self.json { overview.json() } else { text });
         }
@@ -287,7 +291,7 @@ impl Top {
         let screen = Screen::open()?;
         let mut sort = self.sort;
         loop {
-            let overview = Overview::ask(session, sort, screen::lines()).await?;
+            let overview = Overview::ask(session, &self.endpoint, sort, screen::lines()).await?;
             let text = overview.text(sort, clock::now(), terminal_width());
             screen.draw(&text, "q: quit   s: sort by the next column")?;
             let looks = Duration::from_secs(self.every).as_millis() / KEYS.as_millis();

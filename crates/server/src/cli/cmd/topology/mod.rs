@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::endpoint::Endpoint;
+use crate::cli::failure::sentence;
 use crate::cli::folder_report::{plural, print, print_verbatim, warn};
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
@@ -17,6 +18,7 @@ use crate::encoding;
 mod changes;
 mod file;
 mod policies;
+mod references;
 mod schedules;
 mod there;
 mod values;
@@ -115,6 +117,7 @@ impl Export {
     /// Prints the file.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant export").await?;
+        session.warn_if_restricted(&self.endpoint).await;
         let mut topology = There::read(&session).await?.lasting();
         match schedules::read_all(&session).await {
             Ok((schedules, inexact)) => {
@@ -173,11 +176,14 @@ impl Apply {
             );
         }
         for (done, step) in plan.steps.iter().enumerate() {
-            let asked = session.ask(|out| step.write(out)).await;
-            asked.with_context(|| {
-                let left = plan.steps.len() - done;
-                format!("{step}\nChanges made: {done}. Not made: {left}. Nothing was rolled back")
-            })?;
+            if let Err(error) = session.ask(|out| step.write(out)).await {
+                bail!(
+                    "this change failed: {step}\n{}\n\
+                     Changes made: {done}. Not made: {}. Nothing was rolled back",
+                    sentence(&error),
+                    plan.steps.len() - done
+                );
+            }
             if !self.wanted.json {
                 print(&format!("{step}\n"))?;
             }
@@ -215,11 +221,14 @@ impl Wanted {
                  the file, or add --allow-empty if that is what you want"
             );
         }
+        session.warn_if_restricted(&self.endpoint).await;
         let mut there = There::read(session).await?;
         if wanted.schedules.is_some() {
             let read = schedules::read_all(session).await.context("cannot read the schedules")?;
             there.topology.schedules = Some(read.0);
         }
-        Plan::new(&there, &wanted, self.delete)
+        let plan = Plan::new(&there, &wanted, self.delete)?;
+        references::check(session, &there.topology, &wanted, &plan).await?;
+        Ok(plan)
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct Schedule {
     cron: String,
     zone: String,
     /// The type, a colon and the unescaped name.
-    to: String,
+    pub(super) to: String,
     key: String,
     missed: &'static str,
     is_paused: bool,

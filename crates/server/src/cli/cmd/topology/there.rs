@@ -30,7 +30,7 @@ pub(super) struct There {
     pub(super) messages: BTreeMap<String, u64>,
 }
 
-async fn all(session: &Session, what: &'static str) -> anyhow::Result<Vec<Item>> {
+pub(super) async fn all(session: &Session, what: &'static str) -> anyhow::Result<Vec<Item>> {
     let (mut pages, mut all) = (Pages::of(what, None), Vec::new());
     while let Some(items) = pages.next(session).await? {
         all.extend(items);
@@ -38,7 +38,7 @@ async fn all(session: &Session, what: &'static str) -> anyhow::Result<Vec<Item>>
     Ok(all)
 }
 
-fn is_own(name: &str) -> bool {
+pub(super) fn is_own(name: &str) -> bool {
     OWN.iter().any(|own| name.starts_with(own))
 }
 

@@ -1,0 +1,114 @@
+//! Checks that the objects that bindings, schedules and exchanges refer to exist after a plan.
+
+use std::collections::BTreeSet;
+
+use anyhow::bail;
+use courant_wire::text::{DestinationKind, Line};
+
+use crate::cli::cmd::topology::changes::{Plan, Step};
+use crate::cli::cmd::topology::file::Topology;
+use crate::cli::cmd::topology::there::{all, is_own};
+use crate::cli::folder_report::warn;
+use crate::cli::refused::Refused;
+use crate::cli::session::Session;
+
+/// A queue or exchange that another object needs.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Reference {
+    /// A description of the object that needs it.
+    from: String,
+    is_queue: bool,
+    name: String,
+}
+
+impl Reference {
+    fn of_schedule(schedule: &str, to: &str) -> Option<Self> {
+        let (kind, name) = to.split_once(':')?;
+        let from = format!("schedule \"{schedule}\"");
+        Some(Self { from, is_queue: kind == "queue", name: name.to_owned() })
+    }
+
+    fn all_in(topology: &Topology) -> BTreeSet<Self> {
+        let mut all = BTreeSet::new();
+        let mut add = |from: &str, is_queue, name: &str| {
+            all.insert(Self { from: from.to_owned(), is_queue, name: name.to_owned() });
+        };
+        for binding in &topology.bindings {
+            let from = format!("the binding from \"{}\" to \"{}\"", binding.from, binding.to.1);
+            add(&from, false, &binding.from);
+            add(&from, binding.to.0, &binding.to.1);
+        }
+        for (name, exchange) in &topology.exchanges {
+            if let Some(alternate) = &exchange.alternate {
+                add(&format!("exchange \"{name}\""), false, alternate);
+            }
+        }
+        let schedules = topology.schedules.iter().flatten();
+        all.extend(schedules.filter_map(|(name, schedule)| Self::of_schedule(name, &schedule.to)));
+        all
+    }
+
+    fn is_in(&self, topology: &Topology) -> bool {
+        if self.is_queue {
+            topology.queues.contains_key(&self.name)
+        } else {
+            topology.exchanges.contains_key(&self.name)
+        }
+    }
+
+    /// Asks the broker, because its lists omit the objects that the user cannot inspect.
+    async fn is_missing(&self, session: &Session) -> bool {
+        let kind = if self.is_queue { DestinationKind::Queue } else { DestinationKind::Exchange };
+        let stats = |out: &mut Vec<u8>| {
+            Line::new(out, b"STATS").destination(kind, self.name.as_bytes()).end();
+        };
+        let error = session.ask(stats).await.err();
+        error.is_some_and(|error| error.downcast_ref().and_then(Refused::missing).is_some())
+    }
+
+    fn describe(&self) -> String {
+        let kind = if self.is_queue { "queue" } else { "exchange" };
+        format!("{} needs {kind} \"{}\"", self.from, self.name)
+    }
+}
+
+/// Fails if a change needs a missing object, and warns if the plan leaves a reference dangling.
+pub(super) async fn check(
+    session: &Session,
+    there: &Topology,
+    wanted: &Topology,
+    plan: &Plan,
+) -> anyhow::Result<()> {
+    let deleted = plan.steps.iter().filter_map(|step| match step {
+        Step::DeleteQueue(name, _) => Some((true, name.as_str())),
+        Step::DeleteExchange(name) => Some((false, name.as_str())),
+        _ => None,
+    });
+    let deleted: BTreeSet<_> = deleted.collect();
+    let (mut needed, mut existing) = (Reference::all_in(wanted), Reference::all_in(there));
+    if wanted.schedules.is_none() && !deleted.is_empty() {
+        // The plan keeps the schedules that the file does not manage.
+        for item in all(session, "schedules").await? {
+            let reference = || Reference::of_schedule(item.get("schedule")?, item.get("to")?);
+            needed.extend(reference());
+            existing.extend(reference());
+        }
+    }
+    for reference in needed.iter().filter(|it| !it.is_in(wanted)) {
+        let (name, needs) = (reference.name.as_str(), reference.describe());
+        // The broker can create these objects itself.
+        let is_automatic = name.is_empty()
+            || is_own(name)
+            || name.strip_suffix("/dead").is_some_and(|of| wanted.queues.contains_key(of));
+        if deleted.contains(&(reference.is_queue, name)) {
+            warn(&format!("{needs}, which --delete removes. To keep it, add it to the file"));
+        } else if !is_automatic && !reference.is_in(there) && reference.is_missing(session).await {
+            let sentence = format!("{needs}, which is neither in the file nor on the broker");
+            if !existing.contains(reference) {
+                bail!("{sentence}. Correct the name, or add it to the file. Nothing was changed");
+            }
+            warn(&sentence);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! Explains a declaration that conflicts with an existing object, by comparing the two values.
+
+use courant::{Policy, PolicyForm};
+use courant_wire::text::{DestinationKind, Fields, Line};
+
+use crate::cli::destination::Destination;
+use crate::cli::item::{Item, shown};
+use crate::cli::refused::Refused;
+use crate::cli::session::Session;
+use crate::shell;
+
+/// Adds both values and a fix to the error of a DECLARE. Without the inspect permission, the
+/// current value is unknown and the error stays as it is.
+pub(crate) async fn with_values(
+    mut error: anyhow::Error,
+    session: &Session,
+    declare: &[u8],
+) -> anyhow::Error {
+    if let Some(refused) = error.downcast_mut::<Refused>()
+        && let Some(option) = refused.conflicting_option()
+        && let Some(sentence) = describe(session, declare, option).await
+    {
+        refused.reword(sentence);
+    }
+    error
+}
+
+async fn describe(session: &Session, declare: &[u8], option: &str) -> Option<String> {
+    let wanted = Item::of(Fields::new(declare.trim_ascii_end().strip_prefix(b"DECLARE ")?));
+    let (kind, name) = match (wanted.iter().next()?, wanted.get("name")) {
+        (("queue", name), _) => (DestinationKind::Queue, name.to_owned()),
+        (("topic", topic), Some(name)) => (DestinationKind::Queue, format!("{topic}/{name}")),
+        (("exchange", name), _) => (DestinationKind::Exchange, name.to_owned()),
+        _ => return None,
+    };
+    let stats =
+        |out: &mut Vec<u8>| Line::new(out, b"STATS").destination(kind, name.as_bytes()).end();
+    let current = session.ask(stats).await.ok()?.item;
+    let policy = Policy::find(option).filter(|_| kind == DestinationKind::Queue);
+    let default = policy.and_then(|policy| Some(policy.text(&policy.usual()?)));
+    let [has, wants] = [&current, &wanted].map(|item| {
+        let value = item.get(option).or(default.as_deref());
+        value.map_or_else(|| "not set".to_owned(), |value| shown(option, value))
+    });
+    if has == wants {
+        return None;
+    }
+    let label = if option == "kind" { "type" } else { option };
+    let wrong = format!(
+        "{} \"{name}\" already exists with a different value for {label} (current: {has}, \
+         requested: {wants}). Declare it with the current value",
+        kind.name()
+    );
+    let Some(policy) = policy.filter(|it| !matches!(it.name, "durable" | "exclusive")) else {
+        return Some(format!("{wrong}, or use another name"));
+    };
+    let value = match (wanted.get(option), policy.form) {
+        (None, _) => "default",
+        (Some(_), PolicyForm::Milliseconds) => wants.as_str(),
+        (Some(value), _) => value,
+    };
+    Some(format!(
+        "{wrong}, or change it: courant set {} {}={}{}",
+        shell::word(&Destination { kind, name }),
+        option.replace('_', "-"),
+        shell::word(value),
+        session.flags
+    ))
+}
