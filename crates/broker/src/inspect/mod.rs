@@ -10,12 +10,15 @@
 
 mod describe;
 
+use crate::clock::Clocks;
 use crate::error::OpenError;
 use crate::log::codec::{self, Scratch};
 use crate::log::rebuild::rebuild;
 use crate::log::recovery;
 use crate::log::snapshot::{self, state_lane};
-use courant_engine::{Effects, Engine, MessageId, QueueId, QueueOptions, QueuePolicies};
+use courant_engine::{
+    Effects, Engine, MessageId, QueueCounts, QueueId, QueueOptions, QueuePolicies,
+};
 use courant_storage::{
     Check, CheckError, Disk, Frame, LaneId, ReadError, RealDisk, Seen, Seq, Store, Witness,
 };
@@ -38,6 +41,7 @@ const LOST_MAX: usize = 100;
 pub struct Inspection {
     check: Check,
     roots: Roots,
+    details: Vec<QueueDetails>,
 }
 
 /// The result of an inspection.
@@ -81,6 +85,17 @@ pub struct QueueSeen {
     pub lost_count: u64,
     /// The reason why the queue's messages could not be enumerated, if any.
     pub unread: Option<String>,
+}
+
+/// Further facts about a [`QueueSeen`], from [`Inspection::queue_details`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueDetails {
+    /// The queue's namespace.
+    pub namespace: String,
+    /// The number of messages whose delivery time is still in the future. [`QueueSeen::ready`] does
+    /// not include them.
+    pub delayed: u64,
 }
 
 /// A snapshot that an inspection found.
@@ -228,7 +243,7 @@ impl Inspection {
 
     /// Like `begin`, for any `Disk` implementation.
     pub fn begin_on(disk: &Arc<dyn Disk>) -> Result<Self, CheckError> {
-        Ok(Self { check: Check::begin(disk)?, roots: Roots::default() })
+        Ok(Self { check: Check::begin(disk)?, roots: Roots::default(), details: Vec::new() })
     }
 
     /// Returns the number of bytes that `run` reads.
@@ -248,11 +263,20 @@ impl Inspection {
         let live_bytes = vec![0; log.segments.len()];
         let (queues, snapshot, unknown) = (Vec::new(), None, None);
         let mut report = Report { log, records, messages, live_bytes, queues, snapshot, unknown };
-        match recovery::replay(&self.check, SHARD, CHUNK_BYTES_MAX) {
+        self.details = match recovery::replay(&self.check, SHARD, CHUNK_BYTES_MAX) {
             Ok((mut engine, _)) => report.take_up(&mut engine, &self.check, (&whole, &state)),
-            Err(error) => report.unknown = Some(error),
-        }
+            Err(error) => {
+                report.unknown = Some(error);
+                Vec::new()
+            }
+        };
         Ok(report)
+    }
+
+    /// Returns the details of each queue that the last `run` found, in the order of
+    /// [`Report::queues`].
+    pub fn queue_details(&self) -> &[QueueDetails] {
+        &self.details
     }
 
     /// Quarantines the corrupt data in `report` by moving it into the new directory `into`. All
@@ -309,23 +333,28 @@ impl Report {
         engine: &mut Engine,
         check: &Check,
         (whole, state): (&Seqs, &BTreeMap<u64, u32>),
-    ) {
+    ) -> Vec<QueueDetails> {
         let ids: Vec<QueueId> = engine.queues().iter().map(|(_, id, _)| *id).collect();
         let unread: BTreeMap<QueueId, String> =
             ids.iter().filter_map(|id| Some((*id, mend(engine, check, *id).err()?))).collect();
         let engine = &*engine;
         let mut living = Living::new(&self.log);
-        for (name, id, counts) in engine.queues() {
+        let (mut queues, mut details) = (engine.queues(), Vec::new());
+        queues.sort_by(|one, other| one.0.as_str().cmp(other.0.as_str()));
+        for (name, id, counts) in queues {
             let mut queue = QueueSeen {
                 name: name.to_string(),
                 options: engine.queue_policies(id).map(|all| all.options).unwrap_or_default(),
                 policies: engine.queue_policies(id).cloned().unwrap_or_default(),
-                ready: counts.ready,
                 bytes: counts.bytes,
                 unread: unread.get(&id).cloned(),
                 ..QueueSeen::default()
             };
-            living.count_out(engine, check, id, &mut queue, whole);
+            let (stored, delayed) = living.count_out(engine, check, id, &mut queue, whole);
+            let present = present(&counts, stored);
+            let delayed = delayed.min(present);
+            queue.ready = present - delayed;
+            details.push(QueueDetails { namespace: engine.namespace_of(id), delayed });
             self.queues.push(queue);
         }
         if unread.is_empty() {
@@ -336,7 +365,6 @@ impl Report {
                 }
             }
         }
-        self.queues.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         let origins = check.origins();
         let origin = |of| origins.iter().find(|(lane, _)| *lane == of).map(|(_, at)| at.0);
         let mut pages = 0;
@@ -353,7 +381,19 @@ impl Report {
             self.snapshot = Some(SnapshotSeen { pages, covers });
         }
         self.live_bytes = living.bytes;
+        details
     }
+}
+
+/// Returns the number of unacknowledged messages in a queue that stores `stored` messages.
+///
+/// Right after a replay, `counts.delayed` also includes messages that were removed since. They are
+/// subtracted from `counts.ready`, so the sum of both is exact unless that has reached zero.
+fn present(counts: &QueueCounts, stored: u64) -> u64 {
+    if counts.ready > 0 {
+        return counts.ready + counts.delayed;
+    }
+    stored.saturating_sub(counts.retained).min(counts.delayed)
 }
 
 /// Rebuilds the unreadable pages of a queue, as a broker would.
@@ -381,6 +421,7 @@ struct Living {
     /// By lane and first seq: the last seq, and which segment.
     places: BTreeMap<(u16, u64), (u64, usize)>,
     seqs: Seqs,
+    now_ms: u64,
 }
 
 impl Living {
@@ -391,10 +432,11 @@ impl Living {
                 places.insert((span.lane.0, span.first.0), (span.last.0, at));
             }
         }
-        Self { bytes: vec![0; log.segments.len()], places, seqs: Seqs::default() }
+        let now_ms = (Clocks::of_machine().wall_ms)();
+        Self { bytes: vec![0; log.segments.len()], places, seqs: Seqs::default(), now_ms }
     }
 
-    /// Checks every message of a queue.
+    /// Checks every message of a queue. Returns their number, and how many are not due yet.
     fn count_out(
         &mut self,
         engine: &Engine,
@@ -402,10 +444,12 @@ impl Living {
         id: QueueId,
         queue: &mut QueueSeen,
         whole: &Seqs,
-    ) {
-        let lane = state_lane(SHARD);
+    ) -> (u64, u64) {
+        let (lane, mut stored, mut delayed) = (state_lane(SHARD), 0, 0);
         let mut load = |page, into: &mut Vec<u8>| check.read(lane, Seq(page), into);
-        let all = engine.each_of::<ReadError>(id, &mut load, &mut |seq, size, _| {
+        let all = engine.each_of::<ReadError>(id, &mut load, &mut |seq, size, conditions| {
+            stored += 1;
+            delayed += u64::from(conditions.not_before_ms > self.now_ms);
             let message = MessageId { shard: SHARD, seq };
             queue.oldest.get_or_insert(message);
             if self.seqs.insert(seq) {
@@ -420,6 +464,7 @@ impl Living {
         });
         let unread = all.err().map(|error| error.to_string());
         queue.unread = queue.unread.take().or(unread);
+        (stored, delayed)
     }
 
     /// Adds a live frame's bytes to its segment.

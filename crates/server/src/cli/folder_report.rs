@@ -1,13 +1,56 @@
 //! Formats the report about a data directory as text or JSON.
 
 use std::io::{self, Write};
+use std::ops::Deref;
 
-use courant::inspect::{Damage, Fault, Gap, Outcome, RecordSeen, Report};
+use courant::inspect::{Damage, Fault, Gap, Outcome, QueueDetails, QueueSeen, RecordSeen, Report};
 use courant::{MessageId, QueuePolicies};
 use serde_json::{Value, json};
 
 use crate::cli::item;
 use crate::visible;
+
+/// The report of an inspection, together with the details of its queues.
+#[derive(Debug)]
+pub(crate) struct Contents {
+    pub(crate) report: Report,
+    pub(crate) details: Vec<QueueDetails>,
+    /// Whether the data is inside a backup file.
+    pub(crate) is_backup: bool,
+}
+
+impl Deref for Contents {
+    type Target = Report;
+
+    fn deref(&self) -> &Report {
+        &self.report
+    }
+}
+
+impl Contents {
+    /// Returns the queues with their details.
+    pub(crate) fn each_queue(&self) -> impl Iterator<Item = (&QueueSeen, &QueueDetails)> {
+        self.report.queues.iter().zip(&self.details)
+    }
+
+    /// Returns the number of messages in all queues.
+    pub(crate) fn queued(&self) -> u64 {
+        self.each_queue().map(|(queue, details)| messages(queue, details)).sum()
+    }
+}
+
+/// Returns the number of messages in a queue. Without a running broker, none is unacked.
+pub(crate) fn messages(queue: &QueueSeen, details: &QueueDetails) -> u64 {
+    queue.ready + details.delayed
+}
+
+/// Returns a queue's name, with its namespace unless that is the default.
+pub(crate) fn queue_name(queue: &QueueSeen, details: &QueueDetails) -> String {
+    match details.namespace.as_str() {
+        "/" => queue.name.clone(),
+        namespace => format!("{} (namespace {namespace})", queue.name),
+    }
+}
 
 /// A message id as clients see it.
 pub(crate) fn id(id: MessageId) -> String {
@@ -65,13 +108,15 @@ pub(crate) fn unless_left(written: io::Result<()>) -> anyhow::Result<()> {
 }
 
 /// Describes the data that a corrupt range affects, one item per line.
-pub(crate) fn concerned(report: &Report, fault: &Fault) -> Vec<String> {
+pub(crate) fn concerned(report: &Contents, fault: &Fault) -> Vec<String> {
     if let Damage::Body { lane, seq } = fault.at.what {
         if lane.0 & 0x8000 != 0 {
             return vec![format!("snapshot page {}", seq.0)];
         }
-        let message = id(MessageId { shard: lane.0, seq: seq.0 });
-        let queues = report.queues_of(fault);
+        let message = MessageId { shard: lane.0, seq: seq.0 };
+        let queues = report.each_queue().filter(|(queue, _)| queue.lost.contains(&message));
+        let queues: Vec<_> = queues.map(|(queue, details)| queue_name(queue, details)).collect();
+        let message = id(message);
         return vec![match queues.as_slice() {
             [] if report.unknown.is_some() => format!("message {message}"),
             [] => format!("message {message}, which is no longer in any queue"),
@@ -107,7 +152,7 @@ fn gap(gap: &Gap) -> String {
 }
 
 /// Returns the complete report as JSON.
-pub(crate) fn json(report: &Report) -> Value {
+pub(crate) fn json(report: &Contents) -> Value {
     let segments = report.log.segments.iter().zip(&report.live_bytes).map(|(segment, live)| {
         let lanes = segment.lanes.iter().map(|span| {
             json!({"lane": span.lane.0, "first_seq": span.first.0, "last_seq": span.last.0,
@@ -118,10 +163,11 @@ pub(crate) fn json(report: &Report) -> Value {
             "live_bytes": live, "dead_bytes": segment.used_bytes.saturating_sub(*live),
             "full": segment.is_full, "lanes": lanes.collect::<Vec<_>>()})
     });
-    let queues = report.queues.iter().map(|queue| {
+    let queues = report.each_queue().map(|(queue, details)| {
         let policies = policies(&queue.policies).into_iter();
         let policies = policies.map(|(key, value)| (key.to_owned(), item::json(key, &value)));
-        json!({"name": queue.name, "messages": queue.ready, "bytes": queue.bytes,
+        json!({"name": queue.name, "namespace": details.namespace,
+            "messages": messages(queue, details), "delayed": details.delayed, "bytes": queue.bytes,
             "policies": policies.collect::<Value>(),
             "oldest": queue.oldest.map(id), "lost": queue.lost_count,
             "lost_ids": queue.lost.iter().map(|lost| id(*lost)).collect::<Vec<_>>(),
@@ -136,6 +182,7 @@ pub(crate) fn json(report: &Report) -> Value {
         "closed": report.log.clean,
         "records": report.records,
         "messages": report.messages,
+        "queued_messages": report.queued(),
         "segments": segments.collect::<Vec<_>>(),
         "origins": origins.collect::<Vec<_>>(),
         "queues": queues.collect::<Vec<_>>(),

@@ -1,7 +1,8 @@
 //! The text that the broker prints on stdout when it is ready.
 //!
 //! A terminal gets the banner. A pipe or a file first gets the ready lines, which scripts parse
-//! and which must therefore never change. With JSON logs, a log event replaces the banner there.
+//! and which must therefore never change, and then the rest of the banner. With JSON logs, a log
+//! event replaces the banner there.
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -28,10 +29,11 @@ impl Banner<'_> {
     /// Returns everything to print on stdout.
     pub(crate) fn output(&self, is_terminal: bool) -> String {
         if is_terminal {
-            return format!("\n{}\n{}\n", self.text(), self.first_command());
+            let (text, command) = (self.text(true), self.first_command());
+            return format!("\n{text}\nTo publish a message, run:\n\n  {command}\n\n");
         }
         match self.settings.log_format {
-            LogFormat::Human => format!("{}\n{}\n", self.ready_lines(), self.text()),
+            LogFormat::Human => format!("{}\n{}\n", self.ready_lines(), self.text(false)),
             LogFormat::Json => self.ready_lines(),
         }
     }
@@ -46,10 +48,15 @@ impl Banner<'_> {
         tracing::info!(version = VERSION, data, native, amqp, mqtt, http, dashboard, "ready");
     }
 
-    fn text(&self) -> String {
+    /// Returns the banner. Unless `is_complete`, it omits the listeners that the ready lines cover.
+    fn text(&self, is_complete: bool) -> String {
         let settings = self.settings;
         let mut rows = vec![("Data directory", self.data())];
-        rows.extend(self.listeners().map(|(name, it)| (name, it.unwrap_or("off".to_owned()))));
+        for (name, addresses) in self.listeners() {
+            if is_complete || self.addresses.additional.iter().any(|it| it.0 == name) {
+                rows.push((name, addresses.unwrap_or("off".to_owned())));
+            }
+        }
         let tls = match (&settings.tls_certificate, settings.native_tls_required) {
             (None, _) => "off",
             (Some(_), false) => "optional",
@@ -115,6 +122,7 @@ impl Banner<'_> {
         command
     }
 
+    /// Like [`Self::publish_command`], with placeholders for the login and the CA if needed.
     fn first_command(&self) -> String {
         let login = if self.settings.access.users.is_empty() {
             ""
@@ -122,7 +130,7 @@ impl Banner<'_> {
             "COURANT_USER=NAME COURANT_PASSWORD=PASSWORD "
         };
         let tls = if self.settings.native_tls_required { " --ca CA_FILE" } else { "" };
-        format!("To publish a message, run:\n\n  {login}{}{tls}\n", self.publish_command())
+        format!("{login}{}{tls}", self.publish_command())
     }
 
     fn ready_lines(&self) -> String {
@@ -136,7 +144,7 @@ impl Banner<'_> {
         if let Some(http) = http {
             let _ = writeln!(text, "http{READY_ON}{http}: see http://{http}/docs");
         }
-        let _ = writeln!(text, "try: {}", self.publish_command());
+        let _ = writeln!(text, "try: {}", self.first_command());
         text
     }
 }
@@ -165,6 +173,7 @@ mod tests {
                 assert!(text.contains(url) && text.contains(command), "{text}");
                 let ready = format!("native{READY_ON}{address} (text)\n");
                 assert_eq!(text.starts_with(&ready), !is_terminal, "{text}");
+                assert_eq!(text.contains("  Native "), is_terminal, "{text}");
             }
         }
     }
@@ -173,7 +182,10 @@ mod tests {
     fn the_url_follows_tls_and_the_base_path() {
         let mut settings = Settings { native_tls_required: true, ..Settings::default() };
         settings.http_proxy.base_path = "/mq".to_owned();
-        let text = output("0.0.0.0:7531", &settings, true);
-        assert!(text.contains(" https://localhost:7531/mq/\n"), "{text}");
+        for is_terminal in [false, true] {
+            let text = output("0.0.0.0:7531", &settings, is_terminal);
+            assert!(text.contains(" https://localhost:7531/mq/\n"), "{text}");
+            assert!(text.contains(" --ca CA_FILE\n"), "{text}");
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use courant_e2e::binary;
+use courant_e2e::broker::{Broker, until};
 use courant_e2e::cli::{self, Ended};
 use courant_e2e::client::Client;
 use courant_e2e::server::Server;
@@ -74,18 +75,18 @@ fn a_whole_folder_is_said_to_be_whole() {
     let shown = courant(&["inspect"], folder.path()).success().expect("it is shown");
     assert_eq!(
         without_sizes(&shown),
-        "segment                               used  live     dead  \
-         frames   first seq    last seq\n\
-         0000000000000001-00000001.segment  #.# KiB  69 B  #.# KiB       \
+        "Segment                               Used  Live  Reclaimable  \
+         Records   First seq    Last seq\n\
+         0000000000000001-00000001.segment  #.# KiB  69 B      #.# KiB        \
          5  4294967296  4294967300\n\
          \n\
-         lane  origin    last seq\n\
-         0          0  4294967300\n\
+         Stream   Replay from    Last seq\n\
+         changes            0  4294967300\n\
          \n\
-         queue   messages  bytes   oldest  settings\n\
-         orders         3   69 B  4000002\n\
+         Queue   Namespace  Messages  Delayed  Size   Oldest  Settings\n\
+         orders  /                 3        0  69 B  4000002\n\
          \n\
-         snapshot: none\n"
+         Snapshot: none\n"
     );
     let records = courant(&["inspect", "--records"], folder.path()).success().expect("a list");
     let last = records.lines().rev().find(|line| line.contains("published")).expect("a message");
@@ -193,4 +194,29 @@ fn both_copies_of_the_manifest_are_made_anew() {
     assert_eq!(ended.code(), Some(0), "{}{}", ended.stdout, ended.stderr);
     assert!(ended.stdout.ends_with("intact: no corruption found\n"), "{}", ended.stdout);
     Server::start(folder.path()).expect("the broker starts").stop().expect("an orderly stop");
+}
+
+#[test]
+fn a_backup_is_reported_with_its_namespaces_and_delayed_messages() {
+    let broker = Broker::start();
+    broker.done("declare namespace shop");
+    broker.done("pub queue:orders now --declare --namespace shop");
+    broker.done("pub queue:orders later --delay 1h --namespace shop");
+    broker.done("pub queue:purged later --declare --delay 1h");
+    broker.done("purge queue:purged");
+    until("the purge has finished", || broker.json("ls workers --json").is_empty());
+    // This confirm comes after the records of the purge are on disk.
+    broker.done("declare queue unused");
+    let (data, backup) = (broker.data(), broker.folder().join("backup.tar"));
+    courant(&["backup", "--data", data.to_str().unwrap()], &backup).success().unwrap();
+    let text = courant(&["check"], &backup).success().unwrap();
+    assert!(text.contains("3 queues, 2 messages") && !text.contains("unclean"), "{text}");
+    let json = courant(&["check", "--json"], &backup).success().unwrap();
+    let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+    let queue = &json["queues"][0];
+    assert_eq!(queue["namespace"], "shop");
+    assert_eq!([&json["queued_messages"], &queue["messages"], &queue["delayed"]], [2, 2, 1]);
+    let restored = broker.folder().join("restored");
+    let text = courant(&["restore", "--data", restored.to_str().unwrap()], &backup).stdout;
+    assert!(text.contains("3 queues, 2 messages"), "{text}");
 }

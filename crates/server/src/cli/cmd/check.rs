@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::Args;
 use courant::backup::{Archive, Series};
-use courant::inspect::{Fault, Inspection, Outcome, QueueSeen, Report, SetAside};
+use courant::inspect::{Fault, Inspection, Outcome, SetAside};
 use serde_json::json;
 
 use crate::cli::cmd::restore;
-use crate::cli::folder_report::{self, id, plural, size};
+use crate::cli::folder_report::{self, Contents, id, plural, size};
 use crate::cli::progress::Progress;
 use crate::shell;
 
@@ -61,8 +61,8 @@ impl Check {
                  restored directory"
             );
         }
-        let mut inspection = begin(&self.folder).with_context(cannot)?;
-        let mut report = read(&mut inspection).with_context(cannot)?;
+        let (mut inspection, is_backup) = begin(&self.folder).with_context(cannot)?;
+        let mut report = read(&mut inspection, is_backup).with_context(cannot)?;
         let mut set_aside = None;
         if self.quarantine && report.needs_quarantine() {
             let into = self.free_folder();
@@ -72,7 +72,7 @@ impl Check {
                 folder_report::print(&summary(&report, None))?;
             }
             inspection = Inspection::begin(&self.folder).with_context(cannot)?;
-            report = read(&mut inspection).with_context(cannot)?;
+            report = read(&mut inspection, false).with_context(cannot)?;
         }
         self.show(&report, set_aside.as_ref())?;
         let starts = report.unknown.is_none() && !report.needs_quarantine();
@@ -87,7 +87,7 @@ impl Check {
         bail!("{directory} is corrupt in {}", plural(places, "place", "places"));
     }
 
-    fn show(&self, report: &Report, set: Option<&(PathBuf, SetAside)>) -> anyhow::Result<()> {
+    fn show(&self, report: &Contents, set: Option<&(PathBuf, SetAside)>) -> anyhow::Result<()> {
         if self.json {
             let mut json = folder_report::json(report);
             if let (Some((into, set)), Some(members)) = (set, json.as_object_mut()) {
@@ -134,26 +134,26 @@ fn backup_at(path: &Path) -> anyhow::Result<Option<Archive>> {
     series.unusable.pop().map_or_else(|| Ok(series.archives.pop()), |error| Err(error.into()))
 }
 
-/// Opens a data directory, or the one inside a backup.
-pub(crate) fn begin(path: &Path) -> anyhow::Result<Inspection> {
+/// Opens a data directory, or the one inside a backup. The flag is true for a backup.
+pub(crate) fn begin(path: &Path) -> anyhow::Result<(Inspection, bool)> {
     crate::serve::descriptors::raise_limit();
-    let Some(archive) = backup_at(path)? else { return Ok(Inspection::begin(path)?) };
+    let Some(archive) = backup_at(path)? else { return Ok((Inspection::begin(path)?, false)) };
     let disk = archive.disk(&restore::earlier_than(&archive)?)?;
-    Ok(Inspection::begin_on(&disk)?)
+    Ok((Inspection::begin_on(&disk)?, true))
 }
 
 /// Reads everything, with progress on a terminal.
-pub(crate) fn read(inspection: &mut Inspection) -> anyhow::Result<Report> {
+pub(crate) fn read(inspection: &mut Inspection, is_backup: bool) -> anyhow::Result<Contents> {
     let (total, mut done, progress) = (inspection.bytes(), 0, Progress::new());
     let report = inspection.run(&mut |bytes| {
         done += bytes;
         progress.show(done, total);
     });
-    Ok(report?)
+    Ok(Contents { report: report?, details: inspection.queue_details().to_vec(), is_backup })
 }
 
 /// Formats a report. It ends with advice if `path`, which was checked, is given.
-fn summary(report: &Report, path: Option<&Path>) -> String {
+fn summary(report: &Contents, path: Option<&Path>) -> String {
     let mut text = String::new();
     let _ = write_summary(&mut text, report);
     if let Some(path) = path.filter(|_| !report.is_whole()) {
@@ -162,7 +162,7 @@ fn summary(report: &Report, path: Option<&Path>) -> String {
     text
 }
 
-fn write_summary(text: &mut String, report: &Report) -> std::fmt::Result {
+fn write_summary(text: &mut String, report: &Contents) -> std::fmt::Result {
     let bytes = report.log.segments.iter().map(|segment| segment.used_bytes).sum();
     let segments = plural(report.log.segments.len() as u64, "segment", "segments");
     let records = plural(report.records, "record", "records");
@@ -175,9 +175,8 @@ fn write_summary(text: &mut String, report: &Report) -> std::fmt::Result {
         None => writeln!(text, "snapshot  none")?,
     }
     if report.unknown.is_none() {
-        let ready: u64 = report.queues.iter().map(|queue| queue.ready).sum();
         let queues = plural(report.queues.len() as u64, "queue", "queues");
-        writeln!(text, "queues    {queues}, {}", plural(ready, "message", "messages"))?;
+        writeln!(text, "queues    {queues}, {}", plural(report.queued(), "message", "messages"))?;
     }
     if let Some(torn) = &report.log.torn {
         writeln!(
@@ -199,11 +198,16 @@ fn write_summary(text: &mut String, report: &Report) -> std::fmt::Result {
     write_lost(text, report)
 }
 
-fn ending(report: &Report) -> &'static str {
-    if report.log.clean { "clean shutdown" } else { "unclean shutdown" }
+fn ending(report: &Contents) -> &'static str {
+    // A backup never records a shutdown, and neither does a directory that was restored from one.
+    match (report.is_backup, report.log.clean) {
+        (true, _) => "from a backup",
+        (false, true) => "clean shutdown",
+        (false, false) => "unclean shutdown or restored backup",
+    }
 }
 
-fn write_fault(text: &mut String, report: &Report, fault: &Fault) -> std::fmt::Result {
+fn write_fault(text: &mut String, report: &Contents, fault: &Fault) -> std::fmt::Result {
     let at = &fault.at;
     let bytes = plural(at.bytes, "byte", "bytes");
     writeln!(text, "{}, offset {}: {} ({bytes})", at.file, at.offset, fault.why)?;
@@ -221,29 +225,29 @@ fn write_fault(text: &mut String, report: &Report, fault: &Fault) -> std::fmt::R
     writeln!(text, "    {outcome}")
 }
 
-fn write_lost(text: &mut String, report: &Report) -> std::fmt::Result {
+fn write_lost(text: &mut String, report: &Contents) -> std::fmt::Result {
     if let Some(unknown) = &report.unknown {
         writeln!(text, "\ncannot determine the contents of the queues: {unknown}")?;
     }
-    let is_hurt = |queue: &&QueueSeen| queue.lost_count > 0 || queue.unread.is_some();
-    for queue in report.queues.iter().filter(is_hurt) {
+    let hurt = report.each_queue().filter(|(it, _)| it.lost_count > 0 || it.unread.is_some());
+    for (queue, details) in hurt {
+        let name = folder_report::queue_name(queue, details);
+        let all = plural(folder_report::messages(queue, details), "message", "messages");
         writeln!(text)?;
         if queue.lost_count > 0 {
-            let (lost, ready) = (queue.lost_count, plural(queue.ready, "message", "messages"));
-            writeln!(text, "queue {}: {lost} of {ready} cannot be read:", queue.name)?;
+            writeln!(text, "queue {name}: {} of {all} cannot be read:", queue.lost_count)?;
             let ids: Vec<String> = queue.lost.iter().map(|lost| id(*lost)).collect();
             let more = if queue.lost_count > ids.len() as u64 { " …" } else { "" };
             writeln!(text, "    {}{more}", ids.join(" "))?;
         }
         if let Some(unread) = &queue.unread {
-            let ready = plural(queue.ready, "message", "messages");
-            writeln!(text, "queue {}: cannot read the index of its {ready}: {unread}", queue.name)?;
+            writeln!(text, "queue {name}: cannot read the index of its {all}: {unread}")?;
         }
     }
     Ok(())
 }
 
-fn write_remedy(text: &mut String, report: &Report, path: &Path) -> std::fmt::Result {
+fn write_remedy(text: &mut String, report: &Contents, path: &Path) -> std::fmt::Result {
     let is_mended = |fault: &Fault| fault.outcome == Outcome::Mended;
     if report.unknown.is_none() && report.log.faults.iter().all(is_mended) {
         return writeln!(text, "\nthe broker can start");
@@ -252,7 +256,7 @@ fn write_remedy(text: &mut String, report: &Report, path: &Path) -> std::fmt::Re
         let effect = "It removes unreadable messages and counts them as corrupt.";
         return writeln!(text, "\nthe broker can start. {effect}");
     }
-    if !matches!(backup_at(path), Ok(None)) {
+    if report.is_backup {
         writeln!(
             text,
             "\nuse another backup if you have one. Otherwise, restore this one and run:"

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
-use courant::inspect::{Inspection, QueueSeen, RecordSeen, Report};
+use courant::inspect::{Inspection, QueueDetails, QueueSeen, RecordSeen, Report};
 
 use crate::cli::cmd::check;
-use crate::cli::folder_report::{self, id, plural, size};
+use crate::cli::folder_report::{self, Contents, id, plural, size};
 use crate::cli::item;
 use crate::cli::table::{Align, Table};
 use crate::visible::one_line;
@@ -49,11 +49,11 @@ impl Inspect {
     /// Shows it.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let cannot = || format!("cannot inspect {}", self.folder.display());
-        let mut inspection = check::begin(&self.folder).with_context(cannot)?;
+        let (mut inspection, is_backup) = check::begin(&self.folder).with_context(cannot)?;
         if self.records {
             return self.list(&mut inspection).with_context(cannot);
         }
-        let report = check::read(&mut inspection).with_context(cannot)?;
+        let report = check::read(&mut inspection, is_backup).with_context(cannot)?;
         let text =
             if self.json { format!("{}\n", folder_report::json(&report)) } else { tables(&report) };
         folder_report::print(&text)
@@ -103,7 +103,7 @@ fn table<const N: usize>(text: &mut String, titles: [&str; N], rows: &[[String; 
     Table::new(titles.into_iter().zip(aligns)).write(text, rows);
 }
 
-fn tables(report: &Report) -> String {
+fn tables(report: &Contents) -> String {
     let mut text = String::new();
     let segments = report.log.segments.iter().zip(&report.live_bytes);
     let rows: Vec<[String; 7]> = segments
@@ -128,20 +128,20 @@ fn tables(report: &Report) -> String {
             ]
         })
         .collect();
-    let titles = ["segment", "used", "live", "dead", "frames", "first seq", "last seq"];
+    let titles = ["Segment", "Used", "Live", "Reclaimable", "Records", "First seq", "Last seq"];
     table(&mut text, titles, &rows);
     let rows: Vec<[String; 3]> = lanes(report);
     text.push('\n');
-    table(&mut text, ["lane", "origin", "last seq"], &rows);
+    table(&mut text, ["Stream", "Replay from", "Last seq"], &rows);
     text.push('\n');
     queues(&mut text, report);
     text.push('\n');
     match &report.snapshot {
         Some(snapshot) => {
             let (pages, covers) = (plural(snapshot.pages, "page", "pages"), id(snapshot.covers));
-            let _ = writeln!(text, "snapshot: {pages}, covers the WAL up to {covers}");
+            let _ = writeln!(text, "Snapshot: {pages}, covers the WAL up to {covers}");
         }
-        None => text.push_str("snapshot: none\n"),
+        None => text.push_str("Snapshot: none\n"),
     }
     if let Some(unknown) = &report.unknown {
         let _ = writeln!(text, "cannot determine the contents of the queues: {unknown}");
@@ -152,18 +152,27 @@ fn tables(report: &Report) -> String {
     text
 }
 
-fn queues(text: &mut String, report: &Report) {
-    let row = |queue: &QueueSeen| {
+fn queues(text: &mut String, report: &Contents) {
+    let row = |(queue, details): (&QueueSeen, &QueueDetails)| {
         let oldest = queue.oldest.map_or(String::new(), id);
         let policies = folder_report::policies(&queue.policies).into_iter();
         let policies = policies.map(|(key, value)| format!("{key}:{}", item::shown(key, &value)));
         let policies: Vec<String> = policies.collect();
-        let (ready, bytes) = (queue.ready.to_string(), size(queue.bytes));
-        [queue.name.clone(), ready, bytes, oldest, policies.join(" ")]
+        let messages = folder_report::messages(queue, details).to_string();
+        let (name, namespace) = (queue.name.clone(), details.namespace.clone());
+        let (delayed, bytes) = (details.delayed.to_string(), size(queue.bytes));
+        [name, namespace, messages, delayed, bytes, oldest, policies.join(" ")]
     };
-    let aligns = [Align::Left, Align::Right, Align::Right, Align::Right, Align::Left];
-    let titles = ["queue", "messages", "bytes", "oldest", "settings"].into_iter().zip(aligns);
-    Table::new(titles).write(text, &report.queues.iter().map(row).collect::<Vec<_>>());
+    let titles = [
+        ("Queue", Align::Left),
+        ("Namespace", Align::Left),
+        ("Messages", Align::Right),
+        ("Delayed", Align::Right),
+        ("Size", Align::Right),
+        ("Oldest", Align::Right),
+        ("Settings", Align::Left),
+    ];
+    Table::new(titles).write(text, &report.each_queue().map(row).collect::<Vec<_>>());
 }
 
 fn lanes(report: &Report) -> Vec<[String; 3]> {
@@ -174,7 +183,8 @@ fn lanes(report: &Report) -> Vec<[String; 3]> {
     let origins = &report.log.origins;
     let rows = lasts.into_iter().map(|(of, last)| {
         let origin = origins.iter().find(|(known, _)| known.0 == of);
-        [lane(of), origin.map_or(0, |(_, seq)| seq.0).to_string(), last.to_string()]
+        let stream = if of & 0x8000 == 0 { "changes" } else { "snapshots" };
+        [stream.to_owned(), origin.map_or(0, |(_, seq)| seq.0).to_string(), last.to_string()]
     });
     rows.collect()
 }

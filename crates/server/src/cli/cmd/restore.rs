@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::Args;
 use courant::backup::{self, Archive, Restored, Series};
-use courant::inspect::Report;
 use serde_json::json;
 
 use crate::cli::cmd::check;
-use crate::cli::folder_report::{plural, print};
+use crate::cli::folder_report::{Contents, plural, print};
 use crate::cli::moment::{moment_text, parse_past};
 use crate::cli::progress::Progress;
 use crate::shell;
@@ -54,8 +53,8 @@ impl Restore {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let restored = self.unpack()?;
         let cannot = || format!("cannot check {}", self.data.display());
-        let mut inspection = check::begin(&self.data).with_context(cannot)?;
-        let report = check::read(&mut inspection).with_context(cannot)?;
+        let (mut inspection, _) = check::begin(&self.data).with_context(cannot)?;
+        let report = check::read(&mut inspection, false).with_context(cannot)?;
         if report.is_whole() || self.json {
             print(&self.said(&report, &restored))?;
         }
@@ -100,16 +99,16 @@ impl Restore {
         }
     }
 
-    fn said(&self, report: &Report, restored: &Restored) -> String {
-        let ready: u64 = report.queues.iter().map(|queue| queue.ready).sum();
+    fn said(&self, report: &Contents, restored: &Restored) -> String {
+        let queued = report.queued();
         let (created, config) = (moment_text(restored.created_ms), &restored.config);
         if self.json {
             let json = json!({"data": self.data, "created": created, "config": config,
-                "queues": report.queues.len(), "messages": ready, "whole": report.is_whole()});
+                "queues": report.queues.len(), "messages": queued, "whole": report.is_whole()});
             return format!("{json}\n");
         }
         let queues = plural(report.queues.len() as u64, "queue", "queues");
-        let messages = plural(ready, "message", "messages");
+        let messages = plural(queued, "message", "messages");
         let (data, argument) = (self.data.display(), shell::path(&self.data));
         let with = match config {
             Some(config) => format!(

@@ -149,7 +149,8 @@ fn report(data: &Path, opened: &Opened) {
         return;
     };
     if !log.clean {
-        tracing::warn!("recovered from an unclean shutdown");
+        // The two cannot be told apart, because a backup is what a crash would leave.
+        tracing::warn!("recovered from an unclean shutdown, or started from a restored backup");
     }
     if let Some(torn) = &log.torn {
         let (file, offset, bytes) = (&torn.file, torn.offset, torn.bytes);

@@ -150,11 +150,12 @@ impl Backup {
         };
         let config = match config {
             Some(config) => format!(
-                "includes the configuration {}, but not the files that it refers to",
+                "the backup includes the configuration {}, but not the files that it refers to",
                 config.display()
             ),
             None => {
-                "does not include users and limits. To include the configuration file, add --config"
+                "the backup does not include users or limits. To include the configuration file \
+                 that defines them, add --config FILE"
                     .to_owned()
             }
         };
