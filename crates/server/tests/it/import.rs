@@ -397,3 +397,16 @@ fn the_counts_and_the_exit_code_reflect_what_was_done() {
         assert!(ended.code() == Some(1) && ended.stdout.contains(count), "{ended:?}");
     }
 }
+
+#[test]
+fn a_skipped_queue_and_an_existing_users_file_are_explained() {
+    let broker = start();
+    let stream = queue("st", &json!({"x-queue-type": "stream"}));
+    let file = write(&broker, &json!({"queues": [stream]}));
+    let users = broker.folder().join("users.toml");
+    let command = format!("import rabbitmq {file} --users {}", users.display());
+    let report = broker.done(&command);
+    assert!(report.contains("queue st: not imported: invalid arg 'x-queue-type'"), "{report}");
+    let again = broker.run(&command).stderr;
+    assert!(again.contains("already exists, so nothing was imported. Pass a new"), "{again}");
+}

@@ -118,7 +118,8 @@ impl Rabbitmq {
         } else if !definitions.users.is_empty() {
             let users = plural(definitions.users.len() as u64, "user", "users");
             plan.left_out.push(format!(
-                "{users}: add --users FILE to write users and roles to a configuration file"
+                "{users}: not imported; add --users FILE to write users and roles to a \
+                 configuration file"
             ));
         }
         if self.dry_run {
@@ -223,7 +224,7 @@ impl Rabbitmq {
         let mut text = format!("{verb} {}\n", counts.join(", "));
         let sections = [
             ("policies", &plan.policies),
-            ("not imported exactly", &plan.left_out),
+            ("not imported, or imported with differences", &plan.left_out),
             ("rejected", &plan.refused),
         ];
         for (title, lines) in sections {
@@ -246,5 +247,12 @@ fn write_new(file: &Path, text: &str) -> anyhow::Result<()> {
     let mut options = std::fs::OpenOptions::new();
     let opened = options.write(true).create_new(true).mode(0o600).open(file);
     let cannot = || format!("cannot write {}", file.display());
+    if opened.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::AlreadyExists) {
+        bail!(
+            "{}: the file already exists, so nothing was imported. Pass a new path to --users, or \
+             omit --users to import everything else",
+            cannot()
+        );
+    }
     opened.with_context(cannot)?.write_all(text.as_bytes()).with_context(cannot)
 }

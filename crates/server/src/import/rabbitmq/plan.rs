@@ -88,7 +88,9 @@ impl Plan {
         for parameter in &definitions.parameters {
             let (component, name) = (&parameter.component, &parameter.name);
             if ![OPERATOR_POLICY, VHOST_LIMITS].contains(&component.as_str()) {
-                plan.left_out.push(format!("{component} {name}: this plugin is not supported"));
+                plan.left_out.push(format!(
+                    "{component} {name}: not imported: this plugin is not supported"
+                ));
             }
         }
         // A session is kept as long as the namespace stays the same.
@@ -123,8 +125,9 @@ impl Plan {
             kind => kind,
         };
         let Some(kind) = ExchangeKind::from_word(word) else {
-            self.left_out
-                .push(format!("exchange {name}: the exchange type {kind} is not supported"));
+            self.left_out.push(format!(
+                "exchange {name}: not imported: the exchange type {kind} is not supported"
+            ));
             self.skipped.insert(("exchange", vhost.clone(), name.clone()));
             return;
         };
@@ -169,7 +172,7 @@ impl Plan {
         let read = match queue_policies((*durable, false, *auto_delete), &arguments) {
             Ok(read) => read,
             Err(why) => {
-                self.left_out.push(format!("queue {name}: {why}"));
+                self.left_out.push(format!("queue {name}: not imported: {why}"));
                 self.skipped.insert(("queue", vhost.clone(), name.clone()));
                 return;
             }
@@ -201,15 +204,14 @@ impl Plan {
         let kind = if to == DestinationKind::Queue { "queue" } else { "exchange" };
         for (kind, name) in [("exchange", source), (kind, destination)] {
             if self.skipped.contains(&(kind, vhost.clone(), name.clone())) {
-                self.left_out.push(format!("{what}: {kind} {name} is not imported"));
+                self.left_out.push(format!("{what}: not imported, because {kind} {name} is not"));
                 return;
             }
         }
         let filter = if is_headers { filter(arguments) } else { Some(Vec::new()) };
         let Some(filter) = filter else {
             self.left_out.push(format!(
-                "{what}: a header value is a number that is not a 64-bit \
-                                        integer, which is not supported"
+                "{what}: not imported: a header value is a number that is not a 64-bit integer"
             ));
             return;
         };

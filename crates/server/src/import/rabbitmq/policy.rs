@@ -142,7 +142,7 @@ impl Policies {
             let (name, vhost) = (parameter.name.clone(), parameter.vhost.clone());
             match serde_json::from_value(parameter.value.clone()) {
                 Ok(policy) => policies.push((Policy { vhost, name, ..policy }, true)),
-                Err(error) => notes.push(format!("operator policy {name}: {error}")),
+                Err(error) => notes.push(format!("operator policy {name}: not imported: {error}")),
             }
         }
         let mut all = Vec::new();
