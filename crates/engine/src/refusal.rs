@@ -86,7 +86,7 @@ catalog! {
     104 BadSize "bad-size" Connection Changed "the body size is not a valid number of bytes" "end the line with the size of the body";
     105 BodyNotEnded "body-not-ended" Connection Changed "the body is not followed by a newline" "check that the size counts bytes, not characters";
     106 BadJson "bad-json" Connection Changed "CONNECT requires one JSON object: {}" "for example, send CONNECT {\"version\":\"1.0\"}" | "the JSON is not valid";
-    107 BadHandle "bad-handle" Nothing Changed "{} is not a valid msg_id" "use the msg_id that was delivered with the message" | "the msg_id is not valid";
+    107 BadHandle "bad-handle" Nothing Changed "{} is not a valid message ID" "use the ID that was delivered with the message" | "the message ID is not valid";
     108 NotConnected "not-connected" Connection Changed "the first command must be CONNECT" "send CONNECT {\"version\":\"1.0\"} first";
     109 AlreadyConnected "already-connected" Nothing Never "the session is already connected" "send CONNECT only once";
     110 UnknownVersion "unknown-version" Connection Changed "protocol version {} is not supported" "use version 1.0" | "the protocol version is not supported";
@@ -121,7 +121,7 @@ catalog! {
     220 BadSchedule "bad-schedule" Nothing Changed "invalid schedule: {}" "see the manual's page on schedules for the syntax" | "invalid schedule";
     221 NothingRetained "nothing-retained" Nothing Changed "queue {} does not retain acknowledged messages" "set retain on the queue, which applies to messages that arrive afterward" | "the queue does not retain acknowledged messages";
     222 QueueExists "queue-exists" Nothing Changed "queue {} already exists" "choose another name" | "the queue already exists";
-    300 NotAllowed "not-allowed" Nothing Never "permission denied for {}" "add the name to the patterns of one of the user's roles" | "permission denied";
+    300 NotAllowed "not-allowed" Nothing Never "permission denied for {}" "give the user a role that grants the permission" | "permission denied";
     301 BadCredentials "bad-credentials" Connection Changed "invalid user name, password, token or certificate" "check the credentials";
     302 LockedOut "locked-out" Connection Later "too many failed logins" "wait, then log in with the correct password or token";
     303 CredentialsRequired "credentials-required" Connection Changed "this broker requires a user name and password, or a token" "send credentials when you connect";
@@ -139,7 +139,7 @@ catalog! {
     500 NoSuchSubscription "no-such-subscription" Nothing Changed "subscription {} does not exist" "subscribe first" | "the subscription does not exist";
     501 SubscriptionExists "subscription-exists" Nothing Changed "subscription {} already exists" "choose another sub_id" | "the subscription already exists";
     502 NotOpen "not-open" Nothing Never "{} is not an unacked delivery of this session" "it was already acknowledged, its visibility timeout expired, or it belongs to another session" | "the message is not an unacked delivery of this session";
-    503 Ambiguous "ambiguous" Nothing Changed "{} matches more than one unacked delivery in this session" "use the full msg_id of one delivery" | "the ID matches more than one unacked delivery in this session";
+    503 Ambiguous "ambiguous" Nothing Changed "{} matches more than one unacked delivery in this session" "use the full ID of one delivery" | "the ID matches more than one unacked delivery in this session";
     600 TooManyConnections "too-many-connections" Connection Later "too many connections" "close unused connections, or raise the limit";
     601 TooManySubscriptions "too-many-subscriptions" Nothing Changed "too many subscriptions in this session" "cancel unused subscriptions, or open another session";
     602 TooManyQueues "too-many-queues" Nothing Changed "too many queues" "delete unused queues";
@@ -192,6 +192,8 @@ pub fn page() -> String {
          the\n  `connection`.\n\
          - **Retry** is `later` if the same request can succeed later, `changed` if you must \
          change it\n  first, and `never` if it cannot succeed.\n\n\
+         Error 701 is also sent when an administrator closes a connection. Its message is then\n\
+         `an administrator closed the connection`.\n\n\
          The fixes refer to the [text protocol](protocols/text.md), the\n\
          [binary protocol](protocols/binary.md), [queue settings](queue-settings.md) and\n\
          [schedules](../concepts/schedule.md). `cargo xtask fix` generates this page.\n\n\

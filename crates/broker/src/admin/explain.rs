@@ -12,6 +12,8 @@ use courant_engine::{
 
 /// The most messages or consumers that are examined.
 const LOOKED_AT_MAX: usize = 100;
+/// The most clients that one finding names.
+const NAMED_MAX: usize = 3;
 
 /// One finding of an explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,19 +71,27 @@ impl Session {
         typed(kind, name, owner.as_ref().map_or("/", |(_, namespace)| namespace.as_str()))
     }
 
+    /// Returns a command that reads a queue's messages, or nothing if it would be denied.
+    fn if_readable(&self, queue: &str, command: String) -> String {
+        let found = self.shard.lock().engine.queue_of(self.id, Operation::Consume, queue);
+        if found == Err(Refusal::NotAllowed) { String::new() } else { command }
+    }
+
     /// Returns a finding if the queue is full.
     pub(crate) fn explain_full(&self, name: &str, queue: &ListedQueue) -> Option<Finding> {
         let place = self.typed("queue", name);
         let state = self.shard.lock();
         let id = state.engine.queue_of(self.id, Operation::Inspect, name);
-        if id.is_ok_and(|id| state.transient.full.contains(&id)) {
+        let is_out_of_memory = id.is_ok_and(|id| state.transient.full.contains(&id));
+        drop(state);
+        if is_out_of_memory {
             let sentence = format!(
                 "Queue {name} is not durable and has used up its share of memory, so its \
                  publishers are blocked."
             );
-            return Some(Finding::new(sentence, format!("courant ls messages {place}")));
+            let command = self.if_readable(name, format!("courant peek {place}"));
+            return Some(Finding::new(sentence, command));
         }
-        drop(state);
         let mut finding = full(name, &place, queue)?;
         // The lower limit applies, so raising the queue's own would not help.
         if ["max_length", "max_bytes"].iter().any(|it| self.source_of(name, it).is_some()) {
@@ -112,11 +122,32 @@ impl Session {
             "The queue has {messages}, {delayed} delayed, {leased} unacked, and {consumers}."
         );
         let mut findings = vec![Finding::new(sentence, "")];
+        if ready == 0 && leased > 0 {
+            findings.extend(self.explain_unacked(name, leased));
+        }
         findings.extend(self.explain_deliveries(name, &queue).await);
         findings.extend(self.explain_alarms());
         findings.extend(self.explain_full(name, &queue));
         findings.extend(explain_retained(&queue.counts));
         Ok(findings)
+    }
+
+    /// Names the consumers that hold a queue's unacked messages.
+    fn explain_unacked(&self, name: &str, count: u64) -> Option<Finding> {
+        let of = Some(BindTo::Queue(name));
+        let (mut holders, next) = self.subscriptions(of, None, LOOKED_AT_MAX).ok()?;
+        holders.retain(|it| matches!(&it.listening, Listening::Queue(queue) if queue.open > 0));
+        let mut names: Vec<_> = holders.iter().take(NAMED_MAX).map(client_name).collect();
+        if holders.len() > NAMED_MAX || next.is_some() {
+            names.push("other consumers".to_owned());
+        }
+        let messages = if count == 1 { "The unacked message is" } else { "Unacked messages are" };
+        if names.is_empty() {
+            let sentence = format!("{messages} held by a client that is not subscribed.");
+            return Some(Finding::new(sentence, ""));
+        }
+        let command = format!("courant ls consumers {}", self.typed("queue", name));
+        Some(Finding::new(format!("{messages} held by {}.", names.join(", ")), command))
     }
 
     /// Returns the reason why the queue delivers nothing, if there is one.
@@ -126,7 +157,7 @@ impl Session {
         queue: &ListedQueue,
     ) -> Option<Finding> {
         let (counts, place) = (&queue.counts, self.typed("queue", name));
-        let messages = format!("courant ls messages {place}");
+        let states = self.if_readable(name, format!("courant peek {place} --verbose"));
         if let Some(policy) = self.source_of(name, "paused").filter(|_| queue.policies.paused) {
             let sentence = format!(
                 "No messages are delivered because the policy {policy:?} pauses the queue."
@@ -151,22 +182,25 @@ impl Session {
             let next = times
                 .min()
                 .map(|due_ms| format!(" The next one is due in {}.", until(due_ms, now_ms)));
-            let sentence = format!("All waiting messages are delayed.{}", next.unwrap_or_default());
-            return Some(Finding::new(sentence, messages));
+            let all = if counts.leased > 0 { "All other" } else { "All" };
+            let sentence = format!("{all} messages are delayed.{}", next.unwrap_or_default());
+            return Some(Finding::new(sentence, states));
         }
         if counts.ready == 0 {
-            return explain_dead(&place, queue);
+            let listing = self.if_readable(name, format!("courant dlq ls {place}"));
+            return explain_dead(&place, queue, listing);
         }
         if counts.subscriptions == 0 && self.shard.lock().engine.is_polled(self.id, name) {
             return None;
         }
         if counts.subscriptions == 0 {
             let sentence = "No messages are delivered because the queue has no consumers.";
-            return Some(Finding::new(sentence, messages));
+            let command = self.if_readable(name, format!("courant peek {place}"));
+            return Some(Finding::new(sentence, command));
         }
         let (consumers, _) =
             self.subscriptions(Some(BindTo::Queue(name)), None, LOOKED_AT_MAX).ok()?;
-        let subscriptions = format!("courant ls subscriptions {place}");
+        let subscriptions = format!("courant ls consumers {place}");
         if consumers.iter().all(SubscriptionReport::is_busy) {
             let sentence = "All consumers have reached their prefetch limit. They are either still \
                             processing their messages or not acknowledging them.";
@@ -180,7 +214,7 @@ impl Session {
         let mut free = waiting.iter().filter(|message| message.state == MessageState::Ready);
         if free.next().is_none() && !waiting.is_empty() {
             let sentence = format!("The next messages are blocked. Each is {}.", held_up(queue));
-            return Some(Finding::new(sentence, messages));
+            return Some(Finding::new(sentence, states));
         }
         None
     }
@@ -228,7 +262,7 @@ impl Session {
             MessageState::Blocked => {
                 let sentence =
                     format!("The message is {}.", held_up(&self.effective_queue(queue)?));
-                Finding::new(sentence, format!("courant ls messages {place}"))
+                Finding::new(sentence, format!("courant peek {place} --verbose"))
             }
             MessageState::Retained => {
                 Finding::new("The message was acknowledged, and the queue retains it.", "")
@@ -238,11 +272,10 @@ impl Session {
                 let consumers = self.subscriptions(of, None, LOOKED_AT_MAX)?.0;
                 let session = self.shard.lock().engine.connection_of(session);
                 let mut holder = consumers.iter().filter(|consumer| consumer.session == session);
-                let client = holder.next().map_or("", |consumer| &*consumer.client_id);
-                let client = if client.is_empty() { "a consumer" } else { client };
+                let client = holder.next().map_or_else(|| "a client".to_owned(), client_name);
                 Finding::new(
                     format!("The message was delivered to {client} and is still unacked."),
-                    format!("courant ls subscriptions {place}"),
+                    format!("courant ls consumers {place}"),
                 )
             }
             MessageState::Leaving => Finding::new(
@@ -275,7 +308,7 @@ impl Session {
                 Err(Refusal::NotAllowed) => {
                     let sentence = format!(
                         "You lack the publish permission for {kind} {name}. Ask an administrator \
-                         to add it to the publish patterns of your role."
+                         for a role whose publish patterns match it."
                     );
                     return Ok(vec![Finding::new(sentence, "")]);
                 }
@@ -329,6 +362,15 @@ impl SubscriptionReport {
     }
 }
 
+/// Names the client of a subscription.
+fn client_name(consumer: &SubscriptionReport) -> String {
+    let protocol = consumer.door;
+    match &*consumer.client_id {
+        "" => format!("an unnamed client ({protocol})"),
+        id => format!("client {id:?} ({protocol})"),
+    }
+}
+
 /// Describes why otherwise ready messages are blocked by their keys.
 fn held_up(queue: &ListedQueue) -> &'static str {
     if queue.policies.fair_share {
@@ -357,7 +399,8 @@ fn published_by((user, client_id): (&str, &str)) -> Option<Finding> {
 }
 
 /// Returns a finding about the messages that an empty queue has dead-lettered or dropped.
-fn explain_dead(place: &str, queue: &ListedQueue) -> Option<Finding> {
+/// `listing` is the command that lists its dead letters.
+fn explain_dead(place: &str, queue: &ListedQueue, listing: String) -> Option<Finding> {
     let causes = [Cause::MaxAttempts, Cause::Rejected, Cause::Expired, Cause::Overflow];
     let dead: u64 = causes.into_iter().map(|cause| queue.counts.left.of(cause)).sum();
     if dead == 0 {
@@ -372,7 +415,7 @@ fn explain_dead(place: &str, queue: &ListedQueue) -> Option<Finding> {
         return Some(Finding::new(sentence, format!("courant show {place}")));
     }
     let sentence = format!("Since the broker started, the queue has dead-lettered {messages}.");
-    Some(Finding::new(sentence, format!("courant dlq ls {place}")))
+    Some(Finding::new(sentence, listing))
 }
 
 /// Returns a finding if a queue has reached its length or size limit.

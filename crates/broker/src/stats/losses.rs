@@ -229,34 +229,43 @@ impl Reporter {
         let Party { user, namespace, .. } = &*self.party;
         let permission = operation.as_str();
         let lacks = format!("user {user:?} lacks the {permission} permission");
-        let fix = format!("to the {permission} patterns of the user's role.");
-        let (scope, pattern) = match (name, *kind) {
-            (None, "everywhere") => ("all names in all namespaces".to_owned(), "#"),
+        let action = match operation {
+            Operation::Publish => "publish to",
+            Operation::Consume if matches!(*kind, "topic" | "exchange") => "consume from",
+            // The permission also covers browsing, purging, moving and rewinding.
+            Operation::Consume => "access the messages of",
+            Operation::Configure | Operation::Inspect => permission,
+        };
+        // The fix does not say to edit the user's role, because built-in roles cannot be changed.
+        let fix = format!("whose {permission} patterns");
+        let (object, scope, role, pattern) = match (name, *kind) {
+            (None, "everywhere") => {
+                ("all namespaces".to_owned(), "all names in them", "role for all namespaces", "#")
+            }
             (None, "queue") if *operation == Operation::Publish => {
-                (format!("all queues in namespace {namespace:?}"), "$queue:#")
+                (format!("namespace {namespace:?}"), "all queues in it", "role", "$queue:#")
             }
             (None, _) | (Some(_), "namespace") => {
-                (format!("all names in namespace {:?}", name.as_ref().unwrap_or(namespace)), "#")
+                let namespace = name.as_ref().unwrap_or(namespace);
+                (format!("namespace {namespace:?}"), "all names in it", "role", "#")
             }
             (Some(name), _) => {
-                let action = match operation {
-                    Operation::Publish => "publish to",
-                    Operation::Consume => "consume from",
-                    Operation::Configure | Operation::Inspect => permission,
-                };
                 let object = format!("{kind} {name:?} in namespace {namespace:?}");
-                let pattern = match *kind {
-                    _ if is_internal(name) => "a pattern that begins with $mqtt/".to_owned(),
-                    "" => "the name".to_owned(),
-                    kind => format!("the {kind}"),
+                let needed = match *kind {
+                    _ if is_internal(name) => "include one that begins with $mqtt/".to_owned(),
+                    "" => "match the name".to_owned(),
+                    kind => format!("match the {kind}"),
                 };
+                let object = object.trim_start();
                 return format!(
-                    "cannot {action} {}: {lacks}. Add {pattern} {fix}",
-                    object.trim_start()
+                    "cannot {action} {object}: {lacks}. Give the user a role {fix} {needed}."
                 );
             }
         };
-        format!("cannot run this request: {lacks} for {scope}. Add \"{pattern}\" {fix}")
+        format!(
+            "cannot {action} {object}: {lacks} for {scope}. Give the user a {role} {fix} include \
+             \"{pattern}\"."
+        )
     }
 }
 

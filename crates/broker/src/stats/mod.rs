@@ -49,7 +49,7 @@ stats! {
     dedup_keys_forgotten,
     /// Messages delivered from queues.
     delivered,
-    /// Frames delivered to live subscribers.
+    /// Messages delivered to live subscribers.
     live_delivered,
     /// Messages dropped because a live subscriber read too slowly.
     live_dropped_slow,
@@ -121,7 +121,7 @@ stats! {
     denied,
     /// Messages dropped without an ack, a dead letter or an error for the publisher.
     dropped,
-    /// Unix time at which a non-durable queue reached its share of memory (0 if none is at
+    /// Unix time at which a transient queue reached its share of memory (0 if none is at
     /// its limit), in milliseconds.
     transient_alarm_since,
 }

@@ -163,7 +163,7 @@ pub fn queue_policies(
 ) -> Result<QueuePolicies, String> {
     let table = encode_json(arguments);
     let table = Table::new(&table).map_err(|it| it.to_string())?;
-    let read = QueueArguments::read(flags, table).map_err(|problem| problem.text)?;
+    let read = QueueArguments::read(flags, table).map_err(Problem::into_reason)?;
     Ok(read.policies)
 }
 
@@ -196,7 +196,7 @@ pub fn define_policy(
             (_, _, Some(setting)) => {
                 let mut all = QueuePolicies::default();
                 all.queue_type = QueueType::Classic;
-                set(&mut all, &argument, field).map_err(|problem| problem.text)?;
+                set(&mut all, &argument, field).map_err(Problem::into_reason)?;
                 let also = Policy::find("amqp_overflow").filter(|_| key == "overflow");
                 let settings = [setting].into_iter().chain(also);
                 rule.settings.extend(settings.filter_map(|it| Some((it, it.get(&all)?))));

@@ -254,6 +254,6 @@ impl Outlet for ChannelOutlet {
 pub(super) fn write_close(out: &mut Vec<u8>, channel: u16, problem: &Problem, cause: MethodId) {
     let close = if channel == 0 { id::CLOSE } else { id::CHANNEL_CLOSE };
     method::write(out, channel, close, |arguments| {
-        arguments.u16(problem.code).short(problem.text.as_bytes()).u16(cause.0).u16(cause.1)
+        arguments.u16(problem.code).short(problem.reply_text()).u16(cause.0).u16(cause.1)
     });
 }

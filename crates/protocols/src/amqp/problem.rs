@@ -59,7 +59,29 @@ fn name(code: u16) -> &'static str {
 
 impl Problem {
     fn new(code: u16, text: impl Display, ends: Ends, refusal: Refusal) -> Self {
-        Self { code, text: format!("{} - {text}", name(code)), ends, refusal }
+        let mut escaped = format!("{} - ", name(code));
+        // The text can repeat a name from the client, and often ends up in a log or a terminal.
+        for c in text.to_string().chars() {
+            if c.is_control() {
+                escaped.extend(c.escape_debug());
+            } else {
+                escaped.push(c);
+            }
+        }
+        Self { code, text: escaped, ends, refusal }
+    }
+
+    /// Returns as many whole characters of the text as fit into a short string.
+    pub(super) fn reply_text(&self) -> &[u8] {
+        &self.text.as_bytes()[..self.text.floor_char_boundary(u8::MAX.into())]
+    }
+
+    /// Returns the text without the name of the reply code, for use outside of AMQP.
+    pub(super) fn into_reason(self) -> String {
+        match self.text.split_once(" - ") {
+            Some((_, reason)) => reason.to_owned(),
+            None => self.text,
+        }
     }
 
     /// Returns an error that closes the channel.

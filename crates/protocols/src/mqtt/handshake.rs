@@ -241,7 +241,8 @@ async fn open(
         (client, &principal),
         agreed.clone(),
     );
-    let mut session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet))?;
+    let session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet));
+    let mut session = session.map_err(|refusal| not_admitted(refusal, &principal.name))?;
     session.block_when_full();
     session.accept_partial_delivery();
     let _ = deliveries.reporter.set(session.reporter().clone());
@@ -322,6 +323,18 @@ fn client_id(door: &MqttDoor, connect: &Connect<'_>) -> Result<String, Problem> 
         return Err(wrong("a client ID must not be longer than 4,096 bytes"));
     }
     Ok(client_id.to_owned())
+}
+
+/// Explains a denial of the namespace, which an MQTT client cannot choose.
+fn not_admitted(refusal: Refusal, user: &str) -> Problem {
+    let mut problem = Problem::from(refusal);
+    if refusal == Refusal::NotAllowed {
+        problem.text = format!(
+            "cannot use namespace {NAMESPACE:?}, which MQTT clients use: user {user:?} has no \
+             permission in it. Give the user a role for this namespace."
+        );
+    }
+    problem
 }
 
 /// Explains a denial of the client ID.

@@ -85,7 +85,7 @@ impl Handler {
                 reporter.denied(Operation::Consume, filter);
                 format!(
                     "cannot consume from topic {filter:?}: user {user:?} lacks the consume \
-                     permission. Add {} to the consume patterns of the user's role.",
+                     permission. Give the user a role whose consume patterns include {}.",
                     sys::EXCHANGE
                 )
             }

@@ -112,7 +112,7 @@ pub(crate) async fn accept(
         Err(refusal) => {
             let (user, client_id) = (Some(&principal.name[..]), login.client_id.as_deref());
             door.gate.log.refused(Stranger { source, user, client_id }, refusal);
-            let refused = Refused::about(refusal, namespace);
+            let refused = not_admitted(refusal, &principal.name, namespace);
             send_refusal(&writer, &refused, &form).await;
             return None;
         }
@@ -140,6 +140,14 @@ pub(crate) async fn accept(
         Form::Binary(_) => AnyHandler::Binary(binary::Handler::new(session, subscriptions)),
     };
     Some(Accepted { handler, principal, reader, writer })
+}
+
+/// Returns the error for a user who has logged in but gets no session.
+fn not_admitted(refusal: Refusal, user: &str, namespace: &str) -> Refused {
+    match refusal {
+        Refusal::NotAllowed => courant::Refused::namespace_denied(user, namespace).into(),
+        _ => Refused::about(refusal, namespace),
+    }
 }
 
 /// Waits for CONNECT, and finds out who it is. Without a CONNECT the client went away, or what it

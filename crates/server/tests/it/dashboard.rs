@@ -109,7 +109,7 @@ fn at_night_it_says_what_is_stuck_and_what_died_of_timeout() {
     if soak_seed().is_some() {
         let overview = wait(&broker, "/v1/overview", |it| it["stuck"] != json!([]));
         assert_eq!(overview["stuck"][0]["queue"], "orders");
-        assert_eq!(overview["stuck"][0]["command"], "courant ls messages queue:orders");
+        assert_eq!(overview["stuck"][0]["command"], "courant peek queue:orders");
     } else {
         // A restart takes a new sample at once.
         let dead = || broker.curl(&["/v1/queues/orders%2Fdead"]).json()["ready"] == 3;

@@ -66,6 +66,35 @@ fn a_denial_names_the_operation_the_user_and_the_fix() {
     assert_eq!(
         rejection(&site, "app", "queue:orders"),
         "cannot publish to queue \"orders\" in namespace \"/\": user \"app\" lacks the publish \
-         permission. Add the queue to the publish patterns of the user's role."
+         permission. Give the user a role whose publish patterns match the queue."
     );
+}
+
+#[test]
+fn a_denial_does_not_name_an_operation_that_was_not_requested() {
+    let site = Site::start(&user("viewer", "inspect = ['#']"));
+    site.declare("DECLARE queue:orders");
+    for (command, expected) in [
+        ("PURGE queue:orders", "cannot access the messages of queue \"orders\""),
+        ("DECLARE policy:p pattern:q max_length:1", "cannot configure namespace \"/\""),
+    ] {
+        let text = site.text("viewer").refused(command).unwrap().sentence;
+        assert!(text.starts_with(expected), "{text}");
+    }
+}
+
+#[test]
+fn a_denied_namespace_is_named_with_the_user() {
+    let site = Site::start(&user("tenant", "namespace = 'shop'\ninspect = ['#']"));
+    let error = format!("{:#}", site.addresses().text("tenant").map(drop).unwrap_err());
+    assert!(error.contains("cannot use namespace \"/\": user \"tenant\" has no"), "{error}");
+}
+
+#[test]
+fn an_amqp_error_escapes_control_characters() {
+    let site = Site::start("");
+    for (name, escaped) in [("nl\n", r"nl\n"), ("nu\0l", r"nu\0l")] {
+        let text = site.amqp(ADMIN).declare(name, 2, |_| ()).unwrap().text();
+        assert!(text.contains(escaped) && !text.contains(char::is_control), "{text:?}");
+    }
 }

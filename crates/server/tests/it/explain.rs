@@ -50,11 +50,11 @@ fn what_a_queue_waits_for_is_named() {
         client.message().expect("one of each");
     }
     for (what, cause, command) in [
-        ("queue:alone", "has no consumers", "courant ls messages queue:alone"),
-        ("queue:busy", "reached their prefetch limit", "courant ls subscriptions queue:busy"),
+        ("queue:alone", "has no consumers", "courant peek queue:alone"),
+        ("queue:busy", "reached their prefetch limit", "courant ls consumers queue:busy"),
         ("queue:paused", "the queue is paused", "courant resume queue:paused"),
-        ("queue:late", "are delayed. The next one is due in ", "courant ls messages queue:late"),
-        ("queue:keys", "the same ordering key", "courant ls messages queue:keys"),
+        ("queue:late", "All messages are delayed. The next", "courant peek queue:late --verbose"),
+        ("queue:keys", "the same ordering key", "courant peek queue:keys --verbose"),
         ("queue:full", "Publishers are blocked", "courant set queue:full max-length=2"),
         ("queue:dead", "has dead-lettered 1 message", "courant dlq ls queue:dead"),
         ("exchange:x --key other", "no binding", "courant ls bindings exchange:x"),
@@ -111,8 +111,8 @@ fn a_permission_that_lacks_is_named() {
         broker_of("reader", "configure = [\"#\"]\ninspect = [\"#\"]\n");
     broker.done(&format!("declare exchange x --token {token}"));
     let said = broker.done(&format!("explain exchange:x --token {token}"));
-    let expected = "You lack the publish permission for exchange x. Ask an administrator to add it \
-                    to the publish patterns of your role.\n";
+    let expected = "You lack the publish permission for exchange x. Ask an administrator for a \
+                    role whose publish patterns match it.\n";
     assert_eq!(said, expected);
 }
 
@@ -145,4 +145,23 @@ fn the_suggested_command_names_the_namespace_and_removes_nothing() {
     let command = explained.lines().find_map(|line| line.find("courant ").map(|at| &line[at..]));
     assert!(broker.shell(command.unwrap()).success().unwrap().contains("kept"), "{explained}");
     assert_eq!(broker.done("get queue:orders --namespace shop"), "kept\n");
+}
+
+#[test]
+fn the_holder_of_an_unacked_message_is_named() {
+    let broker = Broker::start();
+    broker.done("pub queue:q x --declare");
+    let mut client = broker.client();
+    client.line("SUB queue:q sub_id:s credit:5").expect("subscribed");
+    client.message().expect("a message");
+    explains(&broker, "queue:q", "message is held by ", "courant ls consumers queue:q");
+}
+
+#[test]
+fn a_user_who_cannot_read_messages_is_not_told_to() {
+    let grants = "configure = ['#']\ninspect = ['#']\npublish = ['#']\n";
+    let (broker, (_folder, token)) = broker_of("viewer", grants);
+    broker.done(&format!("pub queue:q x --declare --token {token}"));
+    let said = broker.done(&format!("explain queue:q --token {token}"));
+    assert!(said.ends_with("the queue has no consumers.\n"), "{said}");
 }
