@@ -16,7 +16,7 @@ use axum::http::request::Parts;
 use base64::Engine as _;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
-use courant::{Client, Credentials, Outlet, Principal, Refusal, Session};
+use courant::{Client, Credentials, Operations, Outlet, Principal, Refusal, Session};
 use serde::Deserialize;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -131,6 +131,22 @@ impl Caller {
             }
         }
         Ok(None)
+    }
+
+    /// Switches to one of the user's namespaces if the user has no permission in the requested one.
+    /// A namespace that exists is preferred.
+    pub(crate) fn in_own_namespace(mut self) -> Self {
+        let may_enter = |name: &str| self.principal.may_with_any(name) != Operations::NONE;
+        if may_enter(&self.namespace) {
+            return self;
+        }
+        let granted = self.principal.grants.iter().filter_map(|grant| grant.namespace.as_ref());
+        let mut own = granted.map(courant::Name::as_str).filter(|name| may_enter(name));
+        let existing = own.clone().find(|name| self.session_in(name).is_ok());
+        if let Some(name) = existing.or_else(|| own.next()).map(str::to_owned) {
+            self.namespace = name;
+        }
+        self
     }
 
     /// Returns the user and their permissions.

@@ -3,6 +3,7 @@
 //! Each frame is a four-byte length followed by its text, so that runs of live messages, which
 //! arrive as raw bytes, can also be split.
 
+use crate::refusal::CLOSED_BY_ADMIN;
 use courant::MessageId;
 use courant::{
     Alarm, Cause, Client, Flush, LiveFormat, LiveMessage, Message, Outlet, Refusal, Tag,
@@ -69,6 +70,7 @@ struct Held {
     taken: usize,
     /// Why the session ended.
     refusal: Option<Refusal>,
+    is_closed_by_admin: bool,
     /// Whether the receiving end has been dropped.
     is_abandoned: bool,
 }
@@ -102,6 +104,11 @@ impl Mailbox {
     pub(crate) fn new<F: Format>(format: Arc<F>, client: Client) -> (Self, Box<dyn Outlet>) {
         let shared = Arc::new(Shared::default());
         (Self(Arc::clone(&shared)), Box::new(Post { shared, format, client }))
+    }
+
+    /// Returns the reason to give the client for the error that ended its session.
+    pub(crate) fn reason(&self, refusal: Refusal) -> &'static str {
+        if self.0.lock().is_closed_by_admin { CLOSED_BY_ADMIN } else { refusal.summary() }
     }
 
     /// Waits for frames and moves them into an empty buffer. Fails once the session has ended.
@@ -163,6 +170,11 @@ impl<F: Format> Outlet for Post<F> {
 
     fn refused(&mut self, refusal: Refusal) {
         self.shared.lock().refusal = Some(refusal);
+    }
+
+    fn closed_by_admin(&mut self) {
+        self.shared.lock().is_closed_by_admin = true;
+        self.refused(Refusal::Closing);
     }
 
     fn bytes(&mut self, bytes: &mut Vec<u8>) {

@@ -415,6 +415,9 @@ pub(crate) struct Waiting {
     /// durable, this is an estimate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) enqueued: Option<u64>,
+    /// The priority that the publisher set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    priority: Option<u8>,
     /// The number of times that the message was delivered.
     deliveries: u16,
     /// The number of failed delivery attempts.
@@ -452,6 +455,7 @@ impl Waiting {
             state: message.state.as_str(),
             until,
             enqueued: None,
+            priority: properties.priority,
             deliveries: message.deliveries,
             failed: message.failed,
             reason: message.reason.clone(),

@@ -141,12 +141,16 @@ const LEASE: &str = "^([1-9][0-9]{2,6}ms|[1-9][0-9]{0,3}s?|[1-9][0-9]?m|[1-9]h)$
 
 /// How long to wait.
 pub(crate) fn wait() -> Schema {
-    text(TIME, "A duration, such as `20s`.").examples(["20s"]).build().into()
+    let about = "How long to wait for a message, such as `20s`, up to five minutes. By default, \
+                 the request does not wait.";
+    text(TIME, about).examples(["20s"]).build().into()
 }
 
 /// How long a claim lasts.
 pub(crate) fn lease() -> Schema {
-    text(LEASE, "A duration from 100ms to 12h, such as `30s`.").examples(["30s"]).build().into()
+    let about = "How long the claimed messages stay hidden from other consumers, from 100ms to \
+                 12h, such as `30s`. The default is the queue's `visibility` setting.";
+    text(LEASE, about).examples(["30s"]).build().into()
 }
 
 /// A duration in JSON: a string, a number of seconds, or null.

@@ -58,8 +58,8 @@ fn open(
         if let Some(mut socket) = pump(socket, far_end).await {
             let is_shutdown =
                 gate.is_stopped() || door.gate().is_stopped() || gate.broker.is_closing();
-            close(&mut socket, if is_shutdown { close_code::AWAY } else { close_code::NORMAL })
-                .await;
+            let code = if is_shutdown { close_code::AWAY } else { close_code::NORMAL };
+            close(&mut socket, code, "").await;
         }
         let _ = served.await;
         drop(permit);

@@ -35,11 +35,15 @@ pub(crate) struct Group {
 pub(crate) struct Groups {
     /// The groups, sorted by queue.
     groups: Vec<Group>,
-    /// Whether the groups cover all dead letters. The broker examines at most 10,000 messages.
+    /// Whether the groups cover all dead letters that the user may read. The broker examines at
+    /// most 10,000 messages.
     is_complete: bool,
 }
 
 /// List dead letters by cause
+///
+/// Covers only the dead-letter queues that the user may both inspect and consume from. A queue's
+/// first dead letters can take ten seconds to appear.
 #[utoipa::path(
     get, path = "/v1/dead-letters", tag = "dead letters",
     responses((status = 200, body = Groups), (status = "default", response = Refusals))

@@ -1,14 +1,14 @@
 //! The data of the dashboard's overview: the current user, the broker's status, and the last hour.
 
 use crate::http::caller::Caller;
-use crate::http::input::Path;
+use crate::http::input::{Path, Query};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::browse::Found;
 use crate::http::v1::view::{Rates, tenths, words};
 use axum::Json as Answer;
 use courant::{Operation, Point, Session, UserReport};
-use serde::Serialize;
-use utoipa::ToSchema;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 /// The current user.
 #[derive(Debug, Serialize, ToSchema)]
@@ -17,7 +17,7 @@ pub(crate) struct Me {
     user: String,
     /// Whether the broker has users and therefore requires a login.
     login: bool,
-    /// The namespace of this request.
+    /// The namespace that the permissions below apply to.
     namespace: String,
     /// The namespaces that the user may access.
     namespaces: Vec<String>,
@@ -30,12 +30,24 @@ pub(crate) struct Me {
     sees_all: bool,
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct Entry {
+    /// If the user has no permission in the requested namespace, describe one of the user's own
+    /// namespaces instead of failing.
+    #[serde(default)]
+    #[param(required = false)]
+    any_namespace: bool,
+}
+
 /// Get the current user and their permissions
 #[utoipa::path(
     get, path = "/v1/me", tag = "overview",
+    params(Entry),
     responses((status = 200, body = Me), (status = "default", response = Refusals))
 )]
-pub(crate) async fn me(caller: Caller) -> Result<Answer<Me>, Problem> {
+pub(crate) async fn me(caller: Caller, Query(entry): Query<Entry>) -> Result<Answer<Me>, Problem> {
+    let caller = if entry.any_namespace { caller.in_own_namespace() } else { caller };
     let session = caller.session()?;
     let view = session.view()?;
     let on_all = |one: &Operation| caller.principal().may_with_all(*one, caller.namespace());
@@ -172,7 +184,8 @@ pub(crate) struct Overview {
     disk: Option<Disk>,
     /// Memory usage, or null without the inspect permission for the whole namespace.
     memory: Option<Memory>,
-    /// Up to ten queues that make no progress, the longest first.
+    /// Up to ten queues that make no progress, the longest first. If ten are listed, there may be
+    /// more.
     stuck: Vec<Stuck>,
 }
 

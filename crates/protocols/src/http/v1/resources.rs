@@ -236,6 +236,8 @@ pub(crate) async fn list_bindings(
 }
 
 /// List sessions
+///
+/// The list is empty without the inspect permission for the whole namespace.
 #[utoipa::path(
     get, path = "/v1/sessions", tag = "overview",
     params(Place),

@@ -40,6 +40,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a client may take to answer a Close frame.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
+/// The longest reason that fits in a Close frame.
+const REASON_BYTES_MAX: usize = 123;
+
 /// The fields that every request has.
 #[derive(Debug, Default, Deserialize)]
 struct Asked<'a> {
@@ -230,29 +233,31 @@ pub(crate) async fn run(
     mailbox: &Mailbox,
     client: &mut impl Listener,
 ) -> bool {
-    let Some(code) = denial::scope(exchange(&mut socket, mailbox, client)).await else {
+    let Some((code, reason)) = denial::scope(exchange(&mut socket, mailbox, client)).await else {
         return false;
     };
-    close(&mut socket, code).await;
+    close(&mut socket, code, reason).await;
     true
 }
 
 /// Ends a WebSocket with a Close frame, or with the reply to the client's.
-pub(crate) async fn close(socket: &mut WebSocket, code: u16) {
+pub(crate) async fn close(socket: &mut WebSocket, code: u16, reason: &str) {
+    let reason = reason.get(..REASON_BYTES_MAX).unwrap_or(reason).into();
     let closed = async {
-        let _ = socket.send(Sent::Close(Some(CloseFrame { code, reason: "".into() }))).await;
+        let _ = socket.send(Sent::Close(Some(CloseFrame { code, reason }))).await;
         // Reading sends a reply that is pending, and waits for the client's.
         while let Some(Ok(_)) = socket.recv().await {}
     };
     let _ = tokio::time::timeout(CLOSE_WITHIN, closed).await;
 }
 
-/// Exchanges messages until one side ends. Returns the close code, or `None` if the client is lost.
+/// Exchanges messages until one side ends. Returns the close code and reason, or `None` if the
+/// client is lost.
 async fn exchange(
     socket: &mut WebSocket,
     mailbox: &Mailbox,
     client: &mut impl Listener,
-) -> Option<u16> {
+) -> Option<(u16, &'static str)> {
     let mut taken = Vec::new();
     let mut is_asked = false;
     loop {
@@ -264,14 +269,15 @@ async fn exchange(
                     Some(Ok(Sent::Text(text))) => client.hear(text.as_bytes()).await,
                     Some(Ok(Sent::Binary(bytes))) => client.hear(&bytes).await,
                     Some(Ok(Sent::Ping(_) | Sent::Pong(_))) => {}
-                    Some(Ok(Sent::Close(_))) => return Some(close_code::NORMAL),
+                    Some(Ok(Sent::Close(_))) => return Some((close_code::NORMAL, "")),
                     Some(Err(_)) | None => return None,
                 }
             }
             there = mailbox.take(&mut taken) => {
                 if let Err(refusal) = there {
                     let is_shutdown = refusal == Refusal::Closing;
-                    return Some(if is_shutdown { close_code::AWAY } else { close_code::POLICY });
+                    let code = if is_shutdown { close_code::AWAY } else { close_code::POLICY };
+                    return Some((code, mailbox.reason(refusal)));
                 }
                 for frame in frames(&taken) {
                     let text = String::from_utf8_lossy(frame).into_owned();
@@ -288,7 +294,7 @@ async fn exchange(
                     return None;
                 }
             }
-            () = client.stopped() => return Some(close_code::AWAY),
+            () = client.stopped() => return Some((close_code::AWAY, Refusal::Closing.summary())),
         }
     }
 }

@@ -176,6 +176,6 @@ impl Worker {
     }
 }
 
-fn session_word(id: SessionId) -> String {
+pub(super) fn session_word(id: SessionId) -> String {
     format!("{}.{}", id.0.index, id.0.generation)
 }

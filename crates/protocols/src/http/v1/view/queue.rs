@@ -1,5 +1,6 @@
 //! The JSON representation of a queue.
 
+use super::activity::session_word;
 use super::{Policies, Rates, words};
 use courant::{ListedQueue, View};
 use serde::Serialize;
@@ -26,6 +27,9 @@ pub(crate) struct Queue {
     pub(crate) retained_bytes: u64,
     /// The number of consumers.
     pub(crate) subscriptions: u32,
+    /// The ID of the session that owns the queue. It is absent unless the queue is exclusive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) owner: Option<String>,
     /// The queue's own settings, without the effect of policies.
     #[schema(value_type = BTreeMap<String, Json>)]
     pub(crate) policies: Policies,
@@ -86,6 +90,7 @@ impl Queue {
             retained: counts.retained,
             retained_bytes: counts.retained_bytes,
             subscriptions: counts.subscriptions,
+            owner: queue.owner.map(session_word),
             policies: Policies::of(&queue.policies),
             applied: None,
             left: left.collect(),
