@@ -1,4 +1,6 @@
 /** Sends requests to the broker with this tab's credentials. */
+import { describe, type Failure } from "./errors.ts";
+import { parseJson } from "./json.ts";
 
 /** A failed request. The status is 0 if the broker did not respond or was not contacted. */
 export class ApiError extends Error {
@@ -38,6 +40,10 @@ function loginKey(): string {
 export function logIn(user: string, password: string): void {
   const bytes = new TextEncoder().encode(`${user}:${password}`);
   sessionStorage.setItem(loginKey(), btoa(String.fromCharCode(...bytes)));
+}
+
+export function isLoggedIn(): boolean {
+  return sessionStorage.getItem(loginKey()) !== null;
 }
 
 export function logOut(): void {
@@ -99,10 +105,10 @@ export async function request<T>(
   if (response.status === 401) onLogin();
   const text = await response.text();
   const isJson = response.headers.get("Content-Type")?.includes("json") ?? false;
-  const parsed: unknown = isJson && text ? JSON.parse(text) : undefined;
+  const parsed: unknown = isJson && text ? parseJson(text) : undefined;
   if (response.ok) return parsed as T;
-  const { detail } = (parsed ?? {}) as { detail?: string };
-  throw new ApiError(response.status, detail ?? `The broker returned HTTP ${response.status}.`);
+  const detail = `The broker returned HTTP ${response.status}.`;
+  throw new ApiError(response.status, describe({ detail, ...parsed as Partial<Failure> }));
 }
 
 /** Like `request`, but refreshes the page's data afterward. */

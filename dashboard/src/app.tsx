@@ -5,7 +5,7 @@ import { render, type FunctionComponent, type JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Me } from "./types.ts";
 import {
-  request, logOut, reason, ApiError, setNamespace, whenResponded, whenLoginIsNeeded,
+  request, isLoggedIn, logOut, reason, ApiError, setNamespace, whenResponded, whenLoginIsNeeded,
 } from "./api.ts";
 import { showControls } from "./controls.ts";
 import { Notes } from "./dialog.tsx";
@@ -24,7 +24,7 @@ import { SchedulesPage } from "./pages/schedules.tsx";
 import { StoragePage } from "./pages/storage.tsx";
 import { UsersPage } from "./pages/users.tsx";
 import { Empty, Page, Problem } from "./components.tsx";
-import { link, namespaceOf, useRoute, type Route } from "./route.ts";
+import { link, namespaceOf, parse, setQuery, useRoute, type Route } from "./route.ts";
 
 type PageOf = FunctionComponent<{ route: Route }>;
 
@@ -43,18 +43,27 @@ const PAGES: { path: string; name: string; page: PageOf; one?: PageOf; needsAll?
 ];
 
 function App(): JSX.Element {
-  const namespace = namespaceOf(useRoute());
+  const route = useRoute();
+  const namespace = namespaceOf(route);
   const [me, setMe] = useState<Me | null>(null);
   const [needsLogin, setNeedsLogin] = useState(false);
   const [problem, setProblem] = useState("");
   const [isReachable, setReachable] = useState(true);
   const identify = async () => {
     try {
-      setMe(await request<Me>("GET", "me"));
+      // Unless the URL names a namespace, the broker picks one that the user may use.
+      const isNamed = parse(location.hash).query.has("namespace");
+      const found = await request<Me>("GET", isNamed ? "me" : "me?any_namespace=true");
+      if (!isNamed && found.namespace !== "/") {
+        setNamespace(found.namespace);
+        setQuery({ namespace: found.namespace });
+      }
+      setMe(found);
       setNeedsLogin(false);
       setProblem("");
     } catch (problem) {
       if (problem instanceof ApiError && problem.status === 401) return;
+      setNeedsLogin(false);
       setProblem(reason(problem));
       setTimeout(() => void identify(), 5000);
     }
@@ -68,22 +77,23 @@ function App(): JSX.Element {
   useEffect(() => {
     setNamespace(namespace);
     void identify();
-  }, [namespace]);
+  }, [namespace, route.query.has("namespace")]);
+  const signOut = () => {
+    logOut();
+    setMe(null);
+    setNeedsLogin(true);
+  };
   if (needsLogin) return <Login then={identify} />;
   if (problem) {
     return (
       <main class="alone">
         <Problem text={problem} />
         <p><a href="#/">Go to the overview</a></p>
+        {isLoggedIn() && <p><button type="button" onClick={signOut}>Log out</button></p>}
       </main>
     );
   }
   if (me?.namespace !== namespace) return <main class="alone" aria-busy="true" />;
-  const signOut = () => {
-    logOut();
-    setMe(null);
-    setNeedsLogin(true);
-  };
   return (
     <CurrentUser.Provider value={me} key={namespace}>
       <Frame me={me} signOut={signOut} isReachable={isReachable} />
@@ -156,7 +166,9 @@ function Account({ me, signOut }: Pick<FrameProps, "me" | "signOut">): JSX.Eleme
           <select
             value={me.namespace}
             onChange={(event) => {
-              location.hash = link([], { namespace: event.currentTarget.value });
+              // Stay on the page, but leave an item, which the other namespace may not have.
+              const page = parse(location.hash).path.slice(0, 1);
+              location.hash = link(page, { namespace: event.currentTarget.value });
             }}
           >
             {me.namespaces.map((name) => <option key={name} value={name}>{name}</option>)}

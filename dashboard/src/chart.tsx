@@ -2,6 +2,7 @@
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
+import { moment } from "./format.ts";
 import type { History } from "./types.ts";
 
 export interface Line {
@@ -55,7 +56,7 @@ export function Chart({ title, history, lines, format }: ChartProps): JSX.Elemen
     <figure class="chart">
       <figcaption>
         <h2>{title}</h2>
-        <span class="hint">{index === null ? "now" : clock(times[shown] ?? 0)}</span>
+        <span class="hint">{index === null ? "now" : moment((times[shown] ?? 0) * 1000)}</span>
         <ul class="legend">
           {lines.map((line, at) => (
             <li key={line.of}>

@@ -5,6 +5,7 @@ import { visible } from "./controls.ts";
 import { count, exact, moment, nameOf, rate, span } from "./format.ts";
 import { link, setQuery } from "./route.ts";
 import type { Page as PageOf } from "./types.ts";
+import { useMayAll } from "./user.ts";
 
 interface Children { children?: ComponentChildren }
 
@@ -138,6 +139,12 @@ export function Empty(props: { action?: ComponentChildren } & Children): JSX.Ele
       {props.action}
     </div>
   );
+}
+
+/** The text of an empty list. It does not claim that there are none if some may be hidden. */
+export function NoneVisible({ what, children }: { what: string } & Children): JSX.Element {
+  if (useMayAll("inspect")) return <>{children}</>;
+  return <>There are no {what} that you have permission to inspect.</>;
 }
 
 /** A search field whose text is the `search` parameter of the page's URL. */

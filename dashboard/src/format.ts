@@ -109,8 +109,8 @@ const PROTOCOLS: Record<string, string> = {
   binary: "native binary",
   amqp: "AMQP",
   mqtt: "MQTT",
-  http: "HTTP",
-  websocket: "WebSocket",
+  // Single HTTP requests are never listed.
+  http: "WebSocket or SSE",
 };
 
 /** Returns the display name of a protocol. */

@@ -5,6 +5,7 @@
  */
 import type { Binding, Exchange, Rule } from "./types.ts";
 import { nameOf } from "./format.ts";
+import { writeValue } from "./headers.ts";
 
 export interface Edge {
   /** Both ends have the form `exchange:NAME` or `queue:NAME`. */
@@ -57,8 +58,11 @@ export function ruleText(rule: Rule): string {
   if (rule.weight !== undefined) return `weight ${rule.weight}`;
   const headers = Object.entries(rule.headers ?? {});
   if (headers.length === 0) return "";
-  const joint = rule.match?.startsWith("any") ? " or " : " and ";
-  return headers.map(([name, value]) => `${name}=${String(value ?? "…")}`).join(joint);
+  const isAny = rule.match?.startsWith("any");
+  const terms = headers.map(([name, value]) =>
+    `${name}=${value === null ? "…" : writeValue(value)}`);
+  // A single term has no conjunction that would show the mode.
+  return terms.join(isAny ? " or " : " and ") + (isAny && terms.length === 1 ? " (any)" : "");
 }
 
 /** Returns an edge for each binding and for each alternate exchange. */

@@ -13,7 +13,7 @@ export function Login({ then }: { then: () => Promise<void> }): JSX.Element {
     event.preventDefault();
     logIn(user, password);
     try {
-      await request("GET", "me");
+      await request("GET", "me?any_namespace=true");
       await then();
     } catch (problem) {
       logOut();

@@ -1,5 +1,6 @@
 /** Formats message bodies, reads dead-letter headers, and matches messages against a filter. */
 import type { HeaderValue, Message, QueuedMessage } from "./types.ts";
+import { valueText } from "./headers.ts";
 
 /** Longer bodies are not reformatted. */
 const PRETTY_MAX = 1_000_000;
@@ -45,7 +46,7 @@ export function hexadecimal(binary: string): string {
 
 /** Returns a dead-letter header, such as `queue` or `cause`. Empty for other messages. */
 export function death(message: Message, name: string): string {
-  return String(message.headers?.[`dead-letter-${name}`] ?? "");
+  return valueText(message.headers?.[`dead-letter-${name}`] ?? "");
 }
 
 /** Returns the publisher's headers, without the dead-letter headers. */
@@ -60,10 +61,12 @@ export function sizeOf({ payload, payload_base64 }: Message): number {
   return new TextEncoder().encode(payload ?? "").length;
 }
 
-/** Returns the number of deliveries. For a dead letter, these are the ones that failed earlier. */
+/** Returns the number of deliveries. For a dead letter, these are the ones in its old queue. */
 export function attemptsOf({ message, deliveries, state }: QueuedMessage): number {
-  // The broker's count does not include a delivery that is still unacked.
-  return Number(death(message, "attempts")) || deliveries + Number(state === "delivered");
+  // The broker counts neither a reject as a failed attempt, nor a delivery that is still unacked.
+  const isRejected = death(message, "cause") === "rejected";
+  const before = Number(death(message, "attempts")) + Number(isRejected);
+  return before || deliveries + Number(state === "delivered");
 }
 
 export interface Filter {
@@ -77,7 +80,8 @@ export interface Filter {
 export function matches(one: QueuedMessage, { text, state }: Filter): boolean {
   if (state && one.state !== state) return false;
   const { payload, key, correlation_id, headers } = one.message;
-  const lines = Object.entries(headers ?? {}).map(([name, value]) => `${name}: ${String(value)}`);
+  const all = Object.entries(headers ?? {});
+  const lines = all.map(([name, value]) => `${name}: ${valueText(value)}`);
   const wanted = text.trim().toLowerCase();
   return [one.id, key, correlation_id, one.user, one.client_id, one.reason, ...lines, payload]
     .some((field) => field?.toLowerCase().includes(wanted));

@@ -110,6 +110,8 @@ export interface Queue {
   retained: number;
   retained_bytes: number;
   subscriptions: number;
+  /** The ID of the connection that owns an exclusive queue. */
+  owner?: string;
   /** The queue's own settings. `inEffect` returns those that apply. */
   policies: Settings;
   /** Absent if no policy matches the queue. */
@@ -199,7 +201,12 @@ export interface Worker {
   ready: number;
 }
 
-export type HeaderValue = string | number | boolean | null;
+/** A number that JavaScript cannot hold unchanged. `JSON.stringify` writes its digits. */
+export interface ExactNumber {
+  rawJSON: string;
+}
+
+export type HeaderValue = string | number | ExactNumber | boolean | null;
 
 export interface Message {
   exchange?: string;
@@ -221,6 +228,7 @@ export interface QueuedMessage {
   until?: number | null;
   /** When the message entered the queue. */
   enqueued?: number;
+  priority?: number;
   deliveries: number;
   failed: number;
   reason?: string;

@@ -13,9 +13,13 @@ export const CurrentUser = createContext<Me>({
 });
 
 /** Checks permissions on a resource or, without one, on at least one name in the namespace. */
-export function useMay(resource?: { may?: Permission[] }): (permission: Permission) => boolean {
+export function useMay(
+  resource?: { may?: Permission[]; owner?: string },
+): (permission: Permission) => boolean {
   const me = useContext(CurrentUser);
-  return (permission) => (resource?.may ?? me.may).includes(permission);
+  // Only the connection that owns an exclusive queue can read or change it.
+  const denied: Permission[] = resource?.owner ? ["consume", "configure"] : [];
+  return (wanted) => (resource?.may ?? me.may).includes(wanted) && !denied.includes(wanted);
 }
 
 /** Returns true if the user has a permission on every name in the namespace. */

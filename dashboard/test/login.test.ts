@@ -156,7 +156,7 @@ test("a login is not sent to a broker under another base path", async (t) => {
   await page.getByLabel("Password").fill("secret");
   await reader.click(reader.button("Log in"));
   await reader.reads("Longest queues");
-  const sent = page.waitForRequest(`${proxy.url}/two/v1/me`);
+  const sent = page.waitForRequest(`${proxy.url}/two/v1/me?any_namespace=true`);
   await page.goto(`${proxy.url}/two/`);
   assert.equal((await sent).headers().authorization, undefined);
   // Without a login, the broker answers 401 and the page asks for one.

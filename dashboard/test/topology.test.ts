@@ -50,7 +50,7 @@ test("a queue is created with its settings, and a conflict is explained", async 
   await page.locator("#setting-max_attempts").fill("3");
   await reader.isUsable();
   await reader.shoot("new-queue");
-  await submit(reader, "Create the queue", "Declared queue jobs/eu.");
+  await submit(reader, "Create the queue", 'Created queue "jobs/eu".');
   await page.getByRole("heading", { name: "jobs/eu" }).waitFor();
   await reader.reads("transient");
   const { policies } = await get<Queue>("queues/jobs%2Feu");
@@ -60,8 +60,8 @@ test("a queue is created with its settings, and a conflict is explained", async 
   await reader.click(reader.button("New queue"));
   await page.getByLabel("Name", { exact: true }).fill("jobs/eu");
   await reader.click(reader.button("Create the queue"));
-  await page.getByRole("dialog").getByRole("alert").getByText(/jobs\/eu/).waitFor();
-  reader.forgive(/^409 /);
+  await page.getByRole("dialog").getByRole("alert").getByText(/it already exists/).waitFor();
+  reader.forgive(/^404 .*queues/);
   await reader.leave();
 });
 
@@ -74,7 +74,8 @@ test("an exchange is created, bound, published to, unbound and deleted", async (
   await page.getByLabel(/^Type/).selectOption("topic");
   await reader.isUsable();
   await reader.shoot("new-exchange");
-  await submit(reader, "Create the exchange", "Declared exchange orders.");
+  await submit(reader, "Create the exchange", 'Created exchange "orders".');
+  reader.forgive(/^404 .*exchanges/);
   assert.equal((await get<Exchange>("exchanges/orders")).kind, "topic");
 
   for (const key of ["*.paid", "*.refunded"]) {

@@ -43,6 +43,8 @@ interface Sender {
   result: Result | undefined;
   start: (request: Prepared) => void;
   cancel: () => void;
+  /** Removes the result of a finished request. */
+  clear: () => void;
 }
 
 /** Runs one request at a time. Leaving the page cancels it. */
@@ -56,7 +58,10 @@ export function useSender(): Sender {
     running.current = new AbortController();
     void run(request, running.current.signal, setResult).finally(() => { running.current = null; });
   };
-  return { result, start, cancel };
+  const clear = () => {
+    if (!running.current) setResult(undefined);
+  };
+  return { result, start, cancel, clear };
 }
 
 /** Indents compact JSON without parsing it, which would round large integers. */

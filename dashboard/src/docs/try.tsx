@@ -152,7 +152,7 @@ export function TryIt({ operation }: { operation: Operation }): JSX.Element {
   const [draft, setDraft] = useState(() => initialDraft(operation));
   const [credentials, setCredentials] = useState(shared.credentials);
   const form = useRef<HTMLFormElement>(null);
-  const { result, start, cancel } = useSender();
+  const { result, start, cancel, clear } = useSender();
   let request: Prepared | undefined;
   let problem = "";
   try {
@@ -162,6 +162,7 @@ export function TryIt({ operation }: { operation: Operation }): JSX.Element {
   }
   const send = () => {
     if (form.current?.reportValidity() && request) start(request);
+    else clear();
   };
   // Enter in a field sends only requests that change nothing. A stream can acknowledge messages.
   const isSafe = operation.method === "GET" && !isStream(operation);
@@ -173,7 +174,7 @@ export function TryIt({ operation }: { operation: Operation }): JSX.Element {
   return (
     <section class="card try" aria-labelledby="try-it">
       <h2 id="try-it">Try it</h2>
-      <form ref={form} onSubmit={submit}>
+      <form ref={form} noValidate onSubmit={submit}>
         <DraftInputs operation={operation} value={draft} set={setDraft} />
         <CredentialInputs
           value={credentials}

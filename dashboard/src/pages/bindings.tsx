@@ -2,7 +2,9 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import { change, withQuery } from "../api.ts";
-import { Card, Empty, Field, Pending, ResourceLink, Table, Truncated } from "../components.tsx";
+import {
+  Card, Empty, Field, NoneVisible, Pending, ResourceLink, Table, Truncated,
+} from "../components.tsx";
 import { Dialog, notify } from "../dialog.tsx";
 import { nameOf } from "../format.ts";
 import { ruleText } from "../graph.ts";
@@ -56,7 +58,9 @@ export function Bindings(props: BindingsProps): JSX.Element {
   return (
     <Card title={title} side={mayChange && add}>
       {!data && <Pending problem={problem} />}
-      {data && shown.length === 0 && <Empty>{children}</Empty>}
+      {data && shown.length === 0 && (
+        <Empty><NoneVisible what="bindings here">{children}</NoneVisible></Empty>
+      )}
       {shown.length > 0 && (
         <Table label={title} head={head}>
           {shown.map((one) => (

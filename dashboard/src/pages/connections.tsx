@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { at, change, refresh } from "../api.ts";
 import {
-  Ago, Count, Empty, Page, Pending, Rate, Search, Table, Tag, Truncated,
+  Ago, Count, Empty, NoneVisible, Page, Pending, Rate, Search, Table, Tag, Truncated,
 } from "../components.tsx";
 import { Dialog, notify } from "../dialog.tsx";
 import { bytes, contains, nameOf, plural, protocol } from "../format.ts";
@@ -20,6 +20,7 @@ const EVERY_MS = 3000;
 export function ConnectionsPage({ route }: { route: Route }): JSX.Element {
   const showsConsumers = route.query.get("show") === "consumers";
   const search = route.query.get("search") ?? "";
+  const seesAll = useMayAll("inspect");
   const tabs = [
     { name: "Connections", show: "", isHere: !showsConsumers },
     { name: "Consumers", show: "consumers", isHere: showsConsumers },
@@ -37,10 +38,15 @@ export function ConnectionsPage({ route }: { route: Route }): JSX.Element {
           </a>
         ))}
       </nav>
-      <div class="tools">
-        <Search label={showsConsumers ? "Search consumers" : "Search connections"} value={search} />
-      </div>
-      {showsConsumers ? <AllConsumers search={search} /> : <AllConnections search={search} />}
+      {(showsConsumers || seesAll) && (
+        <div class="tools">
+          <Search label={`Search ${showsConsumers ? "consumers" : "connections"}`} value={search} />
+        </div>
+      )}
+      {showsConsumers && <AllConsumers search={search} />}
+      {!showsConsumers && (seesAll ? <AllConnections search={search} /> : (
+        <Empty>Listing connections requires the inspect permission for the whole namespace.</Empty>
+      ))}
     </Page>
   );
 }
@@ -50,7 +56,9 @@ function AllConsumers({ search }: { search: string }): JSX.Element {
   if (!data) return <Pending problem={problem} />;
   const isShown = (one: Consumer) =>
     contains(search, clientName(one), nameOf(one.to), protocol(one.door));
-  const none = search ? `No consumer matches “${search}”.` : "There are no consumers.";
+  const none = search
+    ? `No consumer matches “${search}”.`
+    : <NoneVisible what="consumers">There are no consumers.</NoneVisible>;
   return (
     <>
       {data.items.some(isShown)
@@ -69,12 +77,13 @@ function AllConnections({ search }: { search: string }): JSX.Element {
   const settled = useRates(data?.items, (one) => one.session, (one) => one.settled);
   if (!data) return <Pending problem={problem} />;
   const found = data.items.filter((one) =>
-    contains(search, clientName(one), one.user, one.source, protocol(one.door)));
+    contains(search, one.client_id, `connection ${one.session}`, one.user, one.source,
+      protocol(one.door)));
   const none = search ? `No connection matches “${search}”.` : "No clients are connected.";
   return (
     <>
       {found.length === 0 ? <Empty>{none}</Empty> : (
-        <Table label="Connections" head={<Head />}>
+        <Table label="Connections" head={<Head mayClose={mayClose} />}>
           {found.map((one) => (
             <Row
               key={one.session}
@@ -91,7 +100,7 @@ function AllConnections({ search }: { search: string }): JSX.Element {
   );
 }
 
-function Head(): JSX.Element {
+function Head({ mayClose }: { mayClose: boolean }): JSX.Element {
   return (
     <>
       <th>Client</th>
@@ -102,7 +111,7 @@ function Head(): JSX.Element {
       <th class="number wide">Publish rate</th>
       <th class="number wide">Ack rate</th>
       <th class="number wide">Send buffer</th>
-      <th><span class="unseen">Actions</span></th>
+      {mayClose && <th><span class="unseen">Actions</span></th>}
     </>
   );
 }
@@ -117,13 +126,16 @@ interface RowProps {
 function Row({ one, rates: [published, settled], close }: RowProps): JSX.Element {
   const [isOpen, setOpen] = useState(false);
   const { channels } = one;
+  const origin = [one.user, one.source].filter(Boolean).join(" from ");
+  // Many clients share a name, which is often that of their library.
+  const id = one.client_id && `connection ${one.session}`;
   return (
     <>
       <tr>
         <th scope="row">
           {clientName(one)}
           {one.stalled && <Tag isBad>not reading</Tag>}
-          <span class="hint under">{[one.user, one.source].filter(Boolean).join(" from ")}</span>
+          <span class="hint under">{[origin, id].filter(Boolean).join(", ")}</span>
           {channels.length > 0 && (
             <button class="quiet small disclosure" aria-expanded={isOpen}
               onClick={() => { setOpen(!isOpen); }}>
@@ -138,17 +150,19 @@ function Row({ one, rates: [published, settled], close }: RowProps): JSX.Element
         <td class="number wide"><Rate of={published} /></td>
         <td class="number wide"><Rate of={settled} /></td>
         <td class="number wide">{bytes(one.held_bytes)}</td>
-        <td class="number">
-          {close && (
+        {close && (
+          <td class="number">
             <button class="quiet small" aria-label={`Close ${clientName(one)}`} onClick={close}>
               Close
             </button>
-          )}
-        </td>
+          </td>
+        )}
       </tr>
       {isOpen && channels.length > 0 && (
         <tr class="expanded">
-          <td colSpan={9}><Channels of={channels} label={`Channels of ${one.session}`} /></td>
+          <td colSpan={close ? 9 : 8}>
+            <Channels of={channels} label={`Channels of ${one.session}`} />
+          </td>
         </tr>
       )}
     </>
@@ -162,7 +176,7 @@ function Channels({ of, label }: { of: Channel[]; label: string }): JSX.Element 
       <th class="number">Consumers</th>
       <th class="number">Unacked</th>
       <th class="number wide">Published</th>
-      <th class="number wide">Acked</th>
+      <th class="number wide">Acked, nacked or rejected</th>
     </>
   );
   return (

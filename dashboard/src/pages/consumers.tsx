@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import type { Consumer } from "../types.ts";
 import { Ago, Count, Rate, ResourceLink, Table, Tag } from "../components.tsx";
 import { useRates } from "../rates.ts";
-import { plural, protocol } from "../format.ts";
+import { exact, plural, protocol } from "../format.ts";
 
 /** A consumer is slow if it leaves a message unacked for longer than this. */
 const SLOW_MS = 10_000;
@@ -93,7 +93,7 @@ function Row({ one, rate, isOfOne }: RowProps): JSX.Element {
       <td class="wide short">{protocol(one.door)}</td>
       <td class="number"><Rate of={rate} /></td>
       <td class="number wide"><Count of={one.open} /></td>
-      <td class="number wide">{prefetch ? <Count of={prefetch} /> : "–"}</td>
+      <td class="number wide">{prefetch ? exact(prefetch) : "–"}</td>
       <td class="number wide">{one.oldest ? <Ago since={one.oldest} /> : "–"}</td>
     </tr>
   );

@@ -1,6 +1,7 @@
 /** The properties, headers and body of a message. All of them are rendered as plain text. */
 import type { JSX } from "preact";
 import type { Message } from "../types.ts";
+import { valueText, writeValue } from "../headers.ts";
 import { hexadecimal, ownHeaders, pretty } from "../message.ts";
 import { bytes } from "../format.ts";
 
@@ -16,7 +17,9 @@ export function Pairs({ of }: { of: Record<string, string | null | undefined> })
 }
 
 export function Content({ of }: { of: Message }): JSX.Element {
-  const headers = Object.entries(ownHeaders(of));
+  // The broker keeps these two AMQP properties as headers.
+  const { "amqp-message-id": id, "amqp-type": type, ...others } = ownHeaders(of);
+  const headers = Object.entries(others);
   const binary = of.payload_base64 ? atob(of.payload_base64) : null;
   return (
     <>
@@ -26,13 +29,15 @@ export function Content({ of }: { of: Message }): JSX.Element {
         "Correlation ID": of.correlation_id,
         "Reply to": of.reply_to,
         "App ID": of.app_id,
+        "AMQP message ID": valueText(id ?? ""),
+        "AMQP type": valueText(type ?? ""),
       }} />
       {headers.length > 0 && (
         <dl class="pairs headers" aria-label="Headers">
           {headers.map(([name, value]) => (
             <div key={name}>
               <dt><code>{name}</code></dt>
-              <dd>{value === null ? "(present)" : String(value)}</dd>
+              <dd>{value === null ? "(present)" : writeValue(value)}</dd>
             </div>
           ))}
         </dl>

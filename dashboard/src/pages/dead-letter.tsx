@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import type { QueuedMessage } from "../types.ts";
 import { at, change, ApiError } from "../api.ts";
 import { attempt, Dialog, notify } from "../dialog.tsx";
+import { describe, type Failure } from "../errors.ts";
 import { readHeaders, writeHeaders } from "../headers.ts";
 import { death, ownHeaders, pretty } from "../message.ts";
 import { Field } from "../components.tsx";
@@ -16,15 +17,15 @@ interface DeadLetterProps {
 }
 
 interface Failures {
-  refused: { problem: { status: number; detail: string } }[];
+  refused: { problem: Failure & { status: number } }[];
 }
 
 /** Throws the first error of a request that reports a result for each message. */
 function check({ refused: [first] }: Failures): void {
-  if (first) throw new ApiError(first.problem.status, first.problem.detail);
+  if (first) throw new ApiError(first.problem.status, describe(first.problem));
 }
 
-/** Returns false if a header has an integer that is too large for JavaScript to preserve. */
+/** Returns false if a header has a large integer that an older browser has rounded. */
 function isExact({ message }: QueuedMessage): boolean {
   const values = Object.values(ownHeaders(message));
   return values.every((value) => !Number.isInteger(value) || Number.isSafeInteger(value));
@@ -39,9 +40,9 @@ export function DeadLetterActions({ queue, message }: DeadLetterProps): JSX.Elem
   return (
     <>
       <button class="small primary" onClick={redrive}>Redrive</button>
-      {isExact(message) && (
-        <button class="small" onClick={() => { setOpen(true); }}>Edit and redrive</button>
-      )}
+      {isExact(message)
+        ? <button class="small" onClick={() => { setOpen(true); }}>Edit and redrive</button>
+        : <span class="hint">Editing needs a newer browser, to keep a large integer exact.</span>}
       {isOpen && (
         <Editor queue={queue} message={message} close={() => { setOpen(false); }} />
       )}
@@ -50,7 +51,7 @@ export function DeadLetterActions({ queue, message }: DeadLetterProps): JSX.Elem
 }
 
 function Editor(props: DeadLetterProps & { close: () => void }): JSX.Element {
-  const { queue, message: { id, message } } = props;
+  const { queue, message: { id, message, priority } } = props;
   const shown = pretty(message.payload ?? "");
   const [body, setBody] = useState(shown);
   const [headers, setHeaders] = useState(writeHeaders(ownHeaders(message)));
@@ -58,7 +59,7 @@ function Editor(props: DeadLetterProps & { close: () => void }): JSX.Element {
   const act = async () => {
     const { content_type, content_encoding, correlation_id, reply_to, app_id, timestamp } = message;
     const properties = {
-      content_type, content_encoding, correlation_id, reply_to, app_id, timestamp,
+      content_type, content_encoding, correlation_id, reply_to, app_id, timestamp, priority,
       headers: readHeaders(headers),
     };
     const payload: Pick<NewMessage, "payload" | "payload_base64"> = message.payload_base64

@@ -1,10 +1,11 @@
 /** Dead letters, grouped by cause and error, and the messages of one group. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { DeadGroup } from "../types.ts";
+import type { DeadGroup, Overview, Page as PageOf } from "../types.ts";
+import { at, withQuery } from "../api.ts";
 import { useLive } from "../live.ts";
-import { useMay } from "../user.ts";
-import { Ago, Count, Empty, Page, Pending, Table } from "../components.tsx";
+import { useMay, useMayAll } from "../user.ts";
+import { Ago, Count, Empty, NoneVisible, Page, Pending, Table } from "../components.tsx";
 import { link, type Route } from "../route.ts";
 import { cause, nameOf, plural, sentence } from "../format.ts";
 import { Messages } from "./messages.tsx";
@@ -29,6 +30,9 @@ function AllGroups(): JSX.Element {
   const { data, problem } = useLive<Groups>("dead-letters");
   const [selection, select] = useState<Selection | null>(null);
   const may = useMay();
+  // Grouping reads the messages, but the overview counts them with only the inspect permission.
+  const readsAll = useMayAll("consume");
+  const counted = useLive<Overview>(readsAll ? null : "overview").data?.dead_letters ?? 0;
   if (!data) return <Page title="Dead letters"><Pending problem={problem} /></Page>;
   const head = (
     <>
@@ -46,10 +50,23 @@ function AllGroups(): JSX.Element {
       about={total > 0 && <span class="hint">{plural(total, "message")}</span>}
     >
       <Workers />
-      {data.groups.length === 0 && (
+      {!readsAll && (
+        <p class="callout">
+          {counted > total && `Dead-letter queues hold ${plural(counted, "message")}. `}
+          Listing dead letters requires the consume permission on their queue, which you
+          {may("consume") ? " have only for some queues." : " do not have."}
+        </p>
+      )}
+      {readsAll && data.groups.length === 0 && (
         <Empty>
-          There are no dead letters. To keep the messages that fail, set “Maximum attempts” or a
-          “Dead-letter destination” in the settings of a <a href={link(["queues"])}>queue</a>.
+          <NoneVisible what="dead letters">There are no dead letters.</NoneVisible> New ones can
+          take ten seconds to appear. A <a href={link(["queues"])}>queue</a> keeps the messages that
+          fail if it has “Maximum attempts” or a “Dead-letter destination” in its settings.
+        </Empty>
+      )}
+      {!readsAll && may("consume") && data.groups.length === 0 && (
+        <Empty>
+          There are no dead letters that you may read. New ones can take ten seconds to appear.
         </Empty>
       )}
       {!data.is_complete && (
@@ -109,6 +126,9 @@ function OneGroup({ selection }: { selection: Selection }): JSX.Element {
   const only = Object.fromEntries(
     Object.entries({ cause: selection.cause, error, from }).filter(([, value]) => value !== null),
   ) as Record<string, string>;
+  const path = withQuery(at`queues/${queue}/messages`, { ...only, count: 1 });
+  const first = useLive<PageOf<unknown>>(path).data;
+  const isEmpty = first?.items.length === 0 && !first.next;
   return (
     <Page
       title={error || sentence(why) || "Dead letters"}
@@ -116,7 +136,7 @@ function OneGroup({ selection }: { selection: Selection }): JSX.Element {
     >
       <div class="tools">
         <a class="button" href={link(["dead-letters"])}>All dead letters</a>
-        {may("consume") && (
+        {may("consume") && !isEmpty && (
           <button class="primary" onClick={() => { setAsking(true); }}>Redrive all</button>
         )}
       </div>

@@ -3,11 +3,12 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { at, change } from "../api.ts";
 import {
-  Count, Empty, Field, Page, Pending, ResourceLink, Search, Table, Tag, Truncated,
+  Count, Empty, Field, NoneVisible, Page, Pending, ResourceLink, Search, Table, Tag, Truncated,
 } from "../components.tsx";
 import { Dialog, notify } from "../dialog.tsx";
 import { contains, plural } from "../format.ts";
 import { useList } from "../live.ts";
+import { checkIsNew, isPadded, nameWarning } from "../names.ts";
 import { link, type Route } from "../route.ts";
 import type { Exchange } from "../types.ts";
 import { useMay } from "../user.ts";
@@ -46,7 +47,11 @@ export function ExchangesPage({ route }: { route: Route }): JSX.Element {
       </div>
       {(problem ?? !data) && <Pending problem={problem} />}
       {data && found.length === 0 && (
-        <Empty>{search ? `No exchange matches “${search}”.` : "There are no exchanges yet."}</Empty>
+        <Empty>
+          {search
+            ? `No exchange matches “${search}”.`
+            : <NoneVisible what="exchanges">There are no exchanges yet.</NoneVisible>}
+        </Empty>
       )}
       {found.length > 0 && (
         <Table label="Exchanges" head={head}>
@@ -83,6 +88,7 @@ function Row({ exchange }: { exchange: Exchange }): JSX.Element {
 export function ExchangeTags({ exchange }: { exchange: Exchange }): JSX.Element {
   return (
     <>
+      {isPadded(exchange.name) && <Tag isBad>leading or trailing space</Tag>}
       {exchange.internal && <Tag>internal</Tag>}
       {exchange.auto_delete && <Tag>auto-delete</Tag>}
     </>
@@ -112,18 +118,20 @@ function NewExchange({ close }: { close: () => void }): JSX.Element {
   });
   const act = async () => {
     const { name, kind, internal, auto_delete, alternate } = typed;
-    // This also succeeds if the exchange exists with the same options.
+    await checkIsNew("exchange", name);
     await change("PUT", at`exchanges/${name}`, {
       kind, internal: internal === "yes", auto_delete: auto_delete === "yes",
       ...(alternate && { alternate }),
     });
-    notify(`Declared exchange ${name}.`);
+    notify(`Created exchange "${name}".`);
     location.hash = link(["exchanges", name]);
   };
   return (
     <Dialog title="New exchange" verb="Create the exchange" isWide act={act} close={close}>
       <div class="pair">
-        <Field label="Name"><input required spellcheck={false} {...field("name")} /></Field>
+        <Field label="Name" hint={nameWarning(typed.name)}>
+          <input required spellcheck={false} {...field("name")} />
+        </Field>
         <Field label="Type" hint={TYPES[typed.kind] ?? ""}>
           <select {...field("kind")}>
             {Object.keys(TYPES).map((type) => <option key={type}>{type}</option>)}

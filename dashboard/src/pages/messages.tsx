@@ -78,7 +78,7 @@ export function Messages({ queue, only }: MessagesProps): JSX.Element {
   return (
     <>
       <div class="tools">
-        <FilterFields apply={(filter) => { setView({ filter, pages: [] }); }} />
+        <FilterFields hasState={!only} apply={(filter) => { setView({ filter, pages: [] }); }} />
         <span class="hint" role="status">
           {searched === null
             ? "Oldest first"
@@ -107,8 +107,13 @@ export function Messages({ queue, only }: MessagesProps): JSX.Element {
   );
 }
 
+interface FilterProps {
+  hasState: boolean;
+  apply: (filter: Filter) => void;
+}
+
 /** The filter's fields. A change is applied once the user pauses typing. */
-function FilterFields({ apply }: { apply: (filter: Filter) => void }): JSX.Element {
+function FilterFields({ hasState, apply }: FilterProps): JSX.Element {
   const [typed, setTyped] = useState(NO_FILTER);
   useEffect(() => {
     if (typed === NO_FILTER) return;
@@ -124,16 +129,18 @@ function FilterFields({ apply }: { apply: (filter: Filter) => void }): JSX.Eleme
         value={typed.text}
         onInput={(event) => { setTyped({ ...typed, text: event.currentTarget.value }); }}
       />
-      <select
-        aria-label="State"
-        value={typed.state}
-        onChange={(event) => { setTyped({ ...typed, state: event.currentTarget.value }); }}
-      >
-        <option value="">All states</option>
-        {Object.entries(STATES).filter(([state]) => state !== "leaving").map(([state, label]) => (
-          <option key={state} value={state}>{label}</option>
-        ))}
-      </select>
+      {hasState && (
+        <select
+          aria-label="State"
+          value={typed.state}
+          onChange={(event) => { setTyped({ ...typed, state: event.currentTarget.value }); }}
+        >
+          <option value="">All states</option>
+          {Object.entries(STATES).filter(([state]) => state !== "leaving").map(([state, label]) => (
+            <option key={state} value={state}>{label}</option>
+          ))}
+        </select>
+      )}
     </>
   );
 }
@@ -242,6 +249,7 @@ function facts(one: QueuedMessage): Record<string, string> {
     State: STATES[one.state] ?? one.state,
     Size: bytes(sizeOf(message)),
     Attempts: exact(attemptsOf(one)),
+    Priority: String(one.priority ?? ""),
     "Published by": [client_id, user && `user ${user}`].filter(Boolean).join(", ") || "unknown",
     "Published to": exchange ? `exchange ${exchange}` : queue,
     "Routing key": (origin ? death(message, "key") : message.key) ?? "",

@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { at, change } from "../api.ts";
 import { Field } from "../components.tsx";
 import { Dialog, notify } from "../dialog.tsx";
+import { checkIsNew, nameWarning } from "../names.ts";
 import { link } from "../route.ts";
 import { useMay } from "../user.ts";
 import { SettingList, settingsOf, type Texts } from "./settings.tsx";
@@ -24,15 +25,15 @@ function NewQueue({ close }: { close: () => void }): JSX.Element {
   const [isDurable, setDurable] = useState(true);
   const [texts, setTexts] = useState<Texts>({});
   const act = async () => {
-    // This also succeeds if the queue exists with the same settings.
+    await checkIsNew("queue", name);
     await change("PUT", at`queues/${name}`, { ...settingsOf(texts, {}), durable: isDurable });
-    notify(`Declared queue ${name}.`);
+    notify(`Created queue "${name}".`);
     location.hash = link(["queues", name]);
   };
   return (
     <Dialog title="New queue" verb="Create the queue" isWide act={act} close={close}>
       <div class="pair">
-        <Field label="Name">
+        <Field label="Name" hint={nameWarning(name)}>
           <input required spellcheck={false} value={name}
             onInput={(event) => { setName(event.currentTarget.value); }} />
         </Field>

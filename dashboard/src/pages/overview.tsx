@@ -4,13 +4,20 @@ import type { Finding, History, Overview, Page as PageOf, Queue } from "../types
 import { at } from "../api.ts";
 import { useLive } from "../live.ts";
 import {
-  Ago, Card, Count, Empty, Figure, Meter, Page, Pending, Rate,
+  Ago, Card, Count, Empty, Figure, Meter, NoneVisible, Page, Pending, Rate,
 } from "../components.tsx";
 import { Chart, type Line } from "../chart.tsx";
 import { link } from "../route.ts";
+import { useMayAll } from "../user.ts";
 import { bytes, count, exact, plural, rate, sentence, span } from "../format.ts";
 import { Remedy } from "./findings.tsx";
 import { NewQueueButton } from "./new-queue.tsx";
+import { NoQueues } from "./no-queues.tsx";
+
+/** The most stuck queues that the broker lists. It does not count the others. */
+const STUCK_MAX = 10;
+/** A queue counts as stuck once two samples have seen it. */
+const DETECTION_MS = 20_000;
 
 export const RATES: Line[] = [
   { label: "Publish", of: "published", color: 1 },
@@ -54,9 +61,20 @@ export function OverviewPage(): JSX.Element {
 
 function Alarms({ overview }: { overview: Overview }): JSX.Element {
   const { problems, stuck } = overview;
+  const seesAll = useMayAll("inspect");
   if (problems.length === 0 && stuck.length === 0) {
-    return <p class="callout good">No alarms, and no queues are stuck.</p>;
+    const isEarly = overview.now - overview.started < DETECTION_MS;
+    return (
+      <p class="callout good">
+        No alarms, and no queues are stuck.
+        {!seesAll && " This covers only the queues that you have permission to inspect."}
+        {isEarly && " The broker has just started, so the figures may be incomplete."}
+      </p>
+    );
   }
+  const isCut = stuck.length >= STUCK_MAX;
+  const title = plural(stuck.length, "queue is stuck", "queues are stuck");
+  const byLength = link(["queues"], { sort: "ready", descending: "true" });
   return (
     <>
       {problems.map((text) => (
@@ -67,8 +85,10 @@ function Alarms({ overview }: { overview: Overview }): JSX.Element {
       {stuck.length > 0 && (
         <Card
           class="alarm"
-          title={plural(stuck.length, "queue is stuck", "queues are stuck")}
+          title={isCut ? `At least ${title}` : title}
+          side={isCut && <a href={byLength}>All queues by length</a>}
         >
+          {isCut && <p class="hint">Only the {STUCK_MAX} longest are listed.</p>}
           <ul class="stuck">
             {stuck.map((one) => <Stuck key={one.queue} name={one.queue} finding={one} />)}
           </ul>
@@ -123,10 +143,10 @@ function Longest(): JSX.Element {
   const most = full[0]?.ready ?? 1;
   return (
     <Card title="Longest queues" side={<a href={link(["queues"])}>All queues</a>}>
-      {data.items.length === 0 && (
-        <Empty action={<NewQueueButton />}>There are no queues yet.</Empty>
+      {data.items.length === 0 && <NoQueues action={<NewQueueButton />} />}
+      {data.items.length > 0 && full.length === 0 && (
+        <Empty><NoneVisible what="ready messages">No queue has ready messages.</NoneVisible></Empty>
       )}
-      {data.items.length > 0 && full.length === 0 && <Empty>No queue has ready messages.</Empty>}
       <ul class="longest">
         {full.map((queue) => (
           <li key={queue.name}>
@@ -156,8 +176,8 @@ function Resources({ overview }: { overview: Overview }): JSX.Element {
       {memory && (
         <>
           <p class="usage">
-            Memory: <b>{bytes(memory.used)}</b> used. Publishers are blocked
-            at {bytes(memory.limit)}.
+            Memory: <b>{bytes(memory.used)}</b> used. Publishers will be blocked if usage
+            reaches {bytes(memory.limit)}.
           </p>
           <Meter part={memory.used / memory.limit} label="Memory usage" />
         </>

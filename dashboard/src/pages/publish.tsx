@@ -3,6 +3,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { change, ApiError } from "../api.ts";
 import { Dialog, notify } from "../dialog.tsx";
+import { describe } from "../errors.ts";
 import { nameOf, plural } from "../format.ts";
 import { readHeaders } from "../headers.ts";
 import { Field } from "../components.tsx";
@@ -17,6 +18,7 @@ export interface NewMessage {
 
 interface Outcome {
   queues?: number;
+  name?: string;
   detail?: string;
   status?: number;
 }
@@ -25,8 +27,9 @@ interface Outcome {
 export async function publish(message: NewMessage): Promise<number> {
   const body = { messages: [message] };
   const { outcomes: [outcome] } = await change<{ outcomes: Outcome[] }>("POST", "publish", body);
-  if (outcome?.detail) throw new ApiError(outcome.status ?? 0, outcome.detail);
-  return outcome?.queues ?? 0;
+  const { name = "", detail, status = 0, queues = 0 } = outcome ?? {};
+  if (detail) throw new ApiError(status, describe({ name, detail }));
+  return queues;
 }
 
 function isJson(text: string): boolean {
@@ -76,6 +79,13 @@ export function DraftFields({ draft, change }: DraftProps): JSX.Element {
   );
 }
 
+/** The optional properties of a test message. */
+const PROPERTIES = [
+  { name: "content_type", label: "Content type", placeholder: "detected from the body" },
+  { name: "correlation_id", label: "Correlation ID", placeholder: "not set" },
+  { name: "reply_to", label: "Reply to", placeholder: "not set" },
+];
+
 interface PublishProps {
   /** `queue:NAME` or `exchange:NAME`. */
   to: string;
@@ -85,9 +95,12 @@ interface PublishProps {
 export function Publish({ to, close }: PublishProps): JSX.Element {
   const [draft, setDraft] = useState<Draft>({ body: '{"test": true}', headers: "" });
   const [key, setKey] = useState("");
+  const [typed, setTyped] = useState<Record<string, string>>({});
   const isRouted = to.startsWith("exchange:");
   const act = async () => {
-    const queues = await publish({ to, key, payload: draft.body, properties: propertiesOf(draft) });
+    const given = Object.fromEntries(Object.entries(typed).filter(([, value]) => value));
+    const properties = { ...propertiesOf(draft), ...given };
+    const queues = await publish({ to, key, payload: draft.body, properties });
     if (!isRouted) notify("Published the message.");
     else if (queues > 0) notify(`Published the message to ${plural(queues, "queue")}.`);
     else notify("Published the message, but it was not routed to any queue.", true);
@@ -101,6 +114,14 @@ export function Publish({ to, close }: PublishProps): JSX.Element {
         </Field>
       )}
       <DraftFields draft={draft} change={setDraft} />
+      <div class="pair">
+        {PROPERTIES.map(({ name, label, placeholder }) => (
+          <Field key={name} label={label}>
+            <input spellcheck={false} placeholder={placeholder} value={typed[name] ?? ""}
+              onInput={(event) => { setTyped({ ...typed, [name]: event.currentTarget.value }); }} />
+          </Field>
+        ))}
+      </div>
     </Dialog>
   );
 }

@@ -7,10 +7,11 @@ import { Ago, Card, Count, Empty, Figure, Page, Pending, Rate, Tag } from "../co
 import { Dialog, notify } from "../dialog.tsx";
 import { bytes, cause, count, exact, plural, rate, sentence } from "../format.ts";
 import { useList, useLive } from "../live.ts";
+import { isPadded } from "../names.ts";
 import { link, type Route } from "../route.ts";
 import { inEffect } from "../settings.ts";
 import type { Consumer, Finding, History, Queue } from "../types.ts";
-import { useMay } from "../user.ts";
+import { useMay, useMayAll } from "../user.ts";
 import { Bindings, useBindings } from "./bindings.tsx";
 import { Consumers } from "./consumers.tsx";
 import { Findings, togglePause } from "./findings.tsx";
@@ -35,6 +36,7 @@ export function QueuePage({ route }: { route: Route }): JSX.Element {
   return (
     <Page title={name} about={<span><QueueTags queue={queue} /></span>}>
       {problem && <Pending problem={problem} />}
+      {queue.owner && <Owner id={queue.owner} />}
       <Actions queue={queue} />
       <nav class="tabs" aria-label={`Sections of ${name}`}>
         {tabs.map((one) => (
@@ -60,7 +62,21 @@ export function QueueTags({ queue }: { queue: Queue }): JSX.Element {
     <>
       {paused === true && <Tag isBad>paused</Tag>}
       {durable === false && <Tag>transient</Tag>}
+      {queue.owner && <Tag>exclusive</Tag>}
+      {isPadded(queue.name) && <Tag isBad>leading or trailing space</Tag>}
     </>
+  );
+}
+
+function Owner({ id }: { id: string }): JSX.Element {
+  const name = `connection ${id}`;
+  const seesAll = useMayAll("inspect");
+  return (
+    <p class="callout">
+      This queue is exclusive
+      to {seesAll ? <a href={link(["connections"], { search: name })}>{name}</a> : name}. Others
+      can only publish to it. To delete the queue, close that connection.
+    </p>
   );
 }
 
@@ -148,7 +164,8 @@ const CHARTS = [
 function Summary({ queue }: { queue: Queue }): JSX.Element {
   const { name } = queue;
   const explained = useLive<{ findings: Finding[] }>(at`queues/${name}/explain`, 10_000);
-  const { data: history } = useLive<History>(at`queues/${name}/history`, 30_000);
+  // The history of an exclusive queue is available only to its owner.
+  const history = useLive<History>(queue.owner ? null : at`queues/${name}/history`, 30_000).data;
   const consumers = useList<Consumer>(withQuery("subscriptions", { of: `queue:${name}` }), 3000);
   const bindings = useBindings(`queue:${name}`);
   const may = useMay(queue);

@@ -4,10 +4,11 @@ import { useState } from "preact/hooks";
 import type { Page as PageOf, Queue } from "../types.ts";
 import { withQuery } from "../api.ts";
 import { useLive } from "../live.ts";
-import { Ago, Count, Empty, Page, Pending, Rate, Search, Table } from "../components.tsx";
+import { Ago, Count, Page, Pending, Rate, Search, Table } from "../components.tsx";
 import { link, setQuery, type Route } from "../route.ts";
 import { bytes, exact } from "../format.ts";
 import { NewQueueButton } from "./new-queue.tsx";
+import { NoQueues } from "./no-queues.tsx";
 import { QueueTags } from "./queue.tsx";
 
 const COUNT = 50;
@@ -116,8 +117,4 @@ function Row({ queue }: { queue: Queue }): JSX.Element {
       <td class="number wide">{bytes(queue.bytes)}</td>
     </tr>
   );
-}
-
-function NoQueues({ search }: { search: string }): JSX.Element {
-  return <Empty>{search ? `No queue matches “${search}”.` : "There are no queues yet."}</Empty>;
 }

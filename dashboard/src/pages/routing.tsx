@@ -6,7 +6,7 @@ import { request, reason } from "../api.ts";
 import { draw, edges, reachable, WIDTH, type Edge, type Line, type Picture } from "../graph.ts";
 import { readHeaders } from "../headers.ts";
 import { useLive } from "../live.ts";
-import { Card, Empty, Field, Page, Pending, Problem } from "../components.tsx";
+import { Card, Empty, Field, NoneVisible, Page, Pending, Problem } from "../components.tsx";
 import { link, setQuery, type Route } from "../route.ts";
 import { nameOf, plural } from "../format.ts";
 import { NewExchangeButton } from "./exchanges.tsx";
@@ -26,7 +26,9 @@ export function RoutingPage({ route }: { route: Route }): JSX.Element {
     return (
       <Page title="Routing">
         <Empty action={<NewExchangeButton />}>
-          There are no exchanges yet, so messages can only be published directly to queues.
+          <NoneVisible what="exchanges">
+            There are no exchanges yet, so messages can only be published directly to queues.
+          </NoneVisible>
         </Empty>
       </Page>
     );
@@ -99,7 +101,7 @@ function Tester({ exchanges, all, isComplete, from, messageKey }: TesterProps): 
         {shown.length === 0
           ? (
             <Empty action={<a class="button" href={link(["exchanges", from])}>View exchange</a>}>
-              This exchange has no bindings.
+              <NoneVisible what="bindings here">This exchange has no bindings.</NoneVisible>
             </Empty>
           )
           : (

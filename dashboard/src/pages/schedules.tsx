@@ -6,7 +6,9 @@ import { at, change } from "../api.ts";
 import { attempt, Dialog, notify } from "../dialog.tsx";
 import { useLive } from "../live.ts";
 import { useMay } from "../user.ts";
-import { Ago, Empty, Page, Pending, ResourceLink, Table, Tag } from "../components.tsx";
+import {
+  Ago, Empty, NoneVisible, Page, Pending, ResourceLink, Table, Tag,
+} from "../components.tsx";
 import type { Route } from "../route.ts";
 import { clock, day } from "../format.ts";
 import { Calendar } from "./calendar.tsx";
@@ -30,8 +32,8 @@ export function SchedulesPage({ route }: { route: Route }): JSX.Element {
       {(problem ?? !data) && <Pending problem={problem} />}
       {data?.items.length === 0 && (
         <Empty>
-          There are no schedules yet. A schedule publishes a message at regular times, such as every
-          morning at 6:00.
+          <NoneVisible what="schedules">There are no schedules yet.</NoneVisible> A schedule
+          publishes a message at regular times, such as every morning at 6:00.
         </Empty>
       )}
       {data && data.items.length > 0 && (
