@@ -48,6 +48,12 @@ impl Launch {
         Ok(Self::of(binary::testing()?, data))
     }
 
+    /// Takes the time from a file, which needs a testing build.
+    pub fn clock(mut self, file: &Path) -> Result<Self> {
+        self.binary = binary::testing()?;
+        Ok(self.with("COURANT_CLOCK", &file.display()))
+    }
+
     fn of(binary: PathBuf, data: &Path) -> Self {
         let data = data.to_owned();
         Self {

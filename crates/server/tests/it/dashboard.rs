@@ -105,16 +105,15 @@ fn at_night_it_says_what_is_stuck_and_what_died_of_timeout() {
             &json!({"reject": [message["id"]], "reason": reason}),
         );
     }
+    // A restart takes a new sample at once, and forgets that the queue was polled.
+    let dead = || broker.curl(&["/v1/queues/orders%2Fdead"]).json()["ready"] == 3;
+    courant_e2e::broker::until("the rejected messages are dead-lettered", dead);
+    broker = broker.kill_and_start();
     // A queue counts as stuck after two samples, which takes 20 s. Only a soak run waits for that.
     if soak_seed().is_some() {
         let overview = wait(&broker, "/v1/overview", |it| it["stuck"] != json!([]));
         assert_eq!(overview["stuck"][0]["queue"], "orders");
         assert_eq!(overview["stuck"][0]["command"], "courant peek queue:orders");
-    } else {
-        // A restart takes a new sample at once.
-        let dead = || broker.curl(&["/v1/queues/orders%2Fdead"]).json()["ready"] == 3;
-        courant_e2e::broker::until("the rejected messages are dead-lettered", dead);
-        broker = broker.kill_and_start();
     }
     let overview = wait(&broker, "/v1/overview", |it| it["dead_letters"] == 3);
     assert_eq!((&overview["dead_letters"], &overview["status"]), (&json!(3), &json!("ok")));

@@ -16,7 +16,7 @@ fn a_schedule_runs_with_the_current_permissions_of_its_owner() {
         |minute: u64| std::fs::write(&clock, (START_MS + minute * 60_000).to_string()).unwrap();
     set_minute(0);
     let owner = user("ann", &all_on("'#'"));
-    let mut site = Site::launched(&owner, |launch| launch.with("COURANT_CLOCK", &clock.display()));
+    let mut site = Site::launched(&owner, |launch| launch.clock(&clock).unwrap());
     site.text("ann")
         .lines("DECLARE queue:q\nDECLARE schedule:s cron:*%20*%20*%20*%20* to:queue:q")
         .unwrap();
