@@ -33,8 +33,9 @@ static FILES: LazyLock<[PathBuf; 3]> = LazyLock::new(|| {
 
 fuzz_target!(|input: &[u8]| {
     let Some((&chosen, text)) = input.split_first() else { return };
-    // The address of a listener may be a name, and nobody is to be asked for made-up ones.
-    if text.windows(6).any(|part| part == b"native" || part == b"listen") {
+    // A listener's address can be a host name, and made-up names must not reach the resolver.
+    let has = |key: &[u8]| text.windows(key.len()).any(|part| part.eq_ignore_ascii_case(key));
+    if has(b"native") || has(b"listen") || has(b"address") {
         return;
     }
     let path = &FILES[usize::from(chosen) % FILES.len()];
