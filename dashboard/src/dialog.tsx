@@ -30,9 +30,16 @@ export function Dialog(props: DialogProps): JSX.Element {
       first.scrollTop = 0;
     }
   }, []);
-  // The error is at the bottom, which a tall dialog may not show.
+  // The error is at the bottom, which a tall dialog may not show. A preview that loads later can
+  // push it down again.
   useEffect(() => {
-    if (problem) dialog.current?.scrollTo(0, dialog.current.scrollHeight);
+    const form = dialog.current?.firstElementChild;
+    if (!problem || !form) return;
+    const observer = new ResizeObserver(() => dialog.current?.scrollTo(0, form.scrollHeight));
+    observer.observe(form);
+    return () => {
+      observer.disconnect();
+    };
   }, [problem]);
   // Closing restores the previous focus, and then calls `props.close`.
   const leave = () => dialog.current?.close();
