@@ -14,9 +14,8 @@ use crate::shell;
 use crate::visible::one_line;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The text between the protocol and the address in a ready line. Its first word is a serialized
-/// name that scripts match on.
-pub(crate) const READY_ON: &str = concat!(" ", "door", " ready on ");
+/// The text between the protocol and the address in a ready line.
+pub(crate) const READY_ON: &str = " door ready on "; // serialized: scripts wait for this text
 
 /// The facts about a broker that has started.
 #[derive(Debug)]

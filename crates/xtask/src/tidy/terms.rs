@@ -1,7 +1,8 @@
 //! Checks that the manual and the program's messages use the standard terms of STYLE.md.
 //!
 //! Serialized names keep their old spelling. They are exempt if they are in backticks, are part of
-//! a longer identifier or path, or are a string literal of a single word.
+//! a longer identifier or path, or are a string literal of a single word. Any other string that
+//! programs parse needs a `// serialized: REASON` comment.
 
 use super::Finding;
 use crate::source::SourceFile;
@@ -36,7 +37,8 @@ pub(super) fn check(documents: &[(String, String)], sources: &[SourceFile]) -> V
             let line = source.lines.get(token.line - 1).map_or("", |line| line.trim_start());
             let is_comment = line.starts_with("//");
             // Only a string literal or a doc comment can contain a space.
-            if token.text.contains(' ') && (has_help || !is_comment) {
+            let is_prose = token.text.contains(' ') && (has_help || !is_comment);
+            if is_prose && !source.has_remark(token.line, "serialized") {
                 findings.extend(finding(&source.path, token.line, &token.text));
             }
         }
@@ -83,7 +85,8 @@ mod tests {
     #[test]
     fn messages_and_help_are_checked_but_not_keys_or_tests() {
         let text = "/// The folder.\nfn a() {\n b(\"door\");\n b(\"no such door\");\n}\n\
-                    #[test]\nfn c() { b(\"a door\"); }\n";
+                    #[test]\nfn c() { b(\"a door\"); }\n\
+                    const D: &str = \"door ready\"; // serialized: parsed\n";
         let lines = |path| -> Vec<_> {
             let source = SourceFile::parse(path, text).unwrap();
             check(&[], &[source]).iter().map(|finding| finding.line).collect()
