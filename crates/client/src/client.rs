@@ -9,6 +9,8 @@ use courant_wire::limits::LINE_BYTES_MAX;
 use courant_wire::{BATCH_MAX, Handle, Limits};
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
 
+use crate::connection::outbox::{Outbox, Settling};
+use crate::connection::task::{self, Command, TaskHandle};
 use crate::destination::Destination;
 use crate::error::{
     ConnectError, Lost, PublishError, Refusal, ReplyError, RequestError, SettleError,
@@ -18,12 +20,10 @@ use crate::limits::{CLAIM_MAX, EVENTS_MAX, REQUESTS_MAX};
 use crate::message::Message;
 use crate::new_message::NewMessage;
 use crate::options::Options;
-use crate::outbox::{Outbox, Settling};
 use crate::publisher::{self, Confirm, Publisher, PublisherOptions, Sent, Window};
 use crate::requester::{PendingReplies, Requester};
 use crate::subscription::{Inbox, Subscribe, Subscription};
 use crate::transaction::Transaction;
-use crate::worker::{self, Command, TaskHandle};
 
 /// How long [`Client::close`] waits for outstanding confirms and a clean shutdown.
 const CLOSE_WITHIN: Duration = Duration::from_secs(10);
@@ -96,7 +96,7 @@ impl Client {
             outbox: Outbox::default(),
             lost: OnceLock::new(),
         });
-        let (commands, task) = worker::start(options, Arc::clone(&shared)).await?;
+        let (commands, task) = task::start(options, Arc::clone(&shared)).await?;
         let requests = Semaphore::new(REQUESTS_MAX);
         let last_sub = AtomicU32::new(0);
         let requester = Requester::default();

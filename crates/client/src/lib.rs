@@ -53,40 +53,30 @@
 //! The enums that this crate returns may gain variants in later releases, so match them with a `_`
 //! arm.
 //!
-//! To read the source, start with `client`, the public handle. `outbox` batches outgoing messages,
-//! and `worker` owns the connection. The worker keeps its state in `flight`, `subscriptions` and
-//! `requests`, and handles incoming frames in `replies`. `requester` implements request/reply
-//! between clients.
+//! To read the source, start with `client`, the public handle, and then `connection`.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation)]
 
-mod batch;
 mod client;
+mod connection;
 mod destination;
 mod error;
 mod event;
-mod flight;
 mod limits;
-mod link;
 mod message;
 mod new_message;
 mod options;
-mod outbox;
 mod publisher;
-mod replies;
 mod requester;
-mod requests;
 mod run;
 mod subscription;
-mod subscriptions;
 mod transaction;
-mod transport;
-mod trust;
-mod worker;
 
 pub use bytes::Bytes;
 pub use client::{Answer, Client, Settled};
+#[doc(hidden)]
+pub use connection::transport::tls_config;
 pub use courant_wire::binary::{Header, Properties, Property, Retry, Value, Verdict};
 pub use courant_wire::text::Confirm as Level;
 pub use courant_wire::{Handle, MessageId};
@@ -102,5 +92,3 @@ pub use options::{Login, Options, Tls, WindowSize};
 pub use publisher::{Confirm, Publisher, PublisherOptions, Sent, Unconfirmed};
 pub use subscription::{Mode, Subscribe, Subscription};
 pub use transaction::Transaction;
-#[doc(hidden)]
-pub use transport::tls_config;

@@ -5,9 +5,9 @@ use courant_wire::binary::{Delivery, Properties, Verdict};
 use courant_wire::{Handle, MessageId};
 
 use crate::client::Client;
+use crate::connection::outbox::Settling;
 use crate::error::{ReplyError, SettleError};
 use crate::new_message::NewMessage;
-use crate::outbox::Settling;
 use crate::requester;
 
 /// A message received from the broker.

@@ -10,8 +10,8 @@ use courant_wire::MessageId;
 use courant_wire::text::Confirm as Level;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::batch::{PublishMode, Recipient, Waiter, wire_bytes};
 use crate::client::Client;
+use crate::connection::batch::{PublishMode, Recipient, Waiter, wire_bytes};
 use crate::destination::Destination;
 use crate::error::PublishError;
 use crate::new_message::NewMessage;

@@ -11,14 +11,14 @@ use courant_wire::limits::NAME_BYTES_MAX;
 use futures_core::Stream;
 
 use crate::client::Client;
+use crate::connection::outbox::Settling;
+use crate::connection::task::Command;
 use crate::destination::Destination;
 use crate::error::{EndOfSubscription, RequestError};
 use crate::limits::{CREDIT_BYTES, LIVE_BYTES_MAX, LIVE_MAX};
 use crate::message::{Delivered, Message};
-use crate::outbox::Settling;
 use crate::requester::PendingReplies;
 use crate::run::Run;
-use crate::worker::Command;
 
 /// The destination and options of a subscription.
 ///

@@ -14,10 +14,10 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 
+use crate::connection::trust::CaFileVerifier;
 use crate::error::{ConnectError, TlsError};
 use crate::limits::READ_BYTES;
 use crate::options::Options;
-use crate::trust::CaFileVerifier;
 
 /// The maximum number of bytes encrypted at a time.
 const SEALED_BYTES_MAX: usize = 32 * 1024;

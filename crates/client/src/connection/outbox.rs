@@ -10,8 +10,8 @@ use courant_wire::binary::{OpenFrame, Verdict, request};
 use courant_wire::{BATCH_MAX, Handle};
 use tokio::sync::Notify;
 
-use crate::batch::{Batch, PublishMode, Recipient, wire_bytes};
 use crate::client::Ended;
+use crate::connection::batch::{Batch, PublishMode, Recipient, wire_bytes};
 use crate::destination::Destination;
 use crate::limits::{FRAME_BYTES_MAX, SETTLES_BYTES_MAX};
 use crate::new_message::NewMessage;

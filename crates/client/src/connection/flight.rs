@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 
 use courant_wire::binary::Confirmed;
 
-use crate::batch::Batch;
+use crate::connection::batch::Batch;
+use crate::connection::outbox::Outbox;
 use crate::error::{PublishError, Refusal, Returned};
-use crate::outbox::Outbox;
 use crate::publisher::Confirm;
 
 /// The error numbers for the memory alarm and a full disk.
@@ -186,7 +186,7 @@ mod tests {
     use tokio::sync::{Semaphore, oneshot};
 
     use super::*;
-    use crate::batch::{PublishMode, Recipient, Waiter};
+    use crate::connection::batch::{PublishMode, Recipient, Waiter};
     use crate::destination::Destination;
     use crate::limits::{FRAME_BYTES_MAX, FRAME_MESSAGES_MAX};
     use crate::new_message::NewMessage;

@@ -3,10 +3,10 @@
 use std::collections::{HashMap, VecDeque};
 
 use crate::client::{Answer, Settled};
+use crate::connection::task::Responder;
 use crate::error::{Refusal, RequestError};
 use crate::limits::ITEM_BYTES_MAX;
 use crate::message::Delivered;
-use crate::worker::Responder;
 
 /// A command that is awaiting its response.
 #[derive(Debug)]

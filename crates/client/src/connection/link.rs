@@ -6,10 +6,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use courant_wire::binary::{DecodedReply, Reply, Retry, decode_reply, reply_bytes, request};
 use courant_wire::{Limits, text};
 
+use crate::connection::transport::Transport;
 use crate::error::{ConnectError, Lost, Refusal};
 use crate::limits::{CONNECT_WITHIN, COPIED_BYTES_MAX, OUT_BYTES_MAX, READ_BYTES};
 use crate::options::Options;
-use crate::transport::Transport;
 
 /// A read buffer that grew beyond this size for a large frame is freed once it is empty.
 const READ_KEPT_BYTES_MAX: usize = 16 * READ_BYTES;

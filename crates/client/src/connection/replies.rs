@@ -6,15 +6,15 @@ use courant_wire::binary::{Closes, DecodedReply, Refused, Reply, decode_reply, r
 use courant_wire::text::Confirm as Level;
 
 use crate::client::Settled;
+use crate::connection::flight;
+use crate::connection::link::Link;
+use crate::connection::requests::Pending;
+use crate::connection::task::{End, Task, give_back};
 use crate::error::{Lost, Refusal, RequestError, Returned};
 use crate::event::Event;
-use crate::flight;
 use crate::limits::ITEM_BYTES_MAX;
-use crate::link::Link;
 use crate::publisher::Confirm;
-use crate::requests::Pending;
 use crate::run::Run;
-use crate::worker::{End, Worker, give_back};
 
 /// The error number for a queue with no ready messages. An empty claim is not a failure.
 const NOTHING_READY: u16 = 402;
@@ -28,7 +28,7 @@ struct Open {
     messages: usize,
 }
 
-impl Worker {
+impl Task {
     /// Processes all complete frames in the read buffer.
     pub(crate) fn take_replies(&mut self, link: &mut Link) -> Result<(), Lost> {
         let frames = link.take_frames()?;

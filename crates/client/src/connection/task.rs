@@ -3,7 +3,7 @@
 //! The task waits for the socket, commands and timers, but never for application code. Requests
 //! that arrive together are sent in one write.
 //!
-//! 1. SETTLE frames are sent first, as their callers encoded them ([`crate::outbox`]).
+//! 1. SETTLE frames are sent first, as their callers encoded them ([`crate::connection::outbox`]).
 //! 2. Messages follow, one PUBLISH per batch, while the write buffer has space and the broker has
 //!    no resource alarm. The [`Flight`] holds them until the broker responds.
 //! 3. After a disconnect, delivery handles are stale, pending requests fail, and unconfirmed
@@ -20,19 +20,19 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 
 use crate::client::{Answer, Settled, Shared};
+use crate::connection::flight::Flight;
+use crate::connection::link::Link;
+use crate::connection::requests::{Pending, Requests};
+use crate::connection::subscriptions::Subscriptions;
 use crate::destination::Destination;
 use crate::error::{ConnectError, Lost, Refusal, RequestError};
 use crate::event::Event;
-use crate::flight::Flight;
 use crate::limits::{
     AGAIN_AFTER, COMMAND_BATCH_MAX, COMMANDS_MAX, PAUSE_MAX, PAUSE_MIN, SILENT_TICKS_MAX, TICK,
 };
-use crate::link::Link;
 use crate::message::Delivered;
 use crate::options::Options;
-use crate::requests::{Pending, Requests};
 use crate::subscription::{Inbox, Subscribe};
-use crate::subscriptions::Subscriptions;
 use crate::transaction::Transaction;
 
 /// The channel for a command's response.
@@ -67,7 +67,7 @@ pub(crate) async fn start(
 ) -> Result<(mpsc::Sender<Command>, TaskHandle), ConnectError> {
     let link = Link::open(&options).await?;
     let (sender, commands) = mpsc::channel(COMMANDS_MAX);
-    let worker = Worker {
+    let task = Task {
         options,
         commands,
         shared,
@@ -81,13 +81,13 @@ pub(crate) async fn start(
         silent_ticks: 0,
         end: End::Open,
     };
-    let task = tokio::spawn(worker.run(link));
+    let task = tokio::spawn(task.run(link));
     Ok((sender, TaskHandle(task.abort_handle())))
 }
 
 /// The state of the connection task.
 #[derive(Debug)]
-pub(crate) struct Worker {
+pub(crate) struct Task {
     options: Options,
     commands: mpsc::Receiver<Command>,
     pub(crate) shared: Arc<Shared>,
@@ -120,7 +120,7 @@ pub(crate) enum End {
     Quit,
 }
 
-impl Worker {
+impl Task {
     async fn run(mut self, mut link: Link) {
         loop {
             let lost = match self.serve(&mut link).await {
@@ -343,7 +343,7 @@ impl Worker {
     }
 }
 
-impl Drop for Worker {
+impl Drop for Task {
     fn drop(&mut self) {
         self.shared.outbox.give_up();
     }
