@@ -1,0 +1,1 @@
+"""Lints, tests and packages the SDKs, and runs their shared scenarios."""

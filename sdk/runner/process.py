@@ -1,0 +1,55 @@
+"""Starts processes in groups of their own, so that none outlives the runner."""
+
+import asyncio
+import contextlib
+import os
+import signal
+from asyncio.subprocess import DEVNULL, PIPE, STDOUT, Process
+from collections.abc import Mapping
+from pathlib import Path
+
+#: The number of seconds that a scenario waits for any condition.
+DEADLINE = 30.0
+COMMAND_DEADLINE = 900.0
+
+
+class CheckError(Exception):
+    """A check or a scenario failed."""
+
+
+def clean_environment() -> dict[str, str]:
+    """Returns the environment without variables that configure a broker or a client."""
+    kept = ("COURANT_RUST_DRIVER",)
+    return {k: v for k, v in os.environ.items() if k in kept or not k.startswith("COURANT_")}
+
+
+async def kill(process: Process) -> None:
+    """Sends SIGKILL to a process and its children, and waits for it."""
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.killpg(process.pid, signal.SIGKILL)
+    # `wait` also waits for the pipes, which a detached grandchild can keep open.
+    with contextlib.suppress(asyncio.TimeoutError):
+        await asyncio.wait_for(process.wait(), 5)
+
+
+async def shell(command: str, directory: Path, env: Mapping[str, str]) -> str:
+    """Runs a Bash command and returns its output. It yields the CPU to the scenarios."""
+    process = await asyncio.create_subprocess_exec(
+        *("nice", "-n", "10", "bash", "-euo", "pipefail", "-c", command),
+        cwd=directory,
+        env=env,
+        stdin=DEVNULL,
+        stdout=PIPE,
+        stderr=STDOUT,
+        start_new_session=True,
+    )
+    try:
+        output, _ = await asyncio.wait_for(process.communicate(), COMMAND_DEADLINE)
+    except asyncio.TimeoutError:
+        raise CheckError(f"`{command}` ran for more than {COMMAND_DEADLINE:.0f} s") from None
+    finally:
+        await kill(process)
+    text = output.decode(errors="replace")
+    if process.returncode:
+        raise CheckError(f"`{command}` exited with {process.returncode}:\n{text[-8000:]}")
+    return text
