@@ -1,0 +1,20 @@
+/** The scenario driver for Node.js. */
+
+import { readFileSync } from "node:fs";
+import { createInterface } from "node:readline";
+import { connect, fromConfig, shutdownSignal } from "../src/index.js";
+import { Driver } from "./commands.js";
+
+const driver = new Driver({
+  connect({ url, config, token, declare, ca_file, cert_file, key_file }) {
+    if (config) return fromConfig(config);
+    const [ca, cert, key] = [ca_file, cert_file, key_file].map((it) => it && readFileSync(it));
+    return connect({ url, token, declare, tls: ca || cert ? { ca, cert, key } : undefined });
+  },
+  write: (line) => process.stdout.write(`${line}\n`),
+  shutdownSignal,
+  forward: (client, _, to, text) => client.publish(to, text),
+});
+
+for await (const line of createInterface({ input: process.stdin })) await driver.execute(line);
+process.exit();

@@ -1,0 +1,26 @@
+/** The entry point for browsers, which connect over WebSocket. */
+
+import { type Client, open } from "./client.js";
+import { ConfigError } from "./errors.js";
+import type { ConnectOptions } from "./net/options.js";
+import type { Platform } from "./net/platform.js";
+import { dialWebSocket } from "./net/websocket.js";
+
+export * from "./api.js";
+
+const browser: Platform = {
+  dial(endpoint, _, events) {
+    if (endpoint.path !== undefined) return dialWebSocket(endpoint, events);
+    throw new ConfigError("a browser needs a ws:// or wss:// URL with the broker's HTTP port");
+  },
+  defer: (task) => queueMicrotask(task),
+  nextTurn: (task) => setTimeout(task),
+  withTrace: (_, run) => run(),
+  currentTrace: () => undefined,
+  env: () => undefined,
+};
+
+/** Connects to a broker. The URL is `ws[s]://[USER:PASSWORD@]HOST[:PORT][,HOST...][/NAMESPACE]`. */
+export function connect(url?: string | ConnectOptions, options?: ConnectOptions): Promise<Client> {
+  return open(browser, "ws://127.0.0.1:7531", url, options);
+}

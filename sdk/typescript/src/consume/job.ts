@@ -1,0 +1,56 @@
+import { type Duration, toMs } from "../time.js";
+import { formatId } from "../wire/id.js";
+import type { Lease } from "./leases.js";
+import { ReceivedMessage } from "./received.js";
+
+/** A message that a worker's handler receives. */
+export class Job<T = unknown> extends ReceivedMessage<T> {
+  /** The number of this attempt, starting at 1. A snooze does not increase it. */
+  readonly attempt: number;
+  /** True after an earlier attempt, or if there may have been one before a broker crash. */
+  readonly redelivered: boolean;
+  /** @internal */
+  readonly lease: Lease;
+
+  /** @internal */
+  constructor(lease: Lease) {
+    const { delivery } = lease;
+    super(delivery, lease.origin);
+    this.attempt = delivery.attempt;
+    this.redelivered = delivery.attempt > 1 || delivery.suspect;
+    this.lease = lease;
+  }
+
+  /** The message ID, which is the same for every attempt. */
+  get id(): string {
+    return formatId(this.lease.delivery.source, this.lease.delivery.handle);
+  }
+
+  /**
+   * Aborts if the lease is lost, the handler exceeds `timeout`, or a shutdown exceeds `grace`. The
+   * reason is a `LeaseLostError`, a `TimeoutError` or a `ClosedError`, respectively.
+   */
+  get signal(): AbortSignal {
+    return this.lease.signal;
+  }
+}
+
+/** Returning acks the job. Throwing retries it, unless the error is a `Reject`. */
+export type Handler<T = unknown> = (job: Job<T>) => unknown;
+
+/** Throw this from a handler to dead-letter the message without further attempts. */
+export class Reject extends Error {
+  override readonly name = "Reject";
+}
+
+/** Throw this from a handler to get the message again later. It is not a failed attempt. */
+export class Snooze extends Error {
+  override readonly name = "Snooze";
+  readonly ms: number;
+
+  constructor(duration: Duration) {
+    const ms = toMs("the snooze duration", duration, 0, 2 ** 41);
+    super(`snoozed for ${ms} ms`);
+    this.ms = ms;
+  }
+}

@@ -1,0 +1,14 @@
+import type { Codec, Codecs } from "../payload/codecs.js";
+import type { Confirm, PublishOptions } from "../publish/confirmed.js";
+import type { Destination, Target } from "../wire/destination.js";
+
+export type Publish = (to: Destination, data: unknown, options: PublishOptions) => Promise<Confirm>;
+
+/** What the messages of one subscription have in common. */
+export interface Origin {
+  readonly target: Target;
+  /** Overrides the content type of the messages. */
+  readonly codec: Codec | undefined;
+  readonly codecs: Codecs;
+  readonly publish: Publish;
+}

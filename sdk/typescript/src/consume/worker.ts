@@ -1,0 +1,212 @@
+import {
+  asError,
+  BrokerError,
+  CancelledError,
+  ClosedError,
+  ConfigError,
+  LeaseLostError,
+} from "../errors.js";
+import type { Connection } from "../net/connection.js";
+import { Link } from "../net/link.js";
+import type { Context } from "../net/options.js";
+import type { Codec } from "../payload/codecs.js";
+import type { Schema } from "../payload/schema.js";
+import { Deferred, type Duration, settlesWithin, toCount, toMs, toTimeout } from "../time.js";
+import { toUtf8 } from "../wire/bytes.js";
+import { type Destination, toTarget } from "../wire/destination.js";
+import type { Reply } from "../wire/replies.js";
+import * as frames from "../wire/requests.js";
+import type { Handler, Job } from "./job.js";
+import { Lease } from "./leases.js";
+import type { Origin, Publish } from "./origin.js";
+import { Runner } from "./runner.js";
+
+export interface WorkerOptions<T = unknown> {
+  /** The number of handlers that run at the same time (1). */
+  concurrency?: number | undefined;
+  /** The number of additional messages to prefetch (0). It speeds up short handlers. */
+  buffer?: number | undefined;
+  /** The broker redelivers a message if the worker does not renew its lease in this time (60 s). */
+  lease?: Duration | undefined;
+  /** A handler that runs longer is aborted, and its attempt fails (30 min). */
+  timeout?: Duration | undefined;
+  /** How long a shutdown waits for running handlers (25 s). */
+  grace?: Duration | undefined;
+  /** Shuts the worker down. */
+  signal?: AbortSignal | undefined;
+  /** The name of a durable subscriber, for topics and exchanges. */
+  subscriber?: string | undefined;
+  /** The binding key, for exchanges. */
+  key?: string | undefined;
+  /** Workers with a higher priority receive messages first (0). */
+  priority?: number | undefined;
+  /** Decodes every payload, regardless of its content type. */
+  codec?: Codec | undefined;
+  /** Validates the data and determines its type. Messages that fail are rejected. */
+  schema?: Schema<T> | undefined;
+  /** Called when a job fails, is rejected or is aborted. The default logs a warning. */
+  onError?: ((error: Error, job: Job) => void) | undefined;
+}
+
+export type Sources = Destination | readonly Destination[];
+
+const PREFETCH_MAX = 65535;
+const LEASE_MAX = 12 * 3600 * 1000;
+const IDLE_MIN = 1000;
+
+/**
+ * Handles messages until it is stopped. It has its own connection, so that backpressure on
+ * publishes never delays its acks. Create one with `client.startWorker()`.
+ */
+export class Worker implements AsyncDisposable {
+  /** Resolves after a shutdown. Rejects if the worker fails, as when its queue is deleted. */
+  readonly done: Promise<void>;
+  /** @internal Resolves when the worker has first subscribed, or has stopped without an error. */
+  readonly started: Promise<void>;
+
+  readonly #link: Link;
+  readonly #runner: Pick<Runner<unknown>, keyof Runner<unknown>>;
+  /** The subscription number of each origin is its index plus 1. */
+  readonly #origins: Origin[];
+  readonly #request: Omit<frames.Subscribe, "sub" | "target"> & { prefetch: number };
+  readonly #grace: number;
+  readonly #signal: AbortSignal | undefined;
+  readonly #started = new Deferred();
+  readonly #done = new Deferred();
+  #isStopping = false;
+
+  /** @internal */
+  constructor(
+    context: Context,
+    publish: Publish,
+    sources: Sources,
+    handler: Handler,
+    options: WorkerOptions,
+  ) {
+    const { codec, schema, onError, subscriber, priority } = options;
+    const concurrency = toCount("concurrency", options.concurrency ?? 1, 1, PREFETCH_MAX);
+    const buffer = toCount("buffer", options.buffer ?? 0, 0, PREFETCH_MAX - concurrency);
+    const lease = toMs("lease", options.lease ?? "60s", 100, LEASE_MAX);
+    const timeout = toTimeout("timeout", options.timeout ?? "30m");
+    this.#origins = (typeof sources === "string" ? [sources] : sources).map((source) => {
+      return { target: toTarget(source, options.key), codec, codecs: context.codecs, publish };
+    });
+    check(this.#origins, handler, options);
+    this.#grace = toTimeout("grace", options.grace ?? "25s", 0);
+    this.#request = { prefetch: concurrency + buffer, visibility: lease, subscriber, priority };
+    this.#runner = new Runner(context, { handler, concurrency, lease, timeout, schema, onError });
+    this.#signal = options.signal;
+    this.started = this.#started.promise;
+    this.done = this.#done.promise;
+
+    this.#link = new Link(context, Math.max(lease, IDLE_MIN));
+    this.#link.listen({
+      up: (connection) => this.#subscribe(connection),
+      reply: (reply) => this.#receive(reply),
+      down: (cause) => this.#runner.cancelAll(new LeaseLostError(cause.message)),
+      end: (cause) => {
+        this.#runner.cancelAll(cause);
+        void this.#shutDown(cause);
+      },
+    });
+    this.#signal?.addEventListener("abort", this.#onAbort);
+    if (this.#signal?.aborted) this.#onAbort();
+    else this.#link.start();
+  }
+
+  /**
+   * Unsubscribes, returns the messages that have not started, and waits up to `grace` for running
+   * handlers. It then aborts the remaining ones, whose messages return without a failed attempt.
+   */
+  stop(): Promise<void> {
+    void this.#shutDown();
+    return this.done;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
+  readonly #onAbort = () => void this.#shutDown();
+
+  #subscribe(connection: Connection): void {
+    if (this.#isStopping) return;
+    const { prefetch } = this.#request;
+    // The session's limit makes several subscriptions share one prefetch.
+    if (this.#origins.length > 1) frames.credit(connection.out, 0, 0, prefetch);
+    const replies = this.#origins.map(({ target }, index) => {
+      const request = { ...this.#request, sub: index + 1, target };
+      return connection.call((out, req) => frames.subscribe(out, req, request));
+    });
+    Promise.all(replies).then(
+      () => this.#started.resolve(),
+      (error) => {
+        if (error instanceof BrokerError && error.retry !== "later") void this.#shutDown(error);
+        else connection.destroy(asError(error));
+      },
+    );
+  }
+
+  #receive(reply: Reply): void {
+    if (reply.type !== "deliver" && reply.type !== "cancel") return;
+    const { connection } = this.#link;
+    const origin = this.#origins[reply.sub - 1];
+    if (!origin || !connection) return;
+    if (reply.type === "cancel") {
+      void this.#shutDown(new CancelledError(origin.target.destination, reply.reason));
+      return;
+    }
+    const now = performance.now();
+    for (const delivery of reply.deliveries) {
+      const lease = new Lease(delivery, origin, connection, now);
+      if (this.#isStopping) this.#giveBack(lease);
+      else this.#runner.add(lease);
+    }
+    this.#runner.pump();
+  }
+
+  /** Unsubscribing would delete such a subscription's queue, including the jobs in progress. */
+  #isTemporary({ target }: Origin): boolean {
+    return target.kind !== "queue" && this.#request.subscriber === undefined;
+  }
+
+  #giveBack(lease: Lease): void {
+    if (!this.#isTemporary(lease.origin)) lease.settle({ verdict: frames.Verdict.snooze, ms: 0 });
+  }
+
+  async #shutDown(failure?: Error): Promise<void> {
+    if (this.#isStopping) return;
+    this.#isStopping = true;
+    this.#signal?.removeEventListener("abort", this.#onAbort);
+    const { connection } = this.#link;
+    for (const [index, origin] of this.#origins.entries()) {
+      if (connection && !this.#isTemporary(origin))
+        frames.unsubscribe(connection.out, 0, index + 1);
+    }
+    for (const lease of this.#runner.stopStarting()) this.#giveBack(lease);
+    connection?.flush();
+
+    await settlesWithin(this.#runner.idle(), this.#grace);
+    const closed = new ClosedError(`the worker stopped after a grace period of ${this.#grace} ms`);
+    this.#runner.cancelAll(closed);
+    this.#runner.close();
+    await this.#link.close(closed);
+    for (const outcome of [this.#started, this.#done]) {
+      if (failure) outcome.reject(failure);
+      else outcome.resolve();
+    }
+  }
+}
+
+function check(origins: Origin[], handler: Handler, { subscriber, priority }: WorkerOptions): void {
+  if (origins.length === 0) throw new ConfigError("a worker needs at least one source");
+  if (typeof handler !== "function") throw new ConfigError("the handler must be a function");
+  if (priority !== undefined) toCount("priority", priority, -(2 ** 31), 2 ** 31 - 1);
+  if (subscriber === undefined) return;
+  if (subscriber === "" || toUtf8(subscriber).length > 255) {
+    throw new ConfigError("subscriber must be a name of 1 to 255 bytes");
+  }
+  if (origins.some(({ target }) => target.kind === "queue")) {
+    throw new ConfigError("subscriber applies only to topics and exchanges, not to a queue");
+  }
+}

@@ -1,0 +1,56 @@
+/** The entry point for Node.js, which connects over TCP or TLS. */
+
+import { setMaxListeners } from "node:events";
+import { readFile } from "node:fs/promises";
+import { dirname, resolve } from "node:path";
+import { fileURLToPath } from "node:url";
+import { type Client, open } from "./client.js";
+import { type Config, parseConfig } from "./config.js";
+import { ConfigError, messageOf } from "./errors.js";
+import type { ConnectOptions } from "./net/options.js";
+import { node } from "./node/platform.js";
+
+export * from "./api.js";
+
+/**
+ * Connects to a broker at `courant[s]://[USER:PASSWORD@]HOST[:PORT][,HOST...][/NAMESPACE]`.
+ * The default is `COURANT_URL`, or else `courant://127.0.0.1:7530`.
+ */
+export function connect(url?: string | ConnectOptions, options?: ConnectOptions): Promise<Client> {
+  return open(node, "courant://127.0.0.1:7530", url, options);
+}
+
+/** Reads a JSON configuration file. The paths of TLS files are relative to it. */
+export async function loadConfig(file: string | URL): Promise<Config> {
+  const path = typeof file === "string" ? file : fileURLToPath(file);
+  const readPem = (name?: string) => name && readFile(resolve(dirname(path), name), "utf8");
+  try {
+    const config = parseConfig(await readFile(path, "utf8"), process.env);
+    const files = [config.tlsFiles.ca, config.tlsFiles.cert, config.tlsFiles.key];
+    const [ca, cert, key] = await Promise.all(files.map(readPem));
+    return files.some(Boolean) ? { ...config, tls: { ca, cert, key } } : config;
+  } catch (cause) {
+    throw new ConfigError(`cannot load ${path}: ${messageOf(cause)}`, { cause });
+  }
+}
+
+/** Connects with the options in a configuration file. */
+export async function fromConfig(file: string | URL, options?: ConnectOptions): Promise<Client> {
+  return connect(await loadConfig(file), options);
+}
+
+let shutdown: AbortController | undefined;
+
+/** Returns a signal that aborts on SIGTERM or SIGINT. A second signal ends the process as usual. */
+export function shutdownSignal(): AbortSignal {
+  if (shutdown) return shutdown.signal;
+  shutdown = new AbortController();
+  const abort = () => {
+    process.off("SIGTERM", abort).off("SIGINT", abort);
+    shutdown?.abort();
+  };
+  process.on("SIGTERM", abort).on("SIGINT", abort);
+  // Each worker adds a listener, and Node.js warns about more than ten.
+  setMaxListeners(0, shutdown.signal);
+  return shutdown.signal;
+}

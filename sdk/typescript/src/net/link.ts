@@ -1,0 +1,194 @@
+import {
+  asError,
+  BrokerError,
+  ClosedError,
+  ConfigError,
+  ConnectionError,
+  TimeoutError,
+} from "../errors.js";
+import { after, backoff, Deferred, type Timer } from "../time.js";
+import type { Reply } from "../wire/replies.js";
+import { Connection, type Encode } from "./connection.js";
+import type { Context } from "./options.js";
+
+export interface LinkListener {
+  up(connection: Connection): void;
+  reply(reply: Reply): void;
+  down(cause: Error): void;
+  /** The link was closed, or the broker rejected its login. It does not reconnect. */
+  end(cause: Error): void;
+}
+
+const NO_LEADER = 704;
+const LEADER_CHANGED = 705;
+/** A connection that lasted this long resets the reconnect delay. */
+const STABLE_MS = 5000;
+
+/** A connection that is replaced whenever it is lost. */
+export class Link {
+  readonly context: Context;
+  connection: Connection | undefined;
+  /** Why there is no connection at the moment. */
+  problem: Error | undefined;
+  /** Why the link has ended for good. */
+  ended: Error | undefined;
+
+  readonly #idleMs: number;
+  readonly #listeners: LinkListener[] = [];
+  readonly #waiting = new Set<() => void>();
+  #dialing: Connection | undefined;
+  #pause: { timer: Timer; over: Deferred } | undefined;
+  #failures = 0;
+
+  constructor(context: Context, idleMs = 60_000) {
+    this.context = context;
+    this.#idleMs = idleMs;
+  }
+
+  listen(listener: LinkListener): void {
+    this.#listeners.push(listener);
+  }
+
+  /** Makes the first connection. Tries each address once, or longer during a leader election. */
+  async connect(): Promise<void> {
+    const started = performance.now();
+    for (;;) {
+      const errors = await this.#tryAll(0);
+      if (this.connection) return;
+      if (this.ended) throw this.ended;
+      const replies = errors.filter((error) => error instanceof BrokerError);
+      const electing = replies.find(({ number }) => [NO_LEADER, LEADER_CHANGED].includes(number));
+      const patience = Math.max(this.context.wait, electing ? this.context.timeout : 0);
+      if (performance.now() - started >= patience) throw electing ?? replies[0] ?? this.problem;
+      await this.#backOff();
+    }
+  }
+
+  /** Connects in the background, and keeps trying until the link ends. */
+  start(first = this.context.preferred): void {
+    const run = async () => {
+      while (!this.ended && !this.connection) {
+        if (this.#failures > 0) await this.#backOff();
+        if ((await this.#tryAll(first)).length === 0) return;
+        this.#failures ||= 1;
+      }
+    };
+    run().catch((error) => this.#end(asError(error)));
+  }
+
+  /**
+   * Sends a request once there is a connection. A request that is safe to repeat is sent again if
+   * the connection is lost.
+   */
+  call(what: string, encode: Encode, canRepeat: boolean, timeout = this.context.timeout) {
+    const result = new Deferred<Uint8Array>();
+    let wasSent = false;
+    let isOver = false;
+    const attempt = () => {
+      if (isOver) return;
+      if (this.ended) return result.reject(this.ended);
+      if (!this.connection) return void this.#waiting.add(attempt);
+      wasSent = true;
+      this.connection.call(encode).then(result.resolve, (error) => {
+        if (canRepeat && error instanceof ConnectionError) attempt();
+        else result.reject(error);
+      });
+    };
+    const timer = after(timeout, () => {
+      const why = this.problem?.message ?? "the broker did not reply";
+      const details = { cause: this.problem, outcomeUnknown: wasSent };
+      result.reject(new TimeoutError(`cannot ${what} within ${timeout} ms: ${why}`, details));
+    });
+    attempt();
+    return result.promise.finally(() => {
+      isOver = true;
+      clearTimeout(timer);
+      this.#waiting.delete(attempt);
+    });
+  }
+
+  async close(cause: Error = new ClosedError("the client is closed")): Promise<void> {
+    const { connection } = this;
+    this.#end(cause);
+    await connection?.quit();
+  }
+
+  /** Tries every address, starting at `first`. Returns the errors if none of them worked. */
+  async #tryAll(first: number): Promise<Error[]> {
+    const { endpoints } = this.context;
+    const errors: Error[] = [];
+    const lines: string[] = [];
+    for (const endpoint of [...endpoints.slice(first), ...endpoints.slice(0, first)]) {
+      if (this.ended) break;
+      try {
+        const connection = new Connection(this.context, endpoint, this.#idleMs);
+        this.#dialing = connection;
+        await connection.ready;
+        if (!connection.isOpen) throw new Error("the broker closed the connection");
+        this.#adopt(connection);
+        return [];
+      } catch (thrown) {
+        const error = asError(thrown);
+        const isFinal = error instanceof BrokerError && error.retry !== "later";
+        if (isFinal || error instanceof ConfigError) this.#end(error);
+        errors.push(error);
+        lines.push(`${endpoint.address} (${error.message})`);
+      } finally {
+        this.#dialing = undefined;
+      }
+    }
+    const cause = errors.length === 1 ? errors[0] : new AggregateError(errors);
+    this.problem = new ConnectionError(`cannot connect to ${lines.join(" or ")}`, { cause });
+    return errors;
+  }
+
+  #adopt(connection: Connection): void {
+    const { endpoints, logger } = this.context;
+    const { address } = connection.endpoint;
+    const index = endpoints.indexOf(connection.endpoint);
+    const since = performance.now();
+    this.context.preferred = index;
+    this.connection = connection;
+    this.problem = undefined;
+    connection.onReply = (reply) => {
+      for (const listener of this.#listeners) listener.reply(reply);
+    };
+    connection.onClose = (cause) => {
+      if (this.ended) return;
+      const message = `lost the connection to ${address}: ${cause.message}`;
+      this.connection = undefined;
+      this.problem = new ConnectionError(message, { cause });
+      this.#failures = performance.now() - since > STABLE_MS ? 0 : this.#failures + 1;
+      for (const listener of this.#listeners) listener.down(this.problem);
+      this.start((index + 1) % endpoints.length);
+      logger.warn(`${message}. Reconnecting.`);
+    };
+    for (const listener of this.#listeners) listener.up(connection);
+    this.#wake();
+    logger.info(`connected to ${address}`);
+  }
+
+  #backOff(): Promise<void> {
+    const over = new Deferred();
+    this.#failures += 1;
+    this.#pause = { timer: after(backoff(this.#failures, 25, 2000), over.resolve), over };
+    return over.promise;
+  }
+
+  #wake(): void {
+    const waiting = [...this.#waiting];
+    this.#waiting.clear();
+    for (const attempt of waiting) attempt();
+  }
+
+  #end(cause: Error): void {
+    if (this.ended) return;
+    this.ended = cause;
+    this.connection = undefined;
+    this.#dialing?.destroy(cause);
+    clearTimeout(this.#pause?.timer);
+    this.#pause?.over.resolve();
+    for (const listener of this.#listeners) listener.end(cause);
+    this.#wake();
+  }
+}

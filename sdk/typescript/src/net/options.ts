@@ -1,0 +1,137 @@
+import { ConfigError } from "../errors.js";
+import { type Codec, Codecs } from "../payload/codecs.js";
+import type { PublisherOptions } from "../publish/publisher.js";
+import { type Duration, toCount, toMs, toTimeout } from "../time.js";
+import type { Tracing } from "../tracing.js";
+import type { Platform } from "./platform.js";
+import { parseUrl } from "./url.js";
+
+/** Certificates and keys in PEM format. Browsers use their own certificates instead. */
+export interface TlsOptions {
+  /** The CAs to trust instead of the default ones. */
+  ca?: string | Uint8Array | undefined;
+  /** A client certificate, which logs in as the user in its common name. */
+  cert?: string | Uint8Array | undefined;
+  key?: string | Uint8Array | undefined;
+  passphrase?: string | undefined;
+  /** The name to expect in the broker's certificate. The default is the host in the URL. */
+  servername?: string | undefined;
+}
+
+/** Receives diagnostics. `console` and most logging libraries fit this interface. */
+export interface Logger {
+  info(message: string): void;
+  warn(message: string): void;
+}
+
+export interface ConnectOptions {
+  /** The default is `COURANT_URL`, or else a broker on this machine. */
+  url?: string | undefined;
+  user?: string | undefined;
+  password?: string | undefined;
+  /** An alternative to a user and password. */
+  token?: string | undefined;
+  namespace?: string | undefined;
+  /** The name under which the broker lists this client's connections. */
+  name?: string | undefined;
+  /** Creates queues and topics on first use. The default is the broker's `native.auto_declare`. */
+  declare?: boolean | undefined;
+  /** Setting this enables TLS, as a `courants://` URL does. */
+  tls?: TlsOptions | undefined;
+  /** How long `connect` keeps trying an unreachable broker. By default, it tries once. */
+  wait?: Duration | undefined;
+  /** The default timeout of publishes, requests and admin calls (30 s). */
+  timeout?: Duration | undefined;
+  /** The time to open a connection to one address (5 s). */
+  dialTimeout?: Duration | undefined;
+  /** A connection is replaced if the broker is silent for this long despite a ping (30 s). */
+  readTimeout?: Duration | undefined;
+  /** A connection is replaced if it accepts no data for this long (30 s). */
+  writeTimeout?: Duration | undefined;
+  /** The memory for unconfirmed messages, for `publish` and for each publisher (256 MiB). */
+  maxPendingBytes?: number | undefined;
+  /** Additional codecs, selected by their content type. */
+  codecs?: readonly Codec[] | undefined;
+  /** Defaults for `client.publisher()`. */
+  publisher?: PublisherOptions | undefined;
+  /** Creates spans. See `courant-client/otel`. */
+  tracing?: Tracing | undefined;
+  /** The default prints warnings to the console. */
+  logger?: Logger | undefined;
+}
+
+export interface Endpoint {
+  host: string;
+  port: number;
+  /** `HOST:PORT`, with brackets around an IPv6 address. */
+  address: string;
+  secure: boolean;
+  /** The HTTP path, if this is a WebSocket endpoint. */
+  path: string | undefined;
+}
+
+/** Validated options, which all connections of a client share. */
+export interface Context {
+  platform: Platform;
+  endpoints: Endpoint[];
+  /** The index of the endpoint that last accepted a connection. */
+  preferred: number;
+  login: Record<string, string | boolean | undefined>;
+  tls: TlsOptions | undefined;
+  wait: number;
+  timeout: number;
+  dialTimeout: number;
+  readTimeout: number;
+  writeTimeout: number;
+  maxPendingBytes: number;
+  codecs: Codecs;
+  publisher: PublisherOptions;
+  tracing: Tracing | undefined;
+  logger: Logger;
+}
+
+const CONSOLE: Logger = { info() {}, warn: (message) => console.warn(`courant: ${message}`) };
+
+export function toContext(platform: Platform, fallbackUrl: string, from: ConnectOptions): Context {
+  const url = parseUrl(from.url ?? (platform.env("COURANT_URL") || fallbackUrl));
+  const { token, tls } = from;
+  const user = from.user ?? (token === undefined ? url.user : undefined);
+  const password = from.password ?? (token === undefined ? url.password : undefined);
+  if ((user === undefined) !== (password === undefined)) {
+    throw new ConfigError("specify both a user and a password, or neither");
+  }
+  if (user !== undefined && token !== undefined) {
+    throw new ConfigError("specify either a token or a user and password");
+  }
+  if ((tls?.cert === undefined) !== (tls?.key === undefined)) {
+    throw new ConfigError("a client certificate needs both tls.cert and tls.key");
+  }
+  if (tls && url.endpoints[0]?.path !== undefined) {
+    throw new ConfigError("a WebSocket cannot use the tls option: remove it and use a wss:// URL");
+  }
+  return {
+    platform,
+    endpoints: url.endpoints.map((it) => ({ ...it, secure: it.secure || tls !== undefined })),
+    preferred: 0,
+    login: {
+      client_id: from.name ?? "courant-client-js",
+      user,
+      password,
+      token,
+      namespace: from.namespace ?? url.namespace,
+      declare: from.declare,
+      duplicates: true,
+    },
+    tls,
+    wait: toTimeout("wait", from.wait ?? 0, 0),
+    timeout: toTimeout("timeout", from.timeout ?? "30s"),
+    dialTimeout: toTimeout("dialTimeout", from.dialTimeout ?? "5s"),
+    readTimeout: toMs("readTimeout", from.readTimeout ?? "30s", 1, 864e5),
+    writeTimeout: toMs("writeTimeout", from.writeTimeout ?? "30s", 1, 864e5),
+    maxPendingBytes: toCount("maxPendingBytes", from.maxPendingBytes ?? 256 * 2 ** 20, 1),
+    codecs: new Codecs(from.codecs),
+    publisher: from.publisher ?? {},
+    tracing: from.tracing,
+    logger: from.logger ?? CONSOLE,
+  };
+}

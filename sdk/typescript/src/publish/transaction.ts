@@ -1,0 +1,92 @@
+import type { Job } from "../consume/job.js";
+import { asError, ClosedError, ConfigError, LeaseLostError, TimeoutError } from "../errors.js";
+import type { Connection, Encode } from "../net/connection.js";
+import type { Link } from "../net/link.js";
+import { settlesWithin } from "../time.js";
+import { Writer } from "../wire/bytes.js";
+import type { Destination } from "../wire/destination.js";
+import * as frames from "../wire/requests.js";
+import { encode, type MessageOptions, type Outgoing } from "./outgoing.js";
+
+/** Collects operations that the broker applies atomically. Nothing is sent until the commit. */
+export interface Transaction {
+  publish(destination: Destination, data: unknown, options?: MessageOptions): void;
+  /** Acks a job together with the messages, so that either both happen or neither does. */
+  ack(job: Job): void;
+}
+
+/** Runs `build`, and commits its operations unless it throws. */
+export async function transact<T>(
+  link: Link,
+  build: (transaction: Transaction) => T | Promise<T>,
+): Promise<T> {
+  const slab = new Writer(4096);
+  const messages: Outgoing[] = [];
+  const jobs = new Set<Job>();
+  let isOpen = true;
+  const checkOpen = () => {
+    if (!isOpen) throw new ClosedError("the transaction has ended: await everything inside it");
+  };
+  let failure: Error | undefined;
+  try {
+    const result = await build({
+      publish(destination, data, options = {}) {
+        checkOpen();
+        messages.push(encode(link.context, slab, destination, data, options));
+      },
+      ack(job) {
+        checkOpen();
+        jobs.add(job);
+      },
+    });
+    isOpen = false;
+    if (messages.length + jobs.size > 0) await commit(link, messages, [...jobs]);
+    return result;
+  } catch (error) {
+    failure = asError(error);
+    throw error;
+  } finally {
+    isOpen = false;
+    for (const message of messages) message.traced?.(failure);
+  }
+}
+
+async function commit(link: Link, messages: Outgoing[], jobs: Job[]): Promise<void> {
+  const body = new Writer(4096);
+  for (const { target, flags, record } of messages) {
+    const mark = frames.beginPublish(body, 0, flags, target);
+    body.raw(record).close(4, mark);
+  }
+  for (const { lease } of jobs)
+    frames.settle(body, 0, { verdict: frames.Verdict.ack }, lease.handle);
+  if (body.length + 4 > frames.FRAME_MAX) {
+    throw new ConfigError(`the transaction has ${body.length} bytes, but the limit is 16 MiB`);
+  }
+  const bytes = body.take();
+  const request: Encode = (out, req) => frames.request(out, frames.Command.commit, req, bytes);
+  if (jobs[0]) await commitWithAcks(jobs[0].lease.connection, jobs, request, link.context.timeout);
+  else await link.call("commit the transaction", request, false);
+}
+
+/** A delivery can be acked only on the connection that received it. */
+async function commitWithAcks(connection: Connection, jobs: Job[], request: Encode, ms: number) {
+  if (jobs.some(({ lease }) => lease.isOver)) {
+    throw new LeaseLostError("cannot commit: the worker no longer holds one of the jobs");
+  }
+  if (jobs.some(({ lease }) => lease.connection !== connection)) {
+    throw new ConfigError("a transaction can ack the jobs of only one worker");
+  }
+  // The worker must not mistake its own ack for a lost lease while it waits for the reply.
+  for (const { lease } of jobs) lease.isCommitting = true;
+  try {
+    const reply = connection.call(request);
+    if (!(await settlesWithin(reply, ms))) {
+      const text = `the broker did not confirm the transaction within ${ms} ms`;
+      throw new TimeoutError(text, { outcomeUnknown: true });
+    }
+    await reply;
+    for (const { lease } of jobs) lease.isOver = true;
+  } finally {
+    for (const { lease } of jobs) lease.isCommitting = false;
+  }
+}

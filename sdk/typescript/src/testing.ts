@@ -1,0 +1,145 @@
+/** Starts a real broker for tests. */
+
+import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
+import { rmSync } from "node:fs";
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type { Client } from "./client.js";
+import { ConfigError } from "./errors.js";
+import { connect } from "./index.js";
+import type { ConnectOptions } from "./net/options.js";
+import { after, Deferred } from "./time.js";
+
+export interface BrokerOptions {
+  /** The broker's executable. The default is `COURANT_BIN`, or else `courant` on the `PATH`. */
+  binary?: string | undefined;
+  /** Additional arguments for `courant serve`. */
+  args?: readonly string[] | undefined;
+  /** Its environment variables. It does not inherit those that start with `COURANT_`. */
+  env?: Readonly<Record<string, string>> | undefined;
+}
+
+const START_MS = 30_000;
+/** Cleanups for brokers that are still running when the process exits. */
+const leftovers = new Set<() => void>();
+process.once("exit", () => {
+  for (const cleanUp of leftovers) cleanUp();
+});
+
+/** A broker on free loopback ports, with a temporary data directory. */
+export class TestBroker implements AsyncDisposable {
+  readonly #directory: string;
+  readonly #options: BrokerOptions;
+  readonly #clients: Client[] = [];
+  #process: ChildProcess | undefined;
+  #native = "127.0.0.1:0";
+  #http = "127.0.0.1:0";
+
+  /** @internal */
+  constructor(directory: string, options: BrokerOptions) {
+    this.#directory = directory;
+    this.#options = options;
+    leftovers.add(this.#cleanUp);
+  }
+
+  get url(): string {
+    return `courant://${this.#native}`;
+  }
+
+  /** The URL for browsers. */
+  get wsUrl(): string {
+    return `ws://${this.#http}`;
+  }
+
+  /** The URL of the HTTP API and the dashboard. */
+  get httpUrl(): string {
+    return `http://${this.#http}`;
+  }
+
+  /** Connects a client that creates queues and topics on first use. `stop` closes it. */
+  async connect(options: ConnectOptions = {}): Promise<Client> {
+    const client = await connect(this.url, { declare: true, ...options });
+    this.#clients.push(client);
+    return client;
+  }
+
+  /** Ends the broker with SIGKILL, and keeps its data. */
+  async kill(): Promise<void> {
+    const child = this.#process;
+    this.#process = undefined;
+    if (child?.pid !== undefined && child.kill("SIGKILL")) await once(child, "exit");
+  }
+
+  /** Kills the broker if it is running, and starts it with the same data and ports. */
+  async restart(): Promise<void> {
+    await this.kill();
+    const { binary = process.env.COURANT_BIN || "courant", args = [], env } = this.#options;
+    const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith("COURANT_"));
+    this.#process = spawn(binary, ["serve", ...args], {
+      stdio: ["ignore", "pipe", "pipe"],
+      env: {
+        ...Object.fromEntries(inherited),
+        COURANT_DATA: this.#directory,
+        COURANT_NATIVE_ADDRESS: this.#native,
+        COURANT_HTTP_ADDRESS: this.#http,
+        COURANT_AMQP_ADDRESS: "off",
+        COURANT_MQTT_ADDRESS: "off",
+        ...env,
+      },
+    });
+    const banner = await waitUntilReady(this.#process, binary);
+    const address = (name: string) =>
+      new RegExp(`^${name} .*ready on (\\S+:\\d+)`, "m").exec(banner);
+    this.#native = address("native")?.[1] ?? this.#native;
+    this.#http = address("http")?.[1] ?? this.#http;
+  }
+
+  /** Closes the clients that `connect` created, ends the broker and deletes its data. */
+  async stop(): Promise<void> {
+    await Promise.all(this.#clients.map((client) => client.close()));
+    await this.kill();
+    await rm(this.#directory, { recursive: true, force: true });
+    leftovers.delete(this.#cleanUp);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
+  readonly #cleanUp = () => {
+    this.#process?.kill("SIGKILL");
+    rmSync(this.#directory, { recursive: true, force: true, maxRetries: 3 });
+  };
+}
+
+/** Starts a broker, and resolves when it accepts connections. */
+export async function startBroker(options: BrokerOptions = {}): Promise<TestBroker> {
+  const broker = new TestBroker(await mkdtemp(join(tmpdir(), "courant-")), options);
+  try {
+    await broker.restart();
+    return broker;
+  } catch (error) {
+    await broker.stop();
+    throw error;
+  }
+}
+
+/** Resolves with the broker's standard output, which lists its addresses. */
+function waitUntilReady(child: ChildProcess, binary: string): Promise<string> {
+  const ready = new Deferred<string>();
+  const fail = (why: string) => ready.reject(new ConfigError(`cannot start ${binary}: ${why}`));
+  const timer = after(START_MS, () => fail(`it was not ready within ${START_MS} ms\n${log}`));
+  let [banner, log] = ["", ""];
+  child.stdout?.setEncoding("utf8").on("data", (text: string) => {
+    banner += text;
+    if (banner.includes(" is ready.")) ready.resolve(banner);
+  });
+  child.stderr?.setEncoding("utf8").on("data", (text: string) => {
+    log = (log + text).slice(-4096);
+  });
+  child.on("error", ({ message }) => fail(`${message}. Install Courant, or set COURANT_BIN.`));
+  child.on("close", (code) => fail(`it exited with code ${code}\n${log}`));
+  return ready.promise.finally(() => clearTimeout(timer));
+}
