@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Awaitable
 from pathlib import Path
 
+from . import tutorial
 from .broker import Broker
 from .process import CheckError, shell
 from .scenarios import Stage
@@ -53,6 +54,8 @@ class Checks:
                 setup = self._report(f"{sdk.name}: setup", self._set_up(sdk, apt))
                 self._setups[sdk.name] = asyncio.create_task(setup)
             await asyncio.gather(*map(self._check, self._sdks))
+            if "bench" in self._stages:
+                await self._bench()
         finally:
             await self._stage.close()
         print()
@@ -110,6 +113,15 @@ class Checks:
             else:
                 await self._report(f"{sdk.name}: {command}", shell(command, sdk.directory, sdk.env))
 
+    async def _bench(self) -> None:
+        async def show(sdk: Sdk, command: str) -> None:
+            print(await shell(command, sdk.directory, sdk.env, nice=0), end="")
+
+        for sdk in self._sdks:
+            for command in sdk.commands["bench"] if await self._setups[sdk.name] else ():
+                print()
+                await self._report(f"{sdk.name}: {command}", show(sdk, command))
+
     async def _package(self, sdk: Sdk, command: str) -> None:
         directory = Path(tempfile.mkdtemp(prefix=sdk.name, dir=self._directory))
         (directory / "project").mkdir()
@@ -124,6 +136,8 @@ class Checks:
                 "COURANT_HTTP": f"127.0.0.1:{broker.ports['http']}",
             }
             await shell(command, sdk.directory, env)
+            if sdk.name in tutorial.SECTIONS and command == sdk.commands["package"][0]:
+                await tutorial.follow(sdk.name, directory / "project", env)
         finally:
             await broker.kill()
 
@@ -167,7 +181,9 @@ def main() -> int:
     default = os.environ.get("COURANT_BIN", ROOT / "target/debug/courant")
     parser.add_argument("--broker", type=Path, default=default, help="the courant binary")
     parser.add_argument("--only", action="append", default=[], help="an SDK or a driver")
-    parser.add_argument("--stage", action="append", choices=STAGES, help="the default is all")
+    parser.add_argument(
+        "--stage", action="append", choices=(*STAGES, "bench"), help="the default is all but bench"
+    )
     parser.add_argument("-k", default="", metavar="REGEX", help="select scenarios by name")
     parser.add_argument("-j", "--jobs", type=int, default=20, help="concurrent scenarios")
     parser.add_argument("-v", "--verbose", action="store_true", help="print all driver traffic")

@@ -32,10 +32,10 @@ async def kill(process: Process) -> None:
         await asyncio.wait_for(process.wait(), 5)
 
 
-async def shell(command: str, directory: Path, env: Mapping[str, str]) -> str:
-    """Runs a Bash command and returns its output. It yields the CPU to the scenarios."""
+async def shell(command: str, directory: Path, env: Mapping[str, str], nice: int = 10) -> str:
+    """Runs a Bash command and returns its output. By default, it yields the CPU to scenarios."""
     process = await asyncio.create_subprocess_exec(
-        *("nice", "-n", "10", "bash", "-euo", "pipefail", "-c", command),
+        *("nice", "-n", str(nice), "bash", "-euo", "pipefail", "-c", command),
         cwd=directory,
         env=env,
         stdin=DEVNULL,

@@ -51,7 +51,7 @@ class Sdk:
         self.apt: list[str] = checks.pop("apt", [])
         self.conda: list[str] = checks.pop("conda", [])
         self.commands: dict[str, list[str]] = {
-            stage: checks.pop(stage, []) for stage in ("setup", "lint", "test", "package")
+            stage: checks.pop(stage, []) for stage in ("setup", "lint", "test", "package", "bench")
         }
         self.env = clean_environment()
         self.env.update(ROOT=str(ROOT), WORK=str(self.work), COURANT_BIN=str(binary))

@@ -1,0 +1,88 @@
+"""A client for the Courant message broker. `courant.aio` has the same API for asyncio."""
+
+import importlib
+from typing import TYPE_CHECKING
+
+from ._core.admin import BindingRule
+from ._core.properties import HeaderValue
+from ._core.transaction import Transaction
+from ._threaded.client import Client, connect, from_config
+from ._threaded.publisher import Publisher
+from ._threaded.subscription import Subscription
+from ._threaded.worker import Worker
+from ._time import Duration
+from .codecs import JSON, MSGPACK, TEXT, Codec
+from .config import Config
+from .errors import (
+    BrokerError,
+    ClosedError,
+    ConfigError,
+    ConnectionFailedError,
+    CourantError,
+    DecodeError,
+    HandlerCancelledError,
+    PublisherFullError,
+    Reject,
+    Snooze,
+    SubscriptionEndedError,
+    TimedOutError,
+)
+from .message import Confirm, Message, MessageOptions, PublishOptions
+from .options import ClientOptions, PublisherOptions, Tracer, WorkerOptions
+from .settings import QueueSettings
+from .stats import Binding, ExchangeStats, Finding, QueueStats
+
+if TYPE_CHECKING:
+    from . import aio as aio
+else:
+
+    def __getattr__(name: str) -> object:
+        # Importing asyncio takes time that a blocking program does not need to spend.
+        if name == "aio":
+            return importlib.import_module(".aio", __name__)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+__version__ = "0.1.0"
+__all__ = [
+    "JSON",
+    "MSGPACK",
+    "TEXT",
+    "Binding",
+    "BindingRule",
+    "BrokerError",
+    "Client",
+    "ClientOptions",
+    "ClosedError",
+    "Codec",
+    "Config",
+    "ConfigError",
+    "Confirm",
+    "ConnectionFailedError",
+    "CourantError",
+    "DecodeError",
+    "Duration",
+    "ExchangeStats",
+    "Finding",
+    "HandlerCancelledError",
+    "HeaderValue",
+    "Message",
+    "MessageOptions",
+    "PublishOptions",
+    "Publisher",
+    "PublisherFullError",
+    "PublisherOptions",
+    "QueueSettings",
+    "QueueStats",
+    "Reject",
+    "Snooze",
+    "Subscription",
+    "SubscriptionEndedError",
+    "TimedOutError",
+    "Tracer",
+    "Transaction",
+    "Worker",
+    "WorkerOptions",
+    "connect",
+    "from_config",
+]

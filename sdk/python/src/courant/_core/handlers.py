@@ -1,0 +1,63 @@
+"""Calls a handler with the arguments that its signature asks for."""
+
+from __future__ import annotations
+
+import inspect
+import typing
+from collections.abc import Callable
+from typing import Any
+
+from ..errors import ConfigError
+from ..message import Message
+
+_POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+
+
+def adapt(handler: Callable[..., Any]) -> Callable[[Message], Any]:
+    """Wraps `handler(data)`, `handler(data, message)` or `handler(message: Message)`."""
+    try:
+        signature = inspect.signature(handler)
+    except ValueError:
+        # Some built-in functions have no signature.
+        return lambda message: handler(message.data)
+    parameters = [p for p in signature.parameters.values() if p.kind in _POSITIONAL]
+    required = [p for p in parameters if p.default is p.empty]
+    if not parameters or len(required) > 2:
+        raise ConfigError(
+            f"the handler {_name(handler)} must take (data), (data, message) or (message: Message)"
+        )
+    target = _annotation(handler, parameters[0])
+    if target is Message:
+        return handler
+    wants_message = len(required) == 2 or (
+        len(parameters) > 1 and "Message" in str(parameters[1].annotation)
+    )
+    if wants_message:
+        return lambda message: handler(message.data_as(target), message)
+    if target is bytes:
+        return lambda message: handler(message.payload)
+    return lambda message: handler(message.data_as(target))
+
+
+def _name(handler: object) -> str:
+    return getattr(handler, "__qualname__", repr(handler))
+
+
+def _annotation(handler: Callable[..., Any], parameter: inspect.Parameter) -> Any:
+    """Evaluates one annotation. The others may name types that exist only for type checkers."""
+    if parameter.annotation is parameter.empty:
+        return Any
+    function = inspect.unwrap(getattr(handler, "func", handler))
+    if not inspect.isroutine(function):
+        function = type(function).__call__
+
+    def holder() -> None: ...
+
+    holder.__annotations__ = {"data": parameter.annotation}
+    try:
+        return typing.get_type_hints(holder, getattr(function, "__globals__", {}))["data"]
+    except NameError as error:
+        raise ConfigError(
+            f"cannot resolve the type of {parameter.name!r} in the handler {_name(handler)}: "
+            f"{error}. Define or import the type at the top level of the handler's module."
+        ) from None

@@ -1,0 +1,343 @@
+"""One logical connection: login, failover, heartbeats, requests and subscriptions.
+
+A transport drives it. The transport dials `address` at `dial_at`, reports `on_open`, `on_data` and
+`on_lost`, writes whatever `take_output` returns, and runs `timers`. It closes its socket when the
+state becomes `DOWN` or `CLOSED`.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import random
+import struct
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Protocol
+
+from ..errors import BrokerError, ClosedError, ConnectionFailedError, CourantError
+from ..options import Address, Settings
+from . import wire
+from .calls import Call, Condition, Flow, Timers
+from .outbox import Outbox, Sender, copy_error
+from .wire import Command, Reply
+
+logger = logging.getLogger("courant")
+
+NO_LEADER = 704
+#: A cluster node without a leader waits 5 s before it answers CONNECT.
+ELECTION_WAIT = 6.0
+#: The longest that acks and queued messages wait for others to share a write.
+LINGER = 0.002
+
+
+class State(Enum):
+    DOWN = auto()
+    LOGGING_IN = auto()
+    READY = auto()
+    CLOSED = auto()
+
+
+class Subscriber(Protocol):
+    """A subscription, which the session renews after each reconnect."""
+
+    def on_ready(self) -> None: ...
+
+    def on_frame(self, number: int, body: bytes) -> None: ...
+
+    def on_disconnect(self) -> None: ...
+
+    def on_close(self, error: CourantError) -> None: ...
+
+
+@dataclass
+class _Request:
+    call: Call
+    frame: bytes
+    is_repeatable: bool
+    #: Receives the position of each handle that a SETTLE could not apply to.
+    on_stale: Callable[[int], object] | None
+
+
+class Session:
+    """The state of a connection, which outlives its sockets."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        sender: Sender,
+        *,
+        idle: float = 60.0,
+        first_address: int = 0,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self.settings, self.clock = settings, clock
+        self.state = State.DOWN
+        self.outbox = Outbox(self, sender)
+        self.timers = Timers()
+        self.subscribers: dict[int, Subscriber] = {}
+        #: Tells the transport that there is output, a new timer or a new state.
+        self.wake: Callable[[], None] = lambda: None
+        #: The handles to acknowledge with the next output.
+        self.acks: list[bytes] = []
+        self.is_lingering = False
+        self.address_index = first_address
+        self.dial_at = 0.0
+        #: Why the last connection ended, or why the session is closed.
+        self.error: CourantError | None = None
+        self._login = {**settings.login, "idle_ms": round(max(idle, 1.0) * 1000)}
+        self._changed = Condition("connection")
+        self._requests: dict[int, _Request] = {}
+        self._reader = wire.FrameReader()
+        self._out = bytearray()
+        self._req = self._connection = self._rounds = 0
+        self._failures: list[tuple[Address, CourantError]] = []
+        self._has_logged_in = self._fails_fast = self._is_quitting = False
+        self._has_heard = self._has_pinged = False
+
+    @property
+    def address(self) -> Address:
+        return self.settings.addresses[self.address_index]
+
+    def hint(self) -> str:
+        """Returns the likely cause of a timeout."""
+        cause = self.outbox.obstacle if self.state is State.READY else self.error
+        return f": {cause}" if cause else ""
+
+    def check_open(self) -> None:
+        if self.state is State.CLOSED and self.error:
+            raise copy_error(self.error)
+
+    def next_req(self) -> int:
+        self._req = self._req % 0xFFFF_FFFF + 1
+        return self._req
+
+    def call_later(self, delay: float, callback: Callable[[], object]) -> None:
+        self.timers.add(self.clock() + delay, callback)
+        self.wake()
+
+    def wake_soon(self) -> None:
+        """Wakes the transport at most once per `LINGER`, so that a busy caller gets batches."""
+        if not self.is_lingering:
+            self.is_lingering = True
+            self.call_later(LINGER, self._end_linger)
+
+    def _end_linger(self) -> None:
+        self.is_lingering = False
+
+    # The operations of the API
+
+    def connect(self) -> Flow[None]:
+        """Waits for the first login, and fails if no address is reachable."""
+        self._fails_fast = not self._has_logged_in
+        yield from self._changed.until(lambda: self._has_logged_in or self.state is State.CLOSED)
+        self.check_open()
+
+    def send(self, command: Command, body: bytes) -> None:
+        """Sends a command without a reply. It is discarded if there is no connection."""
+        if self.state is State.READY:
+            self._write(wire.frame(command, 0, body))
+
+    def request(
+        self,
+        command: Command,
+        body: bytes,
+        *,
+        is_repeatable: bool = False,
+        on_stale: Callable[[int], object] | None = None,
+    ) -> Call:
+        """Sends a command once there is a connection. The call's value is the rest of the OK."""
+        self.check_open()
+        req, call = self.next_req(), Call("response")
+        request = _Request(call, wire.frame(command, req, body), is_repeatable, on_stale)
+        self._requests[req] = request
+        call.abandon = lambda: self._requests.pop(req, None)
+        if self.state is State.READY:
+            self._transmit(request)
+        return call
+
+    def _transmit(self, request: _Request) -> None:
+        request.call.was_sent = True
+        self._write(request.frame)
+
+    def _write(self, frame: bytes) -> None:
+        self._write_acks()
+        self._out += frame
+        self.wake()
+
+    def _write_acks(self) -> None:
+        while self.acks:
+            batch, self.acks = self.acks[: wire.BATCH_MAX], self.acks[wire.BATCH_MAX :]
+            self._out += wire.frame(Command.SETTLE, 0, wire.settle(wire.Verdict.ACK, batch))
+
+    def quit(self) -> Flow[None]:
+        """Closes cleanly, so that the broker counts no failure for unacked messages."""
+        try:
+            if self.state is State.READY:
+                self._is_quitting = True
+                yield self.request(Command.QUIT, b"")
+        except CourantError as error:
+            logger.debug("the broker did not confirm the end of the connection: %s", error)
+        finally:
+            self.close(ClosedError("the client is closed"))
+
+    def close(self, error: CourantError) -> None:
+        if self.state is State.CLOSED:
+            return
+        self.state, self.error = State.CLOSED, error
+        self._fail_requests(list(self._requests), error)
+        self.outbox.on_close(error)
+        for subscriber in list(self.subscribers.values()):
+            subscriber.on_close(error)
+        self._changed.notify()
+        self.wake()
+
+    def _fail_requests(self, reqs: list[int], error: CourantError) -> None:
+        for call in [self._requests.pop(req).call for req in reqs]:
+            call.finish(error=copy_error(error, call.was_sent))
+
+    # The transport's side
+
+    def on_open(self) -> None:
+        self.state, self._reader = State.LOGGING_IN, wire.FrameReader()
+        self._write(wire.frame(Command.CONNECT, self.next_req(), self._connect_body()))
+        limit = self.settings.dial_timeout + ELECTION_WAIT
+        self.while_connected(limit, lambda: self._check_login(limit))
+
+    def _connect_body(self) -> bytes:
+        return b"\1" + json.dumps(self._login, separators=(",", ":")).encode()
+
+    def while_connected(self, delay: float, callback: Callable[[], object]) -> None:
+        """Sets a timer that is void if the present connection ends first."""
+        connection = self._connection
+        self.call_later(
+            delay,
+            lambda: (
+                connection == self._connection and self.state is not State.CLOSED and callback()
+            ),
+        )
+
+    def _check_login(self, limit: float) -> None:
+        if self.state is State.LOGGING_IN:
+            self.on_lost(f"no response to CONNECT within {limit:g} s")
+
+    def _heartbeat(self) -> None:
+        """Pings a silent broker. The wait starts at the ping, in case this process was stalled."""
+        if self._has_pinged and not self._has_heard:
+            self.on_lost(f"the broker was silent for {self.settings.read_timeout:g} s")
+            return
+        self._has_pinged, self._has_heard = not self._has_heard, False
+        if self._has_pinged:
+            self._write(wire.frame(Command.PING, self.next_req()))
+        self.while_connected(self.settings.read_timeout / 2, self._heartbeat)
+
+    def take_output(self) -> bytearray:
+        if self.state is State.READY:
+            self._write_acks()
+            self.outbox.write(self._out)
+        out, self._out = self._out, bytearray()
+        return out
+
+    def on_data(self, data: bytes) -> None:
+        self._has_heard = True
+        try:
+            for number, body in self._reader.feed(data):
+                if self.state is State.READY:
+                    self._on_frame(number, body)
+                elif self.state is State.LOGGING_IN:
+                    self._on_login_frame(number, body)
+        except BrokerError as error:
+            self.on_lost(error)
+        except (wire.ProtocolError, struct.error, IndexError, UnicodeError) as error:
+            self.on_lost(f"invalid response: {error}")
+
+    def _on_login_frame(self, number: int, body: bytes) -> None:
+        if number == Reply.REFUSED:
+            error = wire.refused(body).error
+            (self.on_lost if error.retry == "later" else self.close)(error)
+        elif number == Reply.OK:
+            if self.error:
+                logger.info("connected to %s", self.address)
+            self.state, self.error = State.READY, None
+            self._has_logged_in, self._fails_fast = True, False
+            self._failures, self._rounds = [], 0
+            unsent = list(self._requests.values())
+            for subscriber in list(self.subscribers.values()):
+                subscriber.on_ready()
+            for request in unsent:
+                self._transmit(request)
+            self._heartbeat()
+            self._changed.notify()
+
+    def _on_frame(self, number: int, body: bytes) -> None:
+        if number == Reply.CONFIRM:
+            for entry in wire.confirms(body):
+                self.outbox.on_confirm(entry)
+        elif number in (Reply.DELIVER, Reply.LIVE, Reply.LIVE_WITH_MORE, Reply.CANCEL):
+            if subscriber := self.subscribers.get(wire.U32.unpack_from(body)[0]):
+                subscriber.on_frame(number, body)
+        elif number == Reply.OK:
+            if request := self._requests.pop(wire.U32.unpack_from(body)[0], None):
+                request.call.finish(body[8:])
+        elif number == Reply.REFUSED:
+            self._on_refused(wire.refused(body))
+        elif number == Reply.PING:
+            self._write(wire.PONG)
+
+    def _on_refused(self, refused: wire.Refused) -> None:
+        request = self._requests.get(refused.req)
+        if refused.closes:
+            self.on_lost(refused.error)
+        elif request and request.on_stale and refused.size:
+            for index in range(refused.start, refused.start + refused.size):
+                request.on_stale(index)
+        elif request:
+            self._requests.pop(refused.req).call.finish(error=refused.error)
+        elif refused.req:
+            self.outbox.on_refused(refused)
+        else:
+            logger.debug("the broker rejected an acknowledgment: %s", refused.error)
+
+    def on_lost(self, cause: object) -> None:
+        """Handles a failed dial or the end of a connection, and schedules the next dial."""
+        if self.state is State.CLOSED:
+            return
+        was_ready, self.state = self.state is State.READY, State.DOWN
+        self._connection += 1
+        self._out, self.acks = bytearray(), []
+        reason = str(cause) or type(cause).__name__
+        if self._is_quitting:
+            self.close(ClosedError("the client is closed"))
+        elif was_ready:
+            self._on_disconnect(ConnectionFailedError(f"lost {self.address}: {reason}"))
+        else:
+            error = cause if isinstance(cause, BrokerError) else ConnectionFailedError(reason)
+            self._on_failed_dial(error)
+        self.address_index = (self.address_index + 1) % len(self.settings.addresses)
+        self.wake()
+
+    def _on_disconnect(self, error: ConnectionFailedError) -> None:
+        logger.warning("%s; reconnecting", error)
+        self.error, self.dial_at = error, self.clock() + random.uniform(0.01, 0.05)
+        for subscriber in list(self.subscribers.values()):
+            subscriber.on_disconnect()
+        failed = [req for req, request in self._requests.items() if not request.is_repeatable]
+        self._fail_requests(failed, error)
+        self.outbox.on_disconnect(error)
+
+    def _on_failed_dial(self, error: CourantError) -> None:
+        self._failures.append((self.address, error))
+        causes = "; ".join(f"{address}: {cause}" for address, cause in self._failures)
+        self.error = ConnectionFailedError(f"cannot connect to {causes}")
+        if len(self._failures) < len(self.settings.addresses):
+            return
+        replies = [cause for _, cause in self._failures if isinstance(cause, BrokerError)]
+        self._failures, self._rounds = [], self._rounds + 1
+        if self._fails_fast and all(reply.number != NO_LEADER for reply in replies):
+            self.close(replies[0] if replies else self.error)
+            return
+        logger.log(logging.WARNING if self._rounds == 1 else logging.DEBUG, "%s", self.error)
+        delay = min(0.05 * 2 ** min(self._rounds, 10), 3.0)
+        self.dial_at = self.clock() + delay * random.uniform(0.5, 1.0)

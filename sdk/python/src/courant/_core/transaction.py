@@ -1,0 +1,56 @@
+"""Collects publishes, and commits them atomically with an optional ack."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ..errors import BrokerError, ClosedError, ConfigError, HandlerCancelledError
+from ..message import Message, PublishOptions
+from ..options import Settings
+from . import wire
+from .calls import Flow
+from .consumer import LEASE_LOST, Consumer
+from .publishing import encode
+from .session import Session
+from .wire import Command
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class Transaction:
+    """The messages of a `with client.transaction()` block."""
+
+    def __init__(self, settings: Settings, ack: Message | None) -> None:
+        consumer = ack._consumer if ack else None
+        if ack and not isinstance(consumer, Consumer):
+            raise ConfigError("a transaction can only ack the message of a worker's handler")
+        self._consumer = consumer if isinstance(consumer, Consumer) else None
+        self._settings, self._ack = settings, ack
+        self._frames: bytearray | None = bytearray()
+
+    def publish(self, to: str, value: object, **options: Unpack[PublishOptions]) -> None:
+        """Adds a message. Nothing is sent until the block ends without an exception."""
+        if self._frames is None:
+            raise ClosedError("the transaction has ended")
+        item = encode(self._settings, to, value, options)
+        frame = wire.frame(Command.PUBLISH, 0, item.head + item.body)
+        if len(self._frames) + len(frame) > wire.CLIENT_FRAME_MAX - 64:
+            problem = "the transaction exceeds 16 MiB: split it into several"
+            raise BrokerError(118, "frame-too-large", "changed", problem)
+        self._frames += frame
+
+    def _commit(self, session: Session) -> Flow[None]:
+        frames, self._frames = self._frames or bytearray(), None
+        if self._ack and self._consumer:
+            if not self._consumer.holds(self._ack):
+                raise HandlerCancelledError(LEASE_LOST)
+            if session is not self._consumer.session:
+                raise ConfigError("cannot ack a message that another client has received")
+            ack = wire.settle(wire.Verdict.ACK, [self._ack._handle])
+            frames += wire.frame(Command.SETTLE, 0, ack)
+            # The message is released first, or a concurrent extension would report a lost lease.
+            with self._consumer.releasing(self._ack):
+                yield session.request(Command.COMMIT, bytes(frames))
+        elif frames:
+            yield session.request(Command.COMMIT, bytes(frames))

@@ -1,0 +1,250 @@
+"""Encodes the client frames and decodes the server frames of the binary protocol."""
+
+from __future__ import annotations
+
+import functools
+import struct
+from collections.abc import Iterator, Sequence
+from enum import IntEnum
+from typing import NamedTuple
+
+from ..errors import BrokerError, ConfigError, Retry
+
+PAYLOAD_MAX = 16 << 20
+CLIENT_FRAME_MAX = PAYLOAD_MAX + (128 << 10)
+SERVER_FRAME_MAX = 17 << 20
+#: The maximum number of messages in a PUBLISH, and of handles in a SETTLE.
+BATCH_MAX = 8192
+
+PUBLISH_TRANSIENT, PUBLISH_PROPERTIES = 0x01, 0x10
+PUBLISH_LEVELS = {"committed": 0, "written": 0x04, "memory": 0x08}
+SUBSCRIBE_LIVE, SUBSCRIBE_PREFETCH = 0x02, 0x04
+SETTLE_REASON, SETTLE_FALLBACK = 0x04, 0x08
+DELIVER_MORE, DELIVER_SUSPECT = 0x01, 0x02
+CONFIRM_DUPLICATE = 0x80
+
+U16, U32, U64 = struct.Struct(">H"), struct.Struct(">I"), struct.Struct(">Q")
+_HEADER = struct.Struct(">BI")
+_CONFIRM = struct.Struct(">IIIBI10s")
+_DELIVERY = struct.Struct(">B18sHI")
+_DELIVERY_SIZE = _DELIVERY.size
+_REFUSED = struct.Struct(">IIIHBB")
+_KINDS = {"queue": 1, "topic": 2, "exchange": 3}
+_RETRIES: dict[int, Retry] = {0: "never", 1: "changed", 2: "later"}
+_BASE32 = "0123456789abcdefghjkmnpqrstvwxyz"
+
+
+class Command(IntEnum):
+    PUBLISH = 0x01
+    SUBSCRIBE = 0x02
+    SETTLE = 0x03
+    PING = 0x04
+    CONNECT = 0x05
+    UNSUBSCRIBE = 0x06
+    PONG = 0x08
+    COMMIT = 0x0C
+    ADMIN = 0x0E
+    QUIT = 0x13
+
+
+class Reply(IntEnum):
+    OK = 0x80
+    CONFIRM = 0x81
+    DELIVER = 0x82
+    LIVE = 0x83
+    LIVE_WITH_MORE = 0x84
+    PING = 0x85
+    CANCEL = 0x87
+    UNBLOCKED = 0x8A
+    REFUSED = 0x8F
+
+
+class Verdict(IntEnum):
+    ACK = 1
+    NACK = 2
+    REJECT = 3
+    EXTEND = 4
+    SNOOZE = 5
+
+
+class ProtocolError(Exception):
+    """The peer sent something other than the binary protocol."""
+
+
+class Confirmed(NamedTuple):
+    req: int
+    start: int
+    size: int
+    level: int
+    queues: int
+    first_id: bytes
+
+
+class Refused(NamedTuple):
+    req: int
+    start: int
+    #: The number of affected messages or handles, or 0 for the whole command.
+    size: int
+    closes: bool
+    error: BrokerError
+
+
+#: The flags, handle, attempt, routing key, properties and payload of a delivery.
+Delivery = tuple[int, bytes, int, bytes, bytes, bytes]
+
+PONG = _HEADER.pack(Command.PONG, 0)
+
+
+def frame(command: Command, req: int, body: bytes = b"") -> bytes:
+    return struct.pack(">BII", command, len(body) + 4, req) + body
+
+
+def str8(text: str, what: str) -> bytes:
+    raw = text.encode()
+    if len(raw) > 255:
+        raise ConfigError(f"the {what} has {len(raw)} bytes, but the limit is 255")
+    return bytes([len(raw)]) + raw
+
+
+def split_destination(text: str) -> tuple[str, str]:
+    """Returns the kind and the name."""
+    kind, _, name = text.partition(":")
+    if kind not in _KINDS or not name:
+        example = f", such as 'queue:{text}'" if text and ":" not in text else ""
+        raise ConfigError(
+            f"{text!r} is not a valid destination: "
+            f"use queue:NAME, topic:NAME or exchange:NAME{example}"
+        )
+    return kind, name
+
+
+def destination(text: str, key: str = "") -> bytes:
+    kind, name = split_destination(text)
+    if key and kind == "queue":
+        raise ConfigError(f"{text} cannot have a routing key: publish to an exchange to use one")
+    return bytes([_KINDS[kind]]) + str8(name, "name") + str8(key, "routing key")
+
+
+@functools.lru_cache(maxsize=1024)
+def publish_head(text: str, key: str = "", flags: int = 0) -> bytes:
+    """Returns the fields of a PUBLISH between its `req` and its messages."""
+    return bytes([flags]) + destination(text, key)
+
+
+def subscribe(
+    flags: int, source: bytes, subscriber: str = "", prefetch: int = 0, lease_ms: int = 0
+) -> bytes:
+    """Returns the body of a SUBSCRIBE after its `sub` field."""
+    limits = struct.pack(">IQQ", prefetch, 0, lease_ms)
+    return bytes([flags]) + source + str8(subscriber, "subscriber name") + limits
+
+
+def settle(
+    verdict: Verdict, handles: Sequence[bytes], ms: int = 0, reason: str = "", flags: int = 0
+) -> bytes:
+    """Returns the body of a SETTLE after its `req` field."""
+    text = b""
+    if reason:
+        flags |= SETTLE_REASON
+        # The second round trip drops a character that the limit cuts in half.
+        raw = reason.encode(errors="replace")[:512].decode(errors="ignore").encode()
+        text = U16.pack(len(raw)) + raw
+    return struct.pack(">BBQ", verdict, flags, ms) + text + b"".join(handles)
+
+
+class FrameReader:
+    """Splits the server's byte stream into frames."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+
+    def feed(self, data: bytes) -> list[tuple[int, bytes]]:
+        buffer = self._buffer
+        buffer += data
+        frames, at = list[tuple[int, bytes]](), 0
+        with memoryview(buffer) as view:
+            while len(buffer) - at >= _HEADER.size:
+                number, size = _HEADER.unpack_from(buffer, at)
+                if number < 0x80 or size > SERVER_FRAME_MAX:
+                    if frames:
+                        break
+                    raise _not_binary(bytes(view[:1100]))
+                end = at + _HEADER.size + size
+                if end > len(buffer):
+                    break
+                frames.append((number, bytes(view[at + _HEADER.size : end])))
+                at = end
+        del buffer[:at]
+        return frames
+
+
+def _not_binary(start: bytes) -> Exception:
+    """Explains a text response. A broker at its connection limit sends an ERR line."""
+    words = start.partition(b"\n")[0].decode(errors="replace").split(" ", 3)
+    if len(words) == 4 and words[0] == "ERR" and words[1].isdigit():
+        return BrokerError(int(words[1]), words[2], "later", words[3])
+    return ProtocolError(
+        "the response is not Courant's binary protocol: use the native port, 7530 by default"
+    )
+
+
+def read8(body: bytes, at: int) -> tuple[bytes, int]:
+    return _take(body, at + 1, body[at])
+
+
+def read32(body: bytes, at: int) -> tuple[bytes, int]:
+    return _take(body, at + 4, U32.unpack_from(body, at)[0])
+
+
+def _take(body: bytes, start: int, size: int) -> tuple[bytes, int]:
+    if start + size > len(body):
+        raise ProtocolError("a field is longer than its frame")
+    return body[start : start + size], start + size
+
+
+def confirms(body: bytes) -> Iterator[Confirmed]:
+    return map(Confirmed._make, _CONFIRM.iter_unpack(body))
+
+
+def deliveries(body: bytes) -> list[Delivery]:
+    found: list[Delivery] = []
+    at, end = 4, len(body)
+    while at < end:
+        # In the common case without the optional fields, the fourth field is the payload's size.
+        flags, handle, attempt, size = _DELIVERY.unpack_from(body, at)
+        at += _DELIVERY_SIZE
+        key = properties = b""
+        if flags & DELIVER_MORE:
+            key, at = read8(body, at - 3 + body[at - 4])
+            properties, at = read32(body, at)
+            size, at = U32.unpack_from(body, at)[0], at + 4
+        found.append((flags, handle, attempt, key, properties, body[at : at + size]))
+        at += size
+    if at > end:
+        raise ProtocolError("a payload is longer than its frame")
+    return found
+
+
+def live(body: bytes, has_more: bool) -> Delivery:
+    key, properties, at = b"", b"", 4
+    if has_more:
+        key, at = read8(body, at)
+        properties, at = read32(body, at)
+    return 0, b"", 1, key, properties, body[at:]
+
+
+def refused(body: bytes) -> Refused:
+    req, start, size, number, closes, retry = _REFUSED.unpack_from(body)
+    name, at = read8(body, _REFUSED.size)
+    description = body[at:].decode(errors="replace")
+    error = BrokerError(number, name.decode(), _RETRIES.get(retry, "never"), description)
+    return Refused(req, start, size, closes != 0, error)
+
+
+def format_id(raw: bytes, offset: int = 0) -> str:
+    """Returns the text form of the message ID at the start of `raw`."""
+    number, text = int.from_bytes(raw[:10], "big") + offset, ""
+    while number:
+        number, digit = divmod(number, 32)
+        text = _BASE32[digit] + text
+    return text or "0"

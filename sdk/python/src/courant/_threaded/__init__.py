@@ -1,0 +1,1 @@
+"""The blocking API, which runs each connection on a background thread."""

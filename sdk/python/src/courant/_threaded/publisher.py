@@ -1,0 +1,70 @@
+"""The buffered publisher of the blocking API."""
+
+from __future__ import annotations
+
+import atexit
+import threading
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from .._core.base import BasePublisher
+from .._core.publishing import Pool, encode
+from .._time import Duration, seconds
+from ..message import PublishOptions
+from .link import Link, fork_aware
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class Publisher(BasePublisher):
+    """Publishes in the background from a bounded queue. It is safe to share between threads."""
+
+    def __init__(self, new_pool: Callable[[], Pool], on_close: Callable[[Publisher], None]) -> None:
+        self._new_pool, self._on_close = new_pool, on_close
+        self._open()
+        fork_aware.add(self)
+        atexit.register(self.close)
+
+    def _open(self) -> None:
+        self._pool, self._lock = self._new_pool(), threading.RLock()
+        self._links = [Link(session, self._lock) for session in self._pool.sessions]
+        self._settings = self._pool.sessions[0].settings
+
+    def _after_fork(self) -> None:
+        if not self._pool.is_closing:
+            self._open()
+
+    def publish(self, to: str, value: object, **options: Unpack[PublishOptions]) -> None:
+        """Queues a message. With `when_full="block"`, this waits while the queue is full."""
+        item, ordering = encode(self._settings, to, value, options), options.get("ordering")
+        with self._lock:
+            if self._pool.offer(item, ordering):
+                return
+        self._links[0].run(self._pool.enqueue(item, ordering), None)
+
+    def flush(self, timeout: Duration | None = None) -> None:
+        """Waits until every queued message is confirmed or has been passed to `on_error`."""
+        limit = None if timeout is None else seconds(timeout, "timeout")
+        self._links[0].run(self._pool.flush(), limit)
+
+    def close(self, timeout: Duration | None = None) -> None:
+        """Flushes and disconnects.
+
+        After `timeout` (by default the client's), it passes the remaining messages to `on_error`
+        and raises `TimedOutError`.
+        """
+        limit = self._settings.timeout if timeout is None else seconds(timeout, "timeout")
+        atexit.unregister(self.close)
+        try:
+            self._links[0].run(self._pool.begin_close(), limit)
+        finally:
+            for link in self._links:
+                link.close()
+            self._on_close(self)
+
+    def __enter__(self) -> Publisher:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

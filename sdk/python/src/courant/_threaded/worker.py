@@ -1,0 +1,107 @@
+"""Runs a worker's handlers on threads."""
+
+from __future__ import annotations
+
+import inspect
+import threading
+from collections.abc import Callable
+
+from .._core.base import CLEANUP_SECONDS
+from .._core.consumer import Consumer
+from .._core.publishing import handled
+from ..message import Message
+from .link import Link
+
+
+class Worker:
+    """A running worker, with its own connection and `concurrency` threads."""
+
+    def __init__(self, consumer: Consumer, on_end: Callable[[Worker], object]) -> None:
+        self._consumer, self._on_end = consumer, on_end
+        self._link = Link(consumer.session)
+        self._changed = threading.Condition(self._link.lock)
+        self._ended = threading.Event()
+        consumer.on_change = self._dispatch
+
+    def _start(self, timeout: float) -> None:
+        threading.Thread(target=self._supervise, name="courant-worker", daemon=True).start()
+        try:
+            for _ in range(self._consumer.spec.concurrency):
+                threading.Thread(target=self._handle, name="courant-handler", daemon=True).start()
+            self._link.run(self._consumer.started(), timeout)
+        except BaseException:
+            self._begin_stop()
+            raise
+
+    def stop(self) -> None:
+        """Shuts the worker down within its `grace`, and returns when it has stopped.
+
+        A handler can call this too, in which case it returns at once.
+        """
+        self._begin_stop()
+        message = handled.get()
+        if not message or message._consumer is not self._consumer:
+            self._ended.wait()
+
+    def wait(self) -> None:
+        """Blocks until the worker has stopped, and raises the error that stopped it, if any."""
+        self._ended.wait()
+        if self._consumer.error:
+            raise self._consumer.error
+
+    def __enter__(self) -> Worker:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def _begin_stop(self, *, cancel: bool = False) -> None:
+        with self._link.lock:
+            self._consumer.stop()
+            if cancel:
+                self._consumer.cancel_running()
+
+    def _dispatch(self) -> None:
+        consumer = self._consumer
+        self._changed.notify(
+            consumer.spec.concurrency if consumer.is_stopping else len(consumer.waiting)
+        )
+
+    def _supervise(self) -> None:
+        consumer, link = self._consumer, self._link
+        try:
+            link.run(consumer.stopping(), None)
+            link.run(consumer.grace_period(), consumer.spec.grace)
+            link.run(consumer.cleanup_period(), CLEANUP_SECONDS)
+            link.close()
+        finally:
+            self._ended.set()
+            self._on_end(self)
+
+    def _handle(self) -> None:
+        consumer, lock = self._consumer, self._link.lock
+        invoke, tracer = consumer.spec.invoke, consumer.tracer
+        message: Message | None = None
+        error: BaseException | None = None
+        while True:
+            with lock:
+                if message is not None:
+                    consumer.finish(message, error)
+                while (message := consumer.take()) is None:
+                    if consumer.is_stopping:
+                        return
+                    self._changed.wait()
+            handled.set(message)
+            error = None
+            try:
+                if tracer is None:
+                    result = invoke(message)
+                else:
+                    with tracer.handling(consumer.spec.source, message):
+                        result = invoke(message)
+                if result is not None and inspect.iscoroutine(result):
+                    result.close()
+                    raise TypeError("the handler returned a coroutine: use courant.aio for it")
+            except BaseException as raised:
+                error = raised
+                consumer.log_failure(message, error)

@@ -1,0 +1,8 @@
+"""The asyncio client. Messages, options and errors are those of the `courant` package."""
+
+from ._client import Client, connect, from_config
+from ._publisher import Publisher
+from ._subscription import Subscription
+from ._worker import Worker
+
+__all__ = ["Client", "Publisher", "Subscription", "Worker", "connect", "from_config"]

@@ -1,0 +1,113 @@
+"""Runs a worker's handlers as tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+
+from .._core.base import CLEANUP_SECONDS
+from .._core.consumer import Consumer
+from .._core.publishing import handled
+from .._core.session import LINGER
+from ..message import Message
+from ._link import Link, spawn
+
+
+class Worker:
+    """A running worker, with its own connection and up to `concurrency` tasks."""
+
+    def __init__(self, consumer: Consumer, on_end: Callable[[Worker], object]) -> None:
+        self._consumer, self._on_end = consumer, on_end
+        self._link = Link(consumer.session)
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._supervisor = spawn(self._supervise())
+        consumer.on_change = self._dispatch
+
+    async def _start(self, timeout: float) -> None:
+        try:
+            await self._link.run(self._consumer.started(), timeout)
+        except BaseException:
+            self._begin_stop()
+            raise
+
+    async def stop(self) -> None:
+        """Shuts the worker down within its `grace`, and returns when it has stopped.
+
+        A handler can call this too, in which case it returns at once.
+        """
+        self._begin_stop()
+        message = handled.get()
+        if not message or message._consumer is not self._consumer:
+            await asyncio.wait([self._supervisor])
+
+    async def wait(self) -> None:
+        """Waits until the worker has stopped, and raises the error that stopped it, if any."""
+        await asyncio.wait([self._supervisor])
+        if self._consumer.error:
+            raise self._consumer.error
+
+    async def __aenter__(self) -> Worker:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    def _begin_stop(self, *, cancel: bool = False) -> None:
+        self._consumer.stop()
+        if cancel:
+            self._consumer.cancel_running()
+
+    async def _supervise(self) -> None:
+        consumer, link = self._consumer, self._link
+        try:
+            await link.run(consumer.stopping(), None)
+            await link.run(consumer.grace_period(), consumer.spec.grace)
+            await link.run(consumer.cleanup_period(), CLEANUP_SECONDS)
+            await link.close()
+        finally:
+            self._on_end(self)
+
+    def _dispatch(self) -> None:
+        consumer = self._consumer
+        while len(consumer.running) < consumer.spec.concurrency and (message := consumer.take()):
+            task = spawn(self._handle(message))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+    async def _handle(self, first: Message) -> None:
+        """Handles messages until none is waiting. A task that was cancelled is not reused."""
+        consumer, task = self._consumer, asyncio.current_task()
+        assert task
+        invoke = consumer.spec.invoke if consumer.tracer is None else self._invoke_in_span
+        on_cancel, pause_at = (task.cancel,), time.monotonic() + LINGER
+        message: Message | None = first
+        while message is not None:
+            error: BaseException | None = None
+            try:
+                message._on_cancel = on_cancel
+                if consumer.running[message] > pause_at:
+                    # Handlers that never suspend would keep the loop from sending acks.
+                    await asyncio.sleep(0)
+                    pause_at = time.monotonic() + LINGER
+                if message._cancellation:
+                    raise asyncio.CancelledError
+                handled.set(message)
+                if hasattr(result := invoke(message), "__await__"):
+                    await result
+            except (Exception, asyncio.CancelledError) as raised:
+                error = raised
+                consumer.log_failure(message, error)
+            message._on_cancel = ()
+            consumer.finish(message, error)
+            if message._cancellation or isinstance(error, asyncio.CancelledError):
+                self._dispatch()
+                return
+            message = consumer.take()
+
+    async def _invoke_in_span(self, message: Message) -> None:
+        consumer = self._consumer
+        assert consumer.tracer
+        with consumer.tracer.handling(consumer.spec.source, message):
+            if hasattr(result := consumer.spec.invoke(message), "__await__"):
+                await result

@@ -1,0 +1,89 @@
+"""The errors that the client raises, and the exceptions that a handler can raise."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Literal
+
+Retry = Literal["never", "changed", "later"]
+
+
+class CourantError(Exception):
+    """The base class of all errors of this package."""
+
+    #: The broker's error number and name. They are None if the error arose in the client.
+    number: int | None = None
+    name: str | None = None
+    #: Whether a retry can succeed: `later`, after the request is `changed`, or `never`.
+    retry: Retry = "never"
+    #: True if the request was sent, so that it may have taken effect despite this error.
+    outcome_unknown: bool = False
+
+
+class ConfigError(CourantError, ValueError):
+    """A URL, destination, option or configuration file is invalid."""
+
+    retry: Retry = "changed"
+
+
+class ConnectionFailedError(CourantError, ConnectionError):
+    """No broker is reachable, or the connection was lost during a request that is not repeated."""
+
+    retry: Retry = "later"
+
+
+class TimedOutError(CourantError, TimeoutError):
+    """No confirm or reply arrived in time. See `outcome_unknown`."""
+
+    retry: Retry = "later"
+
+
+class BrokerError(CourantError):
+    """The broker rejected a request. `number` and `name` are stable, but the text is not."""
+
+    number: int
+    name: str
+
+    def __init__(self, number: int, name: str, retry: Retry, description: str) -> None:
+        super().__init__(number, name, retry, description)
+        self.number, self.name, self.retry, self.description = number, name, retry, description
+
+    def __str__(self) -> str:
+        return f"{self.description} (error {self.number}, {self.name})"
+
+
+class PublisherFullError(CourantError):
+    """A publisher with `when_full="fail"` has `queue_size` unconfirmed messages."""
+
+    retry: Retry = "later"
+
+
+class SubscriptionEndedError(CourantError):
+    """The broker ended a subscription, for example because its queue was deleted."""
+
+
+class ClosedError(CourantError):
+    """The client, publisher or subscription is closed."""
+
+
+class DecodeError(CourantError, ValueError):
+    """A payload does not match its content type or the requested type."""
+
+
+class HandlerCancelledError(CourantError):
+    """`Message.sleep` was interrupted by a lost lease, the worker's timeout or a shutdown."""
+
+
+class Reject(Exception):  # noqa: N818
+    """Raise this in a handler to dead-letter the message without further attempts."""
+
+
+class Snooze(Exception):  # noqa: N818
+    """Raise this in a handler to receive the message again later. It is not a failed attempt."""
+
+    def __init__(
+        self, seconds: float | timedelta = 0, *, minutes: float = 0, hours: float = 0
+    ) -> None:
+        delay = seconds if isinstance(seconds, timedelta) else timedelta(seconds=seconds)
+        self.delay = max(timedelta(), delay + timedelta(minutes=minutes, hours=hours))
+        super().__init__(self.delay)

@@ -1,0 +1,229 @@
+"""The options of clients, workers and publishers, and the parsing of URLs."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypedDict
+from urllib.parse import unquote
+
+from ._time import Duration, seconds
+from .codecs import Codec, Codecs
+from .errors import ConfigError, CourantError
+
+if TYPE_CHECKING:
+    import ssl
+
+    from .message import Message
+
+DEFAULT_PORT = 7530
+_URL_FORM = "courant[s]://[user:password@]host[:port][,host[:port]][/namespace]"
+_ADDRESS = re.compile(r"(?:\[([0-9A-Fa-f:.]+(?:%\w+)?)\]|([\w.-]+))(?::([0-9]{1,5}))?")
+
+WhenFull = Literal["block", "drop_new", "drop_old", "fail"]
+
+
+class Tracer(Protocol):
+    """Creates spans. `courant.otel.OpenTelemetry` implements it."""
+
+    def publishing(self, destination: str) -> Mapping[str, str]:
+        """Records that a message is published, and returns the headers to add to it."""
+
+    def handling(self, source: str, message: Message) -> AbstractContextManager[object]:
+        """Returns the context in which a handler runs."""
+
+
+class ClientOptions(TypedDict, total=False):
+    """The keyword arguments of `connect`. They take precedence over the URL."""
+
+    user: str
+    password: str
+    token: str
+    namespace: str
+    #: The name of the connection in the dashboard.
+    name: str
+    #: Creates queues and topics on first use. This requires the `configure` permission.
+    declare: bool
+    #: PEM files: the CAs to trust, and a client certificate with its key. Each enables TLS.
+    ca_file: str | os.PathLike[str]
+    cert_file: str | os.PathLike[str]
+    key_file: str | os.PathLike[str]
+    #: A complete TLS configuration, instead of the three files.
+    ssl_context: ssl.SSLContext
+    #: The limit for `connect`, `publish` and other calls. The default is 30 s.
+    timeout: Duration
+    #: The limit for opening a connection to one address. The default is 5 s.
+    dial_timeout: Duration
+    #: The client reconnects if a write or the broker's silence lasts this long. Both are 30 s.
+    write_timeout: Duration
+    read_timeout: Duration
+    codecs: Mapping[str, Codec]
+    tracer: Tracer
+
+
+class WorkerOptions(TypedDict, total=False):
+    """The keyword arguments of `worker`."""
+
+    #: The number of handlers that run at a time. The default is 1.
+    concurrency: int
+    #: The number of additional messages to prefetch. The default is 0.
+    buffer: int
+    #: For a topic or exchange, the name of a durable subscriber.
+    subscriber: str
+    #: For an exchange, the binding key.
+    key: str
+    #: How long the broker waits for a sign of life before it redelivers. The default is 60 s.
+    lease: Duration
+    #: A handler is cancelled after this time. The default is 30 minutes.
+    timeout: Duration
+    #: How long a shutdown waits for running handlers. The default is 25 s.
+    grace: Duration
+
+
+class PublisherOptions(TypedDict, total=False):
+    """The keyword arguments of `publisher`."""
+
+    #: The maximum number of unconfirmed messages. The default is 1,000.
+    queue_size: int
+    #: What `publish` does at that limit. The default is `block`.
+    when_full: WhenFull
+    #: The maximum number of messages per second. The default is no limit.
+    rate: float | None
+    #: How often a message is resent after a temporary error or a lost confirm. The default is 3.
+    max_retries: int
+    #: The number of connections. An ordering key always uses the same one. The default is 1.
+    connections: int
+    #: Receives the error, destination and message of each failure. The default logs them.
+    on_error: Callable[[CourantError, str, Message], object]
+
+
+def check_names(options: Mapping[str, object], allowed: Any) -> None:
+    """Rejects unknown keyword arguments, as Python does for ordinary parameters."""
+    if unknown := options.keys() - allowed.__optional_keys__:
+        known = ", ".join(sorted(allowed.__optional_keys__))
+        raise TypeError(f"unknown option {min(unknown)!r}: the options are {known}")
+
+
+def integer(value: object, name: str, least: int, most: int = 1 << 31) -> int:
+    if not isinstance(value, int) or isinstance(value, bool) or not least <= value <= most:
+        raise ConfigError(f"{name} must be an integer from {least} to {most}, not {value!r}")
+    return value
+
+
+def positive(duration: Duration, name: str) -> float:
+    if not (value := seconds(duration, name)):
+        raise ConfigError(f"{name} must be greater than 0")
+    return value
+
+
+class Address(NamedTuple):
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def parse_url(url: str) -> tuple[list[Address], bool, ClientOptions]:
+    """Returns the addresses, whether to use TLS, and the login. Errors never quote the URL."""
+    scheme, separator, rest = url.strip().partition("://")
+    if not separator or scheme.lower() not in ("courant", "courants"):
+        raise ConfigError(f"the URL must start with courant:// or courants://, as in {_URL_FORM}")
+    authority, _, namespace = rest.partition("/")
+    if "@" in namespace or "?" in rest or "#" in rest:
+        raise ConfigError(
+            "the URL has a reserved character: percent-encode /, ?, # and @ in the user name, "
+            "password and namespace, and pass options as keyword arguments"
+        )
+    credentials, _, hosts = authority.rpartition("@")
+    login: ClientOptions = {"namespace": unquote(namespace)} if namespace else {}
+    if credentials:
+        user, has_password, password = credentials.partition(":")
+        login["user"] = unquote(user)
+        if has_password:
+            login["password"] = unquote(password)
+    addresses = [_address(text, number) for number, text in enumerate(hosts.split(","), 1)]
+    return addresses, scheme.lower() == "courants", login
+
+
+def _address(text: str, number: int) -> Address:
+    found = _ADDRESS.fullmatch(text.strip())
+    port = int(found[3] or DEFAULT_PORT) if found else 0
+    if not found or not 0 < port < 65536:
+        raise ConfigError(
+            f"address {number} of the URL is not HOST or HOST:PORT with a port from 1 to 65535: "
+            f"use {_URL_FORM}"
+        )
+    return Address(found[1] or found[2], port)
+
+
+@dataclass(frozen=True)
+class Settings:
+    """The validated options of a client."""
+
+    addresses: list[Address]
+    login: dict[str, object] = field(repr=False)
+    tls: ssl.SSLContext | None
+    timeout: float
+    dial_timeout: float
+    write_timeout: float
+    read_timeout: float
+    codecs: Codecs
+    tracer: Tracer | None
+
+    @classmethod
+    def resolve(cls, url: str | None, given: ClientOptions) -> Settings:
+        check_names(given, ClientOptions)
+        if url is None:
+            url = os.environ.get("COURANT_URL") or "courant://127.0.0.1"
+        addresses, use_tls, options = parse_url(url)
+        if "token" in given and "user" not in given:
+            options.pop("user", None)
+            options.pop("password", None)
+        options.update(given)
+        return cls(
+            addresses,
+            _login(options),
+            options.get("ssl_context") or _tls(options, use_tls),
+            timeout=positive(options.get("timeout", 30), "timeout"),
+            dial_timeout=positive(options.get("dial_timeout", 5), "dial_timeout"),
+            write_timeout=positive(options.get("write_timeout", 30), "write_timeout"),
+            read_timeout=positive(options.get("read_timeout", 30), "read_timeout"),
+            codecs=Codecs(options.get("codecs")),
+            tracer=options.get("tracer"),
+        )
+
+
+def _login(options: ClientOptions) -> dict[str, object]:
+    if ("user" in options) != ("password" in options):
+        raise ConfigError("specify both a user and a password, or a token instead")
+    names = ("user", "password", "token", "namespace", "declare")
+    login = {name: value for name, value in options.items() if name in names}
+    login.update(client_id=options.get("name", "courant-python"), duplicates=True)
+    if len(json.dumps(login)) > 4000:
+        raise ConfigError("the credentials, namespace and name exceed 4,000 bytes in total")
+    return login
+
+
+def _tls(options: ClientOptions, is_required: bool) -> ssl.SSLContext | None:
+    ca, cert, key = options.get("ca_file"), options.get("cert_file"), options.get("key_file")
+    if not (is_required or ca or cert or key):
+        return None
+    if key and not cert:
+        raise ConfigError("key_file requires cert_file")
+    import ssl  # noqa: PLC0415 - Python can be built without it.
+
+    try:
+        context = ssl.create_default_context(cafile=ca and os.fspath(ca))
+    except OSError as error:
+        raise ConfigError(f"cannot load the CA certificates in {ca}: {error}") from None
+    if cert:
+        try:
+            context.load_cert_chain(cert, key)
+        except OSError as error:
+            raise ConfigError(f"cannot load {cert} with the key {key or cert}: {error}") from None
+    return context

@@ -1,0 +1,84 @@
+"""What the shared scenarios do not cover of the asyncio API, against a real broker."""
+
+import asyncio
+import inspect
+
+import pytest
+from conftest import wait_for
+
+import courant.aio
+from courant.testing import Broker
+
+
+@pytest.mark.parametrize("name", ["Client", "Publisher", "Subscription", "Worker"])
+def test_both_apis_have_the_same_methods(name: str) -> None:
+    def methods(module: object) -> dict[str, set[str]]:
+        found = inspect.getmembers(getattr(module, name), inspect.isfunction)
+        return {
+            n: set(inspect.signature(f).parameters) - {"signals"} for n, f in found if n[0] != "_"
+        }
+
+    assert methods(courant) == methods(courant.aio)
+
+
+def test_cancelling_run_lets_the_handler_finish(broker: Broker, queue: str) -> None:
+    async def main() -> None:
+        started, release = asyncio.Event(), asyncio.Event()
+        async with await courant.aio.connect(broker.url) as app:
+
+            @app.worker(queue)
+            async def handler(message: courant.Message) -> None:
+                started.set()
+                await release.wait()
+                async with app.transaction(ack=message) as transaction:
+                    transaction.publish(queue, "next")
+
+            first = await app.publish(queue, "first")
+            running = asyncio.create_task(app.run(signals=False))
+            await started.wait()
+            running.cancel()
+            while (await app.stats(queue)).consumers:
+                await asyncio.sleep(0.01)
+            release.set()
+            with pytest.raises(asyncio.CancelledError):
+                await running
+            [message] = await app.list("messages", queue)
+            assert message["id"] != first.id
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    asyncio.run(main())
+
+
+def test_a_cancelled_publish_is_not_sent_later() -> None:
+    async def main(broker: Broker) -> None:
+        broker.kill()
+        app = courant.aio.Client(broker.url, declare=True)
+        with pytest.raises(asyncio.TimeoutError):
+            await asyncio.wait_for(app.publish("queue:a", "withdrawn"), 0.05)
+        broker.start()
+        await app.publish("queue:a", "sent")
+        assert (await app.stats("queue:a")).ready == 1
+        await app.close()
+
+    with Broker() as broker:
+        asyncio.run(main(broker))
+
+
+def test_the_end_of_the_loop_returns_the_messages(
+    broker: Broker, app: courant.Client, queue: str
+) -> None:
+    async def main() -> None:
+        started = asyncio.Event()
+
+        async def handler(_: str) -> None:
+            started.set()
+            await asyncio.Event().wait()
+
+        client = await courant.aio.connect(broker.url)
+        await client.start_worker(queue, handler, buffer=1)
+        await started.wait()
+
+    app.publish(queue, "a")
+    app.publish(queue, "b")
+    asyncio.run(main())
+    wait_for(lambda: (stats := app.stats(queue)).ready + stats.delayed == 2)

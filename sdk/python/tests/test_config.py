@@ -1,0 +1,88 @@
+import json
+from pathlib import Path
+
+import pytest
+
+from courant import Client, Config, ConfigError
+from courant.options import Settings, parse_url
+
+CONSUMER = {
+    "name": "billing",
+    "hubAddress": "${HUB}",
+    "hubPort": 24353,
+    "address": "10.0.0.9",
+    "port": 9000,
+    "queueSize": "50",
+    "queue_full_behaviour": "drop_oldest",
+    "dialTimeout": 1000,
+    "writeTimeout": "2s",
+    "topics": ["sensors.${KIND:-all}", "$${literal}"],
+}
+
+
+def test_a_url_has_credentials_addresses_and_a_namespace() -> None:
+    addresses, use_tls, login = parse_url("courants://a%40b:p%2Fw@one,[::1]:9,3.example:1/sh%20op")
+    assert [*map(str, addresses)] == ["one:7530", "[::1]:9", "3.example:1"]
+    assert use_tls
+    assert login == {"user": "a@b", "password": "p/w", "namespace": "sh op"}
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "",
+        "host:7530",
+        "courant://",
+        "courant://a,,b",
+        "courant://u:secret@host:0",
+        "courant://u:secret/x@host",
+        "courant://u:secret#@host",
+        "courant://u:secret",
+        "courant://secret@host",
+    ],
+)
+def test_an_invalid_url_does_not_reveal_the_password(url: str) -> None:
+    with pytest.raises(ConfigError) as raised:
+        Client(url)
+    assert "secret" not in str(raised.value)
+
+
+def test_options_override_the_url() -> None:
+    settings = Settings.resolve("courant://u:secret@host/a", {"token": "t", "namespace": "b"})
+    assert {"token": "t", "namespace": "b"}.items() <= settings.login.items()
+    assert "password" not in settings.login
+    with pytest.raises(TypeError, match="'pasword'"):
+        Client("courant://host", pasword="x")  # type: ignore[call-arg]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_polestar_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoding: str) -> None:
+    monkeypatch.setenv("HUB", "::1")
+    (tmp_path / "c.json").write_text(json.dumps(CONSUMER), encoding)
+    assert Config.read(tmp_path / "c.json") == Config(
+        "courant://[::1]:24353",
+        {"name": "billing", "dial_timeout": 1, "write_timeout": 2},
+        {"queue_size": 50, "when_full": "drop_old"},
+        {},
+        ["sensors.all", "${literal}"],
+    )
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("{}", "url, address or hubAddress is missing"),
+        ('{"hubPort": 1, "address": "me"}', "hubAddress .* is missing"),
+        ('{"address": "a", "port": 70000}', "port must be from 1 to 65535"),
+        ('{"address": "a", "queueSize": true}', "queueSize must be a whole number"),
+        ('{"hub_address": "a", "hubAddress": "b"}', "hubAddress is set twice"),
+        ('{"url": "courant://a",\n}', "invalid JSON.*line [12]"),
+        ('{"address": "a", "rate": NaN}', "rate must be a number"),
+        ("\n", "is empty"),
+        ("[]", "must contain a JSON object"),
+    ],
+)
+def test_an_error_names_the_file_and_the_cause(tmp_path: Path, text: str, problem: str) -> None:
+    (tmp_path / "c.json").write_text(text)
+    with pytest.raises(ConfigError, match=f"c.json: .*{problem}"):
+        Config.read(tmp_path / "c.json")

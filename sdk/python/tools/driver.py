@@ -1,0 +1,127 @@
+"""The blocking driver for the shared scenarios. See sdk/runner/README.md."""
+
+import json
+import sys
+import time
+from typing import Any
+
+import courant
+from driver_format import (
+    Fields,
+    action_for,
+    confirm,
+    connect_options,
+    emit,
+    end_action,
+    failure,
+    message_arguments,
+    numbered,
+    publisher_options,
+    queue_settings,
+    received,
+    timeout,
+    totals,
+    worker_options,
+)
+
+
+class Driver:
+    """Has one method for each `op`."""
+
+    app: courant.Client
+    buffered: courant.Publisher
+
+    def connect(self, command: Fields) -> None:
+        if "config" in command:
+            self.app = courant.from_config(command["config"], **connect_options(command))
+        else:
+            self.app = courant.connect(command.get("url"), **connect_options(command))
+
+    def publish(self, command: Fields) -> Fields:
+        to, value, options = message_arguments(command)
+        return confirm(self.app.publish(to, value, timeout=timeout(command), **options))
+
+    def transaction(self, command: Fields) -> None:
+        with self.app.transaction() as transaction:
+            for to, value, options in map(message_arguments, command["messages"]):
+                transaction.publish(to, value, **options)
+
+    def request(self, command: Fields) -> Fields:
+        to, value, options = message_arguments(command)
+        return received(self.app.request(to, value, timeout=timeout(command), **options))
+
+    def subscribe(self, command: Fields) -> Fields:
+        with self.app.subscribe(command["to"]) as messages:
+            emit(event="subscribed")
+            return {"messages": [received(next(messages)) for _ in range(command["count"])]}
+
+    def publisher(self, command: Fields) -> None:
+        self.buffered = self.app.publisher(**publisher_options(command))
+
+    def enqueue(self, command: Fields) -> Fields:
+        full = 0
+        for text, options in numbered(command):
+            try:
+                self.buffered.publish(command["to"], text, **options)
+            except courant.PublisherFullError:
+                full += 1
+        return {"full": full}
+
+    def flush(self, _: Fields) -> Fields:
+        self.buffered.flush()
+        return totals(self.buffered)
+
+    def work(self, command: Fields) -> None:
+        @self.app.worker(command["from"], **worker_options(command))
+        def handle(_: Any, message: courant.Message) -> None:
+            action = action_for(command, message)
+            try:
+                message.sleep(action.get("sleep_ms", 0) / 1000)
+            except courant.HandlerCancelledError:
+                emit(event="cancelled")
+                raise
+            time.sleep(action.get("block_ms", 0) / 1000)
+            if "forward" in action:
+                self.app.publish(action["forward"], "forwarded")
+            if "reply" in action:
+                self.app.reply(message, action["reply"])
+            end_action(action)
+
+        self.app.run()
+
+    def declare(self, command: Fields) -> None:
+        self.app.declare(command["to"], **queue_settings(command))
+
+    def bind(self, command: Fields) -> None:
+        self.app.bind(command["from"], command["to"])
+
+    def delete(self, command: Fields) -> None:
+        self.app.delete(command["to"])
+
+    def purge(self, command: Fields) -> Fields:
+        return {"count": self.app.purge(command["to"])}
+
+    def stats(self, command: Fields) -> Fields:
+        stats = self.app.stats(command["to"])
+        return {"ready": stats.ready, "unacked": stats.unacked}
+
+    def list(self, _: Fields) -> Fields:
+        return {"queues": [queue.name for queue in self.app.list()]}
+
+    def explain(self, command: Fields) -> Fields:
+        findings = self.app.explain(command["to"])
+        return {"sentences": [finding.sentence for finding in findings]}
+
+
+def main() -> None:
+    driver = Driver()
+    for line in sys.stdin:
+        command = json.loads(line)
+        try:
+            emit(ok=getattr(driver, command["op"])(command) or {})
+        except courant.CourantError as error:
+            emit(error=failure(error))
+
+
+if __name__ == "__main__":
+    main()

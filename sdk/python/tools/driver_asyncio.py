@@ -1,0 +1,128 @@
+"""The asyncio driver for the shared scenarios. See sdk/runner/README.md."""
+
+import asyncio
+import json
+import sys
+import time
+from typing import Any
+
+import courant.aio
+from driver_format import (
+    Fields,
+    action_for,
+    confirm,
+    connect_options,
+    emit,
+    end_action,
+    failure,
+    message_arguments,
+    numbered,
+    publisher_options,
+    queue_settings,
+    received,
+    timeout,
+    totals,
+    worker_options,
+)
+
+
+class Driver:
+    """Has one method for each `op`."""
+
+    app: courant.aio.Client
+    buffered: courant.aio.Publisher
+
+    async def connect(self, command: Fields) -> None:
+        if "config" in command:
+            self.app = await courant.aio.from_config(command["config"], **connect_options(command))
+        else:
+            self.app = await courant.aio.connect(command.get("url"), **connect_options(command))
+
+    async def publish(self, command: Fields) -> Fields:
+        to, value, options = message_arguments(command)
+        return confirm(await self.app.publish(to, value, timeout=timeout(command), **options))
+
+    async def transaction(self, command: Fields) -> None:
+        async with self.app.transaction() as transaction:
+            for to, value, options in map(message_arguments, command["messages"]):
+                transaction.publish(to, value, **options)
+
+    async def request(self, command: Fields) -> Fields:
+        to, value, options = message_arguments(command)
+        return received(await self.app.request(to, value, timeout=timeout(command), **options))
+
+    async def subscribe(self, command: Fields) -> Fields:
+        async with await self.app.subscribe(command["to"]) as messages:
+            emit(event="subscribed")
+            return {"messages": [received(await anext(messages)) for _ in range(command["count"])]}
+
+    async def publisher(self, command: Fields) -> None:
+        self.buffered = self.app.publisher(**publisher_options(command))
+
+    async def enqueue(self, command: Fields) -> Fields:
+        full = 0
+        for text, options in numbered(command):
+            try:
+                await self.buffered.publish(command["to"], text, **options)
+            except courant.PublisherFullError:
+                full += 1
+        return {"full": full}
+
+    async def flush(self, _: Fields) -> Fields:
+        await self.buffered.flush()
+        return totals(self.buffered)
+
+    async def work(self, command: Fields) -> None:
+        @self.app.worker(command["from"], **worker_options(command))
+        async def handle(_: Any, message: courant.Message) -> None:
+            action = action_for(command, message)
+            try:
+                await asyncio.sleep(action.get("sleep_ms", 0) / 1000)
+            except asyncio.CancelledError:
+                emit(event="cancelled")
+                raise
+            time.sleep(action.get("block_ms", 0) / 1000)
+            if "forward" in action:
+                await self.app.publish(action["forward"], "forwarded")
+            if "reply" in action:
+                await self.app.reply(message, action["reply"])
+            end_action(action)
+
+        await self.app.run()
+
+    async def declare(self, command: Fields) -> None:
+        await self.app.declare(command["to"], **queue_settings(command))
+
+    async def bind(self, command: Fields) -> None:
+        await self.app.bind(command["from"], command["to"])
+
+    async def delete(self, command: Fields) -> None:
+        await self.app.delete(command["to"])
+
+    async def purge(self, command: Fields) -> Fields:
+        return {"count": await self.app.purge(command["to"])}
+
+    async def stats(self, command: Fields) -> Fields:
+        stats = await self.app.stats(command["to"])
+        return {"ready": stats.ready, "unacked": stats.unacked}
+
+    async def list(self, _: Fields) -> Fields:
+        return {"queues": [queue.name for queue in await self.app.list()]}
+
+    async def explain(self, command: Fields) -> Fields:
+        findings = await self.app.explain(command["to"])
+        return {"sentences": [finding.sentence for finding in findings]}
+
+
+async def main() -> None:
+    driver = Driver()
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        command = json.loads(line)
+        try:
+            emit(ok=await getattr(driver, command["op"])(command) or {})
+        except courant.CourantError as error:
+            emit(error=failure(error))
+
+
+if __name__ == "__main__":
+    asyncio.run(main())
