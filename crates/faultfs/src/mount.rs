@@ -17,7 +17,7 @@ use fuser::{
     TimeOrNow, WriteFlags,
 };
 
-use crate::volume::{Forgotten, Keep, Volume};
+use crate::volume::{Forgotten, Keep, Name, Volume};
 
 /// Nothing is remembered by the kernel: a cut changes everything behind its back.
 const TTL: Duration = Duration::ZERO;
@@ -65,8 +65,8 @@ struct Shared {
 impl Shared {
     fn release(&mut self) {
         for Held { file, mark, reply } in std::mem::take(&mut self.held) {
-            if file == Volume::ROOT {
-                self.volume.sync_names();
+            if self.volume.is_directory(file) {
+                self.volume.sync_names(file);
             } else {
                 self.volume.sync_to(file, mark);
             }
@@ -139,12 +139,12 @@ impl Mount {
 
     /// Copies the folder as it is into another one.
     pub fn copy_to(&self, folder: &Path) -> io::Result<()> {
-        fs::create_dir_all(folder)?;
-        let shared = lock(&self.shared);
-        for (name, file) in shared.volume.names() {
-            fs::write(folder.join(name), shared.volume.bytes(file)?)?;
-        }
-        Ok(())
+        copy(&lock(&self.shared).volume, Volume::ROOT, folder)
+    }
+
+    /// See [`Volume::leave_free`].
+    pub fn leave_free(&self, free: Option<u64>) {
+        lock(&self.shared).volume.leave_free(free);
     }
 
     fn begin(&mut self) -> io::Result<()> {
@@ -171,6 +171,22 @@ impl Drop for Mount {
     }
 }
 
+fn copy(volume: &Volume, directory: u64, target: &Path) -> io::Result<()> {
+    fs::create_dir_all(target)?;
+    for (name, file) in volume.names(directory) {
+        if volume.is_directory(file) {
+            copy(volume, file, &target.join(name))?;
+        } else {
+            fs::write(target.join(name), volume.bytes(file)?)?;
+        }
+    }
+    Ok(())
+}
+
+fn name_in(parent: INodeNo, name: &OsStr) -> Option<Name> {
+    Some((parent.0, name.to_str()?.to_owned()))
+}
+
 fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -187,14 +203,14 @@ impl Folder {
         let mut shared = self.lock();
         shared.asked += 1;
         let mark = shared.volume.mark(file);
-        let is_name = file == Volume::ROOT;
+        let is_name = shared.volume.is_directory(file);
         match shared.syncs {
             Syncs::Held => shared.held.push(Held { file, mark, reply }),
             Syncs::Ignored => reply.ok(),
             Syncs::NamesIgnored if is_name => reply.ok(),
             Syncs::Kept | Syncs::NamesIgnored => {
                 if is_name {
-                    shared.volume.sync_names();
+                    shared.volume.sync_names(file);
                 } else {
                     shared.volume.sync_to(file, mark);
                 }
@@ -216,8 +232,8 @@ impl Folder {
 }
 
 fn attributes(volume: &Volume, file: u64) -> Option<FileAttr> {
-    let is_folder = file == Volume::ROOT;
-    let size = if is_folder { 0 } else { volume.bytes(file).ok()?.len() as u64 };
+    let is_folder = volume.is_directory(file);
+    let size = volume.bytes(file).ok()?.len() as u64;
     let then = SystemTime::UNIX_EPOCH;
     Some(FileAttr {
         ino: INodeNo(file),
@@ -243,9 +259,9 @@ fn errno(error: rustix::io::Errno) -> Errno {
 }
 
 impl Filesystem for Folder {
-    fn lookup(&self, _: &Request, _parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let shared = self.lock();
-        let found = name.to_str().and_then(|name| shared.volume.find(name));
+        let found = name_in(parent, name).and_then(|name| shared.volume.find(&name));
         match found.and_then(|file| attributes(&shared.volume, file)) {
             Some(found) => reply.entry(&TTL, &found, Generation(0)),
             None => reply.error(Errno::ENOENT),
@@ -289,16 +305,16 @@ impl Filesystem for Folder {
     fn create(
         &self,
         _: &Request,
-        _parent: INodeNo,
+        parent: INodeNo,
         name: &OsStr,
         _mode: u32,
         _umask: u32,
         _flags: i32,
         reply: ReplyCreate,
     ) {
-        let Some(name) = name.to_str() else { return reply.error(Errno::EINVAL) };
+        let Some(name) = name_in(parent, name) else { return reply.error(Errno::EINVAL) };
         let mut shared = self.lock();
-        if shared.volume.find(name).is_some() {
+        if shared.volume.find(&name).is_some() {
             return reply.error(Errno::EEXIST);
         }
         let file = shared.volume.create(name);
@@ -397,26 +413,43 @@ impl Filesystem for Folder {
         self.sync(file.0, reply);
     }
 
-    fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _data: bool, reply: ReplyEmpty) {
-        self.sync(Volume::ROOT, reply);
+    fn fsyncdir(&self, _: &Request, file: INodeNo, _: FileHandle, _data: bool, reply: ReplyEmpty) {
+        self.sync(file.0, reply);
     }
 
-    fn unlink(&self, _: &Request, _parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let Some(name) = name.to_str() else { return reply.error(Errno::ENOENT) };
+    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let Some(name) = name_in(parent, name) else { return reply.error(Errno::ENOENT) };
         Self::reply(reply, self.lock().volume.unlink(name));
+    }
+
+    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, reply: ReplyEntry) {
+        let Some(name) = name_in(parent, name) else { return reply.error(Errno::EINVAL) };
+        let mut shared = self.lock();
+        if shared.volume.find(&name).is_some() {
+            return reply.error(Errno::EEXIST);
+        }
+        let directory = shared.volume.create_directory(name);
+        match attributes(&shared.volume, directory) {
+            Some(made) => reply.entry(&TTL, &made, Generation(0)),
+            None => reply.error(Errno::EIO),
+        }
+    }
+
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.unlink(request, parent, name, reply);
     }
 
     fn rename(
         &self,
         _: &Request,
-        _parent: INodeNo,
+        parent: INodeNo,
         from: &OsStr,
-        _new_parent: INodeNo,
+        new_parent: INodeNo,
         to: &OsStr,
         flags: RenameFlags,
         reply: ReplyEmpty,
     ) {
-        match (from.to_str(), to.to_str()) {
+        match (name_in(parent, from), name_in(new_parent, to)) {
             (Some(from), Some(to)) if flags.is_empty() => {
                 Self::reply(reply, self.lock().volume.rename(from, to));
             }
@@ -427,16 +460,18 @@ impl Filesystem for Folder {
     fn readdir(
         &self,
         _: &Request,
-        _: INodeNo,
+        directory: INodeNo,
         _: FileHandle,
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
         let shared = self.lock();
-        let dots = [(".", Volume::ROOT), ("..", Volume::ROOT)].into_iter();
-        let skip = usize::try_from(offset).unwrap_or(usize::MAX);
-        for (at, (name, file)) in (1u64..).zip(dots.chain(shared.volume.names())).skip(skip) {
-            let is_folder = file == Volume::ROOT;
+        // Offsets come from file numbers, so that removing an entry does not shift the others.
+        let mut entries = vec![(1, ".", directory.0), (2, "..", Volume::ROOT)];
+        entries.extend(shared.volume.names(directory.0).map(|(name, file)| (file + 2, name, file)));
+        entries.sort_unstable();
+        for (at, name, file) in entries.into_iter().filter(|entry| entry.0 > offset) {
+            let is_folder = shared.volume.is_directory(file);
             let kind = if is_folder { FileType::Directory } else { FileType::RegularFile };
             if reply.add(INodeNo(file), at, kind, name) {
                 break;

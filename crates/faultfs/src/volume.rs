@@ -1,9 +1,10 @@
 //! The directory model, without I/O: numbered files, their names, and what survives a power
 //! failure.
 //!
-//! Creating, changing or removing a name is durable only after the directory is synced. Until then,
-//! a power failure may leave the old state, the new state, or any subset of several changes. An
-//! unlinked file exists as long as it is open.
+//! Creating, changing or removing a name is durable only after its own directory is synced. Until
+//! then, a power failure may leave the old state, the new state, or any subset of several changes.
+//! A rename is atomic, so syncing either of its directories makes it durable. An unlinked file
+//! exists as long as it is open.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -59,47 +60,77 @@ impl Forgotten {
     }
 }
 
+/// The number of a directory, and a name in it.
+pub type Name = (u64, String);
+
 #[derive(Clone, Debug)]
 enum NameChange {
-    Link { name: String, file: u64 },
-    Unlink { name: String },
-    Rename { from: String, to: String, file: u64 },
+    Link { name: Name, file: u64 },
+    Unlink { name: Name },
+    Rename { from: Name, to: Name, file: u64 },
+}
+
+impl NameChange {
+    fn directories(&self) -> [u64; 2] {
+        match self {
+            Self::Link { name, .. } | Self::Unlink { name } => [name.0; 2],
+            Self::Rename { from, to, .. } => [from.0, to.0],
+        }
+    }
 }
 
 #[derive(Debug, Default)]
 struct Inode {
     contents: Contents,
     handles: u64,
+    is_directory: bool,
 }
 
-/// The folder.
+/// A tree of directories and files.
 #[derive(Debug, Default)]
 pub struct Volume {
     files: BTreeMap<u64, Inode>,
-    names: BTreeMap<String, u64>,
-    durable_names: BTreeMap<String, u64>,
+    names: BTreeMap<Name, u64>,
+    durable_names: BTreeMap<Name, u64>,
     pending: Vec<NameChange>,
     last: u64,
     capacity: Option<u64>,
+    ballast: u64,
 }
 
 impl Volume {
-    /// Number of the folder itself.
+    /// The number of the root directory.
     pub const ROOT: u64 = 1;
 
-    /// An empty folder; with a capacity in bytes, what is beyond it is refused.
+    /// Creates an empty volume. With a capacity in bytes, it rejects writes beyond that.
     pub fn new(capacity: Option<u64>) -> Self {
-        Self { last: Self::ROOT, capacity, ..Self::default() }
+        let root = Inode { is_directory: true, ..Inode::default() };
+        let files = BTreeMap::from([(Self::ROOT, root)]);
+        Self { files, last: Self::ROOT, capacity, ..Self::default() }
     }
 
     /// The file of a name.
-    pub fn find(&self, name: &str) -> Option<u64> {
+    pub fn find(&self, name: &Name) -> Option<u64> {
         self.names.get(name).copied()
     }
 
-    /// Names and files, in the order of the names.
-    pub fn names(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.names.iter().map(|(name, file)| (name.as_str(), *file))
+    /// Returns the names and files in a directory, in the order of the names.
+    pub fn names(&self, directory: u64) -> impl Iterator<Item = (&str, u64)> {
+        let names = self.names.range((directory, String::new())..(directory + 1, String::new()));
+        names.map(|((_, name), file)| (name.as_str(), *file))
+    }
+
+    /// Returns true if the file is a directory.
+    pub fn is_directory(&self, file: u64) -> bool {
+        self.files.get(&file).is_some_and(|inode| inode.is_directory)
+    }
+
+    /// Occupies all but `free` bytes, as another program would. `None` releases that space.
+    pub fn leave_free(&mut self, free: Option<u64>) {
+        self.ballast = 0;
+        if let (Some(free), (used, Some(capacity))) = (free, self.usage()) {
+            self.ballast = capacity.saturating_sub(used + free);
+        }
     }
 
     /// The bytes of a file.
@@ -110,17 +141,17 @@ impl Volume {
     /// (bytes in use, capacity)
     pub fn usage(&self) -> (u64, Option<u64>) {
         let used = self.files.values().map(|inode| blocks(inode.contents.bytes().len() as u64));
-        (used.sum::<u64>() * BLOCK_BYTES, self.capacity)
+        (used.sum::<u64>() * BLOCK_BYTES + self.ballast, self.capacity)
     }
 
     /// Makes an empty file and opens it.
-    pub fn create(&mut self, name: &str) -> u64 {
-        self.last += 1;
-        let file = self.last;
-        self.files.insert(file, Inode { handles: 1, ..Inode::default() });
-        self.names.insert(name.to_owned(), file);
-        self.pending.push(NameChange::Link { name: name.to_owned(), file });
-        file
+    pub fn create(&mut self, name: Name) -> u64 {
+        self.link(name, Inode { handles: 1, ..Inode::default() })
+    }
+
+    /// Makes an empty directory.
+    pub fn create_directory(&mut self, name: Name) -> u64 {
+        self.link(name, Inode { is_directory: true, ..Inode::default() })
     }
 
     /// Somebody has the file open.
@@ -161,19 +192,20 @@ impl Volume {
         if length > self.bytes(file)?.len() as u64 { self.set_length(file, length) } else { Ok(()) }
     }
 
-    /// Removes a name.
-    pub fn unlink(&mut self, name: &str) -> Result<(), Errno> {
-        self.names.remove(name).ok_or(Errno::NOENT)?;
-        self.pending.push(NameChange::Unlink { name: name.to_owned() });
+    /// Removes the name of a file or of an empty directory.
+    pub fn unlink(&mut self, name: Name) -> Result<(), Errno> {
+        self.ensure_empty(&name)?;
+        self.names.remove(&name).ok_or(Errno::NOENT)?;
+        self.pending.push(NameChange::Unlink { name });
         self.forget_unused();
         Ok(())
     }
 
-    /// Gives a file another name, in the place of a file that had it.
-    pub fn rename(&mut self, from: &str, to: &str) -> Result<(), Errno> {
-        let file = self.names.remove(from).ok_or(Errno::NOENT)?;
-        self.names.insert(to.to_owned(), file);
-        let (from, to) = (from.to_owned(), to.to_owned());
+    /// Renames a file or directory, replacing a file or an empty directory with the new name.
+    pub fn rename(&mut self, from: Name, to: Name) -> Result<(), Errno> {
+        self.ensure_empty(&to)?;
+        let file = self.names.remove(&from).ok_or(Errno::NOENT)?;
+        self.names.insert(to.clone(), file);
         self.pending.push(NameChange::Rename { from, to, file });
         self.forget_unused();
         Ok(())
@@ -191,10 +223,21 @@ impl Volume {
         }
     }
 
-    /// The names are certain from now on.
-    pub fn sync_names(&mut self) {
-        self.durable_names.clone_from(&self.names);
-        self.pending.clear();
+    /// Makes the names in a directory durable, along with the changes that they depend on.
+    pub fn sync_names(&mut self, directory: u64) {
+        let mut synced = HashSet::from([directory]);
+        let newest_first = std::mem::take(&mut self.pending).into_iter().rev();
+        let (kept, left): (Vec<_>, Vec<_>) = newest_first.partition(|change| {
+            let is_synced = change.directories().iter().any(|it| synced.contains(it));
+            if is_synced {
+                synced.extend(change.directories());
+            }
+            is_synced
+        });
+        for change in kept.into_iter().rev() {
+            self.keep_name(change);
+        }
+        self.pending = left.into_iter().rev().collect();
         self.forget_unused();
     }
 
@@ -217,6 +260,20 @@ impl Volume {
         forgotten
     }
 
+    fn link(&mut self, name: Name, inode: Inode) -> u64 {
+        self.last += 1;
+        let file = self.last;
+        self.files.insert(file, inode);
+        self.names.insert(name.clone(), file);
+        self.pending.push(NameChange::Link { name, file });
+        file
+    }
+
+    fn ensure_empty(&self, name: &Name) -> Result<(), Errno> {
+        let has_entries = self.find(name).is_some_and(|file| self.names(file).next().is_some());
+        if has_entries { Err(Errno::NOTEMPTY) } else { Ok(()) }
+    }
+
     fn keep_name(&mut self, change: NameChange) {
         match change {
             NameChange::Link { name, file } => {
@@ -225,10 +282,8 @@ impl Volume {
             NameChange::Unlink { name } => {
                 self.durable_names.remove(&name);
             }
-            NameChange::Rename { from, to, file } => {
-                if self.durable_names.get(&from) == Some(&file) {
-                    self.durable_names.remove(&from);
-                }
+            NameChange::Rename { to, file, .. } => {
+                self.durable_names.retain(|_, other| *other != file);
                 self.durable_names.insert(to, file);
             }
         }
@@ -246,10 +301,19 @@ impl Volume {
         }
     }
 
-    /// Removes the files without a name that nobody has open.
+    /// Removes the files without a name that nobody has open, and the names in such directories.
     fn forget_unused(&mut self) {
-        let named = self.named();
-        self.files.retain(|file, inode| inode.handles > 0 || named.contains(file));
+        loop {
+            let (named, before) = (self.named(), self.files.len());
+            self.files.retain(|file, inode| inode.handles > 0 || named.contains(file));
+            if self.files.len() == before {
+                return;
+            }
+            let exists = |directory: &u64| self.files.contains_key(directory);
+            self.names.retain(|name, _| exists(&name.0));
+            self.durable_names.retain(|name, _| exists(&name.0));
+            self.pending.retain(|change| change.directories().iter().any(exists));
+        }
     }
 
     /// The files that have a name, now or after a cut.
@@ -258,7 +322,8 @@ impl Volume {
             NameChange::Link { file, .. } | NameChange::Rename { file, .. } => Some(file),
             NameChange::Unlink { .. } => None,
         });
-        self.names.values().chain(self.durable_names.values()).chain(made).copied().collect()
+        let named = self.names.values().chain(self.durable_names.values()).chain(made);
+        named.copied().chain([Self::ROOT]).collect()
     }
 }
 
@@ -270,12 +335,17 @@ fn blocks(bytes: u64) -> u64 {
 mod tests {
     use super::*;
 
+    fn top(name: &str) -> Name {
+        (Volume::ROOT, name.to_owned())
+    }
+
     fn cut(volume: &mut Volume, keep: Keep, mut choice: u64) -> Vec<(String, Vec<u8>)> {
         volume.cut(keep, 512, &mut |end| {
             choice = choice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (choice >> 33) % end
         });
-        let names: Vec<_> = volume.names().map(|(name, file)| (name.to_owned(), file)).collect();
+        let names: Vec<_> =
+            volume.names(Volume::ROOT).map(|(name, file)| (name.to_owned(), file)).collect();
         let bytes = |file| volume.bytes(file).unwrap().to_vec();
         names.into_iter().map(|(name, file)| (name, bytes(file))).collect()
     }
@@ -283,18 +353,18 @@ mod tests {
     /// `manifest` is replaced by a file that was synced before the rename, and the folder after.
     fn replaced(is_file_synced: bool, is_folder_synced: bool) -> Volume {
         let mut volume = Volume::new(None);
-        let old = volume.create("manifest");
+        let old = volume.create(top("manifest"));
         volume.write(old, 0, b"old").unwrap();
         volume.sync_to(old, volume.mark(old));
-        volume.sync_names();
-        let new = volume.create("manifest.new");
+        volume.sync_names(Volume::ROOT);
+        let new = volume.create(top("manifest.new"));
         volume.write(new, 0, b"new").unwrap();
         if is_file_synced {
             volume.sync_to(new, volume.mark(new));
         }
-        volume.rename("manifest.new", "manifest").unwrap();
+        volume.rename(top("manifest.new"), top("manifest")).unwrap();
         if is_folder_synced {
-            volume.sync_names();
+            volume.sync_names(Volume::ROOT);
         }
         volume
     }
@@ -318,11 +388,11 @@ mod tests {
     #[test]
     fn a_removed_file_may_come_back_until_the_folder_was_synced() {
         let mut volume = replaced(true, true);
-        volume.unlink("manifest").unwrap();
-        assert_eq!(volume.find("manifest"), None);
+        volume.unlink(top("manifest")).unwrap();
+        assert_eq!(volume.find(&top("manifest")), None);
         assert_eq!(cut(&mut volume, Keep::Nothing, 1).len(), 1);
-        volume.unlink("manifest").unwrap();
-        volume.sync_names();
+        volume.unlink(top("manifest")).unwrap();
+        volume.sync_names(Volume::ROOT);
         assert_eq!(cut(&mut volume, Keep::Nothing, 1), []);
         assert_eq!(volume.usage().0, 0);
     }
@@ -330,10 +400,10 @@ mod tests {
     #[test]
     fn an_open_file_lives_without_a_name() {
         let mut volume = Volume::new(None);
-        let file = volume.create("a");
+        let file = volume.create(top("a"));
         volume.write(file, 0, b"x").unwrap();
-        volume.unlink("a").unwrap();
-        volume.sync_names();
+        volume.unlink(top("a")).unwrap();
+        volume.sync_names(Volume::ROOT);
         assert_eq!(volume.bytes(file), Ok(&b"x"[..]));
         volume.close(file);
         assert!(volume.bytes(file).is_err());
@@ -342,14 +412,65 @@ mod tests {
     #[test]
     fn a_full_volume_refuses_more_and_takes_what_was_reserved() {
         let mut volume = Volume::new(Some(64 << 10));
-        let file = volume.create("a");
+        let file = volume.create(top("a"));
         volume.reserve(file, 48 << 10).unwrap();
-        let other = volume.create("b");
+        let other = volume.create(top("b"));
         assert_eq!(volume.write(other, 0, &[1].repeat(17 << 10)), Err(Errno::NOSPC));
         volume.write(other, 0, &[1].repeat(16 << 10)).unwrap();
         volume.write(file, 4 << 10, &[2].repeat(44 << 10)).unwrap();
         assert_eq!(volume.write(file, 48 << 10, &[2]), Err(Errno::NOSPC));
         volume.set_length(file, 0).unwrap();
         volume.write(other, 16 << 10, &[1].repeat(40 << 10)).unwrap();
+    }
+
+    #[test]
+    fn each_directory_needs_its_own_sync() {
+        for (is_root_synced, is_inner_synced) in [(true, true), (true, false), (false, true)] {
+            let mut volume = Volume::new(None);
+            let inner = volume.create_directory(top("inner"));
+            let name = (inner, "file".to_owned());
+            volume.create(name.clone());
+            if is_root_synced {
+                volume.sync_names(Volume::ROOT);
+            }
+            if is_inner_synced {
+                volume.sync_names(inner);
+            }
+            assert_eq!(cut(&mut volume, Keep::Nothing, 1).len(), usize::from(is_root_synced));
+            assert_eq!(volume.find(&name).is_some(), is_root_synced && is_inner_synced);
+        }
+    }
+
+    #[test]
+    fn a_renamed_directory_has_one_name_and_keeps_its_files() {
+        for choice in 0..20 {
+            let mut volume = Volume::new(None);
+            let inner = volume.create_directory(top("a"));
+            let file = volume.create((inner, "file".to_owned()));
+            volume.sync_names(inner);
+            volume.sync_names(Volume::ROOT);
+            assert_eq!(volume.unlink(top("a")), Err(Errno::NOTEMPTY));
+            volume.rename(top("a"), top("b")).unwrap();
+            volume.rename(top("b"), top("c")).unwrap();
+            assert_eq!(cut(&mut volume, Keep::Some, choice).len(), 1);
+            assert_eq!(volume.names(inner).collect::<Vec<_>>(), [("file", file)]);
+        }
+    }
+
+    #[test]
+    fn a_removed_directory_frees_its_space_and_ballast_takes_the_rest() {
+        let mut volume = Volume::new(Some(64 << 10));
+        let inner = volume.create_directory(top("a"));
+        let file = volume.create((inner, "file".to_owned()));
+        volume.leave_free(Some(4096));
+        volume.reserve(file, 4096).unwrap();
+        assert_eq!(volume.reserve(file, 4097), Err(Errno::NOSPC));
+        volume.leave_free(None);
+        volume.close(file);
+        volume.sync_names(inner);
+        volume.unlink((inner, "file".to_owned())).unwrap();
+        volume.unlink(top("a")).unwrap();
+        volume.sync_names(Volume::ROOT);
+        assert_eq!(volume.usage().0, 0);
     }
 }

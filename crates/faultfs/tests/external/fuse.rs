@@ -109,3 +109,24 @@ fn a_held_sync_holds_only_itself() {
         waiting.join().unwrap().unwrap();
     });
 }
+
+#[test]
+fn subdirectories_are_renamed_synced_and_removed() {
+    let point = Point::new("tree");
+    let mut mount = Mount::new(&point.0, None).unwrap();
+    let path = |name: &str| point.0.join(name);
+    let sync = |name: &str| File::open(path(name)).unwrap().sync_all().unwrap();
+    fs::create_dir_all(path("a/b")).unwrap();
+    for number in 0..200 {
+        synced(&path(&format!("a/b/{number:032}")), b"x");
+    }
+    ["a/b", "a", "."].into_iter().for_each(sync);
+    fs::rename(path("a/b"), path("c")).unwrap();
+    nothing(&mut mount);
+    fs::rename(path("a/b"), path("c")).unwrap();
+    sync(".");
+    nothing(&mut mount);
+    assert_eq!(fs::read_dir(path("c")).unwrap().count(), 200);
+    fs::remove_dir_all(path("c")).unwrap();
+    assert!(!path("c").exists() && !path("a/b").exists());
+}
