@@ -1,4 +1,4 @@
-"""Follows docs/getting-started/first-worker.md against a new broker, once for each language.
+"""Follows docs/getting-started/amqp-worker.md against a new broker, once for each language.
 
 Usage: first_worker.py COURANT PAGE. The programs, the commands and the expected output all come
 from the page. Only the port is replaced.
@@ -146,7 +146,7 @@ def main() -> None:
                 if language == "Go":
                     lint_go(shell)
                 follow(language, shell)
-        print(f"first-worker.md works with {language}", file=sys.stderr)
+        print(f"amqp-worker.md works with {language}", file=sys.stderr)
 
 
 if __name__ == "__main__":
