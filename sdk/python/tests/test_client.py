@@ -31,6 +31,20 @@ def test_threads_share_a_client_and_a_publisher(app: courant.Client, queue: str)
     assert sorted(handled) == list(range(300))
 
 
+@pytest.mark.parametrize(
+    "options",
+    [{"ttl": 0}, {"headers": {"": 1}}, {"headers": dict.fromkeys(map(str, range(257)))}],
+)
+def test_an_invalid_message_does_not_fail_its_batch(
+    app: courant.Client, queue: str, options: dict[str, Any]
+) -> None:
+    with app.publisher() as publisher:
+        publisher.publish(queue, "valid")
+        with pytest.raises(courant.ConfigError):
+            publisher.publish(queue, "invalid", **options)
+    assert publisher.confirmed == 1
+
+
 def test_a_forked_child_has_its_own_connections(app: courant.Client, queue: str) -> None:
     publisher = app.publisher()
     publisher.publish(queue, "queued before the fork")

@@ -144,6 +144,16 @@ def test_a_lease_that_cannot_be_extended_cancels_the_handler() -> None:
         message.sleep(30)
 
 
+def test_a_worker_subscribes_again_after_a_temporary_error() -> None:
+    session = Fake()
+    consumer = Consumer(session, WorkerSpec("queue:q", lambda _: None, {}))
+    session.log_in()
+    session.on_data(refused(700, first_req(session.take_output())))
+    session.wait(1)
+    assert not consumer.is_stopping
+    assert session.take_output()[0] == wire.Command.SUBSCRIBE
+
+
 def test_the_retry_delay_doubles_up_to_five_minutes() -> None:
     for attempt, most in ((1, 1000), (2, 2000), (9, 256_000), (10, 300_000), (65_535, 300_000)):
         assert 0.75 * most <= retry_delay_ms(attempt) <= most

@@ -17,7 +17,7 @@ class QueueStats:
     unacked: int
     bytes: int
     consumers: int
-    #: When the oldest queued message was published.
+    #: When the oldest queued message was published, as of the broker's last sample.
     oldest: datetime | None
     #: The number of messages that were removed without an ack, by cause.
     removed: Mapping[str, int]

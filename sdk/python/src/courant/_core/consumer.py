@@ -233,17 +233,24 @@ class Consumer:
     # The session's side
 
     def on_ready(self) -> None:
+        self._subscribe()
+        self.session.while_connected(self.spec.lease / 3, self._extend)
+
+    def _subscribe(self) -> None:
         if not self.is_stopping:
             call = self.session.request(Command.SUBSCRIBE, self.spec.subscribe)
             call.notify = functools.partial(self._on_subscribed, call)
-            self.session.while_connected(self.spec.lease / 3, self._extend)
 
     def _on_subscribed(self, call: Call) -> None:
         if call.error is None:
             self._is_subscribed = True
             self._changed.notify()
         elif self.session.state is State.READY and isinstance(call.error, CourantError):
-            self.stop(call.error)
+            if call.error.retry == "later":
+                logger.warning("cannot subscribe to %s yet: %s", self.spec.source, call.error)
+                self.session.while_connected(1, self._subscribe)
+            else:
+                self.stop(call.error)
 
     def on_frame(self, number: int, body: bytes) -> None:
         if number == Reply.CANCEL:

@@ -65,6 +65,8 @@ def encode(properties: Mapping[str, Any]) -> bytes:
     for name, value in properties.items():
         if name != "headers" and value is not None:
             tag, kind = TAGS[name]
+            if kind == "u8" and value not in range(256):
+                raise ConfigError(f"{name} must be an integer from 0 to 255, not {value!r}")
             try:
                 fields.append((tag, _WRITERS[kind](value)))
             except (struct.error, TypeError, UnicodeError) as error:

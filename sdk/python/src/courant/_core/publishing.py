@@ -41,6 +41,7 @@ def encode(settings: Settings, to: str, value: object, options: Mapping[str, Any
         if not options.pop("durable", True):
             flags = wire.PUBLISH_TRANSIENT | wire.PUBLISH_LEVELS["memory"]
         fields = to_properties(options)
+        _check(fields)
     payload, content_type = settings.codecs.encode(value, fields.get("content_type"))
     if len(payload) > wire.PAYLOAD_MAX:
         problem = f"the payload has {len(payload):,} bytes, but the limit is 16 MiB"
@@ -60,9 +61,20 @@ def encode(settings: Settings, to: str, value: object, options: Mapping[str, Any
     return Outgoing(wire.publish_head(to, key, flags), prefix + payload)
 
 
+def _check(fields: properties.Properties) -> None:
+    """Rejects what would make the broker reject a whole frame, with other callers' messages."""
+    if fields.get("ttl") == 0:
+        raise ConfigError("ttl must be greater than 0")
+    headers = fields.get("headers", ())
+    if "" in headers:
+        raise ConfigError("the name of a header must not be empty")
+    if len(headers) > wire.HEADERS_MAX:
+        raise ConfigError(f"the message has {len(headers)} headers, but the limit is 256")
+
+
 def _add_trace(settings: Settings, to: str, fields: properties.Properties) -> None:
     headers = fields.get("headers", {})
-    if "traceparent" in headers:
+    if "traceparent" in headers or len(headers) + len(_TRACE_HEADERS) > wire.HEADERS_MAX:
         return
     trace: Mapping[str, object] = settings.tracer.publishing(to) if settings.tracer else {}
     if not trace and (parent := handled.get()):

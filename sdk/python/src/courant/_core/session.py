@@ -308,6 +308,8 @@ class Session:
         self._connection += 1
         self._out, self.acks = bytearray(), []
         reason = str(cause) or type(cause).__name__
+        if "WRONG_VERSION_NUMBER" in reason:
+            reason = "the broker does not use TLS: give it a certificate, or use courant://"
         if self._is_quitting:
             self.close(ClosedError("the client is closed"))
         elif was_ready:

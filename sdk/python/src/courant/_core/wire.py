@@ -15,6 +15,7 @@ CLIENT_FRAME_MAX = PAYLOAD_MAX + (128 << 10)
 SERVER_FRAME_MAX = 17 << 20
 #: The maximum number of messages in a PUBLISH, and of handles in a SETTLE.
 BATCH_MAX = 8192
+HEADERS_MAX = 256
 
 PUBLISH_TRANSIENT, PUBLISH_PROPERTIES = 0x01, 0x10
 PUBLISH_LEVELS = {"committed": 0, "written": 0x04, "memory": 0x08}
