@@ -14,6 +14,7 @@
 
 use courant_storage::{ClockReading, Disk};
 use rustix::time::{ClockId, Timespec, clock_gettime};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -59,14 +60,49 @@ fn boot_ms() -> u64 {
     u64::try_from(tv_sec.saturating_mul(1_000).saturating_add(tv_nsec / 1_000_000)).unwrap_or(0)
 }
 
+/// The time of day on which the majority of a cluster agrees.
+///
+/// It advances with the boot clock, so setting one node's wall clock does not affect it.
+#[derive(Debug)]
+pub struct ClusterClock {
+    clocks: Clocks,
+    /// The agreed wall clock minus the boot clock, or 0 without an agreement.
+    offset_ms: AtomicU64,
+}
+
+impl ClusterClock {
+    pub(crate) fn on(clocks: Clocks) -> Self {
+        Self { clocks, offset_ms: AtomicU64::new(0) }
+    }
+
+    /// Returns this machine's wall clock, in milliseconds since 1970.
+    pub fn local_ms(&self) -> u64 {
+        (self.clocks.wall_ms)()
+    }
+
+    /// Sets the time of day, or notes that no majority agrees on it.
+    pub fn agree(&self, now_ms: Option<u64>) {
+        let offset_ms = now_ms.map_or(0, |ms| ms.wrapping_sub((self.clocks.boot_ms)()));
+        self.offset_ms.store(offset_ms, Ordering::Relaxed);
+    }
+
+    /// Returns the agreed time of day, if there is one.
+    pub fn agreed_ms(&self) -> Option<u64> {
+        let offset_ms = self.offset_ms.load(Ordering::Relaxed);
+        (offset_ms != 0).then(|| offset_ms.wrapping_add((self.clocks.boot_ms)()))
+    }
+}
+
 /// The disk that stores the clock reading, and the last reading that this run wrote.
 type Kept = (Arc<dyn Disk>, Mutex<Option<ClockReading>>);
 
 /// The engine's time.
 pub(crate) struct Clock {
     clocks: Clocks,
-    started: ClockReading,
+    /// The engine's time minus the boot clock.
+    offset_ms: AtomicU64,
     kept: Option<Kept>,
+    cluster: Option<Arc<ClusterClock>>,
 }
 
 impl Clock {
@@ -74,11 +110,26 @@ impl Clock {
     pub(crate) fn start(clocks: Clocks, disk: Option<Arc<dyn Disk>>, last_ms: u64) -> Self {
         let now = clocks.read();
         let kept = disk.as_ref().and_then(|disk| ClockReading::read(&**disk));
-        let started = ClockReading { caller_ms: go_on(kept, last_ms, &now), ..now };
+        let offset_ms = go_on(kept, last_ms, &now).wrapping_sub(now.boot_ms).into();
         let kept = disk.map(|disk| (disk, Mutex::default()));
-        let clock = Self { clocks, started, kept };
+        let clock = Self { clocks, offset_ms, kept, cluster: None };
         clock.keep();
         clock
+    }
+
+    /// Sets the engine's time. Only a follower may do this, because it hands out no deadlines.
+    pub(crate) fn set(&self, now_ms: u64) {
+        self.offset_ms.store(now_ms.wrapping_sub((self.clocks.boot_ms)()), Ordering::Relaxed);
+    }
+
+    /// Returns a copy of a follower's clock for its term as the leader.
+    pub(crate) fn for_leader(&self, cluster: Arc<ClusterClock>) -> Self {
+        Self {
+            clocks: self.clocks,
+            offset_ms: self.offset_ms.load(Ordering::Relaxed).into(),
+            kept: self.kept.as_ref().map(|(disk, _)| (Arc::clone(disk), Mutex::default())),
+            cluster: Some(cluster),
+        }
     }
 
     /// Returns the milliseconds since 1970. The value never decreases.
@@ -88,12 +139,16 @@ impl Clock {
 
     /// Returns the wall clock in milliseconds since 1970. It can be set and may go backward.
     pub(crate) fn wall_ms(&self) -> u64 {
-        (self.clocks.wall_ms)()
+        self.trusted_wall_ms().unwrap_or_else(self.clocks.wall_ms)
+    }
+
+    /// Like [`Self::wall_ms`], but returns `None` while the nodes of a cluster disagree.
+    pub(crate) fn trusted_wall_ms(&self) -> Option<u64> {
+        self.cluster.as_ref().map_or_else(|| Some((self.clocks.wall_ms)()), |it| it.agreed_ms())
     }
 
     fn at(&self, boot_ms: u64) -> u64 {
-        let passed_ms = boot_ms.saturating_sub(self.started.boot_ms);
-        self.started.caller_ms.saturating_add(passed_ms)
+        self.offset_ms.load(Ordering::Relaxed).wrapping_add(boot_ms)
     }
 
     /// Stores a new reading if the wall clock has been set since the last one. Blocks on disk I/O.
@@ -103,8 +158,10 @@ impl Clock {
         let now = self.clocks.read();
         let now = ClockReading { caller_ms: self.at(now.boot_ms), ..now };
         let is_as_kept = kept.is_some_and(|kept| {
-            let passed_ms = now.caller_ms.saturating_sub(kept.caller_ms);
-            now.wall_ms.abs_diff(kept.wall_ms.saturating_add(passed_ms)) <= SET_MS
+            let passed_ms = now.boot_ms.saturating_sub(kept.boot_ms);
+            let follows =
+                |now: u64, kept: u64| now.abs_diff(kept.saturating_add(passed_ms)) <= SET_MS;
+            follows(now.wall_ms, kept.wall_ms) && follows(now.caller_ms, kept.caller_ms)
         });
         // On a full disk, the next call retries the write.
         if !is_as_kept && now.write(&**disk).is_ok() {

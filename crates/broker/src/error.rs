@@ -72,6 +72,15 @@ pub enum OpenError {
          and has free space"
     )]
     Begin,
+    /// The data directory belongs to a member of a cluster.
+    #[error(
+        "the directory belongs to a cluster member. Start it with its cluster settings. If the \
+         cluster is lost for good, `courant cluster recover` makes the directory standalone"
+    )]
+    ClusterMember,
+    /// A cluster member cannot use its snapshot, and needs a copy from another node.
+    #[error("a part of the snapshot is corrupt")]
+    CorruptSnapshot,
     /// A thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(#[from] std::io::Error),

@@ -18,8 +18,8 @@ mod alarm;
 pub mod backup;
 mod broker;
 mod clock;
+pub mod cluster;
 mod delivery;
-mod embedded;
 mod error;
 pub mod inspect;
 mod jobs;
@@ -48,7 +48,7 @@ pub use admin::metrics::{Metrics, QueueMetrics};
 pub use admin::overview::{
     Find, FoundQueue, History, Memory, Overview, SortBy, Stuck, View, Volume,
 };
-pub use admin::redrive::{Chosen, DeadGroup, Died};
+pub use admin::redrive::{Chosen, DeadGroup, Died, RedriveRequest};
 pub use admin::route_preview::Trace;
 pub use admin::{
     AdminAnswer, AdminRequest, BindingRule, Collection, Item, ListRequest, Page, Resource,
@@ -80,7 +80,6 @@ pub use courant_engine::{Grant, Operation, Operations, Principal};
 pub use delivery::client_info::{Client, SubscriptionNames};
 pub use delivery::outbox::Outbox;
 pub use delivery::outlet::{Flush, LiveFormat, LiveMessage, Message, Outlet, Tag};
-pub use embedded::{Delivered, EmbeddedSession, Subscription};
 pub use error::Refused;
 pub use error::{CloseError, OpenError};
 pub use jobs::history::Point;
@@ -96,6 +95,7 @@ pub use schedule::calendar::Calendar;
 pub use schedule::{Missed, ScheduleChange, ScheduleMessage, ScheduleReport};
 pub use session::Session;
 pub use session::claim::Claimed;
+pub use session::embedded::{Delivered, EmbeddedSession, Subscription};
 pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};
 pub use session::subscribe::Subscribed;
 pub use session::subscriber::subscriber_queue;

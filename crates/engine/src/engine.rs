@@ -408,6 +408,12 @@ impl Engine {
         }
     }
 
+    /// Frees the memory that grows in an engine that applies records but never dispatches. Nothing
+    /// may be dispatched afterward until a [`Record::Opened`] has been applied.
+    pub fn forget_waiting(&mut self) {
+        self.queues.edit_all(Queue::forget_waiting);
+    }
+
     /// What is left of long queues that are gone. Dropping it takes a while: not under a lock.
     pub fn take_remains(&mut self) -> Vec<Remains> {
         std::mem::take(&mut self.volatile.durable_remains)

@@ -159,9 +159,18 @@ catalog! {
     701 Closing "closing" Connection Later "the broker is shutting down" "reconnect later";
     702 BodyUnreadable "body-unreadable" Nothing Never "cannot read message {} from the write-ahead log" "stop the broker and run courant check on the data directory" | "cannot read the message from the write-ahead log";
     703 DiskFull "disk-full" Nothing Later "the message was rejected because the disk is full" "consume messages or free disk space, then publish again";
+    704 NoLeader "no-leader" Connection Later "the cluster has no leader" "connect to another node or try again, and check courant cluster status";
+    705 LeaderChanged "leader-changed" Connection Later "the cluster's leader changed, so unconfirmed requests may or may not have succeeded" "reconnect, and repeat them with a deduplication key if they must not happen twice";
+    706 NoSuchNode "no-such-node" Nothing Changed "node {} is not a member of the cluster" "use an address or ID from courant cluster status" | "the node is not a member of the cluster";
+    707 ClusterConflict "cluster-conflict" Nothing Later "cannot change the cluster: {}" "check courant cluster status" | "cannot change the cluster in its current state";
 }
 
 impl Refusal {
+    /// Returns true if the broker is ending all sessions, so the client did nothing wrong.
+    pub fn is_shutdown(self) -> bool {
+        matches!(self, Self::Closing | Self::LeaderChanged)
+    }
+
     /// Returns the error message and the suggested fix, with `subject` filled in. Pass an empty
     /// subject if it is unknown.
     pub fn explain(self, subject: &str) -> String {

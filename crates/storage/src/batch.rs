@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use crate::encoded::Encoded;
 use crate::frame::{Frame, FrameHeader, FrameMeta, LaneId, Offset, Seq};
 use crate::kind;
 use crate::limits::{
@@ -118,8 +119,38 @@ impl OpenBatch {
         self.folder_version = self.folder_version.max(version);
     }
 
-    pub(crate) fn folder_version(&self) -> u32 {
+    /// Returns the data directory format that the frames require.
+    #[must_use]
+    pub fn folder_version(&self) -> u32 {
         self.folder_version
+    }
+
+    /// Returns the frames as bytes, which [`Encoded::new`] reads.
+    #[must_use]
+    pub fn encoded(&self) -> &[u8] {
+        self.bytes.get(BATCH_HEADER_BYTES..self.frames_end).unwrap_or_default()
+    }
+
+    /// Returns the seq of a lane's last frame.
+    #[must_use]
+    pub fn last_seq(&self, lane: LaneId) -> Option<Seq> {
+        self.lanes.get(lane)?.last().map(|(seq, _)| *seq)
+    }
+
+    /// Adds the frames of another batch.
+    ///
+    /// # Panics
+    /// As [`OpenBatch::push`].
+    pub fn extend(&mut self, encoded: Encoded<'_>) {
+        let start = self.bytes.len();
+        assert!(start + encoded.as_bytes().len() <= BATCH_BYTES_MAX, "batch too large");
+        self.bytes.extend_from_slice(encoded.as_bytes());
+        self.frames_end = self.bytes.len();
+        for (at, header) in encoded.headers() {
+            self.lanes.note(header.lane, header.seq, Offset(small(start + at)));
+            self.frames += 1;
+            self.bodies_len_bytes += header.body_len as usize;
+        }
     }
 
     /// Adds one frame. The parts of the head and body are concatenated in place.

@@ -66,6 +66,9 @@ pub enum Poison {
     /// A thread of the store panicked, or a caller did while it held the open batch.
     #[error("a thread panicked while it held the write-ahead log's lock")]
     Panicked,
+    /// A replicated store can no longer reach a majority, or another node has become the leader.
+    #[error("this node is no longer the cluster's leader")]
+    Deposed,
 }
 
 impl Poison {

@@ -18,13 +18,14 @@ mod checksum;
 mod clock_file;
 mod direct;
 pub mod disk;
+mod encoded;
 pub mod error;
 mod frame;
 pub mod kind;
 pub mod limits;
 mod living;
 pub mod memory;
-mod pipeline;
+pub mod pipeline;
 mod room;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::cast_possible_truncation, reason = "test machinery: small numbers from dice")]
@@ -40,6 +41,7 @@ pub mod wal;
 pub use batch::{Batch, OpenBatch};
 pub use clock_file::ClockReading;
 pub use disk::{Disk, File, RealDisk, Space};
+pub use encoded::Encoded;
 pub use error::{
     AppendError, CloseError, KeepError, OpenError, Poison, ReadError, ScanError, StartError,
 };
@@ -52,4 +54,5 @@ pub use wal::{
     Backup, Check, CheckError, Checked, Fault, Gap, Outcome, Seal, Seen, SegmentSeen, SetAside,
     Span, Verified, Witness,
 };
+pub use wal::{CLUSTER_DIRECTORY, FORMAT_VERSION, is_wal_file, repair_body};
 pub use wal::{Defect, Progress, Recovered, RottenBody, TornTail, Wal, WalOptions};

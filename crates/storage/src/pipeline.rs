@@ -29,7 +29,7 @@ use crate::store::{Listener, Purpose, Ticket, Urgency};
 use crate::tail::Tail;
 
 /// What makes batches durable. All calls come from the log thread.
-pub(crate) trait Sink: Send + 'static {
+pub trait Sink: Send + 'static {
     /// Completes the batch (checksums, padding) and writes it behind all before. After an error
     /// that passes it may be called again with the same batch.
     fn write(&mut self, batch: &mut OpenBatch) -> Result<(), Poison>;
@@ -46,13 +46,17 @@ pub(crate) trait Sink: Send + 'static {
 
 /// Bounds and delays of a pipeline.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct PipelineOptions {
-    pub(crate) in_flight_bytes_max: usize,
-    pub(crate) cache_bytes_max: usize,
-    /// How long a `Soon` append waits to be written, and then to be synced.
-    pub(crate) write_delay: Duration,
-    pub(crate) sync_delay: Duration,
-    pub(crate) seal_delay: Duration,
+pub struct PipelineOptions {
+    /// The limit on uncommitted bytes, above which appends are rejected.
+    pub in_flight_bytes_max: usize,
+    /// The memory for the most recent batches.
+    pub cache_bytes_max: usize,
+    /// How long a `Soon` append waits to be written.
+    pub write_delay: Duration,
+    /// How long it then waits to be synced.
+    pub sync_delay: Duration,
+    /// The idle time after which the log is sealed.
+    pub seal_delay: Duration,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,12 +109,18 @@ struct Shared {
 }
 
 /// The way from an append to its commit; shared by every store.
-pub(crate) struct Pipeline {
+pub struct Pipeline {
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Pipeline {
+    /// Creates a pipeline for a sink that checks its own capacity.
+    #[must_use]
+    pub fn unbounded(options: PipelineOptions) -> Pipeline {
+        Pipeline::new(options, Arc::new(Room::endless()))
+    }
+
     pub(crate) fn new(options: PipelineOptions, room: Arc<Room>) -> Pipeline {
         let intake = Intake {
             open: OpenBatch::new(),
@@ -136,11 +146,8 @@ impl Pipeline {
         Pipeline { shared: Arc::new(shared), thread: Mutex::new(None) }
     }
 
-    pub(crate) fn start(
-        &self,
-        sink: impl Sink,
-        listener: Arc<dyn Listener>,
-    ) -> Result<(), StartError> {
+    /// Starts the thread that writes to `sink`.
+    pub fn start(&self, sink: impl Sink, listener: Arc<dyn Listener>) -> Result<(), StartError> {
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
         {
             let mut intake = self.shared.intake();
@@ -158,7 +165,8 @@ impl Pipeline {
         Ok(())
     }
 
-    pub(crate) fn append(
+    /// Implements [`Store::append`](crate::Store::append).
+    pub fn append(
         &self,
         urgency: Urgency,
         purpose: Purpose,
@@ -220,7 +228,7 @@ impl Pipeline {
 
     /// Something beside the batches could not be made durable: appends are refused from now on, and
     /// the log thread ends and tells the listener.
-    pub(crate) fn fail(&self, cause: &Poison) {
+    pub fn fail(&self, cause: &Poison) {
         {
             let mut intake = self.shared.intake();
             if !matches!(intake.phase, Phase::Running | Phase::Closing) {
@@ -232,11 +240,13 @@ impl Pipeline {
         self.shared.wake.notify_one();
     }
 
-    pub(crate) fn committed(&self) -> Ticket {
+    /// Returns the last committed ticket.
+    pub fn committed(&self) -> Ticket {
         Ticket(self.shared.committed.load(Ordering::Acquire))
     }
 
-    pub(crate) fn in_flight_bytes(&self) -> usize {
+    /// Returns the number of uncommitted bytes.
+    pub fn in_flight_bytes(&self) -> usize {
         self.shared.in_flight_bytes.load(Ordering::Acquire)
     }
 
@@ -256,12 +266,13 @@ impl Pipeline {
         })
     }
 
-    pub(crate) fn cached(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Batch>, Offset)> {
+    /// Implements [`Store::cached`](crate::Store::cached).
+    pub fn cached(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Batch>, Offset)> {
         self.shared.tail.read().unwrap_or_else(PoisonError::into_inner).find(lane, seq)
     }
 
     /// Commits, seals and joins; a pipeline that was never started is only marked as closed.
-    pub(crate) fn close(&self) -> Result<(), CloseError> {
+    pub fn close(&self) -> Result<(), CloseError> {
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
         {
             let mut intake = self.shared.intake();

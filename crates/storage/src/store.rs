@@ -234,6 +234,18 @@ pub trait Store: Send + Sync {
     /// be called several times a second; waits for the disk.
     fn look_for_loss(&self) {}
 
+    /// Returns the store on this node's disk, if this store replicates its appends. Snapshots are
+    /// appended there, because each node writes its own.
+    fn local(&self) -> Option<&dyn Store> {
+        None
+    }
+
+    /// Reports corruption before the caller works around it. A store that gets its data repaired
+    /// from another copy returns a temporary error, and the caller must then change nothing.
+    fn report_corruption(&self, _cause: &str) -> Result<(), ReadError> {
+        Ok(())
+    }
+
     /// How much room the volume below has; `None` if nobody knows. A system call.
     fn space(&self) -> Option<Space> {
         None

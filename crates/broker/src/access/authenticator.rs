@@ -47,7 +47,7 @@ impl Authenticator {
     }
 
     /// Replaces the users.
-    pub(super) fn replace(&self, access: Arc<Access>) {
+    pub(crate) fn replace(&self, access: Arc<Access>) {
         *self.access.write().unwrap_or_else(PoisonError::into_inner) = access;
     }
 

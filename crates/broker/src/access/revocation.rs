@@ -10,6 +10,7 @@ use super::authenticator::Authenticator;
 use crate::delivery::outbox::Outbox;
 use crate::shard::{Shard, Touched, flush, touch};
 use courant_engine::{Cause, Principal, Refusal, SessionId};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 /// The effect of a change of users and roles on existing sessions.
@@ -26,8 +27,26 @@ pub(crate) fn set(authenticator: &Authenticator, shard: &Shard, access: Access) 
     let _one = authenticator.change();
     let access = Arc::new(access);
     authenticator.replace(Arc::clone(&access));
-    let sessions = shard.lock().engine.principals();
-    let mut revoked = Revoked::default();
+    let (mut revoked, mut seen) = (Revoked::default(), HashSet::new());
+    // Until a session has been updated, it can start another one that inherits its old principal.
+    loop {
+        let before = revoked;
+        let sessions = shard.lock().engine.principals();
+        let unseen = sessions.into_iter().filter(|(session, _)| seen.insert(*session));
+        update(shard, &access, unseen, &mut revoked);
+        if revoked == before {
+            return revoked;
+        }
+    }
+}
+
+/// Gives each of the sessions its user's current permissions.
+fn update(
+    shard: &Shard,
+    access: &Access,
+    sessions: impl Iterator<Item = (SessionId, Arc<Principal>)>,
+    revoked: &mut Revoked,
+) {
     for (session, before) in sessions {
         let Some(outbox) = shard.lock().outbox_of(session) else { continue };
         let now = access.current(&before);
@@ -47,7 +66,6 @@ pub(crate) fn set(authenticator: &Authenticator, shard: &Shard, access: Access) 
             }
         }
     }
-    revoked
 }
 
 /// Replaces a session's principal. Returns `None` if the session has ended.

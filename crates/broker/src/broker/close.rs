@@ -50,7 +50,7 @@ impl Broker {
 
     /// Closes all sessions and notifies their clients that the broker is shutting down.
     pub fn end_sessions(&self) {
-        self.inner.shard.close_sessions(Refusal::Closing);
+        self.inner.shard.close_sessions(self.inner.shard.closing_error());
     }
 
     /// Waits until the broker has stopped by itself: its disk failed, its data directory was
@@ -75,7 +75,7 @@ impl Broker {
     pub async fn close(&self) -> Result<(), CloseError> {
         let inner = Arc::clone(&self.inner);
         let close = move || {
-            inner.shard.close_sessions(Refusal::Closing);
+            inner.shard.close_sessions(inner.shard.closing_error());
             if let Ok(mut state) = inner.shard.lock_intact() {
                 inner.shard.flush_settles(&mut state);
             }

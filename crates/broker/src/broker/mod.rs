@@ -5,7 +5,7 @@
 
 mod attach;
 mod close;
-mod open;
+pub(crate) mod open;
 mod status;
 
 use crate::access::{self, Access, Authenticator, Credentials, Revoked};
@@ -79,7 +79,6 @@ impl std::fmt::Debug for Broker {
 }
 
 impl Broker {
-    #[cfg(feature = "testing")]
     pub(crate) fn shard(&self) -> &Arc<Shard> {
         &self.inner.shard
     }
@@ -168,6 +167,17 @@ impl Broker {
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let shard = &self.inner.shard;
         shard.live_wait_ms.store(wait_ms, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Sets whether new connections of the native protocol create queues and topics on first use.
+    /// A client can override this when it connects. The default is false.
+    pub fn set_auto_declare(&self, is_on: bool) {
+        self.inner.shard.auto_declare.store(is_on, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Returns the value of [`Self::set_auto_declare`].
+    pub fn auto_declare(&self) -> bool {
+        self.inner.shard.auto_declare.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// Returns the MQTT state that outlives connections.

@@ -2,7 +2,7 @@
 
 use super::{Broker, Inner, Opened};
 use crate::access::Authenticator;
-use crate::clock::{Clock, Clocks, Stopwatch};
+use crate::clock::{Clock, Stopwatch};
 use crate::delivery::client_info::Client;
 use crate::error::OpenError;
 use crate::jobs::Jobs;
@@ -15,9 +15,10 @@ use crate::schedule;
 use crate::shard::Shard;
 use crate::shard::local_log::LocalLog;
 use crate::threads;
-use courant_engine::{Principal, Record, Refusal};
+use courant_engine::{Engine, Principal, Record, Refusal};
 use courant_storage::{
-    Disk, Memory, MemoryOptions, Progress, RealDisk, Recovered, Store, Wal, WalOptions,
+    CLUSTER_DIRECTORY, Disk, Memory, MemoryOptions, Progress, RealDisk, Recovered, Store, Wal,
+    WalOptions,
 };
 use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
@@ -25,6 +26,37 @@ use tokio::runtime::Handle;
 
 /// The interval between progress messages during recovery.
 const PROGRESS_MS: u64 = 1_000;
+
+/// The state with which a broker starts.
+pub(crate) struct Resumed {
+    pub(crate) engine: Engine,
+    pub(crate) replayed: Replayed,
+    pub(crate) clock: Clock,
+    /// Whether the previous term has recorded all its deliveries.
+    pub(crate) was_clean: bool,
+    pub(crate) log: Option<Recovered>,
+    /// Measures the duration of the start.
+    pub(crate) watch: Stopwatch,
+}
+
+/// Opens the write-ahead log, and logs the progress of a long scan.
+pub(crate) fn open_wal(
+    disk: &Arc<dyn Disk>,
+    options: WalOptions,
+) -> Result<(Wal, Recovered), OpenError> {
+    let (watch, mut told_ms) = (Stopwatch::start(), 0);
+    Ok(Wal::open_watched(Arc::clone(disk), options, &mut |progress| {
+        if watch.passed_ms() >= told_ms + PROGRESS_MS {
+            told_ms = watch.passed_ms();
+            let Progress { walked_bytes, of_bytes } = progress;
+            tracing::info!(
+                scanned_bytes = walked_bytes,
+                total_bytes = of_bytes,
+                "scanning the write-ahead log"
+            );
+        }
+    })?)
+}
 
 impl Broker {
     /// Opens a data directory and recovers its contents. The directory is created if it is missing.
@@ -48,26 +80,10 @@ impl Broker {
     ///
     /// This blocks on disk I/O, so do not call it on a thread that serves connections.
     pub fn open_disk(disk: Arc<dyn Disk>, options: Options) -> Result<Self, OpenError> {
-        let wal = WalOptions {
-            segment_bytes: options.segment_bytes,
-            in_flight_bytes_max: options.in_flight_bytes_max,
-            cache_bytes_max: options.cache_bytes_max,
-            ..WalOptions::default()
-        };
-        #[cfg(feature = "testing")]
-        let wal = options.testing.choose(wal);
-        let (watch, mut told_ms) = (Stopwatch::start(), 0);
-        let (wal, recovered) = Wal::open_watched(Arc::clone(&disk), wal, &mut |progress| {
-            if watch.passed_ms() >= told_ms + PROGRESS_MS {
-                told_ms = watch.passed_ms();
-                let Progress { walked_bytes, of_bytes } = progress;
-                tracing::info!(
-                    scanned_bytes = walked_bytes,
-                    total_bytes = of_bytes,
-                    "scanning the write-ahead log"
-                );
-            }
-        })?;
+        if disk.list().is_ok_and(|names| names.iter().any(|name| name == CLUSTER_DIRECTORY)) {
+            return Err(OpenError::ClusterMember);
+        }
+        let (wal, recovered) = open_wal(&disk, options.wal())?;
         let store: Arc<dyn Store> = Arc::new(wal);
         Self::begin(&store, Some((disk, recovered)), options)
     }
@@ -87,19 +103,28 @@ impl Broker {
         on_disk: Option<(Arc<dyn Disk>, Recovered)>,
         options: Options,
     ) -> Result<Self, OpenError> {
-        let runtime = Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
+        Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
         let watch = Stopwatch::start();
         let (disk, log) = on_disk.unzip();
+        let (engine, replayed) = recovery::replay(&**store, SHARD, options.chunk_bytes_max)?;
+        let clock = Clock::start(options.clocks(), disk, replayed.last_stamp_ms);
+        let was_clean = log.as_ref().is_none_or(|log| log.clean);
+        Self::resume(store, Resumed { engine, replayed, clock, was_clean, log, watch }, options)
+    }
+
+    /// Starts a new term with the state that recovery or a follower has built.
+    pub(crate) fn resume(
+        store: &Arc<dyn Store>,
+        resumed: Resumed,
+        options: Options,
+    ) -> Result<Self, OpenError> {
+        let runtime = Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
         #[cfg_attr(not(feature = "testing"), expect(unused_mut, reason = "for the switch"))]
-        let (mut engine, replayed) = recovery::replay(&**store, SHARD, options.chunk_bytes_max)?;
+        let Resumed { mut engine, replayed, clock, was_clean, log, watch } = resumed;
         let opening = engine.opening();
         let first = Shard::first_seq(&opening).ok_or(OpenError::Numbers)?;
         #[cfg(feature = "testing")]
         let (opening, first) = options.testing.opening(&mut engine).unwrap_or((opening, first));
-        let clocks = Clocks::of_machine();
-        #[cfg(feature = "testing")]
-        let clocks = options.testing.clocks.unwrap_or(clocks);
-        let clock = Clock::start(clocks, disk, replayed.last_stamp_ms);
         let shard =
             Arc::new(Shard::new(SHARD, engine, replayed.last_seq, Arc::clone(store), clock));
         {
@@ -114,7 +139,7 @@ impl Broker {
         store.start(LocalLog::new(&shard))?;
         let ticket = shard.begin_term(&opening, first).map_err(|_| OpenError::Begin)?;
         shard.await_applied(ticket).map_err(|_| OpenError::Begin)?;
-        if log.as_ref().is_some_and(|log| !log.clean) {
+        if !was_clean {
             let cut_short = Record::CutShort { below: first };
             let logged = shard.log(&mut shard.lock(), &cut_short);
             let applied = logged.and_then(|ticket| shard.await_applied(ticket));

@@ -42,6 +42,7 @@ pub struct Inspection {
     check: Check,
     roots: Roots,
     details: Vec<QueueDetails>,
+    state_hash: Option<u64>,
 }
 
 /// The result of an inspection.
@@ -243,7 +244,8 @@ impl Inspection {
 
     /// Like `begin`, for any `Disk` implementation.
     pub fn begin_on(disk: &Arc<dyn Disk>) -> Result<Self, CheckError> {
-        Ok(Self { check: Check::begin(disk)?, roots: Roots::default(), details: Vec::new() })
+        let check = Check::begin(disk)?;
+        Ok(Self { check, roots: Roots::default(), details: Vec::new(), state_hash: None })
     }
 
     /// Returns the number of bytes that `run` reads.
@@ -264,7 +266,11 @@ impl Inspection {
         let (queues, snapshot, unknown) = (Vec::new(), None, None);
         let mut report = Report { log, records, messages, live_bytes, queues, snapshot, unknown };
         self.details = match recovery::replay(&self.check, SHARD, CHUNK_BYTES_MAX) {
-            Ok((mut engine, _)) => report.take_up(&mut engine, &self.check, (&whole, &state)),
+            Ok((mut engine, _)) => {
+                let hash = crate::log::snapshot::hash(&engine, &self.check, SHARD);
+                self.state_hash = Some(hash).filter(|hash| *hash != 0);
+                report.take_up(&mut engine, &self.check, (&whole, &state))
+            }
             Err(error) => {
                 report.unknown = Some(error);
                 Vec::new()
@@ -277,6 +283,12 @@ impl Inspection {
     /// [`Report::queues`].
     pub fn queue_details(&self) -> &[QueueDetails] {
         &self.details
+    }
+
+    /// Returns a hash of the state that the last `run` found, if it was readable. Cluster members
+    /// that have applied the same entries with the same version of Courant have the same hash.
+    pub fn state_hash(&self) -> Option<u64> {
+        self.state_hash
     }
 
     /// Quarantines the corrupt data in `report` by moving it into the new directory `into`. All

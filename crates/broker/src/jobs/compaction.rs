@@ -21,7 +21,9 @@ use crate::shard::Shard;
 use crate::shard::ack_batch::KEPT_BYTES;
 use crate::stats::Stats;
 use courant_engine::{Cold, LiveCursor, Living};
-use courant_storage::{AppendError, LaneId, Purpose, ReadError, Reclaimed, Seq, Ticket, Urgency};
+use courant_storage::{
+    AppendError, LaneId, Purpose, ReadError, Reclaimed, Seq, Store, Ticket, Urgency,
+};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -223,7 +225,7 @@ impl Upkeep {
     /// at most half of the remaining space. The rest is for acks, which shrink the next snapshot
     /// until it fits.
     fn write(&self, writing: &mut Writing) -> Result<(), GivenUp> {
-        let store = &self.shard.store;
+        let store = self.local_store();
         while !writing.is_done() {
             let left = store.usage().left_bytes.map(|bytes| (bytes / 2).max(KEPT_BYTES));
             if left.is_some_and(|bytes| bytes < writing.left_bytes()) {
@@ -245,13 +247,24 @@ impl Upkeep {
         Ok(())
     }
 
+    /// Returns the store for snapshots, which are not replicated.
+    fn local_store(&self) -> &dyn Store {
+        self.shard.store.local().unwrap_or(&*self.shard.store)
+    }
+
+    /// Records where the compaction of another shard on the same WAL has to continue.
+    pub(crate) fn hand_over(&self, replayed: &mut Replayed) {
+        replayed.next_page = self.next_page;
+        replayed.bytes = 0_u64.wrapping_sub(self.appended);
+    }
+
     fn look_again(&self) -> Result<(), GivenUp> {
         let is_over = self.shutdown.wait(LOOK) || self.shard.is_poisoned.load(Ordering::Acquire);
         if is_over { Err(GivenUp) } else { Ok(()) }
     }
 
     fn await_committed(&self, ticket: Ticket) -> Result<(), GivenUp> {
-        while self.shard.store.committed() < ticket {
+        while self.local_store().committed() < ticket {
             self.look_again()?;
         }
         Ok(())

@@ -19,6 +19,7 @@ pub(crate) type Found = (u64, u32, Conditions);
 
 /// Returns the messages of a chunk that are still in the WAL.
 pub(crate) fn found(store: &dyn Store, shard: u16, cold: &Cold) -> Result<Vec<Found>, ReadError> {
+    store.report_corruption("a page of a queue is unreadable")?;
     let mut found = Vec::new();
     let mut scratch = Scratch::default();
     let seqs = (Seq(cold.first()), Seq(cold.last()));

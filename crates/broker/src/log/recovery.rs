@@ -43,20 +43,43 @@ pub(crate) fn replay(
     shard: u16,
     entries_bytes_max: u64,
 ) -> Result<(Engine, Replayed), OpenError> {
-    let mut replay = Replay::begin(store, shard, entries_bytes_max)?;
-    let mut failed = None;
-    store.scan(&mut |frame| match replay.take(&frame) {
-        Ok(()) => ControlFlow::Continue(()),
-        Err(error) => {
+    let (mut engine, replayed) = restore(store, shard)?;
+    let mut replay = Replay::new(shard, entries_bytes_max, replayed);
+    let (mut failed, mut watch) = (None, Stopwatch::start());
+    store.scan(&mut |frame| {
+        if let Err(error) = replay.take(&mut engine, store, &frame) {
             failed = Some(error);
-            ControlFlow::Break(())
+            return ControlFlow::Break(());
         }
+        let Replayed { records, messages, .. } = replay.replayed;
+        if records.is_multiple_of(RECORDS_PER_LOOK) && watch.passed_ms() >= PROGRESS_MS {
+            watch = Stopwatch::start();
+            tracing::info!(records, messages, "replaying the write-ahead log");
+        }
+        ControlFlow::Continue(())
     })?;
     if let Some(error) = failed {
         return Err(error);
     }
-    replay.engine.evict(entries_bytes_max);
-    Ok((replay.engine, replay.replayed))
+    engine.evict(entries_bytes_max);
+    Ok((engine, replay.replayed))
+}
+
+/// Restores the latest snapshot, if there is one.
+fn restore(store: &dyn Store, shard: u16) -> Result<(Engine, Replayed), OpenError> {
+    let mut replayed = Replayed { next_page: 1, ..Replayed::default() };
+    let Some(root) = snapshot::read_root(store, shard)? else {
+        return Ok((Engine::default(), replayed));
+    };
+    replayed.has_snapshot = true;
+    replayed.is_mended = root.is_damaged;
+    replayed.last_stamp_ms = root.stamp_ms;
+    replayed.next_page = root.next_seq;
+    let origin = store.origins().into_iter().find(|(lane, _)| *lane == LaneId(shard));
+    replayed.last_seq = origin.map_or(0, |(_, seq)| seq.0.saturating_sub(1));
+    let mut engine = Engine::restore(&root.bytes)?;
+    replayed.is_mended |= !read_keys(&mut engine, store, shard);
+    Ok((engine, replayed))
 }
 
 /// Reads the deduplication keys of a snapshot. Returns false if some are unreadable, in which case
@@ -78,53 +101,32 @@ fn read_keys(engine: &mut Engine, store: &dyn Store, shard: u16) -> bool {
     missing == 0
 }
 
-struct Replay<'s> {
-    store: &'s dyn Store,
+/// Applies records to an engine that serves no clients: during recovery, and on a follower.
+pub(crate) struct Replay {
     shard: u16,
     entries_bytes_max: u64,
-    engine: Engine,
     effects: Effects,
     scratch: Scratch,
     page: Vec<u8>,
     installs: u32,
-    replayed: Replayed,
-    watch: Stopwatch,
+    pub(crate) replayed: Replayed,
+    /// The number of records that may have freed space.
+    pub(crate) freeing: u64,
 }
 
-impl<'s> Replay<'s> {
-    fn begin(store: &'s dyn Store, shard: u16, entries_bytes_max: u64) -> Result<Self, OpenError> {
-        let mut replayed = Replayed { next_page: 1, ..Replayed::default() };
-        let engine = match snapshot::read_root(store, shard)? {
-            Some(root) => {
-                replayed.has_snapshot = true;
-                replayed.is_mended = root.is_damaged;
-                replayed.last_stamp_ms = root.stamp_ms;
-                replayed.next_page = root.next_seq;
-                let origin = store.origins().into_iter().find(|(lane, _)| *lane == LaneId(shard));
-                replayed.last_seq = origin.map_or(0, |(_, seq)| seq.0.saturating_sub(1));
-                let mut engine = Engine::restore(&root.bytes)?;
-                replayed.is_mended |= !read_keys(&mut engine, store, shard);
-                engine
-            }
-            None => Engine::default(),
-        };
+impl Replay {
+    pub(crate) fn new(shard: u16, entries_bytes_max: u64, replayed: Replayed) -> Self {
         let (effects, scratch, page) = (Effects::default(), Scratch::default(), Vec::new());
-        let (installs, watch) = (0, Stopwatch::start());
-        Ok(Self {
-            store,
-            shard,
-            entries_bytes_max,
-            engine,
-            effects,
-            scratch,
-            page,
-            installs,
-            replayed,
-            watch,
-        })
+        Self { shard, entries_bytes_max, effects, scratch, page, installs: 0, replayed, freeing: 0 }
     }
 
-    fn take(&mut self, frame: &Frame<'_>) -> Result<(), OpenError> {
+    /// Applies one frame, after loading the pages that it needs from `store`.
+    pub(crate) fn take(
+        &mut self,
+        engine: &mut Engine,
+        store: &dyn Store,
+        frame: &Frame<'_>,
+    ) -> Result<(), OpenError> {
         let replayed = &mut self.replayed;
         if frame.lane == state_lane(self.shard) {
             replayed.next_page = replayed.next_page.max(frame.seq.0.saturating_add(1));
@@ -150,27 +152,32 @@ impl<'s> Replay<'s> {
             replayed.messages += 1;
             replayed.last_stamp_ms = replayed.last_stamp_ms.max(conditions.admitted_ms);
         }
-        for page in self.engine.pages_for(&record) {
-            self.install(page)?;
+        for page in engine.pages_for(&record) {
+            self.install(engine, store, page)?;
         }
-        self.engine.apply(&record, &mut self.effects);
-        drop(self.engine.take_remains());
+        engine.apply(&record, &mut self.effects);
+        self.freeing += u64::from(frees_space(&record));
+        drop(engine.take_remains());
         self.effects.clear();
         self.scratch = scratch;
         if self.installs > INSTALLS_MAX {
             self.installs = 0;
-            self.engine.evict(self.entries_bytes_max);
+            engine.evict(self.entries_bytes_max);
         }
-        self.tell_progress();
         Ok(())
     }
 
     /// Loads a page, or rebuilds it if it is corrupt.
-    fn install(&mut self, page: u64) -> Result<(), OpenError> {
+    fn install(
+        &mut self,
+        engine: &mut Engine,
+        store: &dyn Store,
+        page: u64,
+    ) -> Result<(), OpenError> {
         self.installs += 1;
         self.page.clear();
-        let why = match fetch(self.store, state_lane(self.shard), page, &mut self.page) {
-            Ok(()) => match self.engine.install_page(page, &self.page, &mut self.effects) {
+        let why = match fetch(store, state_lane(self.shard), page, &mut self.page) {
+            Ok(()) => match engine.install_page(page, &self.page, &mut self.effects) {
                 Ok(()) => return Ok(()),
                 Err(error) => error.to_string(),
             },
@@ -178,15 +185,12 @@ impl<'s> Replay<'s> {
             Err(error) => error.to_string(),
         };
         self.replayed.is_mended = true;
-        let log = (self.store, self.shard);
-        rebuild(&mut self.engine, log, (page, &why), &mut self.effects).map_err(OpenError::Snapshot)
+        let log = (store, self.shard);
+        rebuild(engine, log, (page, &why), &mut self.effects).map_err(OpenError::Snapshot)
     }
+}
 
-    fn tell_progress(&mut self) {
-        let Replayed { records, messages, .. } = self.replayed;
-        if records.is_multiple_of(RECORDS_PER_LOOK) && self.watch.passed_ms() >= PROGRESS_MS {
-            self.watch = Stopwatch::start();
-            tracing::info!(records, messages, "replaying the write-ahead log");
-        }
-    }
+/// Returns true if applying the record may make frames of the WAL unnecessary.
+pub(crate) fn frees_space(record: &Record<'_>) -> bool {
+    matches!(record, Record::Settled { .. } | Record::Acked { .. } | Record::QueueDeleted { .. })
 }

@@ -4,8 +4,10 @@ pub(crate) mod quota;
 #[cfg(feature = "testing")]
 pub(crate) mod testing;
 
+use crate::clock::Clocks;
 use crate::limits::{CHUNK_BYTES_MAX, OUTBOXES_BYTES_MAX, TRANSIENT_BYTES_MAX};
 use crate::memory::default_or_part;
+use courant_storage::WalOptions;
 use courant_storage::limits::{CACHE_BYTES_MAX, IN_FLIGHT_BYTES_MAX, SEGMENT_BYTES};
 use quota::Limits;
 
@@ -29,6 +31,31 @@ pub struct Options {
     /// Options for tests.
     #[cfg(feature = "testing")]
     pub testing: crate::options::testing::Testing,
+}
+
+impl Options {
+    /// Returns the options of the write-ahead log.
+    pub(crate) fn wal(&self) -> WalOptions {
+        let wal = WalOptions {
+            segment_bytes: self.segment_bytes,
+            in_flight_bytes_max: self.in_flight_bytes_max,
+            cache_bytes_max: self.cache_bytes_max,
+            ..WalOptions::default()
+        };
+        #[cfg(feature = "testing")]
+        let wal = self.testing.choose(wal);
+        wal
+    }
+
+    /// Returns the system clocks, or those of a test.
+    #[cfg_attr(not(feature = "testing"), expect(clippy::unused_self, reason = "tests set them"))]
+    pub(crate) fn clocks(&self) -> Clocks {
+        #[cfg(feature = "testing")]
+        if let Some(clocks) = self.testing.clocks {
+            return clocks;
+        }
+        Clocks::of_machine()
+    }
 }
 
 impl Default for Options {

@@ -5,10 +5,10 @@
 
 use super::{Definition, Missed, message_of, outgoing};
 use crate::clock::Stopwatch;
-use crate::embedded::EmbeddedSession;
 use crate::jobs::shutdown::Shutdown;
 use crate::schedule::calendar::Calendar;
 use crate::session::Session;
+use crate::session::embedded::EmbeddedSession;
 use crate::session::transaction::{Run, With};
 use crate::shard::Shard;
 use courant_engine::{Name, NamespaceId, Refusal, Schedule};
@@ -168,7 +168,10 @@ pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession
                 agenda.plan(key);
             }
         }
-        let now_ms = shard.clock.wall_ms();
+        let Some(now_ms) = shard.clock.trusted_wall_ms() else {
+            pause = PAUSE;
+            continue;
+        };
         for (done_ms, key) in agenda.take_due(now_ms) {
             let Some(one) = agenda.known.get_mut(&key) else { continue };
             let Some(namespace) = shard.lock().engine.namespace_name(key.0) else { continue };

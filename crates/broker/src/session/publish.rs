@@ -492,9 +492,7 @@ impl Session {
         let mut level = ConfirmLevel::Memory;
         if is_logged && let Some(log) = &mut log {
             shard.put_message(log, seq, (route, &conditions, None), write_body);
-            if message.is_durable {
-                level = message.level;
-            }
+            level = if message.is_durable { message.level } else { level }.max(shard.confirm_floor);
             state.engine.note_in_flight(size - conditions.head_bytes, &route.durable);
         }
         if !route.transient.is_empty() {
@@ -520,6 +518,7 @@ impl Session {
     ) -> Published {
         Stats::add(&self.shard.stats.deduplicated, 1);
         self.reporter.dropped("duplicate", known.object(), 1);
+        let level = level.max(self.shard.confirm_floor);
         let level = if route.durable.is_empty() { ConfirmLevel::Memory } else { level };
         Published { is_duplicate: true, ..published(&self.shard, route, seq, level) }
     }

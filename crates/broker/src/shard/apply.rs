@@ -3,6 +3,7 @@
 
 use crate::error::CodecError;
 use crate::log::codec;
+use crate::log::recovery::frees_space;
 use crate::shard::state::State;
 use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
@@ -119,10 +120,6 @@ impl State {
             self.engine.read_ahead(&ids[..count]);
         }
     }
-}
-
-fn frees_space(record: &Record<'_>) -> bool {
-    matches!(record, Record::Settled { .. } | Record::Acked { .. } | Record::QueueDeleted { .. })
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Handles the commits of the local WAL by applying the same bytes that were written to disk.
 //!
-//! This runs on the WAL's thread. Here, committed means synced locally. In a cluster, another
-//! implementation of the listener would report that a quorum has the data.
+//! This runs on the WAL's thread. Committed means synced locally or, in a cluster, by a majority.
 
 use crate::shard::{Shard, flush};
 use courant_storage::{Batch, Listener, Poison, Ticket};
@@ -61,10 +60,12 @@ impl Listener for LocalLog {
     }
 
     fn poisoned(&self, cause: &Poison) {
-        tracing::error!(
-            %cause,
-            "the write-ahead log has failed, so no more messages are confirmed"
-        );
+        if *cause != Poison::Deposed {
+            tracing::error!(
+                %cause,
+                "the write-ahead log has failed, so no more messages are confirmed"
+            );
+        }
         if let Some(shard) = self.shard.upgrade() {
             shard.poison();
         }

@@ -108,8 +108,9 @@ impl Shard {
         );
         self.store.abandon();
         let outboxes = self.lock().outboxes();
+        let error = if self.is_replicated() { self.closing_error() } else { Refusal::LogPoisoned };
         for outbox in &outboxes {
-            outbox.close(Refusal::LogPoisoned);
+            outbox.close(error);
         }
         flush(&outboxes);
         self.room.notify_waiters();

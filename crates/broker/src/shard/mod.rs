@@ -55,6 +55,8 @@ pub(crate) struct Shard {
     pub(crate) number: u16,
     state: Mutex<State>,
     pub(crate) store: Arc<dyn Store>,
+    /// The level that every confirm of a logged message waits for at least.
+    pub(crate) confirm_floor: ConfirmLevel,
     pub(crate) clock: Clock,
     pub(crate) router: Router,
     pub(crate) stats: Arc<Stats>,
@@ -63,6 +65,8 @@ pub(crate) struct Shard {
     pub(crate) memory_bounds: MemoryBounds,
     /// How long publishers wait for a live subscriber that lags.
     pub(crate) live_wait_ms: AtomicU64,
+    /// Whether native connections create queues and topics on first use by default.
+    pub(crate) auto_declare: AtomicBool,
     /// A copy of the engine's version counters, which validate cached routes.
     pub(crate) routes: Counters,
     /// The number of routes that sessions cache beyond their minimum.
@@ -108,8 +112,11 @@ impl Shard {
         routes.follow(engine.generations());
         let state = State::new(engine, applied_seq);
         let stats = Arc::default();
+        // In a cluster, anything short of a commit is lost when the leader changes.
+        let confirm_floor = store.local().map_or(ConfirmLevel::Memory, |_| ConfirmLevel::Committed);
         Self {
             number,
+            confirm_floor,
             state: Mutex::new(state),
             store,
             clock,
@@ -119,6 +126,7 @@ impl Shard {
             alarms: Arc::default(),
             memory_bounds: MemoryBounds::default(),
             live_wait_ms: AtomicU64::new(LIVE_WAIT_MS),
+            auto_declare: AtomicBool::new(false),
             routes,
             routes_shared: Arc::default(),
             term: AtomicU64::new(term),
@@ -141,6 +149,22 @@ impl Shard {
     #[inline]
     pub(crate) fn live_wait(&self) -> LiveWait<'_> {
         LiveWait { clock: &self.clock, max_ms: &self.live_wait_ms }
+    }
+
+    /// Returns true if the shard belongs to a cluster.
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.store.local().is_some()
+    }
+
+    /// Returns the error that ends all sessions when the shard stops.
+    pub(crate) fn closing_error(&self) -> Refusal {
+        if self.is_replicated() { Refusal::LeaderChanged } else { Refusal::Closing }
+    }
+
+    /// Returns the error for a request that a failed WAL has not accepted.
+    #[cold]
+    fn failure(&self) -> Refusal {
+        if self.is_replicated() { Refusal::Closing } else { Refusal::LogPoisoned }
     }
 
     pub(crate) fn lane(&self) -> LaneId {
@@ -185,12 +209,12 @@ impl Shard {
         fill: &mut dyn FnMut(&mut OpenBatch),
     ) -> Result<Ticket, Refusal> {
         if self.is_poisoned.load(Ordering::Relaxed) {
-            return Err(Refusal::LogPoisoned);
+            return Err(self.failure());
         }
         self.store.append(urgency, purpose, fill).map_err(|error| match error {
             AppendError::Full { .. } => Refusal::TooManyInFlight,
             AppendError::DiskFull => Refusal::DiskFull,
-            AppendError::Poisoned(_) => Refusal::LogPoisoned,
+            AppendError::Poisoned(_) => self.failure(),
             AppendError::Closed | AppendError::NotStarted => Refusal::Closing,
         })
     }
@@ -367,6 +391,9 @@ impl Shard {
     /// Marks the WAL as failed and closes the sessions that wait for a commit.
     pub(crate) fn poison(&self) {
         self.is_poisoned.store(true, Ordering::Release);
+        if self.is_replicated() {
+            self.close_sessions(Refusal::LeaderChanged);
+        }
         let waiting: Vec<_> = {
             let Ok(mut state) = self.lock_intact() else { return };
             state.waiting_written.clear();

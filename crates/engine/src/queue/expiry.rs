@@ -170,6 +170,12 @@ impl Queue {
         self.sort_again();
     }
 
+    /// Drops the lists that only dispatch shortens. [`Self::begin`] rebuilds them.
+    pub(crate) fn forget_waiting(&mut self) {
+        self.arrivals.clear();
+        self.ready = Ready::default();
+    }
+
     /// The same for all chunks.
     pub(crate) fn note_chunks(&mut self) {
         let places = self.stored.chunks.places.iter();

@@ -25,16 +25,16 @@ mod topology;
 mod transaction;
 mod unsettled;
 
-use crate::net::acceptor::{Gate, Listening, Serve, Work};
+use crate::net::acceptor::{Listening, Port, Serve, Work};
 use crate::net::connection::{converse, read_more};
 use crate::net::door::Door;
 use crate::net::linger;
 use crate::net::log::End;
 use crate::net::options::NativeOptions;
-use crate::net::socket::{Reader, Stream};
+use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
-use courant::{Broker, Refusal};
+use courant::Broker;
 use courant_wire::amqp::method;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -75,8 +75,12 @@ struct AmqpDoor {
 }
 
 impl Serve for AmqpDoor {
-    fn gate(&self) -> &Gate {
+    fn port(&self) -> &Port {
         &self.door.gate
+    }
+
+    fn broker(&self) -> Option<&Broker> {
+        Some(&self.door.gate.broker)
     }
 
     fn serve(
@@ -95,7 +99,7 @@ impl Serve for AmqpDoor {
             let end = converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)).await;
             let has_quit = handler.has_quit;
             drop(handler);
-            if end == End::Refused(Refusal::Closing) {
+            if matches!(end, End::Refused(refusal) if refusal.is_shutdown()) {
                 // A blocking client only answers on its next call, which must not delay the stop.
                 return linger::close(&mut reader, &writer, end).await;
             }
@@ -136,6 +140,19 @@ async fn read_out(reader: &mut Reader) {
 /// Fails if the address is in use, or if it is not a loopback address and the broker has no users.
 pub async fn listen(broker: Broker, options: AmqpOptions) -> io::Result<Listening> {
     let AmqpOptions { address, common, says_courant } = options;
-    let door = Door::new(broker, NativeOptions { address, ..common })?;
-    Listening::begin(Arc::new(AmqpDoor { door, says_courant }), address).await
+    let door = Door::new(broker, &NativeOptions { address, ..common })?;
+    Listening::begin(adapter(door, says_courant), address).await
+}
+
+/// Returns the adapter that serves a listener's connections.
+pub(crate) fn adapter(door: Door, says_courant: bool) -> Arc<dyn Serve> {
+    Arc::new(AmqpDoor { door, says_courant })
+}
+
+/// Closes a connection that no broker can serve, in place of `connection.start`.
+pub(crate) async fn reject(writer: &Writer, refused: &Refused) {
+    let problem = problem::Problem::connection(problem::code::CONNECTION_FORCED, &refused.sentence);
+    let mut close = Vec::new();
+    outlet::write_close(&mut close, 0, &problem, courant_wire::amqp::MethodId::default());
+    writer.send(&close).await;
 }

@@ -58,21 +58,51 @@ pub(crate) struct Caller {
 
 /// The query parameters of every route.
 #[derive(Debug, Default, Deserialize)]
-struct Common {
-    namespace: Option<String>,
+pub(super) struct Common {
+    pub(super) namespace: Option<String>,
     /// For browsers, which cannot set headers on a WebSocket or an `EventSource`.
     access_token: Option<String>,
+}
+
+impl Common {
+    pub(super) fn of(uri: &axum::http::Uri) -> Result<Self, Problem> {
+        if uri.query().is_none() {
+            return Ok(Self::default());
+        }
+        Ok(axum::extract::Query::try_from_uri(uri).map_err(|error| invalid_query(&error))?.0)
+    }
+
+    /// Returns the credentials of a request. `decoded` holds those that were in Base64.
+    pub(super) fn credentials<'a>(
+        &'a self,
+        headers: &'a axum::http::HeaderMap,
+        decoded: &'a mut Option<String>,
+    ) -> Result<Credentials<'a>, Problem> {
+        let Some(header) = headers.get(AUTHORIZATION) else {
+            return Ok(self.access_token.as_deref().map_or(Credentials::None, Credentials::Token));
+        };
+        let invalid = || Problem::about(Refusal::BadCredentials, "");
+        let (way, text) =
+            header.to_str().ok().and_then(|it| it.split_once(' ')).ok_or_else(invalid)?;
+        if way.eq_ignore_ascii_case("bearer") {
+            return Ok(Credentials::Token(text.trim()));
+        }
+        let bytes = BASE64.decode(text.trim()).ok().filter(|_| way.eq_ignore_ascii_case("basic"));
+        *decoded = bytes.and_then(|it| String::from_utf8(it).ok());
+        let (user, password) =
+            decoded.as_deref().and_then(|it| it.split_once(':')).ok_or_else(invalid)?;
+        Ok(Credentials::Password { user, password })
+    }
 }
 
 impl Connection {
     pub(crate) fn new(
         gate: Arc<Gate>,
         source: IpAddr,
-        counted: CountedConnection,
+        counted: Arc<Mutex<CountedConnection>>,
         is_tls: bool,
     ) -> Self {
-        let is_too_plain = !is_tls && gate.tls().1;
-        let (counted, idle) = (Arc::new(Mutex::new(counted)), Arc::default());
+        let (is_too_plain, idle) = (!is_tls && gate.tls().1, Arc::default());
         Self { gate, source, is_tls, is_too_plain, counted, idle }
     }
 
@@ -225,31 +255,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
         if connection.is_too_plain {
             return Err(Problem::about(Refusal::TlsRequired, ""));
         }
-        let common = match parts.uri.query() {
-            Some(_) => {
-                axum::extract::Query::<Common>::try_from_uri(&parts.uri)
-                    .map_err(|error| invalid_query(&error))?
-                    .0
-            }
-            None => Common::default(),
-        };
-        let header = parts.headers.get(AUTHORIZATION);
-        let header = header.map(|header| header.to_str().map_err(|_| Refusal::BadCredentials));
-        let header = header.transpose().map_err(|refusal| Problem::about(refusal, ""))?;
-        let decoded;
-        let credentials = match header.and_then(|header| header.split_once(' ')) {
-            Some((way, text)) if way.eq_ignore_ascii_case("bearer") => {
-                Credentials::Token(text.trim())
-            }
-            Some((way, text)) if way.eq_ignore_ascii_case("basic") => {
-                decoded = BASE64.decode(text.trim()).ok().and_then(|it| String::from_utf8(it).ok());
-                let parts = decoded.as_deref().and_then(|text| text.split_once(':'));
-                let parts = parts.ok_or_else(|| Problem::about(Refusal::BadCredentials, ""))?;
-                Credentials::Password { user: parts.0, password: parts.1 }
-            }
-            _ if header.is_some() => return Err(Problem::about(Refusal::BadCredentials, "")),
-            _ => common.access_token.as_deref().map_or(Credentials::None, Credentials::Token),
-        };
+        let (common, mut decoded) = (Common::of(&parts.uri)?, None);
+        let credentials = common.credentials(&parts.headers, &mut decoded)?;
         let is_open = !connection.gate.broker.has_credentials();
         // RabbitMQ's tools always send credentials, even if the broker has no users.
         let is_ignored = is_open && is_management_api(&parts.uri);

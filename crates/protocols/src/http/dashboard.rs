@@ -41,6 +41,11 @@ const FILES: [Embedded; 7] = [
     ("/icon.svg", "image/svg+xml", include_bytes!("../../dashboard/icon.svg")),
 ];
 
+/// Returns true if the path is that of a file.
+pub(crate) fn has_file(path: &str) -> bool {
+    FILES.iter().any(|file| file.0 == path)
+}
+
 pub(crate) fn routes() -> Router {
     FILES.into_iter().fold(Router::new(), |router, file| {
         // Files are compressed on first use, because many brokers never serve them.

@@ -3,18 +3,18 @@
 use super::caller::Connection;
 use axum::http::StatusCode;
 use axum::http::header::{CACHE_CONTROL, HeaderValue};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Json, Router};
 use serde::Serialize;
 use std::sync::Arc;
 
-/// The paths of the liveness and readiness checks.
-pub(crate) const PATHS: [&str; 2] = ["/livez", "/readyz"];
+/// The paths of the liveness check and the two readiness checks.
+pub(crate) const PATHS: [&str; 3] = ["/livez", "/readyz", "/readyz/cluster"];
 
 pub(crate) fn routes() -> Router {
-    let [livez, readyz] = PATHS;
-    Router::new().route(livez, get(live)).route(readyz, get(ready))
+    let [livez, readyz, cluster] = PATHS;
+    Router::new().route(livez, get(live)).route(readyz, get(ready)).route(cluster, get(ready))
 }
 
 /// The result of a health check.
@@ -23,7 +23,7 @@ struct Health {
     /// `ok`, or `failing`.
     status: &'static str,
     /// The current problems, each with a suggested fix.
-    problems: Vec<&'static str>,
+    problems: Vec<String>,
 }
 
 /// Fails if the WAL cannot be written, which requires a restart.
@@ -37,12 +37,13 @@ async fn ready(Extension(connection): Extension<Arc<Connection>>) -> impl IntoRe
     answer(connection.gate.broker.problems())
 }
 
-fn answer(problems: Vec<&'static str>) -> impl IntoResponse {
+pub(super) fn answer(problems: impl IntoIterator<Item = impl Into<String>>) -> Response {
+    let problems: Vec<String> = problems.into_iter().map(Into::into).collect();
     let (code, status) = if problems.is_empty() {
         (StatusCode::OK, "ok")
     } else {
         (StatusCode::SERVICE_UNAVAILABLE, "failing")
     };
     let fresh = [(CACHE_CONTROL, HeaderValue::from_static("no-store"))];
-    (code, fresh, Json(Health { status, problems }))
+    (code, fresh, Json(Health { status, problems })).into_response()
 }

@@ -4,7 +4,7 @@ use super::caller::Caller;
 use super::problem::Problem;
 use crate::telemetry::metrics::{Metric, gather};
 use axum::Router;
-use axum::http::header::{CONTENT_TYPE, HeaderValue};
+use axum::http::header::{CONTENT_TYPE, HeaderName};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use courant::Refusal;
@@ -17,15 +17,20 @@ pub(crate) fn routes() -> Router {
 async fn metrics(caller: Caller) -> Result<impl IntoResponse, Problem> {
     // Metrics require the same permission as the broker's statistics.
     caller.session()?.stats().map_err(|refusal| Problem::about(refusal, "metrics"))?;
-    let page = tokio::task::spawn_blocking(move || page(&caller)).await;
-    let page = page.map_err(|_| Problem::from(Refusal::Closing))?;
-    let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    Ok(([(CONTENT_TYPE, kind)], page))
+    let write =
+        move || page(gather(&caller.connection.gate.broker, |it| caller.may_inspect_all(it)));
+    let page = tokio::task::spawn_blocking(write).await;
+    Ok((TEXT_FORMAT, page.map_err(|_| Problem::from(Refusal::Closing))?))
 }
 
-fn page(caller: &Caller) -> String {
+/// The header of a page in the text format.
+pub(super) const TEXT_FORMAT: [(HeaderName, &str); 1] =
+    [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+
+/// Writes metrics in the text format.
+pub(super) fn page(metrics: Vec<Metric>) -> String {
     let mut page = String::new();
-    for metric in gather(&caller.connection.gate.broker, |it| caller.may_inspect_all(it)) {
+    for metric in metrics {
         let kind = if metric.is_counter() { "counter" } else { "gauge" };
         let Metric { name, help, scale, samples, histogram } = metric;
         let kind = if histogram.is_some() { "histogram" } else { kind };

@@ -3,7 +3,8 @@
 //! A request passes through `serve.rs` (the connection), `guard.rs` (host and origin checks),
 //! `rate.rs` and `caller.rs` (authentication) to its route. `problem.rs` maps errors to statuses.
 //! `v1/` has Courant's routes, which `openapi.rs` describes, and `compat/` has those of other
-//! brokers. `tunnel.rs` carries AMQP and MQTT over a WebSocket.
+//! brokers. `tunnel.rs` carries the other protocols over a WebSocket. In a cluster, `node.rs`
+//! accepts the connections and forwards most requests to the leader.
 
 mod annotations;
 mod caller;
@@ -18,16 +19,21 @@ mod json;
 mod mailbox;
 mod message;
 mod metrics;
+pub(crate) mod node;
+mod node_routes;
 mod openapi;
 mod problem;
 mod rate;
 mod request_headers;
+mod router;
 mod schema;
 mod serve;
 mod tunnel;
 pub(crate) mod v1;
 
-use crate::net::acceptor::{Gate, GateOptions, Listening};
+pub use router::router;
+
+use crate::net::acceptor::{Gate, GateOptions, Listening, Serve};
 use crate::net::source::SourceCaps;
 use crate::net::tls::Certificate;
 use compat::rabbitmq::Listener;
@@ -101,7 +107,7 @@ pub async fn listen(broker: Broker, options: HttpOptions) -> io::Result<Listenin
 }
 
 /// Like [`listen`], with the broker's other listeners and their protocols. The management API
-/// reports their ports, and browsers can reach `amqp` at the path `/amqp` and `mqtt` at `/mqtt`.
+/// reports their ports, and browsers can reach each at its name: `/courant`, `/amqp` and `/mqtt`.
 ///
 /// # Errors
 /// As [`listen`].
@@ -123,23 +129,52 @@ pub async fn listen_behind_proxy(
     proxy: ProxyOptions,
     others: &[(&'static str, &Listening)],
 ) -> io::Result<Listening> {
-    let listeners = others.iter().map(|(protocol, door)| Listener::new(protocol, door));
-    let own = Listener { protocol: "http", port: options.address.port() };
-    let listeners: Vec<_> = listeners.chain([own]).collect();
-    let mut router = compat::rabbitmq::routes(listeners.into());
-    for (protocol, door) in others.iter().filter(|(protocol, _)| *protocol != "courant") {
-        router = router.merge(tunnel::route(protocol, door.door()));
+    let gate = Gate::new(broker, &GateOptions::from(&options))?;
+    let others = others.iter().map(|(protocol, it)| (Listener::new(protocol, it), it.door()));
+    Listening::begin(adapter(gate, &options, proxy, others.collect()), options.address).await
+}
+
+/// Returns the adapter that serves a listener's connections. `others` are the broker's other
+/// listeners, which WebSocket clients can reach.
+fn adapter(
+    gate: Gate,
+    options: &HttpOptions,
+    proxy: ProxyOptions,
+    others: Vec<(Listener, Arc<dyn Serve>)>,
+) -> Arc<Door> {
+    let (mut listeners, mut router) = (Vec::new(), axum::Router::new());
+    for (listener, door) in others {
+        router = router.merge(tunnel::route(listener.protocol, door));
+        listeners.push(listener);
     }
-    let address = options.address;
-    let gate = GateOptions {
-        address,
-        connections_max: options.connections_max,
-        per_source: options.per_source,
-        certificate: options.certificate,
-        tls_required: options.tls_required,
-    };
-    let gate = Gate::new(broker, &gate)?;
-    let allowed = guard::Allowed { hosts: options.hosts, origins: options.origins };
-    let rate = rate::Rate::new(options.requests_per_second);
-    Listening::begin(Arc::new(Door::new(gate, (allowed, rate), proxy, router)), address).await
+    listeners.push(Listener { protocol: "http", port: options.address.port() });
+    let router = router.merge(compat::rabbitmq::routes(listeners.into()));
+    Arc::new(Door::new(gate, options.guards(), proxy, router))
+}
+
+impl HttpOptions {
+    fn guards(&self) -> (guard::Allowed, rate::Rate) {
+        let allowed = guard::Allowed { hosts: self.hosts.clone(), origins: self.origins.clone() };
+        (allowed, rate::Rate::new(self.requests_per_second))
+    }
+}
+
+impl ProxyOptions {
+    /// Returns the base path with a leading slash and no trailing one, or nothing.
+    fn prefix(&self) -> String {
+        let base = self.base_path.trim_matches('/');
+        if base.is_empty() { String::new() } else { format!("/{base}") }
+    }
+}
+
+impl From<&HttpOptions> for GateOptions {
+    fn from(options: &HttpOptions) -> Self {
+        Self {
+            address: options.address,
+            connections_max: options.connections_max,
+            per_source: options.per_source,
+            certificate: options.certificate.clone(),
+            tls_required: options.tls_required,
+        }
+    }
 }

@@ -72,6 +72,12 @@ impl From<courant::Refused> for Problem {
     }
 }
 
+impl From<crate::refusal::Refused> for Problem {
+    fn from(refused: crate::refusal::Refused) -> Self {
+        Self::new(refused.refusal, refused.sentence)
+    }
+}
+
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
         Self::about(refusal, "")
@@ -141,6 +147,7 @@ fn status(refusal: Refusal) -> StatusCode {
         | Refusal::NoSuchSubscriber
         | Refusal::NoSuchMessage
         | Refusal::NoSuchSubscription
+        | Refusal::NoSuchNode
         | Refusal::NoSuchSchedule
         | Refusal::NothingWaiting => StatusCode::NOT_FOUND,
         Refusal::HandshakeTimeout | Refusal::IdleTimeout | Refusal::CommandTimeout => {
@@ -170,6 +177,7 @@ fn status(refusal: Refusal) -> StatusCode {
         | Refusal::NamespaceQuota
         | Refusal::PolicyConflict
         | Refusal::NotDeadLetter
+        | Refusal::ClusterConflict
         | Refusal::TooManyTargets => StatusCode::CONFLICT,
         Refusal::BadCredentials | Refusal::CredentialsRequired | Refusal::AccessRevoked => {
             StatusCode::UNAUTHORIZED
@@ -194,6 +202,8 @@ fn status(refusal: Refusal) -> StatusCode {
         | Refusal::MemoryAlarm
         | Refusal::LogPoisoned
         | Refusal::Closing
+        | Refusal::NoLeader
+        | Refusal::LeaderChanged
         | Refusal::BodyUnreadable => StatusCode::SERVICE_UNAVAILABLE,
         // The request is malformed.
         _ => StatusCode::BAD_REQUEST,

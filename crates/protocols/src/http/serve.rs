@@ -7,7 +7,7 @@ use super::rate::Rate;
 use super::{ProxyOptions, denial, forwarded};
 use super::{dashboard, health, metrics, openapi, problem};
 use crate::http::compat::{blockqueue, pubsub, rabbitmq};
-use crate::net::acceptor::{Gate, Serve, Work};
+use crate::net::acceptor::{Gate, Port, Serve, Work};
 use crate::net::handshake::TLS_FIRST_BYTE;
 use crate::net::large::LargeCommands;
 use crate::net::linger::Lingering;
@@ -24,7 +24,9 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use axum::http::{Request, Response};
 use axum::response::IntoResponse;
 use axum::response::Redirect;
-use courant::Refusal;
+use courant::cluster::{Boxed, Origin};
+use courant::{Broker, Refusal};
+use futures_util::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -32,9 +34,9 @@ use hyper_util::server::conn::auto;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tower_service::Service;
@@ -64,8 +66,7 @@ impl Door {
         mut proxy: ProxyOptions,
         more: Router,
     ) -> Self {
-        let base = proxy.base_path.trim_matches('/');
-        proxy.base_path = if base.is_empty() { String::new() } else { format!("/{base}") };
+        proxy.base_path = proxy.prefix();
         let router = openapi::routes()
             .merge(dashboard::routes())
             .merge(health::routes())
@@ -80,57 +81,120 @@ impl Door {
 }
 
 impl Serve for Door {
-    fn gate(&self) -> &Gate {
+    fn port(&self) -> &Port {
         &self.gate
     }
 
+    fn broker(&self) -> Option<&Broker> {
+        Some(&self.gate.broker)
+    }
+
     fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work {
-        match stream {
-            Stream::Tcp(stream) => Box::pin(serve(self, stream, source, counted)),
-            // No route tunnels HTTP through itself.
-            Stream::WebSocket(_) => Box::pin(async {}),
-        }
+        // No route tunnels HTTP through itself.
+        let Stream::Tcp(stream) = stream else { return Box::pin(async {}) };
+        Box::pin(async move {
+            let responder = |is_tls| self.responder(source, Arc::new(Mutex::new(counted)), is_tls);
+            serve(stream, source, &self.gate, self.proxy.idle_timeout, responder).await;
+        })
     }
 
     fn refusal(&self, refused: &Refused) -> Vec<u8> {
-        let problem = Problem::new(refused.refusal, refused.sentence.clone());
-        let json = serde_json::to_string(&problem).unwrap_or_default();
-        let (status, length) = (problem.status(), json.len());
-        let head = "connection: close\r\ncontent-type: application/problem+json";
-        format!("HTTP/1.1 {status}\r\n{head}\r\ncontent-length: {length}\r\n\r\n{json}").into()
+        rejection(refused)
     }
 }
 
-async fn serve(door: Arc<Door>, stream: TcpStream, source: IpAddr, counted: CountedConnection) {
+/// A connection as it counts for its source. It may stand for several forwarded ones.
+pub(super) type Counted = Arc<Mutex<CountedConnection>>;
+
+/// Responds to the requests of one connection.
+pub(super) type Responder =
+    Box<dyn Fn(Request<Incoming>) -> Boxed<'static, Response<Body>> + Send + Sync>;
+
+impl Door {
+    /// Returns the responder for a new connection.
+    fn responder(self: &Arc<Self>, source: IpAddr, counted: Counted, is_tls: bool) -> Responder {
+        let connection = Arc::new(Connection::new(Arc::clone(&self.gate), source, counted, is_tls));
+        let door = Arc::clone(self);
+        Box::new(move |request| {
+            let (door, connection) = (Arc::clone(&door), Arc::clone(&connection));
+            Box::pin(async move {
+                denial::scope(respond(request.map(Body::new), &door, connection)).await
+            })
+        })
+    }
+
+    /// Serves one request that an application's own server has received.
+    pub(super) async fn serve_request(
+        &self,
+        request: Request<Body>,
+        source: IpAddr,
+    ) -> Response<Body> {
+        let counted = match self.gate.sources.admit(source.into()) {
+            Ok(counted) => Arc::new(Mutex::new(counted)),
+            Err(refusal) => {
+                return Problem::from(Refused::from_source(refusal, source.into())).into_response();
+            }
+        };
+        let connection = Connection::new(Arc::clone(&self.gate), source, counted, false);
+        denial::scope(respond(request, self, Arc::new(connection))).await
+    }
+
+    /// Serves a connection that a node of the cluster has accepted and forwards.
+    pub(super) fn serve_forwarded(
+        self: Arc<Self>,
+        stream: DuplexStream,
+        origin: &Origin,
+        counted: Counted,
+    ) {
+        let responder = self.responder(origin.source, counted, origin.is_tls);
+        tokio::spawn(async move {
+            answer(stream, &self.gate, self.proxy.idle_timeout, responder).await;
+        });
+    }
+}
+
+/// Returns the response for a connection that is not accepted.
+pub(super) fn rejection(refused: &Refused) -> Vec<u8> {
+    let problem = Problem::new(refused.refusal, refused.sentence.clone());
+    let json = serde_json::to_string(&problem).unwrap_or_default();
+    let (status, length) = (problem.status(), json.len());
+    let head = "connection: close\r\ncontent-type: application/problem+json";
+    format!("HTTP/1.1 {status}\r\n{head}\r\ncontent-length: {length}\r\n\r\n{json}").into()
+}
+
+/// Serves a socket in plaintext or over TLS. `responder` is told which.
+pub(super) async fn serve(
+    stream: TcpStream,
+    source: IpAddr,
+    port: &Port,
+    idle_timeout: Duration,
+    responder: impl FnOnce(bool) -> Responder,
+) {
     let mut first = [0];
     let peeked = tokio::select! {
-        peeked = tokio::time::timeout(door.proxy.idle_timeout, stream.peek(&mut first)) => peeked,
-        () = door.gate.stopped() => return,
+        peeked = tokio::time::timeout(idle_timeout, stream.peek(&mut first)) => peeked,
+        () = port.stopped() => return,
     };
     if !matches!(peeked, Ok(Ok(1..))) {
         return;
     }
     if tokio::time::timeout(HEAD_WITHIN, proxy::has_header(&stream)).await == Ok(true) {
         let stranger = Stranger { source, user: None, client_id: None };
-        return door.gate.log.refused_because(
-            stranger,
-            Refusal::NotAllowed,
-            Some(proxy::UNTRUSTED),
-        );
+        return port.log.refused_because(stranger, Refusal::NotAllowed, Some(proxy::UNTRUSTED));
     }
     let is_tls = first[0] == TLS_FIRST_BYTE;
-    let connection = Arc::new(Connection::new(Arc::clone(&door.gate), source, counted, is_tls));
+    let responder = responder(is_tls);
     if !is_tls {
-        return answer(stream, &door, connection).await;
+        return answer(stream, port, idle_timeout, responder).await;
     }
     // Without a certificate, the broker cannot send anything that a TLS client understands.
-    let Some(certificate) = door.gate.tls().0 else { return };
+    let Some(certificate) = port.tls().0 else { return };
     let mut config = (*certificate.0).clone();
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let shaken = TlsAcceptor::from(Arc::new(config)).accept(stream);
     match tokio::time::timeout(HEAD_WITHIN, shaken).await {
-        Ok(Ok(stream)) => answer(stream, &door, connection).await,
-        Ok(Err(error)) => door.gate.log.tls_failed(source, &error),
+        Ok(Ok(stream)) => answer(stream, port, idle_timeout, responder).await,
+        Ok(Err(error)) => port.log.tls_failed(source, &error),
         Err(_) => {}
     }
 }
@@ -138,19 +202,16 @@ async fn serve(door: Arc<Door>, stream: TcpStream, source: IpAddr, counted: Coun
 /// Serves the requests of a connection.
 async fn answer(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    door: &Arc<Door>,
-    connection: Arc<Connection>,
+    port: &Port,
+    idle_timeout: Duration,
+    responder: Responder,
 ) {
-    let shared = Arc::clone(door);
-    let service = service_fn(move |request| {
-        let (door, connection) = (Arc::clone(&shared), Arc::clone(&connection));
-        async move { Ok::<_, Infallible>(denial::scope(respond(request, &door, connection)).await) }
-    });
+    let service = service_fn(move |request| responder(request).map(Ok::<_, Infallible>));
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(door.proxy.idle_timeout)
+        .header_read_timeout(idle_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
         .half_close(false);
     builder
@@ -163,7 +224,7 @@ async fn answer(
         pin!(builder.serve_connection_with_upgrades(TokioIo::new(Lingering::new(stream)), service));
     let ended = tokio::select! {
         ended = served.as_mut() => ended,
-        () = door.gate.stopped() => {
+        () = port.stopped() => {
             served.as_mut().graceful_shutdown();
             served.await
         }
@@ -174,7 +235,7 @@ async fn answer(
 }
 
 async fn respond(
-    mut request: Request<Incoming>,
+    mut request: Request<Body>,
     door: &Door,
     connection: Arc<Connection>,
 ) -> Response<Body> {
@@ -209,7 +270,7 @@ async fn respond(
     } else {
         let _room = door.large.room_for(body_bytes(request.headers())).await;
         request.extensions_mut().insert(connection);
-        let answered = door.router.clone().call(request.map(Body::new)).await;
+        let answered = door.router.clone().call(request).await;
         answered.unwrap_or_else(|never| match never {})
     };
     if let Some(method) = management_method {

@@ -41,23 +41,20 @@ fn open(
         return Err(Problem::about(Refusal::TlsRequired, ""));
     }
     let source = connection.source;
-    let permit = Arc::clone(&door.gate().permits).try_acquire_owned();
+    let permit = Arc::clone(&door.port().permits).try_acquire_owned();
     let permit = permit.map_err(|_| Problem::about(Refusal::TooManyConnections, ""))?;
-    let counted = door.gate().sources.admit(Source::from(source));
+    let counted = door.port().sources.admit(Source::from(source));
     let counted = counted.map_err(|refusal| Problem::about(refusal, ""))?;
     // MQTT 3.1 clients use this subprotocol name.
     let upgrade = bounded(upgrade).protocols([protocol, "mqttv3.1".to_owned()]);
     let (pipe, far_end) = Pipe::new(connection.is_tls);
     let gate = Arc::clone(&connection.gate);
     Ok(upgrade.on_upgrade(async move |socket| {
-        let served = tokio::spawn(Arc::clone(&door).serve(
-            Stream::WebSocket(Box::new(pipe)),
-            source,
-            counted,
-        ));
+        let served =
+            tokio::spawn(Arc::clone(&door).serve(Stream::Pipe(Box::new(pipe)), source, counted));
         if let Some(mut socket) = pump(socket, far_end).await {
             let is_shutdown =
-                gate.is_stopped() || door.gate().is_stopped() || gate.broker.is_closing();
+                gate.is_stopped() || door.port().is_stopped() || gate.broker.is_closing();
             let code = if is_shutdown { close_code::AWAY } else { close_code::NORMAL };
             close(&mut socket, code, "").await;
         }

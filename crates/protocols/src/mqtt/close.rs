@@ -10,7 +10,7 @@ impl Handler {
     pub(super) async fn close(&mut self) {
         let outbox = self.session.outbox();
         let is_shutdown =
-            outbox.refusal() == Some(Refusal::Closing) && !outbox.is_closed_by_admin();
+            outbox.refusal().is_some_and(Refusal::is_shutdown) && !outbox.is_closed_by_admin();
         let (done, unacked) = {
             let mut state = self.deliveries.lock();
             state.is_closed = true;
@@ -44,7 +44,7 @@ impl Handler {
             Ok(())
         };
         if let Err(refusal) = stored
-            && refusal != Refusal::Closing
+            && !refusal.is_shutdown()
         {
             let (client_id, reason) = (&*self.client_id, refusal.explain(self.state.queue()));
             tracing::warn!(client_id, reason, "cannot update an MQTT session");

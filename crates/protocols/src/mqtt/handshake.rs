@@ -15,6 +15,7 @@ use crate::net::log::End;
 use crate::net::log::Stranger;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
+use crate::refusal::Refused;
 use courant::limits::CREDIT_MAX;
 use courant::persistent::{ClientState, FOREVER, Reconnect};
 use courant::{Client, Credentials, Principal, Refusal};
@@ -119,6 +120,18 @@ async fn listen(reader: &mut Reader, carry: &mut Vec<u8>) -> Result<Option<usize
         if !matches!(read_more(reader, carry).await, Ok(1..)) {
             return Ok(None);
         }
+    }
+}
+
+/// Responds to the CONNECT of a client that no broker can serve.
+pub(crate) async fn reject(reader: &mut Reader, writer: &Writer, refused: &Refused) {
+    let mut carry = Vec::new();
+    let _ = listen(reader, &mut carry).await;
+    let Read::Packet(packet) = read_first(&carry) else { return };
+    let version = Version::of(packet.body).unwrap_or(Version::V311);
+    let Some(code) = connect_code(version, Problem::from(refused.refusal).reason) else { return };
+    if let Some(out) = connack((version, usize::MAX), (false, code), [&[], &[]]) {
+        writer.send(&out).await;
     }
 }
 

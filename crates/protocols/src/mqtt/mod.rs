@@ -27,7 +27,7 @@ mod sys;
 mod topic;
 mod will;
 
-use crate::net::acceptor::{Gate, Listening, Serve, Work};
+use crate::net::acceptor::{Listening, Port, Serve, Work};
 use crate::net::connection::converse;
 use crate::net::door::Door;
 use crate::net::options::NativeOptions;
@@ -81,8 +81,12 @@ impl MqttDoor {
 }
 
 impl Serve for MqttDoor {
-    fn gate(&self) -> &Gate {
+    fn port(&self) -> &Port {
         &self.door.gate
+    }
+
+    fn broker(&self) -> Option<&Broker> {
+        Some(&self.door.gate.broker)
     }
 
     fn serve(
@@ -125,7 +129,13 @@ impl Serve for MqttDoor {
 /// this machine is let in.
 pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listening> {
     let MqttOptions { address, common } = options;
-    let door = Door::new(broker, NativeOptions { address, ..common })?;
+    let door = Door::new(broker, &NativeOptions { address, ..common })?;
+    Listening::begin(adapter(door).await, address).await
+}
+
+/// Returns the adapter that serves a listener's connections. This publishes the stored wills, so it
+/// must run once per broker.
+pub(crate) async fn adapter(door: Door) -> Arc<dyn Serve> {
     let will_turns = tokio::sync::Semaphore::new(16);
     let last_id = AtomicU64::new(1);
     let sys = Sys::default();
@@ -141,7 +151,7 @@ pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listenin
         let state = background.state();
         let groups = state.groups(share::queue_of).await.map(drop);
         if let Err(refusal) = groups.and(state.limit_session_expiry().await)
-            && refusal != courant::Refusal::Closing
+            && !refusal.is_shutdown()
         {
             tracing::warn!(
                 error = %refusal,
@@ -149,5 +159,5 @@ pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listenin
             );
         }
     });
-    Listening::begin(door, address).await
+    door
 }

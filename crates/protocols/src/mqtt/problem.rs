@@ -50,6 +50,9 @@ impl Problem {
     }
 }
 
+/// The reason code of a CONNACK that asks the client to try again later.
+const SERVER_UNAVAILABLE: u8 = 0x88;
+
 /// Returns the MQTT 5 reason code of an error.
 pub(super) fn reason_of(refusal: Refusal) -> u8 {
     match refusal {
@@ -61,7 +64,8 @@ pub(super) fn reason_of(refusal: Refusal) -> u8 {
         Refusal::BadCredentials => reason::CREDENTIALS,
         Refusal::LockedOut => reason::BANNED,
         Refusal::TakenOver => reason::TAKEN_OVER,
-        Refusal::Closing => reason::SHUTTING_DOWN,
+        Refusal::Closing | Refusal::LeaderChanged => reason::SHUTTING_DOWN,
+        Refusal::NoLeader => SERVER_UNAVAILABLE,
         Refusal::IdleTimeout | Refusal::CommandTimeout | Refusal::HandshakeTimeout => {
             reason::KEEP_ALIVE
         }

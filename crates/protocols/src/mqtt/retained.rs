@@ -172,7 +172,9 @@ impl Handler {
             }
             match self.session.outcomes().first() {
                 Some(Ok(_)) => return Ok(Ok(())),
-                Some(Err(refusal @ (Refusal::Closing | Refusal::LogPoisoned))) => {
+                Some(Err(
+                    refusal @ (Refusal::Closing | Refusal::LeaderChanged | Refusal::LogPoisoned),
+                )) => {
                     return Err(*refusal);
                 }
                 _ => {}

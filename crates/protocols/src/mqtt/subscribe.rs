@@ -74,7 +74,7 @@ impl Handler {
                     }
                     granted(text, wanted).qos
                 }
-                Err(Refusal::Closing) => return Err(Refusal::Closing.into()),
+                Err(refusal) if refusal.is_shutdown() => return Err(refusal.into()),
                 Err(refusal) => {
                     let Problem { reason, text, .. } = self.explain(text, refusal);
                     error.get_or_insert(text);

@@ -171,7 +171,7 @@ impl Will {
                 tries -= 1;
                 match published {
                     Ok(()) => break,
-                    Err(Refusal::Closing) => return,
+                    Err(refusal) if refusal.is_shutdown() => return,
                     Err(refusal) if refusal.retry() == Retry::Later && tries > 0 => {
                         tokio::time::sleep(PAUSE).await;
                     }
@@ -187,7 +187,7 @@ impl Will {
             }
             if let Ok(wills) = door.state().wills().await
                 && let Err(refusal) = wills.remove(self.id).await
-                && refusal != Refusal::Closing
+                && !refusal.is_shutdown()
             {
                 tracing::warn!(
                     client_id,

@@ -4,7 +4,9 @@
 //! session. One deadline covers the whole handshake, from the first byte to the broker's response.
 
 use crate::clock::ahead;
+use crate::native::first_use::FirstUse;
 use crate::native::{binary, text};
+use crate::net::acceptor::Port;
 use crate::net::connection::read_more;
 use crate::net::door::Door;
 use crate::net::handshake::{Insecure, TLS_FIRST_BYTE, secure, within};
@@ -18,16 +20,24 @@ use courant_wire::Limits;
 use courant_wire::text::{Command, Decoded, Line, Login, WireError, decode};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// How long the reason may take to reach a client that is not let in.
-const REASON_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+const REASON_WITHIN: Duration = Duration::from_secs(2);
 
 /// The namespace of clients that name none.
 const NAMESPACE_DEFAULT: &str = "/";
 
 /// Bytes of a CONNECT in binary.
 const BINARY_CONNECT_BYTES_MAX: usize = 4096;
+
+/// The fields of the OK for a client that asks for them.
+const FEATURES: &str = concat!(
+    "version:",
+    env!("CARGO_PKG_VERSION"),
+    " features:idle_ms,fallback_delay,duplicates,declare,admin"
+);
 
 /// A connection that was let in, by its protocol.
 #[derive(Debug)]
@@ -123,23 +133,42 @@ pub(crate) async fn accept(
     }
     // Before the OK is sent, so that the next connection finds room.
     counted.set_logged_in();
-    let mut ok = Vec::new();
-    match &form {
-        Form::Text(req) => Line::ok(&mut ok, req.as_deref()).end(),
-        Form::Binary(0) => {}
-        Form::Binary(req) => courant_wire::binary::reply::ok(&mut ok, *req, 0, b""),
-    }
-    session.outbox().reply(&ok, None);
+    session.outbox().reply(&ok(&form, &login), None);
     session.outbox().flush();
+    let first_use = FirstUse::new(login.declare.unwrap_or_else(|| door.gate.broker.auto_declare()));
+    // A silent client is pinged after one interval, and its connection is closed after two.
+    let ping_every = Duration::from_millis(login.idle_ms.unwrap_or(0).div_ceil(2));
     let handler = match form {
         Form::Text(_) => {
             let mut handler = text::Handler::new(session, subscriptions);
             (handler.is_verbose, handler.ordinal) = (verbose, 1);
+            (handler.first_use, handler.ping_every_min) = (first_use, ping_every);
             AnyHandler::Text(handler)
         }
-        Form::Binary(_) => AnyHandler::Binary(binary::Handler::new(session, subscriptions)),
+        Form::Binary(_) => {
+            let mut handler = binary::Handler::new(session, subscriptions);
+            handler.marks_duplicates = login.duplicates == Some(true);
+            (handler.first_use, handler.ping_every_min) = (first_use, ping_every);
+            AnyHandler::Binary(handler)
+        }
     };
     Some(Accepted { handler, principal, reader, writer })
+}
+
+/// Returns the reply to a successful CONNECT.
+fn ok(form: &Form, login: &Login) -> Vec<u8> {
+    let fields = if login.wants_features() { FEATURES } else { "" };
+    let mut ok = Vec::new();
+    match form {
+        Form::Text(req) => {
+            let fields = fields.split(' ').filter_map(|field| field.split_once(':'));
+            let line = Line::ok(&mut ok, req.as_deref());
+            fields.fold(line, |line, (key, value)| line.text(key, value.as_bytes())).end();
+        }
+        Form::Binary(0) => {}
+        Form::Binary(req) => courant_wire::binary::reply::ok(&mut ok, *req, 0, fields.as_bytes()),
+    }
+    ok
 }
 
 /// Returns the error for a user who has logged in but gets no session.
@@ -180,13 +209,13 @@ fn stranger(source: IpAddr, connect: Option<&Connect>) -> Stranger<'_> {
 pub(crate) async fn begin(
     stream: Stream,
     deadline: Instant,
-    (door, source): (&Door, IpAddr),
+    (door, source): (&impl AsRef<Port>, IpAddr),
 ) -> Option<(Reader, Writer)> {
     match secure(stream, source, deadline, door).await {
         Ok(halves) => Some(halves),
         Err(None) => None,
         Err(Some(Insecure { writer, first, refused })) => {
-            door.gate.log.refused(stranger(source, None), refused.refusal);
+            door.as_ref().log.refused(stranger(source, None), refused.refusal);
             send_refusal(&writer, &refused, &Form::of(first)).await;
             None
         }
@@ -271,6 +300,14 @@ fn take_binary_connect(carry: &mut Vec<u8>) -> Result<Option<Connect>, Refused> 
     };
     carry.drain(..consumed);
     Ok(Some(connect))
+}
+
+/// Responds to the CONNECT of a client that no broker can serve.
+pub(crate) async fn reject(reader: &mut Reader, writer: &Writer, refused: &Refused) {
+    let mut carry = Vec::new();
+    let connect = listen(reader, &mut carry).await.ok().flatten();
+    let form = connect.map_or_else(|| Form::of(carry.first().copied()), |connect| connect.form);
+    send_refusal(writer, refused, &form).await;
 }
 
 /// Sends the reason to a client that is refused.

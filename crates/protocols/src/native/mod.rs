@@ -6,6 +6,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod binary;
+mod first_use;
 pub(crate) mod handshake;
 pub(crate) mod item;
 pub(crate) mod option;
@@ -19,7 +20,7 @@ use crate::net::door::Door;
 pub use crate::net::options::NativeOptions;
 use crate::net::socket::Stream;
 
-use crate::net::acceptor::{Gate, Serve, Work};
+use crate::net::acceptor::{Port, Serve, Work};
 use crate::net::connection::converse;
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
@@ -30,8 +31,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 impl Serve for Door {
-    fn gate(&self) -> &Gate {
+    fn port(&self) -> &Port {
         &self.gate
+    }
+
+    fn broker(&self) -> Option<&Broker> {
+        Some(&self.gate.broker)
     }
 
     fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work {
@@ -67,6 +72,6 @@ async fn talk(stream: Stream, (source, mut counted): (IpAddr, CountedConnection)
 /// this machine is let in.
 pub async fn listen(broker: Broker, options: NativeOptions) -> io::Result<Listening> {
     let address = options.address;
-    let door = Arc::new(Door::new(broker, options)?);
+    let door = Arc::new(Door::new(broker, &options)?);
     Listening::begin(door, address).await
 }

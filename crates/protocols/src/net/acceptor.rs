@@ -7,10 +7,11 @@ use crate::net::socket::Stream;
 use crate::net::source::{CountedConnection, SourceCaps, Sources};
 use crate::net::tls::Certificate;
 use crate::refusal::Refused;
-use courant::Broker;
+use courant::{Broker, Refusal};
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -28,10 +29,9 @@ pub(crate) struct GateOptions {
     pub(crate) tls_required: bool,
 }
 
-/// What the connections of a door share, whatever its protocol.
+/// The settings and counters of a listener, which can outlive a broker.
 #[derive(Debug)]
-pub(crate) struct Gate {
-    pub(crate) broker: Broker,
+pub(crate) struct Shared {
     /// The certificate as it is now, and whether TLS is required.
     tls: RwLock<(Option<Certificate>, bool)>,
     proxies: RwLock<TrustedProxies>,
@@ -41,15 +41,64 @@ pub(crate) struct Gate {
     /// Where connections come from.
     pub(crate) sources: Arc<Sources>,
     pub(crate) log: ConnectionLog,
-    /// Becomes true when nobody is let in any more.
+}
+
+/// A listener, with the signal that stops its connections.
+#[derive(Debug, Clone)]
+pub(crate) struct Port {
+    shared: Arc<Shared>,
+    /// Becomes true when no more clients are accepted.
     stop: watch::Sender<bool>,
 }
 
+/// A listener together with the broker that serves its clients.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    pub(crate) broker: Broker,
+    port: Port,
+}
+
+impl Deref for Port {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+impl Deref for Gate {
+    type Target = Port;
+
+    fn deref(&self) -> &Port {
+        &self.port
+    }
+}
+
+impl AsRef<Port> for Port {
+    fn as_ref(&self) -> &Port {
+        self
+    }
+}
+
 impl Gate {
-    /// Refuses options that cannot be: an address for others without users, TLS without a
-    /// certificate.
+    /// Fails as [`Port::new`] does.
     pub(crate) fn new(broker: Broker, options: &GateOptions) -> io::Result<Self> {
-        if !options.address.ip().is_loopback() && !broker.has_credentials() {
+        Ok(Self::on(Port::new(options, broker.has_credentials())?, broker))
+    }
+
+    pub(crate) fn on(port: Port, broker: Broker) -> Self {
+        if let Some(certificate) = port.tls().0 {
+            broker.set_certificate_expiry(certificate.expires_at());
+        }
+        Self { broker, port }
+    }
+}
+
+impl Port {
+    /// Rejects unsafe or impossible options: a public address without users, or required TLS
+    /// without a certificate.
+    pub(crate) fn new(options: &GateOptions, has_credentials: bool) -> io::Result<Self> {
+        if !options.address.ip().is_loopback() && !has_credentials {
             let text = "a broker without users can listen only on a loopback address. Use \
                         127.0.0.1, or add a user";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
@@ -58,19 +107,27 @@ impl Gate {
         if tls.1 && tls.0.is_none() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, NO_CERTIFICATE));
         }
-        if let Some(certificate) = &tls.0 {
-            broker.set_certificate_expiry(certificate.expires_at());
-        }
-        Ok(Self {
-            broker,
+        let shared = Shared {
             tls: RwLock::new(tls),
             proxies: RwLock::default(),
             permits: Arc::new(Semaphore::new(options.connections_max)),
             connections_max: options.connections_max,
             sources: Arc::new(Sources::new(options.per_source)),
             log: ConnectionLog::default(),
-            stop: watch::Sender::new(false),
-        })
+        };
+        Ok(Self { shared: Arc::new(shared), stop: watch::Sender::new(false) })
+    }
+
+    /// Returns the same listener with another stop signal, such as the end of a leadership term.
+    pub(crate) fn until(&self, stop: &watch::Sender<bool>) -> Self {
+        Self { shared: Arc::clone(&self.shared), stop: stop.clone() }
+    }
+
+    /// Counts a connection that did not arrive at the listener's own socket.
+    pub(crate) fn admit(&self, source: IpAddr) -> Result<CountedConnection, Refusal> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let permit = permit.map_err(|_| Refusal::TooManyConnections)?;
+        Ok(self.sources.admit(source.into())?.holding(permit))
     }
 
     /// The certificate as it is now, and whether TLS is required.
@@ -99,8 +156,11 @@ pub(crate) type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// What a door does with its connections.
 pub(crate) trait Serve: Send + Sync + 'static {
-    /// What it shares with other doors.
-    fn gate(&self) -> &Gate;
+    /// Returns the listener.
+    fn port(&self) -> &Port;
+
+    /// Returns the broker, unless it changes with the leader of a cluster.
+    fn broker(&self) -> Option<&Broker>;
 
     /// Serves a connection until it ends.
     fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work;
@@ -159,11 +219,10 @@ impl Listening {
         if is_required && certificate.is_none() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, NO_CERTIFICATE));
         }
-        self.door
-            .gate()
-            .broker
-            .set_certificate_expiry(certificate.as_ref().and_then(Certificate::expires_at));
-        let tls = &self.door.gate().tls;
+        if let Some(broker) = self.door.broker() {
+            broker.set_certificate_expiry(certificate.as_ref().and_then(Certificate::expires_at));
+        }
+        let tls = &self.door.port().tls;
         *tls.write().unwrap_or_else(PoisonError::into_inner) = (certificate, is_required);
         Ok(())
     }
@@ -171,21 +230,23 @@ impl Listening {
     /// Sets the addresses whose PROXY protocol headers, and `X-Forwarded-*` headers over HTTP, are
     /// believed. By default there are none.
     pub fn set_trusted_proxies(&self, proxies: TrustedProxies) {
-        *self.door.gate().proxies.write().unwrap_or_else(PoisonError::into_inner) = proxies;
+        *self.door.port().proxies.write().unwrap_or_else(PoisonError::into_inner) = proxies;
     }
 
     /// Lets sources have so many connections from now on; those that are there stay.
     pub fn set_source_caps(&self, caps: SourceCaps) {
-        self.door.gate().sources.set_caps(caps);
+        self.door.port().sources.set_caps(caps);
     }
 
     /// Stops accepting, lets what was published be confirmed, closes the broker's sessions, and
     /// waits for the connections to end, at most so long.
     pub async fn stop(self, grace: Duration) {
-        let gate = self.door.gate();
+        let gate = self.door.port();
         gate.stop.send_replace(true);
-        gate.broker.drain(grace / 2).await;
-        gate.broker.end_sessions();
+        if let Some(broker) = self.door.broker() {
+            broker.drain(grace / 2).await;
+            broker.end_sessions();
+        }
         let all = u32::try_from(gate.connections_max).unwrap_or(u32::MAX);
         let _ = tokio::time::timeout(grace, gate.permits.acquire_many(all)).await;
     }

@@ -1,6 +1,6 @@
 //! The state that all connections of a native, AMQP or MQTT listener share.
 
-use crate::net::acceptor::{Gate, GateOptions};
+use crate::net::acceptor::{Gate, GateOptions, Port};
 use crate::net::large::LargeCommands;
 use crate::net::options::NativeOptions;
 use courant::Broker;
@@ -19,21 +19,33 @@ pub(crate) struct Door {
     pub(crate) large: LargeCommands,
 }
 
-impl Door {
-    /// Fails if the options are unsafe or contradict each other; see [`Gate::new`].
-    pub(crate) fn new(broker: Broker, options: NativeOptions) -> io::Result<Self> {
-        let gate = GateOptions {
+impl AsRef<Port> for Door {
+    fn as_ref(&self) -> &Port {
+        &self.gate
+    }
+}
+
+impl From<&NativeOptions> for GateOptions {
+    fn from(options: &NativeOptions) -> Self {
+        Self {
             address: options.address,
             connections_max: options.connections_max,
             per_source: options.per_source,
-            certificate: options.certificate,
+            certificate: options.certificate.clone(),
             tls_required: options.tls_required,
-        };
-        Ok(Self {
-            gate: Gate::new(broker, &gate)?,
-            handshake_within: options.handshake_within,
-            ping_every: options.ping_every,
-            large: LargeCommands::default(),
-        })
+        }
+    }
+}
+
+impl Door {
+    /// Fails if the options are unsafe or contradict each other; see [`Port::new`].
+    pub(crate) fn new(broker: Broker, options: &NativeOptions) -> io::Result<Self> {
+        Ok(Self::behind(Gate::new(broker, &options.into())?, options))
+    }
+
+    /// Creates the state for a listener that exists already.
+    pub(crate) fn behind(gate: Gate, options: &NativeOptions) -> Self {
+        let NativeOptions { handshake_within, ping_every, .. } = *options;
+        Self { gate, handshake_within, ping_every, large: LargeCommands::default() }
     }
 }

@@ -1,6 +1,6 @@
 //! The first step of every connection: detects TLS and performs its handshake, within a deadline.
 
-use crate::net::door::Door;
+use crate::net::acceptor::Port;
 use crate::net::log::Stranger;
 use crate::net::proxy;
 use crate::net::socket;
@@ -15,12 +15,12 @@ pub(crate) const TLS_FIRST_BYTE: u8 = 0x16;
 /// Waits no longer than that, nor for a door that lets nobody in any more.
 pub(crate) async fn within<T>(
     deadline: Instant,
-    door: &Door,
+    door: &impl AsRef<Port>,
     what: impl Future<Output = T>,
 ) -> Result<T, Refusal> {
     tokio::select! {
         done = timeout_at(deadline, what) => done.map_err(|_| Refusal::HandshakeTimeout),
-        () = door.gate.stopped() => Err(Refusal::Closing),
+        () = door.as_ref().stopped() => Err(Refusal::Closing),
     }
 }
 
@@ -39,13 +39,14 @@ pub(crate) async fn secure(
     stream: Stream,
     source: std::net::IpAddr,
     deadline: Instant,
-    door: &Door,
+    door: &impl AsRef<Port>,
 ) -> Result<(Reader, Writer), Option<Insecure>> {
     let (mut reader, writer) = match stream {
         Stream::Tcp(stream) => stream.into_split(),
-        Stream::WebSocket(pipe) => {
+        Stream::Secured(halves) => return Ok(*halves),
+        Stream::Pipe(pipe) => {
             let writer = Writer::Pipe(pipe.writer);
-            if !pipe.is_tls && door.gate.tls().1 {
+            if !pipe.is_tls && door.as_ref().tls().1 {
                 let refused = Refused::about(Refusal::TlsRequired, "");
                 return Err(Some(Insecure { writer, first: None, refused }));
             }
@@ -57,10 +58,10 @@ pub(crate) async fn secure(
         && within(deadline, door, proxy::has_header(reader.as_ref())).await == Ok(true)
     {
         let stranger = Stranger { source, user: None, client_id: None };
-        door.gate.log.refused_because(stranger, Refusal::NotAllowed, Some(proxy::UNTRUSTED));
+        door.as_ref().log.refused_because(stranger, Refusal::NotAllowed, Some(proxy::UNTRUSTED));
         return Err(None);
     }
-    let (certificate, is_required) = door.gate.tls();
+    let (certificate, is_required) = door.as_ref().tls();
     let byte = first.as_ref().ok().and_then(|first| *first.as_ref().ok()?);
     let refused = match (first, certificate) {
         (Ok(Err(_) | Ok(None)), _) => return Err(None),
@@ -69,7 +70,7 @@ pub(crate) async fn secure(
             return match within(deadline, door, shaken).await {
                 Ok(Ok(halves)) => Ok(halves),
                 Ok(Err(error)) => {
-                    door.gate.log.tls_failed(source, &error);
+                    door.as_ref().log.tls_failed(source, &error);
                     Err(None)
                 }
                 Err(_) => Err(None),

@@ -10,7 +10,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use courant::Refusal;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
@@ -63,7 +62,7 @@ impl Discard {
 pub(crate) async fn close(reader: &mut Reader, writer: &Writer, end: End) {
     if let End::Refused(refusal) = end {
         writer.shutdown();
-        let mut discard = Discard::new(if refusal == Refusal::Closing { IDLE } else { QUIET });
+        let mut discard = Discard::new(if refusal.is_shutdown() { IDLE } else { QUIET });
         poll_fn(|context| {
             discard.poll(context, |context, buffer| reader.poll_read(context, buffer))
         })

@@ -47,10 +47,10 @@ pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
                 _ = log_period.tick() => {
-                    door.gate().log.restart();
+                    door.port().log.restart();
                     continue;
                 }
-                () = door.gate().stopped() => return door.gate().log.restart(),
+                () = door.port().stopped() => return door.port().log.restart(),
             };
             match accepted {
                 Ok((stream, peer)) => admit(stream, peer.ip().to_canonical(), &door).await,
@@ -64,7 +64,7 @@ pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
 }
 
 async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
-    let Ok(permit) = Arc::clone(&door.gate().permits).try_acquire_owned() else {
+    let Ok(permit) = Arc::clone(&door.port().permits).try_acquire_owned() else {
         return refuse(&stream, &**door, peer, &Refused::about(Refusal::TooManyConnections, ""))
             .await;
     };
@@ -72,7 +72,7 @@ async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
         tracing::debug!(%error, "a connection closed while it was being accepted");
         return;
     }
-    if !door.gate().is_trusted(peer) {
+    if !door.port().is_trusted(peer) {
         if let Some(work) = enter(stream, peer, permit, door).await {
             tokio::spawn(work);
         }
@@ -82,13 +82,13 @@ async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
     tokio::spawn(async move {
         let header = tokio::select! {
             header = timeout(PROXY_HEADER_WITHIN, proxy::read_header(&mut stream)) => header,
-            () = door.gate().stopped() => return,
+            () = door.port().stopped() => return,
         };
         let source = match header {
             Ok(Ok(source)) => source.unwrap_or(peer),
             Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
                 let stranger = Stranger { source: peer, user: None, client_id: None };
-                return door.gate().log.refused_because(
+                return door.port().log.refused_because(
                     stranger,
                     Refusal::BadFrame,
                     Some(&error.to_string()),
@@ -111,7 +111,7 @@ async fn enter(
     door: &Arc<dyn Serve>,
 ) -> Option<Work> {
     let place = Source::from(source);
-    match door.gate().sources.admit(place) {
+    match door.port().sources.admit(place) {
         Ok(counted) => {
             Some(Arc::clone(door).serve(Stream::Tcp(stream), source, counted.holding(permit)))
         }
@@ -124,7 +124,7 @@ async fn enter(
 
 /// Sends the reason why a connection is not accepted, before anything is read from it.
 async fn refuse(stream: &TcpStream, door: &dyn Serve, source: IpAddr, refused: &Refused) {
-    door.gate().log.refused(Stranger { source, user: None, client_id: None }, refused.refusal);
+    door.port().log.refused(Stranger { source, user: None, client_id: None }, refused.refusal);
     // A fresh socket takes a line at once; nobody may hold up the others.
     let _ = timeout(ACCEPT_PAUSE, stream.writable()).await;
     let _ = stream.try_write(&door.refusal(refused));

@@ -14,6 +14,7 @@ pub(crate) mod options;
 pub(crate) mod pipe;
 pub(crate) mod proxy;
 pub(crate) mod read_buffer;
+pub(crate) mod relay;
 pub(crate) mod socket;
 pub(crate) mod source;
 pub mod tls;

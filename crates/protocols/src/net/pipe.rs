@@ -1,8 +1,9 @@
-//! An in-process byte stream between a WebSocket and the protocol that it carries.
+//! An in-process byte stream between a protocol and a WebSocket or another node.
 //!
 //! Each direction is a short channel of byte chunks, so backpressure reaches the other end.
 
 use axum::body::Bytes;
+use courant::cluster::{Origin, Tunnel};
 use std::io::{self, ErrorKind};
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -14,6 +15,8 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 const CHUNK_BYTES: usize = 16 << 10;
 /// The most chunks on their way to the client.
 const OUTGOING_CHUNKS: usize = 4;
+/// The most bytes in one chunk on its way to another node.
+pub(crate) const FORWARDED_CHUNK_BYTES: usize = 64 << 10;
 
 /// The protocol's end of a pipe.
 #[derive(Debug)]
@@ -36,8 +39,17 @@ impl Pipe {
         let (from_client, chunks) = channel(1);
         let (outgoing, to_client) = channel(OUTGOING_CHUNKS);
         let reader = PipeReader { chunks, unread: Bytes::new() };
-        let writer = PipeWriter(Mutex::new(Some(outgoing)));
+        let chunks = Mutex::new(Some(outgoing));
+        let writer = PipeWriter { chunks, chunk_bytes: CHUNK_BYTES, certified: None };
         (Self { reader, writer, is_tls }, FarEnd { from_client, to_client })
+    }
+
+    /// Creates the pipe for a client of another node.
+    pub(crate) fn forwarded(origin: Origin) -> (Self, Tunnel) {
+        let (mut pipe, FarEnd { from_client, to_client }) = Self::new(origin.is_tls);
+        (pipe.writer.chunk_bytes, pipe.writer.certified) =
+            (FORWARDED_CHUNK_BYTES, origin.certified);
+        (pipe, Tunnel { requests: from_client, responses: to_client })
     }
 }
 
@@ -67,19 +79,24 @@ impl PipeReader {
     }
 }
 
-/// Holds `None` after the shutdown.
 #[derive(Debug)]
-pub(crate) struct PipeWriter(Mutex<Option<Sender<Bytes>>>);
+pub(crate) struct PipeWriter {
+    /// `None` after the shutdown.
+    chunks: Mutex<Option<Sender<Bytes>>>,
+    chunk_bytes: usize,
+    /// The name in the certificate that the client has shown to another node.
+    pub(crate) certified: Option<String>,
+}
 
 impl PipeWriter {
     fn sender(&self) -> io::Result<Sender<Bytes>> {
-        let sender = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let sender = self.chunks.lock().unwrap_or_else(PoisonError::into_inner).clone();
         sender.ok_or_else(|| ErrorKind::BrokenPipe.into())
     }
 
     /// Writes as much as fits in one chunk, without waiting.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        let count = bytes.len().min(CHUNK_BYTES);
+        let count = bytes.len().min(self.chunk_bytes);
         match self.sender()?.try_reserve() {
             Ok(slot) => slot.send(Bytes::copy_from_slice(&bytes[..count])),
             Err(TrySendError::Full(())) => return Err(ErrorKind::WouldBlock.into()),
@@ -95,7 +112,7 @@ impl PipeWriter {
 
     /// Ends the stream after the bytes that have been written.
     pub(crate) fn shutdown(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.chunks.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 }
 

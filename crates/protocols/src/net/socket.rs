@@ -29,8 +29,10 @@ const ENCRYPTED_BYTES_MAX: usize = 32 * 1024;
 pub(crate) enum Stream {
     /// Plaintext or TLS, which the first byte decides.
     Tcp(TcpStream),
-    /// The binary messages of a WebSocket.
-    WebSocket(Box<Pipe>),
+    /// The binary messages of a WebSocket, or a connection that another node has forwarded.
+    Pipe(Box<Pipe>),
+    /// A connection whose TLS handshake, if it has one, ran while it waited for a leader.
+    Secured(Box<(Reader, Writer)>),
 }
 
 /// The receiving end.
@@ -208,8 +210,11 @@ impl Writer {
 
     /// The name in the certificate that the client has shown.
     pub(crate) fn certified(&self) -> Option<String> {
-        let Self::Tls(tls) = self else { return None };
-        tls.lock().peer_certificates()?.first().and_then(name_in)
+        match self {
+            Self::Plain(_) => None,
+            Self::Tls(tls) => tls.lock().peer_certificates()?.first().and_then(name_in),
+            Self::Pipe(pipe) => pipe.certified.clone(),
+        }
     }
 
     /// Sends `close_notify`, as far as it goes without waiting.

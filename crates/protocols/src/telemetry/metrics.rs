@@ -3,6 +3,7 @@
 //! Label cardinality is limited. Each queue has one sample per metric, and if there are more than
 //! [`QUEUES_MAX`] queues, only those with the most messages get their own samples.
 
+use courant::cluster::{ClusterStatus, NodeRole, NodeStatus};
 use courant::{Alarm, Broker};
 use courant::{Histogram, QueueMetrics};
 use std::rc::Rc;
@@ -51,6 +52,48 @@ impl Metric {
     pub(crate) fn is_counter(&self) -> bool {
         self.name.ends_with("_total")
     }
+}
+
+/// Returns the metrics that every node of a cluster has.
+pub(crate) fn of_cluster(status: &ClusterStatus) -> Vec<Metric> {
+    let members = || status.nodes.iter().filter(|node| node.role != NodeRole::Peer);
+    let per_node = |name: &str, help: &str, value: fn(&NodeStatus) -> Option<u64>| {
+        let label = |node: &NodeStatus| Labels::from([("node", node.address.clone())]);
+        // While a node replaces another one, both have the same address. The one that is online wins.
+        let mut nodes: Vec<_> = members().collect();
+        nodes.sort_by_key(|node| (&node.address, !node.online));
+        nodes.dedup_by_key(|node| &node.address);
+        Metric::new(
+            name,
+            help,
+            nodes.into_iter().filter_map(|node| Some((label(node), value(node)?))),
+        )
+    };
+    let (has_leader, online) = (status.leader.is_some(), members().filter(|it| it.online).count());
+    let is_leader = has_leader && status.leader == status.node;
+    let skew = per_node(
+        "cluster_node_clock_skew_seconds",
+        "The difference between a node's clock and this one's.",
+        |node| node.clock_skew_ms.map(i64::unsigned_abs),
+    );
+    vec![
+        Metric::single("cluster_leader", "1 if this node is the leader.", is_leader.into()),
+        Metric::single("cluster_has_leader", "1 if this node reaches a leader.", has_leader.into()),
+        Metric::single("cluster_members", "The number of members.", members().count() as u64),
+        Metric::single("cluster_members_online", "The members that respond.", online as u64),
+        Metric::single("cluster_term", "The current Raft term.", status.term),
+        Metric::single("cluster_leader_changes_total", "Leader changes.", status.leader_changes),
+        Metric::single("cluster_repairs_total", "Repairs from other nodes.", status.repairs),
+        per_node("cluster_node_online", "1 if a node responds.", |it| Some(it.online.into())),
+        per_node("cluster_node_lag_entries", "The Raft entries that a node lacks.", |it| it.lag),
+        Metric { scale: 1_000, ..skew },
+        per_node("cluster_node_disk_low", "1 if a node's disk is nearly full.", |it| {
+            Some(it.disk_low.into())
+        }),
+        per_node("cluster_node_users_differ", "1 if a node has other users.", |it| {
+            Some(it.users_differ.into())
+        }),
+    ]
 }
 
 /// Reads all metrics, with the queues of the namespaces for which `is_visible` returns true. This

@@ -10,14 +10,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use courant::Broker;
-use courant_protocols::otlp::Exporter;
-use courant_protocols::{Certificate, Listening, amqp, http, mqtt, native};
+use courant_protocols::{Certificate, Listening};
 use courant_wire::Limits;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::config::{Address, Settings};
+use crate::serve::backend::Backend;
 use crate::serve::prepared::Prepared;
 
 /// The conventional ports of AMQP and MQTT, for plaintext and for TLS.
@@ -29,8 +28,6 @@ const GRACE: Duration = Duration::from_secs(4);
 const GRACE_MIN: Duration = Duration::from_secs(1);
 /// The timeout for flushing and sealing the WAL.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(4);
-/// The timeout for the final export to the collector, which runs concurrently.
-const EXPORT_TIME_MAX: Duration = Duration::from_secs(2);
 
 // The protocol limits are within those of the engine.
 const _: () = {
@@ -53,57 +50,40 @@ pub(crate) struct Addresses {
 
 /// A running broker and its listeners.
 pub(crate) struct Assembly {
-    broker: Broker,
+    backend: Backend,
     native: Listening,
     amqp: Option<Listening>,
     mqtt: Option<Listening>,
     http: Option<Listening>,
-    exporter: Option<Exporter>,
     additional: Vec<(&'static str, SocketAddr)>,
 }
 
 impl Assembly {
     /// Opens or creates the data directory, and starts the listeners.
     pub(crate) async fn start(settings: &Settings, prepared: Prepared) -> anyhow::Result<Self> {
-        let (data, options) = (settings.data.as_path(), settings.broker());
-        let Prepared { access, certificate, needed, export } = prepared;
-        #[cfg(feature = "testing")]
-        let opened = crate::serve::fail_point::open(data, options).await;
-        #[cfg(not(feature = "testing"))]
-        let opened = Broker::open(data, options).await;
-        let broker =
-            opened.with_context(|| format!("cannot open the data directory {}", data.display()))?;
-        broker.set_live_wait(settings.limits_live_wait);
-        broker.persistent().set_session_limits(settings.mqtt_session_limits());
-        if !settings.access.users.is_empty() {
-            broker.set_access(access);
-        }
-        let exporter = export.map(|(to, options)| Exporter::start(&broker, &to, &options));
+        let Prepared { access, certificate, needed, export, cluster } = prepared;
+        let mut backend = match cluster {
+            Some(cluster) => Backend::cluster(settings, cluster, access, export).await?,
+            None => Backend::standalone(settings, access, export).await?,
+        };
         let mut binder = Binder { needed: &needed, additional: Vec::new() };
-        match binder.listen(&broker, settings, certificate).await {
+        match binder.listen(&backend, settings, certificate).await {
             Ok([native, amqp, mqtt, http]) => {
                 let native = native.context("the native listener did not start")?;
-                Ok(Self {
-                    broker,
-                    native,
-                    amqp,
-                    mqtt,
-                    http,
-                    exporter,
-                    additional: binder.additional,
-                })
+                backend.serve();
+                Ok(Self { backend, native, amqp, mqtt, http, additional: binder.additional })
             }
             Err(error) => {
                 // Close the directory cleanly, so that the next start needs no crash recovery.
-                let _ = timeout(CLOSE_TIME_MAX, broker.close()).await;
+                let _ = timeout(CLOSE_TIME_MAX, backend.close()).await;
                 Err(error)
             }
         }
     }
 
-    /// The broker.
-    pub(crate) fn broker(&self) -> &Broker {
-        &self.broker
+    /// Returns the broker or the cluster node.
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.backend
     }
 
     /// Returns all listeners.
@@ -126,24 +106,19 @@ impl Assembly {
 
     /// Lets sessions finish, closes the listeners and seals the WAL. `drained` is the time already
     /// spent waiting for consumers.
-    pub(crate) async fn stop(self, drained: Duration) -> anyhow::Result<()> {
+    pub(crate) async fn stop(mut self, drained: Duration) -> anyhow::Result<()> {
         let grace = GRACE.saturating_sub(drained).max(GRACE_MIN);
         let listeners = std::iter::once(self.native).chain(self.amqp).chain(self.mqtt);
         let mut stopping = JoinSet::new();
         for listener in listeners.chain(self.http) {
             stopping.spawn(listener.stop(grace));
         }
-        if timeout(grace + Duration::from_secs(1), stopping.join_all()).await.is_err() {
+        let stopped = timeout(grace + Duration::from_secs(1), stopping.join_all());
+        if tokio::join!(stopped, self.backend.step_down()).0.is_err() {
             tracing::warn!("timed out while waiting for a listener to close its connections");
         }
-        let exported = async {
-            if let Some(exporter) = self.exporter {
-                exporter.stop(EXPORT_TIME_MAX).await;
-            }
-        };
-        let (closed, ()) = tokio::join!(timeout(CLOSE_TIME_MAX, self.broker.close()), exported);
-        match closed {
-            Ok(closed) => closed.context("cannot close the data directory"),
+        match timeout(CLOSE_TIME_MAX, self.backend.close()).await {
+            Ok(closed) => closed,
             Err(_) => bail!(
                 "closing the data directory timed out after {} seconds",
                 CLOSE_TIME_MAX.as_secs()
@@ -176,7 +151,7 @@ impl Binder<'_> {
     /// Starts the listeners for the native protocol, AMQP, MQTT and HTTP, in that order.
     async fn listen(
         &mut self,
-        broker: &Broker,
+        backend: &Backend,
         settings: &Settings,
         certificate: Option<Certificate>,
     ) -> anyhow::Result<[Option<Listening>; 4]> {
@@ -184,13 +159,13 @@ impl Binder<'_> {
         let proxies = settings.trusted_proxies()?;
         let trust = |listener: &Listening| listener.set_trusted_proxies(proxies.clone());
         let options = settings.native(certificate.clone());
-        let native = native::listen(broker.clone(), options).await.inspect(trust);
+        let native = backend.native(options).await.inspect(trust);
         let native = native.map_err(|error| describe(error, *first, NATIVE))?;
         self.listen_also(&native, others, NATIVE).await?;
         let mut listeners = [Some(native), None, None, None];
         if let Some(address) = &settings.amqp_address {
             let options = settings.amqp(address.first, certificate.clone());
-            let opened = amqp::listen(broker.clone(), options).await.inspect(trust);
+            let opened = backend.amqp(options).await.inspect(trust);
             if certificate.is_some()
                 && let Ok(listener) = &opened
             {
@@ -200,7 +175,7 @@ impl Binder<'_> {
         }
         if let Some(address) = &settings.mqtt_address {
             let options = settings.mqtt(address.first, certificate.clone());
-            let opened = mqtt::listen(broker.clone(), options).await.inspect(trust);
+            let opened = backend.mqtt(options).await.inspect(trust);
             if certificate.is_some()
                 && let Ok(listener) = &opened
             {
@@ -214,7 +189,7 @@ impl Binder<'_> {
             let others = ["courant", "amqp", "mqtt"].into_iter().zip(&listeners);
             let others: Vec<_> =
                 others.filter_map(|(name, listener)| Some((name, listener.as_ref()?))).collect();
-            let opened = http::listen_behind_proxy(broker.clone(), options, proxy, &others).await;
+            let opened = backend.http(options, proxy, &others).await;
             listeners[3] = self.finish(opened.inspect(trust), address, HTTP).await?;
         }
         Ok(listeners)

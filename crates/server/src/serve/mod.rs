@@ -1,6 +1,7 @@
 //! The running broker: startup, logging, signals and configuration reloads.
 
 pub(crate) mod assemble;
+pub(crate) mod backend;
 pub(crate) mod banner;
 pub(crate) mod descriptors;
 #[cfg(feature = "testing")]

@@ -24,6 +24,8 @@ pub(crate) struct Prepared {
     pub(crate) needed: Vec<&'static str>,
     /// The OpenTelemetry collector and what to export to it.
     pub(crate) export: Option<(Collector, OtlpOptions)>,
+    /// The settings of a cluster node, or `None` for a standalone broker.
+    pub(crate) cluster: Option<courant_cluster::ClusterOptions>,
 }
 
 impl Config {
@@ -54,11 +56,12 @@ impl Config {
             });
         }
         let export = self.export().map_err(|fault| faults.push(fault));
-        match (access, certificate, export) {
-            (Ok(access), Ok(certificate), Ok(export)) if faults.is_empty() => {
+        let cluster = settings.cluster().map_err(|fault| faults.push(fault));
+        match (access, certificate, export, cluster) {
+            (Ok(access), Ok(certificate), Ok(export), Ok(cluster)) if faults.is_empty() => {
                 let keys = ["amqp.address", "mqtt.address", "http.address"].into_iter();
                 let needed = keys.filter(|key| self.is_set(key)).collect();
-                Ok(Prepared { access, certificate, needed, export })
+                Ok(Prepared { access, certificate, needed, export, cluster })
             }
             _ => Err(Faults(faults)),
         }

@@ -65,6 +65,9 @@ impl Reload {
     /// Applies the certificate to all listeners. Returns false after an error, which it logs.
     fn set_tls(&self, assembly: &Assembly, certificate: Option<&Certificate>) -> bool {
         let is_required = self.in_force.settings.native_tls_required;
+        if let Some(broker) = assembly.backend().broker() {
+            broker.set_certificate_expiry(certificate.and_then(Certificate::expires_at));
+        }
         let set =
             assembly.listeners().try_for_each(|it| it.set_tls(certificate.cloned(), is_required));
         set.inspect_err(
@@ -105,7 +108,8 @@ impl Reload {
         self.log.set_level(level.max(self.in_force.settings.log_level));
         if self.in_force.settings.access != new.settings.access {
             self.in_force.settings.access = new.settings.access;
-            let Revoked { changed, closed } = assembly.broker().set_access(access);
+            let Revoked { changed, closed } =
+                assembly.backend().set_access(&self.in_force.settings, access);
             let AccessOptions { users, roles } = &self.in_force.settings.access;
             let (users, roles) = (users.len(), roles.len());
             tracing::info!(users, roles, changed, closed, "configuration: users and roles updated");
@@ -114,8 +118,7 @@ impl Reload {
         if self.set_tls(assembly, certificate.as_ref()) && certificate.is_some() {
             tracing::info!("configuration: certificate reloaded");
         }
-        assembly.broker().set_limits(self.in_force.settings.limits());
-        assembly.broker().set_live_wait(self.in_force.settings.limits_live_wait);
+        assembly.backend().set_settings(&self.in_force.settings);
         let caps = self.in_force.settings.native_per_source();
         assembly.listeners().for_each(|it| it.set_source_caps(caps));
         let proxies = self.in_force.settings.trusted_proxies().unwrap_or_default();

@@ -1,5 +1,5 @@
 //! A wall clock that end-to-end tests control. `COURANT_CLOCK` names a file that contains the Unix
-//! time in milliseconds. Releases do not include it.
+//! time in milliseconds, and `COURANT_CLOCK_OFFSET_MS` shifts the clock. Releases do not include it.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -9,15 +9,23 @@ use courant::testing::Clocks;
 
 static FILE: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| std::env::var_os("COURANT_CLOCK").map(PathBuf::from));
+static OFFSET_MS: LazyLock<Option<i64>> =
+    LazyLock::new(|| std::env::var("COURANT_CLOCK_OFFSET_MS").ok()?.parse().ok());
+static MACHINE: LazyLock<Clocks> = LazyLock::new(Clocks::of_machine);
 /// What it said last: the file may just be written.
 static LAST_MS: AtomicU64 = AtomicU64::new(0);
 
-/// The clocks of the machine, but for the wall clock; `None` if no file is named.
+/// The clocks of the machine, but for the wall clock; `None` if no test controls it.
 pub(crate) fn clocks() -> Option<Clocks> {
-    FILE.as_ref().map(|_| Clocks { wall_ms, ..Clocks::of_machine() })
+    (FILE.is_some() || OFFSET_MS.is_some()).then(|| Clocks { wall_ms, ..*MACHINE })
 }
 
 fn wall_ms() -> u64 {
+    let unshifted_ms = if FILE.is_some() { from_file() } else { (MACHINE.wall_ms)() };
+    unshifted_ms.saturating_add_signed(OFFSET_MS.unwrap_or(0))
+}
+
+fn from_file() -> u64 {
     let text = FILE.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
     if let Some(ms) = text.and_then(|text| text.trim().parse().ok()) {
         LAST_MS.store(ms, Ordering::Relaxed);

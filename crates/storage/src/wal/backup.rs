@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use crate::clock_file;
 use crate::disk::{Disk, File, read_full};
+use crate::frame::{LaneId, Seq};
 use crate::limits::SECTOR_BYTES;
 use crate::store::{Damage, Damaged};
 use crate::wal::chain::BatchHeader;
@@ -200,6 +201,20 @@ impl Backup {
         }
         verified.bytes = at;
         Ok(verified)
+    }
+
+    /// Returns the frames with corrupt bodies in a range that [`Backup::verify`] reported, or
+    /// `None` if anything else in it is corrupt.
+    pub fn corrupt_bodies(&self, at: usize, damaged: &Damaged) -> Option<Vec<(LaneId, Seq)>> {
+        let held = self.files.get(at)?;
+        let mut window = Window::over(Arc::clone(&held.file), held.seed).ok()?;
+        let Ok(Found::Batch(header)) = window.batch(damaged.offset) else { return None };
+        let bytes = window.bytes(damaged.offset, header.len as usize).ok()?;
+        let is_intact =
+            matches!(reader::verify(bytes, &header, header.prev), Verdict::Intact { .. });
+        let corrupt = reader::frames(bytes, &header).filter(|placed| !placed.body_is_intact());
+        (is_intact && damaged.bytes <= u64::from(header.len))
+            .then(|| corrupt.map(|placed| (placed.header.lane, placed.header.seq)).collect())
     }
 
     /// Reads from a segment, as [`File::read_at`].

@@ -32,16 +32,23 @@ pub(crate) fn rotten(file: &str, offset: u64, what: &'static str) -> OpenError {
     OpenError::Rotten { file: file.to_owned(), offset, what }
 }
 
+/// The subdirectory in which a cluster member keeps its identity and its Raft log.
+pub const CLUSTER_DIRECTORY: &str = "raft";
+
+/// Returns true if a file of this name holds data of the WAL. The lock file does not.
+#[must_use]
+pub fn is_wal_file(name: &str) -> bool {
+    [checkpoint::NAME, manifest::NEW_NAME, reserve::NAME, clock_file::NAME].contains(&name)
+        || manifest::NAMES.contains(&name)
+        || name.ends_with(FILE_SUFFIX)
+        || name.ends_with(summary::SUFFIX)
+}
+
 /// Rejects a directory that has unknown files and no manifest.
 pub(crate) fn refuse_foreign(names: &[String]) -> Result<(), OpenError> {
-    let ours = [LOCK_NAME, checkpoint::NAME, manifest::NEW_NAME, reserve::NAME, clock_file::NAME];
-    let is_ours = |name: &&String| {
-        // A new volume has this directory.
-        *name == "lost+found"
-            || ours.contains(&name.as_str())
-            || name.ends_with(FILE_SUFFIX)
-            || name.ends_with(summary::SUFFIX)
-    };
+    // A new volume has `lost+found`.
+    let others = [LOCK_NAME, CLUSTER_DIRECTORY, "lost+found"];
+    let is_ours = |name: &&String| is_wal_file(name) || others.contains(&name.as_str());
     match names.iter().find(|name| !is_ours(name)) {
         Some(file) => Err(OpenError::Foreign { file: file.clone() }),
         None => Ok(()),

@@ -8,7 +8,7 @@
 //! - Recovery: `folder` and `recovery`.
 //! - Offline tools: `check`, which uses `walk`, `cursor`, `stopped` and `salvage`, and
 //!   `quarantine`, which repairs a directory.
-//! - Online tools: `scrub` and `backup`.
+//! - Online tools: `scrub`, `backup` and `repair`.
 //!
 //! The format is specified in `docs/internals/storage-format.md`.
 
@@ -29,6 +29,7 @@ mod quarantine;
 mod reader;
 mod reclaim;
 mod recovery;
+mod repair;
 mod reserve;
 mod rewrite;
 mod salvage;
@@ -63,7 +64,10 @@ pub use check::{
     Check, CheckError, Checked, Fault, Gap, Outcome, Seen, SegmentSeen, Span, Witness,
 };
 pub use defect::Defect;
+pub use folder::{CLUSTER_DIRECTORY, is_wal_file};
+pub use manifest::FORMAT_VERSION;
 pub use quarantine::SetAside;
+pub use repair::repair_body;
 
 /// How a log is laid out and driven. All fields have defaults.
 #[derive(Debug, Clone)]

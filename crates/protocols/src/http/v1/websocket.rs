@@ -275,7 +275,7 @@ async fn exchange(
             }
             there = mailbox.take(&mut taken) => {
                 if let Err(refusal) = there {
-                    let is_shutdown = refusal == Refusal::Closing;
+                    let is_shutdown = refusal.is_shutdown();
                     let code = if is_shutdown { close_code::AWAY } else { close_code::POLICY };
                     return Some((code, mailbox.reason(refusal)));
                 }

@@ -54,9 +54,12 @@ impl Inspect {
             return self.list(&mut inspection).with_context(cannot);
         }
         let report = check::read(&mut inspection, is_backup).with_context(cannot)?;
-        let text =
-            if self.json { format!("{}\n", folder_report::json(&report)) } else { tables(&report) };
-        folder_report::print(&text)
+        if !self.json {
+            return folder_report::print(&tables(&report));
+        }
+        let mut json = folder_report::json(&report);
+        json["state_hash"] = inspection.state_hash().map(|hash| format!("{hash:016x}")).into();
+        folder_report::print(&format!("{json}\n"))
     }
 
     /// Lists the records, and stops early if stdout is closed.

@@ -17,6 +17,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::config::{Environment, Flags, Sources};
 use crate::serve::assemble::Assembly;
+use crate::serve::backend::Backend;
 use crate::serve::banner::Banner;
 use crate::serve::descriptors;
 use crate::serve::log::Log;
@@ -79,7 +80,9 @@ impl Serve {
             started = Assembly::start(&settings, prepared) => started?,
             () = signals.wait() => return Ok(()),
         };
-        report(&settings.data, assembly.broker().opened());
+        if let Backend::Standalone { broker, .. } = assembly.backend() {
+            report(&settings.data, broker.opened());
+        }
         let banner = Banner { settings: &settings, addresses: &assembly.addresses() };
         banner.log();
         // This does nothing without systemd.
@@ -89,11 +92,11 @@ impl Serve {
         tls_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut announced = pin!(announce(banner.output(std::io::stdout().is_terminal())));
         let mut owner = pin!(owner_gone(self.until_stdin_ends));
-        let is_failed = loop {
+        let failure = loop {
             tokio::select! {
-                () = signals.wait() => break false,
-                () = &mut owner => break false,
-                () = assembly.broker().failed() => break true,
+                () = signals.wait() => break None,
+                () = &mut owner => break None,
+                cause = assembly.backend().failed() => break Some(cause),
                 () = &mut announced => {}
                 () = hangups.wait() => reload.run(&assembly),
                 _ = tls_checks.tick() => reload.check_tls_files(&assembly),
@@ -102,18 +105,16 @@ impl Serve {
         tracing::info!("shutting down");
         let _ = sd_notify::notify(&[NotifyState::Stopping]);
         let stopping = Instant::now();
-        if !is_failed {
+        if let Some(broker) = assembly.backend().broker().filter(|_| failure.is_none()) {
             tokio::select! {
-                () = drain(assembly.broker(), settings.drain) => {}
+                () = drain(&broker, settings.drain) => {}
                 () = signals.wait() => {}
             }
         }
         assembly.stop(stopping.elapsed()).await.context("the shutdown was not clean")?;
-        anyhow::ensure!(
-            !is_failed,
-            "the broker stopped after a storage failure or an internal error. See the log for the \
-             cause, and then restart it"
-        );
+        if let Some(cause) = failure {
+            anyhow::bail!(cause);
+        }
         tracing::info!("stopped");
         Ok(())
     }

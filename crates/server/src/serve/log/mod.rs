@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tracing_subscriber::Registry;
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::reload::{self, Handle};
@@ -25,6 +25,10 @@ use crate::serve::log::worker::Lines;
 
 /// How long the process waits at exit for stderr to be read.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(1);
+
+/// The libraries whose own log lines are left out.
+const QUIET_LIBRARIES: [(&str, LevelFilter); 3] =
+    [("openraft", LevelFilter::OFF), ("h2", LevelFilter::OFF), ("tonic", LevelFilter::OFF)];
 
 /// Whether the log is JSON, in which case the final error must be JSON too.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
@@ -57,6 +61,8 @@ impl Log {
         let writer = lines.clone();
         tracing_subscriber::registry()
             .with(filter)
+            // The cluster logs what matters, in the user's terms.
+            .with(Targets::new().with_default(LevelFilter::TRACE).with_targets(QUIET_LIBRARIES))
             .with(layer(format, is_colored, move || writer.clone()))
             .try_init()
             .map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))?;

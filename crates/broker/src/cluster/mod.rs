@@ -1,0 +1,27 @@
+//! The broker's part of a cluster.
+//!
+//! [`ClusterStatus`] is what `GET /v1/cluster` returns. The hidden items connect the crates of the
+//! `courant` binary, and may change in any release:
+//!
+//! - `replica.rs` is one node's copy of the data, which follows the leader or leads.
+//! - `store.rs` is the store that the replica's shard sees, and `local.rs` is the WAL below it.
+//! - `entry.rs` encodes what is replicated, and `export.rs` copies the data for another node.
+//! - `frontend.rs` has the traits between the protocol adapters and the Raft code.
+
+mod entry;
+mod export;
+mod frontend;
+mod local;
+mod replica;
+mod status;
+mod store;
+
+pub use status::{ClusterState, ClusterStatus, NodeRole, NodeStatus};
+
+#[doc(hidden)]
+pub use {
+    crate::clock::ClusterClock,
+    frontend::{Boxed, Cluster, Frontend, Logins, Origin, Route, Tunnel},
+    replica::{ApplyError, Promotion, Replica, ReplicaHandle},
+    store::{Missing, Peers, Proposer},
+};

@@ -1,0 +1,120 @@
+//! The status of a cluster as one node sees it. `GET /v1/cluster` returns it as JSON.
+
+use serde::{Deserialize, Serialize};
+
+/// The status of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterStatus {
+    /// Whether the cluster accepts clients.
+    pub state: ClusterState,
+    /// The cluster's ID, once this node is a member.
+    pub id: Option<String>,
+    /// The cluster address of the node that reports this status.
+    pub node: Option<String>,
+    /// The cluster address of the leader, if this node knows a working one.
+    pub leader: Option<String>,
+    /// The Raft term, which increases with each election.
+    pub term: u64,
+    /// The members, and the configured peers that are not members yet, sorted by address.
+    pub nodes: Vec<NodeStatus>,
+    /// The current problems, each with a suggested fix.
+    pub problems: Vec<String>,
+    /// The number of leader changes that this node has seen since it started.
+    pub leader_changes: u64,
+    /// The number of repairs from other nodes since this node started.
+    pub repairs: u64,
+}
+
+/// Whether a cluster accepts clients.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum ClusterState {
+    /// The broker is not part of a cluster.
+    #[default]
+    Standalone,
+    /// This node is waiting to create or join the cluster.
+    Forming,
+    /// There is a leader, and all members are online.
+    Healthy,
+    /// There is a leader, but a member is offline or catching up.
+    Degraded,
+    /// This node reaches a majority, but there is no working leader at the moment.
+    NoLeader,
+    /// This node cannot reach a majority of the members.
+    NoMajority,
+}
+
+impl ClusterState {
+    /// Returns the name that JSON uses, such as `no-leader`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Standalone => "standalone",
+            Self::Forming => "forming",
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::NoLeader => "no-leader",
+            Self::NoMajority => "no-majority",
+        }
+    }
+}
+
+/// The status of one node. For a node that is offline, the values are the last known ones.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub struct NodeStatus {
+    /// The address that other nodes use.
+    pub address: String,
+    /// The member ID. A node that replaces another one at the same address has a new ID.
+    pub id: Option<String>,
+    /// The node's role.
+    pub role: NodeRole,
+    /// Whether the node has responded within the last three seconds.
+    pub online: bool,
+    /// The node's version of Courant.
+    pub version: Option<String>,
+    /// The index of the last Raft entry that the node has applied.
+    pub applied_index: Option<u64>,
+    /// The number of Raft entries that the node is behind the leader.
+    pub lag: Option<u64>,
+    /// How far the node's wall clock is ahead of the reporting node's, in milliseconds.
+    pub clock_skew_ms: Option<i64>,
+    /// Whether the node's users and roles differ from those of the reporting node.
+    pub users_differ: bool,
+    /// Whether the node is low on disk space.
+    pub disk_low: bool,
+    /// Whether the node is replacing corrupt data with a copy from another node.
+    pub repairing: bool,
+}
+
+/// The role of a node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum NodeRole {
+    /// The node serves all clients.
+    Leader,
+    /// The node votes, stores all messages, and forwards its clients to the leader.
+    Follower,
+    /// The node is copying the data, and does not vote yet.
+    Joining,
+    /// The node is a configured peer, but not a member.
+    #[default]
+    Peer,
+}
+
+impl NodeRole {
+    /// Returns the name that JSON uses, such as `leader`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Joining => "joining",
+            Self::Peer => "peer",
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! The RPCs between nodes, and their messages. Field numbers are never reused.
+
+use super::wire::Lane;
+use crate::raft::record::{Checkpoint, Entry, LogId, Vote};
+use bytes::Bytes;
+use prost::Message;
+use std::collections::BTreeMap;
+
+macro_rules! methods {
+    ($($(#[$doc:meta])* $name:ident on $lane:ident;)*) => {
+        /// A method of the service `courant.cluster.v1.Node`.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(crate) enum Method { $($(#[$doc])* $name,)* }
+
+        impl Method {
+            pub(super) const ALL: &[Self] = &[$(Self::$name,)*];
+
+            pub(super) fn path(self) -> &'static str {
+                match self {
+                    $(Self::$name => concat!("/courant.cluster.v1.Node/", stringify!($name)),)*
+                }
+            }
+
+            pub(super) fn lane(self) -> Lane {
+                match self { $(Self::$name => Lane::$lane,)* }
+            }
+        }
+    };
+}
+
+methods! {
+    /// `()` to [`Hello`]. The only method that needs no target.
+    Hello on Control;
+    /// [`Join`] to the [`Number`] that is the index of the entry that added the node.
+    Join on Control;
+    /// Streams [`Append`] to [`Appended`].
+    Append on Data;
+    /// One [`Append`] without entries to [`Appended`].
+    Heartbeat on Control;
+    /// [`Ballot`] to [`Ballot`].
+    Vote on Control;
+    /// [`Ballot`] to [`Ballot`].
+    PreVote on Control;
+    /// [`Transfer`] to `()`.
+    TransferLeader on Control;
+    /// [`Install`] to the receiver's [`Vote`]. The receiver calls `Snapshot` for the files.
+    Install on Control;
+    /// The [`Number`] of entries that the copy must contain, to a stream of [`Piece`].
+    Snapshot on Data;
+    /// The [`Number`] of a message to a [`Piece`], or the status `DATA_LOSS`.
+    ReadBody on Data;
+    /// `()` to the [`Number`] of entries that the leader has confirmed.
+    Barrier on Control;
+    /// The [`Number`] that is the ID of the next leader, to `()`.
+    Lead on Control;
+    /// The [`Number`] that is the ID of a member, to `()`.
+    Remove on Control;
+    /// Streams a client's connection as [`Forwarded`] in both directions.
+    Forward on Clients;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Number {
+    #[prost(uint64, tag = "1")]
+    pub(crate) value: u64,
+}
+
+/// What a node reports about itself. An ID of 0 means none.
+#[derive(Clone, PartialEq, Eq, Message)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub(crate) struct Hello {
+    #[prost(string, tag = "1")]
+    pub(crate) address: String,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) cluster: u64,
+    #[prost(fixed64, tag = "3")]
+    pub(crate) node: u64,
+    #[prost(string, tag = "4")]
+    pub(crate) version: String,
+    /// The newest storage format that the node supports.
+    #[prost(uint32, tag = "5")]
+    pub(crate) format: u32,
+    #[prost(string, repeated, tag = "6")]
+    pub(crate) peers: Vec<String>,
+    /// Whether a node that is not a member has standalone data.
+    #[prost(bool, tag = "7")]
+    pub(crate) has_data: bool,
+    #[prost(uint64, tag = "8")]
+    pub(crate) wall_ms: u64,
+    #[prost(uint64, tag = "9")]
+    pub(crate) engine_ms: u64,
+    /// The number of entries that the node has applied.
+    #[prost(uint64, tag = "10")]
+    pub(crate) applied: u64,
+    /// The address of the leader that the node knows.
+    #[prost(string, tag = "11")]
+    pub(crate) leader: String,
+    /// Present if the node is the leader and reaches a majority.
+    #[prost(message, optional, tag = "12")]
+    pub(crate) leading: Option<Leading>,
+    /// A keyed digest of the users and roles.
+    #[prost(bytes = "vec", tag = "13")]
+    pub(crate) users: Vec<u8>,
+    #[prost(bool, tag = "14")]
+    pub(crate) is_disk_low: bool,
+    #[prost(bool, tag = "15")]
+    pub(crate) is_repairing: bool,
+    #[prost(bool, tag = "16")]
+    pub(crate) is_stopping: bool,
+}
+
+/// What only the leader knows.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Leading {
+    /// Whether its broker accepts clients.
+    #[prost(bool, tag = "1")]
+    pub(crate) is_serving: bool,
+    /// The index of the entry with the committed membership.
+    #[prost(uint64, tag = "2")]
+    pub(crate) membership_index: u64,
+    /// Every member, with the number of entries that it lacks.
+    #[prost(btree_map = "fixed64, uint64", tag = "3")]
+    pub(crate) lags: BTreeMap<u64, u64>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Join {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) node: u64,
+    #[prost(string, tag = "2")]
+    pub(crate) address: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Append {
+    #[prost(message, required, tag = "1")]
+    pub(crate) vote: Vote,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) previous: Option<LogId>,
+    #[prost(message, optional, tag = "3")]
+    pub(crate) committed: Option<LogId>,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) entries: Vec<Entry>,
+}
+
+/// The response to [`Append`]. It is a success unless it has a conflict or a higher vote.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Appended {
+    #[prost(message, optional, tag = "1")]
+    pub(crate) matching: Option<LogId>,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) conflict: Option<LogId>,
+    #[prost(message, optional, tag = "3")]
+    pub(crate) higher: Option<Vote>,
+}
+
+/// A request for a vote, or the response.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Ballot {
+    #[prost(message, required, tag = "1")]
+    pub(crate) vote: Vote,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) last: Option<LogId>,
+    #[prost(bool, tag = "3")]
+    pub(crate) is_transfer: bool,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_granted: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Transfer {
+    #[prost(message, required, tag = "1")]
+    pub(crate) from: Vote,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) to: u64,
+    #[prost(message, optional, tag = "3")]
+    pub(crate) last: Option<LogId>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Install {
+    #[prost(message, required, tag = "1")]
+    pub(crate) vote: Vote,
+    #[prost(message, required, tag = "2")]
+    pub(crate) checkpoint: Checkpoint,
+    /// The address of the leader.
+    #[prost(string, tag = "3")]
+    pub(crate) source: String,
+}
+
+/// A piece of a file, or a body.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Piece {
+    #[prost(string, tag = "1")]
+    pub(crate) file: String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) data: Bytes,
+}
+
+/// Bytes of a client's connection. The first request describes the client instead.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Forwarded {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) data: Bytes,
+    #[prost(string, tag = "2")]
+    pub(crate) protocol: String,
+    #[prost(string, tag = "3")]
+    pub(crate) source: String,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_tls: bool,
+    #[prost(string, optional, tag = "5")]
+    pub(crate) certified: Option<String>,
+}

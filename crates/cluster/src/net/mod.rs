@@ -1,0 +1,12 @@
+//! gRPC between the nodes, over HTTP/2 and mutual TLS 1.3.
+//!
+//! A node has up to three connections to each other node, one per [`Lane`](wire::Lane), so that
+//! bulk data never delays a heartbeat. Each connection sends a ping after a second of silence, and
+//! closes if that gets no response within two seconds.
+
+pub(crate) mod channel;
+pub(crate) mod messages;
+pub(crate) mod replication;
+pub(crate) mod server;
+pub(crate) mod tls;
+pub(crate) mod wire;

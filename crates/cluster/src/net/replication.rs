@@ -1,0 +1,217 @@
+//! openraft's network interface, on top of the RPCs.
+
+use super::channel::{Channels, Client};
+use super::messages::{Append, Appended, Ballot, Install, Method, Transfer};
+use super::wire::Target;
+use crate::raft::machine::SnapshotFiles;
+use crate::raft::record::{self, Checkpoint};
+use crate::raft::types::{LEASE, Types, Vote};
+use futures_util::future::{self, BoxFuture};
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt as _};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::RPCOption;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
+    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::type_config::alias::SnapshotOf;
+use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
+use prost::Message;
+use std::sync::Arc;
+use tonic::Status;
+
+type RpcResult<T> = Result<T, RPCError<Types>>;
+
+impl From<AppendEntriesRequest<Types>> for Append {
+    fn from(request: AppendEntriesRequest<Types>) -> Self {
+        Self {
+            vote: request.vote.into(),
+            previous: request.prev_log_id.map(Into::into),
+            committed: request.leader_commit.map(Into::into),
+            entries: request.entries.into_iter().map(Into::into).collect(),
+        }
+    }
+}
+
+impl From<Append> for AppendEntriesRequest<Types> {
+    fn from(request: Append) -> Self {
+        Self {
+            vote: request.vote.into(),
+            prev_log_id: request.previous.map(Into::into),
+            leader_commit: request.committed.map(Into::into),
+            entries: request.entries.into_iter().map(Into::into).collect(),
+        }
+    }
+}
+
+impl Appended {
+    pub(crate) fn of(result: &StreamAppendResult<Types>) -> Self {
+        let none = Self::default();
+        match *result {
+            Ok(matching) => Self { matching: matching.map(Into::into), ..none },
+            Err(StreamAppendError::Conflict(id)) => Self { conflict: Some(id.into()), ..none },
+            Err(StreamAppendError::HigherVote(vote)) => Self { higher: Some(vote.into()), ..none },
+        }
+    }
+
+    fn result(self) -> StreamAppendResult<Types> {
+        match (self.higher, self.conflict) {
+            (Some(vote), _) => Err(StreamAppendError::HigherVote(vote.into())),
+            (None, Some(id)) => Err(StreamAppendError::Conflict(id.into())),
+            (None, None) => Ok(self.matching.map(Into::into)),
+        }
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
+fn unreachable(status: Status) -> RPCError<Types> {
+    RPCError::Unreachable(Unreachable::new(&status))
+}
+
+/// Creates openraft's clients.
+pub(crate) struct Network {
+    pub(crate) channels: Arc<Channels>,
+    pub(crate) cluster: u64,
+    /// This node's address.
+    pub(crate) address: String,
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Peer;
+
+    async fn new_client(&mut self, node: u64, at: &BasicNode) -> Peer {
+        let client = self.channels.to(&at.addr, Target { cluster: self.cluster, node });
+        Peer { client, source: self.address.clone(), is_heartbeat: false }
+    }
+
+    async fn new_heartbeat_client(&mut self, node: u64, at: &BasicNode) -> Peer {
+        Peer { is_heartbeat: true, ..self.new_client(node, at).await }
+    }
+}
+
+/// openraft's client for one member.
+pub(crate) struct Peer {
+    client: Client,
+    source: String,
+    is_heartbeat: bool,
+}
+
+impl Peer {
+    async fn call<Q, R>(&self, method: Method, request: Q) -> RpcResult<R>
+    where
+        Q: Message + 'static,
+        R: Message + Default + 'static,
+    {
+        let response = tokio::time::timeout(LEASE, self.client.call(method, request)).await;
+        response
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
+            .map_err(unreachable)
+    }
+
+    async fn ask(&self, method: Method, ask: VoteRequest<Types>) -> RpcResult<VoteResponse<Types>> {
+        let (vote, last) = (ask.vote.into(), ask.last_log_id.map(Into::into));
+        let request =
+            Ballot { vote, last, is_transfer: ask.leadership_transfer, is_granted: false };
+        let ballot: Ballot = self.call(method, request).await?;
+        Ok(VoteResponse::new(
+            Vote::from(ballot.vote),
+            ballot.last.map(Into::into),
+            ballot.is_granted,
+        ))
+    }
+}
+
+impl RaftNetworkV2<Types> for Peer {
+    type SnapshotData = SnapshotFiles;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> RpcResult<AppendEntriesResponse<Types>> {
+        let response: Appended = self.call(Method::Heartbeat, Append::from(request)).await?;
+        Ok(response.result().into())
+    }
+
+    fn stream_append<S>(
+        &mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'_, RpcResult<BoxStream<'_, RpcResult<StreamAppendResult<Types>>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        if self.is_heartbeat {
+            return openraft::network::stream_append_sequential(self, requests, option);
+        }
+        // A later request without entries only announces a commit. The next entry or heartbeat does
+        // that too, so omitting it halves the requests.
+        let needed = requests.enumerate().filter_map(|(nth, request)| {
+            future::ready((nth == 0 || !request.entries.is_empty()).then(|| Append::from(request)))
+        });
+        // hyper polls the requests in its own task, which may outlive a failed call. That task would
+        // keep openraft's state locked, so it has to end together with the responses.
+        let (guard, ended) = tokio::sync::oneshot::channel::<()>();
+        let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+        tokio::spawn(async move {
+            let mut needed = std::pin::pin!(needed.take_until(ended));
+            while let Some(request) = needed.next().await
+                && sender.send(request).await.is_ok()
+            {}
+        });
+        let requests = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context));
+        let responses = self.client.stream::<Append, Appended>(Method::Append, requests.boxed());
+        Box::pin(async move {
+            let responses = responses.await.map_err(unreachable)?.map(move |response| {
+                let _guard = &guard;
+                response.map(Appended::result).map_err(unreachable)
+            });
+            Ok(responses.boxed())
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        ask: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> RpcResult<VoteResponse<Types>> {
+        self.ask(Method::Vote, ask).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        ask: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> RpcResult<VoteResponse<Types>> {
+        self.ask(Method::PreVote, ask).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: SnapshotOf<Types, SnapshotFiles>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let checkpoint = Checkpoint::of(&snapshot.meta);
+        let request = Install { vote: vote.into(), checkpoint, source: self.source.clone() };
+        tokio::select! {
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            vote = self.client.call::<_, record::Vote>(Method::Install, request) => match vote {
+                Ok(vote) => Ok(SnapshotResponse::new(vote.into())),
+                Err(status) => Err(StreamingError::Unreachable(Unreachable::new(&status))),
+            },
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> RpcResult<TransferLeaderResponse<Types>> {
+        let (from, to) = ((*request.from_leader()).into(), *request.to_node_id());
+        let last = request.last_log_id().map(|id| (*id).into());
+        self.call(Method::TransferLeader, Transfer { from, to, last }).await.map(|()| Ok(()))
+    }
+}

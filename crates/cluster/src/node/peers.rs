@@ -1,0 +1,139 @@
+//! The latest `Hello` from each of the other nodes.
+
+use crate::clock::{self, Instant};
+use crate::net::channel::Client;
+use crate::net::messages::{Hello, Method};
+use crate::sync::lock;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// The age at which a node that does not respond counts as offline.
+const OFFLINE_AFTER: Duration = Duration::from_secs(3);
+/// The slowest response whose clock readings are used.
+const ACCURATE_WITHIN: Duration = Duration::from_millis(250);
+
+/// What is known about the node at one address.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Peer {
+    pub(super) hello: Option<Arc<Hello>>,
+    /// When the node last responded, unless a later attempt has failed.
+    seen: Option<Instant>,
+    /// The node's wall clock at an instant.
+    wall: Option<(u64, Instant)>,
+    /// Why the last attempt failed.
+    pub(super) error: Option<String>,
+    /// Whether that error comes from the configuration, so that waiting does not help.
+    pub(super) is_misconfigured: bool,
+    asked: Option<Instant>,
+    is_pending: bool,
+}
+
+impl Peer {
+    /// Returns the last `Hello` if the node is online.
+    pub(super) fn online(&self) -> Option<&Arc<Hello>> {
+        self.hello.as_ref().filter(|_| clock::is_within(self.seen, OFFLINE_AFTER))
+    }
+
+    /// Estimates the node's wall clock now.
+    pub(super) fn wall_ms(&self) -> Option<u64> {
+        self.wall.map(|(then_ms, then)| then_ms.saturating_add(clock::ms(then.elapsed())))
+    }
+}
+
+/// The other nodes, by address.
+#[derive(Debug, Default)]
+pub(super) struct Peers(Mutex<BTreeMap<String, Peer>>);
+
+impl Peers {
+    pub(super) fn all(&self) -> BTreeMap<String, Peer> {
+        lock(&self.0).clone()
+    }
+
+    /// Returns the `Hello` of every node that is online.
+    pub(super) fn online(&self) -> Vec<Arc<Hello>> {
+        lock(&self.0).values().filter_map(Peer::online).cloned().collect()
+    }
+
+    /// Returns the `Hello` of a member if it is online.
+    pub(super) fn member(&self, id: u64) -> Option<Arc<Hello>> {
+        lock(&self.0).values().filter_map(Peer::online).find(|hello| hello.node == id).cloned()
+    }
+
+    /// Estimates the wall clock of a member, even if it is offline.
+    pub(super) fn wall_ms(&self, id: u64) -> Option<u64> {
+        let is_it = |peer: &&Peer| peer.hello.as_ref().is_some_and(|hello| hello.node == id);
+        lock(&self.0).values().find(is_it)?.wall_ms()
+    }
+
+    /// Forgets all other nodes, and returns those that have not been greeted within `interval`.
+    pub(super) fn take_due(&self, addresses: Vec<String>, interval: Duration) -> Vec<String> {
+        let mut peers = lock(&self.0);
+        peers.retain(|address, _| addresses.contains(address));
+        let is_due = |address: &String| {
+            let peer = peers.entry(address.clone()).or_default();
+            let is_due = !peer.is_pending && !clock::is_within(peer.asked, interval);
+            if is_due {
+                (peer.is_pending, peer.asked) = (true, Some(clock::now()));
+            }
+            is_due
+        };
+        addresses.into_iter().filter(is_due).collect()
+    }
+
+    /// Greets a node and stores the result. `cluster` is this node's cluster, or 0. Returns the
+    /// response if it came fast enough for its clock readings to be accurate.
+    pub(super) async fn greet(
+        &self,
+        client: Client,
+        address: &str,
+        cluster: u64,
+    ) -> Option<Arc<Hello>> {
+        let start = clock::now();
+        let result = tokio::time::timeout(OFFLINE_AFTER, client.call(Method::Hello, ())).await;
+        let result = result.unwrap_or_else(|_| Err(Status::unavailable("it does not respond")));
+        let is_accurate = start.elapsed() <= ACCURATE_WITHIN;
+        let mut peers = lock(&self.0);
+        let peer = peers.entry(address.to_owned()).or_default();
+        peer.is_pending = false;
+        match result.and_then(|hello| check(hello, address, cluster)) {
+            Ok(hello) => {
+                if is_accurate || peer.wall.is_none() {
+                    peer.wall = Some((hello.wall_ms, clock::now()));
+                }
+                (peer.error, peer.is_misconfigured) = (None, false);
+                (peer.hello, peer.seen) = (Some(Arc::new(hello)), Some(clock::now()));
+                peer.hello.clone().filter(|_| is_accurate)
+            }
+            Err(status) => {
+                let (error, was_online) = (status.message(), peer.seen.take().is_some());
+                peer.is_misconfigured = status.code() == Code::FailedPrecondition;
+                if peer.is_misconfigured && peer.error.as_deref() != Some(error) {
+                    tracing::error!("cannot use the node at {address}: {error}");
+                } else if was_online {
+                    tracing::warn!(node = address, error, "a node is offline");
+                }
+                peer.error = Some(error.to_owned());
+                None
+            }
+        }
+    }
+}
+
+/// Rejects a response that comes from the wrong node.
+fn check(hello: Hello, address: &str, cluster: u64) -> Result<Hello, Status> {
+    if hello.address != address {
+        Err(Status::failed_precondition(format!(
+            "its cluster.address is {}. Use exactly that address in cluster.peers",
+            hello.address
+        )))
+    } else if cluster != 0 && hello.cluster != 0 && hello.cluster != cluster {
+        Err(Status::failed_precondition(
+            "it belongs to another cluster. Correct cluster.peers, or start that node with an empty \
+             data directory",
+        ))
+    } else {
+        Ok(hello)
+    }
+}

@@ -1,0 +1,158 @@
+//! Copies data from other nodes: all of it for a new or corrupt node, or a single message.
+
+use super::core::{Core, Member};
+use crate::error::ClusterError;
+use crate::files::copy::Incoming;
+use crate::net::channel::Client;
+use crate::net::messages::{Method, Number, Piece};
+use crate::net::server::Responses;
+use crate::sync::blocking;
+use courant::cluster::{Missing, Peers};
+use futures_util::{StreamExt as _, stream};
+use std::io;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak, mpsc};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+const POLL: Duration = Duration::from_millis(250);
+/// The pause after a copy has failed.
+const RETRY: Duration = Duration::from_secs(1);
+/// How long the source of a copy may take to apply the entries that the copy must contain.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one node may take to return a message.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Replaces the node's data whenever it is corrupt.
+pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
+    let (member, mut attempts) = (core.joined().await, 0);
+    loop {
+        sleep(POLL).await;
+        if core.corruption().is_none() || core.is_serving() {
+            continue;
+        }
+        let mut sources = member.voters();
+        sources.retain(|id| core.peers.member(*id).is_some_and(|hello| !hello.is_repairing));
+        attempts += 1;
+        let source = sources.get(attempts % sources.len().max(1));
+        let Some(client) = source.and_then(|id| core.client(*id)) else { continue };
+        let _copying = member.machine.copying.lock().await;
+        let covered = member.machine.applied();
+        match download(&core, &client, covered).await {
+            Ok(copy) => {
+                let (_term, machine) = (core.term.lock().await, Arc::clone(&member.machine));
+                blocking(move || machine.repair(copy, covered)).await?;
+                core.health.repairs.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!("replaced the corrupt data with a copy from another node");
+            }
+            Err(_) => sleep(RETRY).await,
+        }
+    }
+}
+
+/// Receives a copy that has at least `covered` entries. The caller holds the `copying` lock.
+pub(super) async fn download(core: &Core, source: &Client, covered: u64) -> io::Result<Incoming> {
+    let receive = async {
+        let failed = |status: Status| io::Error::other(status.message().to_owned());
+        let request = stream::iter([Number { value: covered }]).boxed();
+        let mut pieces =
+            source.stream::<_, Piece>(Method::Snapshot, request).await.map_err(failed)?;
+        let paths = core.paths.clone();
+        let (mut copy, mut bytes) = (blocking(move || Incoming::begin(&paths)).await?, 0);
+        tracing::info!("receiving a copy of the data from another node");
+        while let Some(Piece { file, data }) = pieces.message().await.map_err(failed)? {
+            bytes += data.len();
+            copy = blocking(move || copy.write(&file, &data).map(|()| copy)).await?;
+        }
+        tracing::info!(bytes, "received a copy of the data");
+        blocking(move || copy.finish().map(|()| copy)).await
+    };
+    let received: io::Result<Incoming> = receive.await;
+    received.inspect_err(|error| tracing::warn!(%error, "cannot copy the data from another node"))
+}
+
+/// Streams a copy of this node's data that has at least `covered` entries.
+pub(super) async fn upload(member: &Member, covered: u64) -> Result<Responses<Piece>, Status> {
+    let caught_up = async {
+        while member.machine.applied() < covered {
+            sleep(POLL / 10).await;
+        }
+    };
+    timeout(CATCH_UP_TIMEOUT, caught_up).await.map_err(|_| Status::unavailable("it is behind"))?;
+    let replica =
+        member.machine.handle().ok_or_else(|| Status::unavailable("it has no intact data"))?;
+    let (sender, mut pieces) = tokio::sync::mpsc::channel(2);
+    tokio::task::spawn_blocking(move || {
+        let sent = replica.export(&mut |file, data| {
+            let piece = Piece { file: file.to_owned(), data: data.into() };
+            sender.blocking_send(Ok(piece)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        });
+        if let Err(error) = sent {
+            let _ = sender.blocking_send(Err(Status::unavailable(error.to_string())));
+        }
+    });
+    Ok(stream::poll_fn(move |context| pieces.poll_recv(context)).boxed())
+}
+
+/// Reads this node's copy of a body for another node.
+pub(super) async fn serve_body(member: &Member, seq: u64) -> Result<Piece, Status> {
+    let replica = member.machine.handle();
+    match blocking(move || replica.ok_or(Missing::ForNow)?.read_body(seq)).await {
+        Ok(body) => Ok(Piece { file: String::new(), data: body.into() }),
+        Err(Missing::Everywhere) => Err(Status::data_loss("it has no intact copy")),
+        Err(Missing::ForNow) => Err(Status::unavailable("it is behind")),
+    }
+}
+
+/// Asks the other voters for a body.
+async fn fetch_body(core: &Core, seq: u64) -> Result<Vec<u8>, Missing> {
+    let (member, mut missing) = (core.member().ok_or(Missing::ForNow)?, Missing::Everywhere);
+    for id in member.voters().into_iter().filter(|id| *id != member.id) {
+        let Some(client) = core.peers.member(id).and_then(|_| core.client(id)) else {
+            missing = Missing::ForNow;
+            continue;
+        };
+        match timeout(READ_TIMEOUT, client.call(Method::ReadBody, Number { value: seq })).await {
+            Ok(Ok(Piece { data, .. })) => return Ok(data.into()),
+            Ok(Err(status)) if status.code() == Code::DataLoss => {}
+            _ => missing = Missing::ForNow,
+        }
+    }
+    Err(missing)
+}
+
+/// The node as its replica sees it.
+pub(super) struct Link(Weak<Core>);
+
+impl Link {
+    pub(super) fn to(core: &Arc<Core>) -> Arc<dyn Peers> {
+        Arc::new(Self(Arc::downgrade(core)))
+    }
+}
+
+impl Peers for Link {
+    fn read_body(&self, seq: u64) -> Result<Vec<u8>, Missing> {
+        let (core, (sender, result)) =
+            (self.0.upgrade().ok_or(Missing::ForNow)?, mpsc::sync_channel(1));
+        core.runtimes.raft.clone().spawn(async move { sender.send(fetch_body(&core, seq).await) });
+        result.recv().unwrap_or(Err(Missing::ForNow))
+    }
+
+    fn note_repair(&self) {
+        if let Some(core) = self.0.upgrade() {
+            core.health.repairs.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn report_corruption(&self, cause: &str) {
+        self.0.upgrade().inspect(|core| core.report_corruption(cause));
+    }
+
+    fn is_disk_low(&self) -> bool {
+        self.0.upgrade().is_some_and(|core| {
+            core.health.is_disk_low.load(Ordering::Relaxed)
+                || core.health.is_majority_low.load(Ordering::Relaxed)
+        })
+    }
+}

@@ -1,0 +1,109 @@
+//! Keeps the Raft log short, and syncs the data directory when a backup asks for it.
+
+use super::core::{Core, Member};
+use super::{members, status};
+use crate::clock;
+use crate::error::ClusterError;
+use crate::net::messages::{Method, Number};
+use crate::sync::blocking;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const PASS: Duration = Duration::from_millis(500);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// The entries that are kept even if all members have them.
+const KEEP_BYTES_MIN: u64 = 8 << 20;
+/// The entries that are kept for an offline member. If it needs more, it gets a full copy.
+const KEEP_BYTES: u64 = 1 << 30;
+/// The entries that are kept for a member that is online, and may be receiving a full copy.
+const KEEP_BYTES_MAX: u64 = 8 << 30;
+
+pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
+    let (member, mut last_checkpoint) = (core.joined().await, None);
+    loop {
+        let state = member.log.state();
+        // The founder cannot add nodes before its first purge.
+        let is_new = state.purged.is_none() && state.checkpoint.is_some();
+        let is_due = is_new || !clock::is_within(last_checkpoint, CHECKPOINT_INTERVAL);
+        if is_due && state.checkpoint != Some(member.machine.position()) {
+            last_checkpoint = Some(clock::now());
+            member.machine.checkpoint().await;
+        }
+        purge(&core, member).await?;
+        let (log, replica) = (member.log.clone(), member.machine.handle());
+        let request = core.paths.sync_request();
+        let check = move || {
+            let failure = log.failure().map(|cause| cause.to_string());
+            (failure.or_else(|| replica?.failure()), request.exists())
+        };
+        match blocking(check).await {
+            (Some(cause), _) => {
+                return Err(ClusterError::Failed(format!(
+                    "cannot write to the data directory: {cause}"
+                )));
+            }
+            (None, true) => drop(timeout(4 * PASS, sync_for_backup(&core, member)).await),
+            (None, false) => {}
+        }
+        sleep(if is_new { PASS / 10 } else { PASS }).await;
+    }
+}
+
+/// Removes the entries that the checkpoint covers and that no member is likely to need.
+async fn purge(core: &Core, member: &Member) -> Result<(), ClusterError> {
+    let (log, state) = (&member.log, member.log.state());
+    let covered = state.checkpoint.map_or(0, |checkpoint| checkpoint.count());
+    let (snapshot, purged) = member.metrics(|it| (it.snapshot, it.purged));
+    let count = if purged.is_none() { covered } else { covered.min(unneeded(core, member)) };
+    let trigger = member.raft.trigger();
+    if covered > crate::raft::types::count(snapshot.as_ref()) {
+        trigger.snapshot().await.map_err(ClusterError::failed)?;
+    }
+    if count > crate::raft::types::count(purged.as_ref()) {
+        trigger.purge_log(count - 1).await.map_err(ClusterError::failed)?;
+    }
+    if log.has_old_segments()
+        && let Err(error) = log.reclaim().await
+    {
+        tracing::warn!(%error, "cannot reclaim space in the Raft log");
+    }
+    Ok(())
+}
+
+/// Returns the number of entries that need not be kept for other members.
+fn unneeded(core: &Core, member: &Member) -> u64 {
+    let (log, membership) = (&member.log, member.membership());
+    let others = membership.nodes().map(|(id, _)| *id).filter(|id| *id != member.id);
+    let applied: Vec<_> = others.map(|id| core.peers.member(id).map(|it| it.applied)).collect();
+    let at_all = applied.iter().map(|it| it.unwrap_or(0)).min().unwrap_or(u64::MAX);
+    let at_online = applied.iter().flatten().copied().min().unwrap_or(u64::MAX);
+    let (total, free) = log.space().map_or((u64::MAX, u64::MAX), |it| (it.total, it.available));
+    let keep = KEEP_BYTES.min(total / 16);
+    let least = KEEP_BYTES_MIN.min(keep / 4);
+    let for_offline = if core.health.is_disk_low.load(Ordering::Relaxed) { least } else { keep };
+    let for_online = (free / 2).clamp(keep, KEEP_BYTES_MAX);
+    at_all
+        .min(log.excess(least))
+        .max(at_online.min(log.excess(for_offline)))
+        .max(log.excess(for_online))
+}
+
+/// Returns the number of entries that contain all confirmed messages. Only the leader knows that.
+pub(super) fn confirmed(core: &Core, member: &Member) -> Result<u64, tonic::Status> {
+    core.is_serving().then(|| member.machine.applied()).ok_or_else(members::not_leader)
+}
+
+/// Catches up with the leader and syncs. Deleting the request then tells the backup to start.
+async fn sync_for_backup(core: &Core, member: &Member) -> Option<()> {
+    let needed = match status::serving_leader(core)? {
+        leader if leader == member.id => confirmed(core, member).ok()?,
+        leader => core.client(leader)?.call::<_, Number>(Method::Barrier, ()).await.ok()?.value,
+    };
+    while member.machine.applied() < needed {
+        sleep(PASS / 50).await;
+    }
+    let (replica, request) = (member.machine.handle()?, core.paths.sync_request());
+    blocking(move || replica.sync().ok().and_then(|()| std::fs::remove_file(request).ok())).await
+}

@@ -1,0 +1,151 @@
+//! Commands that work on a member's data directory from outside its process.
+
+use crate::clock;
+use crate::error::ClusterError;
+use crate::files::identity::Identity;
+use crate::files::{self, Paths};
+use crate::raft::log::RaftLog;
+use crate::raft::machine::Machine;
+use crate::raft::types::count;
+use courant::cluster::{Missing, Peers};
+use std::fs;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// A description of a member's Raft log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recovered {
+    /// The member's cluster address.
+    pub address: String,
+    /// The number of entries that the write-ahead log may still lack.
+    pub entries: u64,
+    /// The index of the last entry.
+    pub last_index: Option<u64>,
+    /// The term of the last entry.
+    pub term: u64,
+}
+
+/// Returns true if the directory belongs to a cluster member.
+pub fn is_member(data: &Path) -> bool {
+    Paths::new(data).raft().exists()
+}
+
+/// Describes the Raft log of a stopped member. The member with the highest term, and then the
+/// highest index, has the most recent data.
+pub fn describe(data: &Path) -> Result<Recovered, ClusterError> {
+    let (log, description) = open(&Paths::new(data))?;
+    log.close();
+    Ok(description)
+}
+
+fn open(paths: &Paths) -> Result<(RaftLog, Recovered), ClusterError> {
+    let identity =
+        Identity::read(paths)?.ok_or_else(|| ClusterError::NotAMember(paths.data.clone()))?;
+    let log =
+        RaftLog::open(files::disk(&paths.log())?, RaftLog::options()).map_err(
+            |error| match error {
+                ClusterError::CorruptLog(_) => corrupt(paths, &error.to_string()),
+                error => error,
+            },
+        )?;
+    let (checkpoint, last) = (log.state().checkpoint.ok_or(ClusterError::NoCopy)?, log.last_id());
+    let description = Recovered {
+        address: identity.address,
+        entries: count(last.as_ref()).saturating_sub(checkpoint.count()),
+        last_index: last.map(|id| id.index),
+        term: last.map_or(0, |id| id.leader_id.term),
+    };
+    Ok((log, description))
+}
+
+fn corrupt(paths: &Paths, cause: &str) -> ClusterError {
+    ClusterError::Failed(format!(
+        "{cause}. Use another node's directory. If there is none, make a copy of this one, delete \
+         {}, which loses the most recent messages, and run `courant check`",
+        paths.raft().display()
+    ))
+}
+
+/// Makes the directory of a stopped member standalone. All entries in its Raft log are applied,
+/// because any of them may have been confirmed.
+pub fn recover(data: &Path) -> Result<Recovered, ClusterError> {
+    let paths = Paths::new(data);
+    let (log, description) = open(&paths)?;
+    let alone = Arc::<Alone>::default();
+    let peers = Arc::clone(&alone) as Arc<dyn Peers>;
+    let machine = Machine::open(paths.clone(), courant::Options::default(), peers, log.clone())?;
+    loop {
+        let entries =
+            log.read_blocking(machine.applied()..u64::MAX).map_err(ClusterError::failed)?;
+        if entries.is_empty() {
+            break;
+        }
+        machine.apply_all(entries.iter()).map_err(ClusterError::failed)?;
+    }
+    let Some(replica) = machine.close() else {
+        return Err(corrupt(&paths, alone.corruption.get().map_or("", String::as_str)));
+    };
+    // The last leader may have delivered messages without a trace.
+    replica.close_unclean().map_err(ClusterError::failed)?;
+    log.close();
+    let removed = data.join("raft.removed");
+    let remove = || {
+        files::remove_directory(&removed)?;
+        fs::rename(paths.raft(), &removed)?;
+        files::sync_directory(data)?;
+        files::remove_directory(&removed)
+    };
+    remove().map_err(ClusterError::file("remove", paths.raft()))?;
+    Ok(description)
+}
+
+/// Asks the running member to catch up with the leader and to sync its write-ahead log, so that a
+/// backup contains every message that was confirmed before this call.
+pub fn request_sync(data: &Path, patience: Duration) -> Result<(), ClusterError> {
+    let paths = Paths::new(data);
+    let not_synced = |reason: &str| ClusterError::NotSynced(reason.to_owned());
+    if fs::File::open(paths.log().join("lock")).is_ok_and(|lock| lock.try_lock_shared().is_ok()) {
+        return Err(not_synced("it is not running"));
+    }
+    let (request, start) = (paths.sync_request(), clock::now());
+    let wait = || {
+        while request.exists() && start.elapsed() < patience {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    };
+    // The node may have begun to serve an earlier request before the last confirm.
+    wait();
+    let created = fs::File::create(&request);
+    created.map_err(|error| {
+        not_synced(&format!("{} is not writable: {error}", paths.raft().display()))
+    })?;
+    wait();
+    match fs::remove_file(&request) {
+        Ok(()) => Err(not_synced("it cannot reach the leader")),
+        Err(_) => Ok(()),
+    }
+}
+
+/// The peers of a node that has none left.
+#[derive(Default)]
+struct Alone {
+    corruption: OnceLock<String>,
+}
+
+impl Peers for Alone {
+    fn read_body(&self, _: u64) -> Result<Vec<u8>, Missing> {
+        Err(Missing::ForNow)
+    }
+
+    fn note_repair(&self) {}
+
+    fn report_corruption(&self, cause: &str) {
+        let _ = self.corruption.set(cause.to_owned());
+    }
+
+    fn is_disk_low(&self) -> bool {
+        false
+    }
+}

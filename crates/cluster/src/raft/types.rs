@@ -1,0 +1,68 @@
+//! The types and the timing that openraft is configured with.
+
+use bytes::Bytes;
+use openraft::type_config::alias;
+use std::fmt;
+use std::time::Duration;
+
+const HEARTBEAT_MS: u64 = 100;
+const ELECTION_MIN_MS: u64 = 500;
+const ELECTION_MAX_MS: u64 = 1_000;
+/// How long a leader continues without a response from a majority.
+pub(crate) const LEASE: Duration = Duration::from_millis(ELECTION_MAX_MS);
+
+/// A batch of the broker's records. An empty one marks the clean end of a leadership term.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Payload(pub(crate) Bytes);
+
+impl fmt::Display for Payload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
+}
+
+impl fmt::Debug for Payload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+openraft::declare_raft_types!(pub(crate) Types: D = Payload, R = ());
+
+pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
+pub(crate) type LogId = openraft::LogId<LeaderId>;
+pub(crate) type Vote = openraft::Vote<LeaderId>;
+pub(crate) type Entry =
+    openraft::Entry<LeaderId, openraft::EntryPayload<Payload, u64, openraft::BasicNode>>;
+pub(crate) type Membership = openraft::Membership<u64, openraft::BasicNode>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
+pub(crate) type Metrics = openraft::RaftMetrics<Types>;
+
+/// Returns the number of entries up to and including a log ID.
+pub(crate) fn count(log_id: Option<&LogId>) -> u64 {
+    log_id.map_or(0, |id| id.index + 1)
+}
+
+/// Returns openraft's configuration.
+pub(crate) fn config() -> openraft::Config {
+    openraft::Config {
+        cluster_name: "courant".to_owned(),
+        heartbeat_interval: HEARTBEAT_MS,
+        election_timeout_min: ELECTION_MIN_MS,
+        election_timeout_max: ELECTION_MAX_MS,
+        enable_pre_vote: Some(true),
+        quorum_loss_probe_interval: Some(2 * ELECTION_MAX_MS),
+        // A restarted leader may not know all that is committed.
+        enable_leader_restore: Some(false),
+        // A follower that was restored from an old disk image must not crash the leader.
+        allow_log_reversion: Some(true),
+        // `node/upkeep.rs` decides when to write checkpoints and purge the log.
+        snapshot_policy: openraft::SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX / 2,
+        broadcast_submitted_on_append: Some(true),
+        state_machine_channel_size: Some(1 << 16),
+        backoff: "20ms 40ms ...500ms".to_owned(),
+        ..openraft::Config::default()
+    }
+}

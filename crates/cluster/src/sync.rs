@@ -1,0 +1,18 @@
+//! Helpers for locks and blocking work.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Takes a lock. A panic elsewhere stops the node, so a poisoned lock needs no handling.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs blocking work on the current runtime's blocking pool. A panic propagates.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down, and is about to drop this task too.
+        Err(_) => std::future::pending().await,
+    }
+}

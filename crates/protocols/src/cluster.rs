@@ -1,0 +1,255 @@
+//! The listeners of a cluster node. They outlive its brokers, each of which runs for one term.
+//!
+//! While the node is the leader, a connection goes straight to an adapter of the current term.
+//! Otherwise the node terminates TLS and relays the bytes to the leader, which serves them like its
+//! own connection. HTTP is forwarded per request (`http/node.rs`).
+//!
+//! This module is a part of the `courant` binary, and may change in any release.
+
+use crate::amqp::AmqpOptions;
+use crate::clock::ahead;
+use crate::http::compat::rabbitmq::Listener;
+use crate::http::node::NodeListener;
+use crate::http::{HttpOptions, ProxyOptions};
+use crate::mqtt::MqttOptions;
+use crate::net::acceptor::{Gate, Listening, Port, Serve, Work};
+use crate::net::door::Door;
+use crate::net::handshake::{Insecure, secure, within};
+use crate::net::linger;
+use crate::net::log::{End, Stranger};
+use crate::net::options::NativeOptions;
+use crate::net::pipe::Pipe;
+use crate::net::relay::{self, Current};
+use crate::net::socket::{Reader, Stream, Writer};
+use crate::net::source::CountedConnection;
+use crate::refusal::Refused;
+use crate::{amqp, mqtt, native};
+use courant::cluster::{Cluster, Logins, Origin, Route, Tunnel};
+use courant::{Broker, Refusal};
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The time allowed for sending the error to a client that no leader has accepted.
+const REJECT_WITHIN: Duration = Duration::from_secs(2);
+
+/// All listeners of a node.
+pub struct Listeners {
+    cluster: Arc<dyn Cluster>,
+    logins: Arc<Logins>,
+    /// The listeners other than HTTP, each with its port number.
+    streams: Mutex<Vec<(Arc<StreamListener>, u16)>>,
+    http: OnceLock<Arc<NodeListener>>,
+    /// Stops the adapters of the current term.
+    ended: Mutex<watch::Sender<bool>>,
+}
+
+impl Listeners {
+    /// Creates a node's listeners, of which none is open yet.
+    pub fn new(cluster: Arc<dyn Cluster>, logins: Arc<Logins>) -> Self {
+        let (streams, http, ended) = Default::default();
+        Self { cluster, logins, streams, http, ended }
+    }
+
+    /// Opens the native listener.
+    pub async fn native(&self, options: NativeOptions) -> io::Result<Listening> {
+        self.listen(Protocol::Native, options).await
+    }
+
+    /// Opens the AMQP listener.
+    pub async fn amqp(&self, options: AmqpOptions) -> io::Result<Listening> {
+        let AmqpOptions { address, common, says_courant } = options;
+        self.listen(Protocol::Amqp { says_courant }, NativeOptions { address, ..common }).await
+    }
+
+    /// Opens the MQTT listener.
+    pub async fn mqtt(
+        &self,
+        MqttOptions { address, common }: MqttOptions,
+    ) -> io::Result<Listening> {
+        self.listen(Protocol::Mqtt, NativeOptions { address, ..common }).await
+    }
+
+    /// Opens the HTTP listener.
+    pub async fn http(&self, options: HttpOptions, proxy: ProxyOptions) -> io::Result<Listening> {
+        let (address, cluster) = (options.address, Arc::clone(&self.cluster));
+        let listener =
+            Arc::new(NodeListener::new(cluster, Arc::clone(&self.logins), options, proxy)?);
+        let listening = Listening::begin(Arc::clone(&listener) as Arc<dyn Serve>, address).await?;
+        let _ = self.http.set(listener);
+        Ok(listening)
+    }
+
+    async fn listen(&self, protocol: Protocol, options: NativeOptions) -> io::Result<Listening> {
+        let port = Port::new(&(&options).into(), self.logins.has_credentials())?;
+        let (address, cluster, current) =
+            (options.address, Arc::clone(&self.cluster), Current::default());
+        let listener = Arc::new(StreamListener { protocol, port, options, cluster, current });
+        let listening = Listening::begin(Arc::clone(&listener) as Arc<dyn Serve>, address).await?;
+        lock(&self.streams).push((listener, listening.local_addr().port()));
+        Ok(listening)
+    }
+
+    /// Serves clients with the broker of a new term.
+    pub async fn start(&self, broker: Broker) {
+        let (ended, streams) = (watch::Sender::new(false), lock(&self.streams).clone());
+        *lock(&self.ended) = ended.clone();
+        let mut adapters = Vec::new();
+        for (listener, port) in streams {
+            let gate = Gate::on(listener.port.until(&ended), broker.clone());
+            let door = Door::behind(gate, &listener.options);
+            let adapter = match listener.protocol {
+                Protocol::Native => Arc::new(door),
+                Protocol::Amqp { says_courant } => amqp::adapter(door, says_courant),
+                Protocol::Mqtt => mqtt::adapter(door).await,
+            };
+            listener.current.set(Some(Arc::clone(&adapter)));
+            adapters.push((Listener { protocol: listener.protocol.name(), port }, adapter));
+        }
+        if let Some(http) = self.http.get() {
+            http.start(broker, &ended, adapters);
+        }
+    }
+
+    /// Stops passing clients to the current broker, which then has to end their sessions.
+    pub fn stop(&self) {
+        lock(&self.streams).iter().for_each(|(listener, _)| listener.current.set(None));
+        self.http.get().inspect(|http| http.stop());
+        lock(&self.ended).send_replace(true);
+    }
+
+    /// Serves a client of another node. Returns `None` without a broker or a matching listener.
+    pub fn accept(&self, origin: Origin) -> Option<Tunnel> {
+        if origin.protocol == "http" {
+            return self.http.get()?.accept(&origin);
+        }
+        let is_it = |(it, _): &&(Arc<StreamListener>, u16)| it.protocol.name() == origin.protocol;
+        let adapter = lock(&self.streams).iter().find(is_it)?.0.current.get()?;
+        let (source, (pipe, tunnel)) = (origin.source, Pipe::forwarded(origin));
+        match adapter.port().admit(source) {
+            Ok(counted) => {
+                drop(tokio::spawn(adapter.serve(Stream::Pipe(Box::new(pipe)), source, counted)));
+            }
+            Err(refusal) => {
+                adapter
+                    .port()
+                    .log
+                    .refused(Stranger { source, user: None, client_id: None }, refusal);
+                let _ = pipe
+                    .writer
+                    .try_write(&adapter.refusal(&Refused::from_source(refusal, source.into())));
+            }
+        }
+        Some(tunnel)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    Native,
+    Amqp { says_courant: bool },
+    Mqtt,
+}
+
+impl Protocol {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Native => "courant",
+            Self::Amqp { .. } => "amqp",
+            Self::Mqtt => "mqtt",
+        }
+    }
+}
+
+/// The listener of a protocol whose connections are forwarded as a whole.
+struct StreamListener {
+    protocol: Protocol,
+    port: Port,
+    options: NativeOptions,
+    cluster: Arc<dyn Cluster>,
+    current: Current<dyn Serve>,
+}
+
+impl Serve for StreamListener {
+    fn port(&self) -> &Port {
+        &self.port
+    }
+
+    fn broker(&self) -> Option<&Broker> {
+        None
+    }
+
+    fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work {
+        match self.current.get() {
+            Some(adapter) => adapter.serve(stream, source, counted),
+            None => Box::pin(async move { self.forward(stream, source, counted).await }),
+        }
+    }
+
+    fn refusal(&self, refused: &Refused) -> Vec<u8> {
+        let mut line = Vec::new();
+        if self.protocol == Protocol::Native {
+            native::text::write_refused(&mut line, refused, None, None);
+        }
+        line
+    }
+}
+
+impl StreamListener {
+    async fn forward(&self, stream: Stream, source: IpAddr, mut counted: CountedConnection) {
+        let Some((mut reader, writer)) = self.secure(stream, source).await else { return };
+        let (is_tls, certified) = (matches!(writer, Writer::Tls(_)), writer.certified());
+        let origin =
+            Origin { protocol: self.protocol.name().to_owned(), source, is_tls, certified };
+        let route = tokio::select! {
+            route = self.cluster.connect(&origin) => route,
+            () = self.port.stopped() => return,
+        };
+        let refused: Refused = match (route, self.current.get()) {
+            (Ok(Route::Remote(tunnel)), _) => {
+                // The leader limits the connections that have not logged in.
+                counted.set_logged_in();
+                return relay::socket(reader, writer, tunnel, &self.port).await;
+            }
+            (Ok(Route::Local), Some(adapter)) => {
+                return adapter
+                    .serve(Stream::Secured(Box::new((reader, writer))), source, counted)
+                    .await;
+            }
+            (Ok(Route::Local), None) => Refused::about(Refusal::NoLeader, ""),
+            (Err(refused), _) => refused.into(),
+        };
+        let stranger = Stranger { source, user: None, client_id: None };
+        self.port.log.refused_because(stranger, refused.refusal, Some(&refused.sentence));
+        let reject = async {
+            match self.protocol {
+                Protocol::Native => native::handshake::reject(&mut reader, &writer, &refused).await,
+                Protocol::Amqp { .. } => amqp::reject(&writer, &refused).await,
+                Protocol::Mqtt => mqtt::handshake::reject(&mut reader, &writer, &refused).await,
+            }
+        };
+        let _ = within(ahead(REJECT_WITHIN), &self.port, reject).await;
+        linger::close(&mut reader, &writer, End::Refused(refused.refusal)).await;
+    }
+
+    /// Waits for the client's first bytes, and runs the TLS handshake if it wants one.
+    async fn secure(&self, stream: Stream, source: IpAddr) -> Option<(Reader, Writer)> {
+        let deadline = ahead(self.options.handshake_within);
+        if self.protocol == Protocol::Native {
+            return native::handshake::begin(stream, deadline, (&self.port, source)).await;
+        }
+        let secured = secure(stream, source, deadline, &self.port).await;
+        if let Err(Some(Insecure { refused, .. })) = &secured {
+            self.port
+                .log
+                .refused(Stranger { source, user: None, client_id: None }, refused.refusal);
+        }
+        secured.ok()
+    }
+}

@@ -1,0 +1,324 @@
+//! The HTTP listener of a cluster node.
+//!
+//! It serves `node_routes.rs` itself and forwards every other request to the leader, so a client's
+//! connection survives a leader change. Each client has its own HTTP/1 connections to the leader,
+//! which therefore knows the client's address. They are in-process if this node is the leader.
+
+use super::compat::rabbitmq::{self, Listener};
+use super::guard::{self, Allowed};
+use super::node_routes::{self, Context};
+use super::problem::Problem;
+use super::rate::Rate;
+use super::serve::{self, Counted, Door, Responder};
+use super::{HttpOptions, ProxyOptions, caller, forwarded, health, metrics};
+use crate::net::acceptor::{Gate, GateOptions, Port, Serve, Work};
+use crate::net::pipe::FORWARDED_CHUNK_BYTES;
+use crate::net::relay::{self, Current};
+use crate::net::socket::Stream;
+use crate::net::source::CountedConnection;
+use crate::refusal::Refused;
+use crate::telemetry::metrics::of_cluster;
+use axum::Router;
+use axum::body::Body;
+use axum::http::header::{EXPECT, HOST, WWW_AUTHENTICATE};
+use axum::http::{Request, Response, StatusCode, Uri, Version};
+use axum::response::IntoResponse;
+use courant::cluster::{Cluster, Logins, Origin, Route, Tunnel};
+use courant::{Broker, Refusal};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncWriteExt as _, DuplexStream};
+use tokio::sync::{mpsc, watch};
+use tower_service::Service as _;
+
+/// How long forwarded requests may still run after the listener has stopped.
+const STOP_GRACE: Duration = Duration::from_millis(500);
+
+/// The state that all connections of the listener share.
+pub(crate) struct NodeListener {
+    port: Port,
+    cluster: Arc<dyn Cluster>,
+    logins: Arc<Logins>,
+    options: HttpOptions,
+    proxy: ProxyOptions,
+    allowed: Allowed,
+    rate: Rate,
+    router: Router,
+    current: Current<Door>,
+}
+
+impl NodeListener {
+    pub(crate) fn new(
+        cluster: Arc<dyn Cluster>,
+        logins: Arc<Logins>,
+        options: HttpOptions,
+        mut proxy: ProxyOptions,
+    ) -> std::io::Result<Self> {
+        let port = Port::new(&GateOptions::from(&options), logins.has_credentials())?;
+        proxy.base_path = proxy.prefix();
+        let ((allowed, rate), router) = (options.guards(), node_routes::routes());
+        Ok(Self {
+            port,
+            cluster,
+            logins,
+            options,
+            proxy,
+            allowed,
+            rate,
+            router,
+            current: Current::default(),
+        })
+    }
+
+    /// Serves requests with the broker of a new term, until `ended` is set.
+    pub(crate) fn start(
+        &self,
+        broker: Broker,
+        ended: &watch::Sender<bool>,
+        others: Vec<(Listener, Arc<dyn Serve>)>,
+    ) {
+        let gate = Gate::on(self.port.until(ended), broker);
+        self.current.set(Some(super::adapter(gate, &self.options, self.proxy.clone(), others)));
+    }
+
+    pub(crate) fn stop(&self) {
+        self.current.set(None);
+    }
+
+    /// Serves a client of another node.
+    pub(crate) fn accept(&self, origin: &Origin) -> Option<Tunnel> {
+        let door = self.current.get()?;
+        let ((requests, incoming), (outgoing, responses)) = (mpsc::channel(1), mpsc::channel(2));
+        let (mut stream, relay) = relay::stream(outgoing, incoming);
+        tokio::spawn(relay);
+        match self.port.admit(origin.source) {
+            Ok(counted) => door.serve_forwarded(stream, origin, Arc::new(Mutex::new(counted))),
+            Err(refusal) => {
+                let response =
+                    serve::rejection(&Refused::from_source(refusal, origin.source.into()));
+                tokio::spawn(async move { stream.write_all(&response).await });
+            }
+        }
+        Some(Tunnel { requests, responses })
+    }
+}
+
+impl Serve for NodeListener {
+    fn port(&self) -> &Port {
+        &self.port
+    }
+
+    fn broker(&self) -> Option<&Broker> {
+        None
+    }
+
+    fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work {
+        let Stream::Tcp(stream) = stream else { return Box::pin(async {}) };
+        Box::pin(async move {
+            let responder = |is_tls| -> Responder {
+                let origin =
+                    Origin { protocol: "http".to_owned(), source, is_tls, certified: None };
+                let (node, counted) = (Arc::clone(&self), Arc::new(Mutex::new(counted)));
+                let client = Arc::new(Client { node, origin, counted, links: Mutex::default() });
+                Box::new(move |request| Box::pin(Arc::clone(&client).respond(request)))
+            };
+            serve::serve(stream, source, &self.port, self.proxy.idle_timeout, responder).await;
+        })
+    }
+
+    fn refusal(&self, refused: &Refused) -> Vec<u8> {
+        serve::rejection(refused)
+    }
+}
+
+/// One connection of a client.
+struct Client {
+    node: Arc<NodeListener>,
+    origin: Origin,
+    counted: Counted,
+    /// The connections to the leader. An HTTP/2 client needs one for each concurrent request.
+    links: Mutex<Vec<SendRequest<Incoming>>>,
+}
+
+impl Client {
+    async fn respond(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
+        let base_path = &self.node.proxy.base_path;
+        let uri = forwarded::rewrite(request.uri(), request.headers(), base_path);
+        let uri = uri.unwrap_or_else(|| request.uri().clone());
+        // Only the leader has the broker's metrics.
+        let has_more_metrics =
+            uri.path() == node_routes::METRICS && self.node.current.get().is_some();
+        if node_routes::has_route(uri.path()) && !has_more_metrics {
+            *request.uri_mut() = uri;
+            return self.respond_here(request).await;
+        }
+        let management_method = caller::is_management_api(&uri).then(|| request.method().clone());
+        match (self.forward(request).await, management_method) {
+            (Ok(response), _) if has_more_metrics && response.status() == StatusCode::OK => {
+                self.add_cluster_metrics(response).await
+            }
+            (Ok(response), _) => response,
+            (Err(problem), Some(method)) => {
+                rabbitmq::translate_error(&method, problem.into_response())
+            }
+            (Err(problem), None) => problem.into_response(),
+        }
+    }
+
+    async fn respond_here(&self, mut request: Request<Incoming>) -> Response<Body> {
+        let (node, Origin { mut source, mut is_tls, .. }) = (&self.node, self.origin.clone());
+        if node.port.is_trusted(source) {
+            forwarded::restore_host(request.headers_mut());
+            let stated = forwarded::source(request.headers(), |it| node.port.is_trusted(it));
+            source = stated.unwrap_or(source);
+            is_tls = forwarded::is_tls(request.headers()).unwrap_or(is_tls);
+        }
+        let origin = match node.allowed.check(&request, !node.logins.has_credentials()) {
+            Ok(origin) => origin,
+            Err(problem) => return problem.into_response(),
+        };
+        let is_script = request.headers().contains_key("x-requested-with");
+        let mut response = if let Some(response) = guard::preflight(&request) {
+            response
+        } else if !health::PATHS.contains(&request.uri().path()) && !node.rate.allows(source) {
+            Problem::from(Refusal::TooManyRequests).into_response()
+        } else {
+            let (cluster, logins) = (Arc::clone(&node.cluster), Arc::clone(&node.logins));
+            let broker = node.current.get().and_then(|door| door.broker().cloned());
+            let port = node.port.clone();
+            request.extensions_mut().insert(Context {
+                cluster,
+                logins,
+                port,
+                broker,
+                source,
+                is_tls,
+            });
+            let response = node.router.clone().call(request.map(Body::new)).await;
+            response.unwrap_or_else(|never| match never {})
+        };
+        if is_script {
+            response.headers_mut().remove(WWW_AUTHENTICATE);
+        }
+        origin.allow(response.headers_mut());
+        response
+    }
+
+    async fn add_cluster_metrics(&self, response: Response<Body>) -> Response<Body> {
+        let (mut parts, body) = response.into_parts();
+        let Ok(page) = axum::body::to_bytes(body, usize::MAX).await else {
+            return Problem::from(Refusal::LeaderChanged).into_response();
+        };
+        parts.headers.remove(axum::http::header::CONTENT_LENGTH);
+        let more = metrics::page(of_cluster(&self.node.cluster.status()));
+        Response::from_parts(parts, [&page[..], more.as_bytes()].concat().into())
+    }
+
+    async fn forward(&self, mut request: Request<Incoming>) -> Result<Response<Body>, Problem> {
+        let upgrade = request.extensions_mut().remove::<OnUpgrade>();
+        to_http1(&mut request);
+        let (mut response, link) = loop {
+            let idle = self.idle_link();
+            let is_new = idle.is_none();
+            let mut link = match idle {
+                Some(link) => link,
+                None => self.connect().await?,
+            };
+            match link.try_send_request(request).await {
+                Ok(response) => break (response, link),
+                // A request can be repeated only if none of it was sent.
+                Err(mut error) => {
+                    request =
+                        error.take_message().filter(|_| !is_new).ok_or(Refusal::LeaderChanged)?;
+                }
+            }
+        };
+        self.links.lock().unwrap_or_else(PoisonError::into_inner).push(link);
+        if let Some(client) =
+            upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS)
+        {
+            let (leader, counted) = (hyper::upgrade::on(&mut response), Arc::clone(&self.counted));
+            tokio::spawn(async move {
+                if let Ok((client, leader)) = tokio::try_join!(client, leader) {
+                    splice(TokioIo::new(client), TokioIo::new(leader)).await;
+                }
+                drop(counted);
+            });
+        }
+        Ok(response.map(Body::new))
+    }
+
+    fn idle_link(&self) -> Option<SendRequest<Incoming>> {
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|link| !link.is_closed());
+        links.iter().position(SendRequest::is_ready).map(|at| links.swap_remove(at))
+    }
+
+    async fn connect(&self) -> Result<SendRequest<Incoming>, Problem> {
+        let stream = match self.node.cluster.connect(&self.origin).await? {
+            Route::Local => {
+                let (near, far) = tokio::io::duplex(FORWARDED_CHUNK_BYTES);
+                let door = self.node.current.get().ok_or(Refusal::NoLeader)?;
+                door.serve_forwarded(far, &self.origin, Arc::clone(&self.counted));
+                near
+            }
+            Route::Remote(tunnel) => self.relay(tunnel),
+        };
+        let (link, connection) =
+            http1::handshake(TokioIo::new(stream)).await.map_err(|_| Refusal::NoLeader)?;
+        tokio::spawn(connection.with_upgrades());
+        Ok(link)
+    }
+
+    fn relay(&self, Tunnel { requests, responses }: Tunnel) -> DuplexStream {
+        // The leader limits the connections that have not logged in.
+        self.counted.lock().unwrap_or_else(PoisonError::into_inner).set_logged_in();
+        let ((stream, relay), port) = (relay::stream(requests, responses), self.node.port.clone());
+        tokio::spawn(async move {
+            let stopped = async {
+                port.stopped().await;
+                tokio::time::sleep(STOP_GRACE).await;
+            };
+            tokio::select! {
+                () = relay => {}
+                () = stopped => {}
+            }
+        });
+        stream
+    }
+}
+
+/// Gives a request the form in which it is sent to the leader.
+fn to_http1(request: &mut Request<Incoming>) {
+    let uri = request.uri().clone();
+    if let Some(Ok(host)) = uri.authority().map(|authority| authority.as_str().parse()) {
+        request.headers_mut().entry(HOST).or_insert(host);
+    }
+    if let Some(path) = uri.path_and_query() {
+        *request.uri_mut() = Uri::from(path.clone());
+    }
+    if request.version() == Version::HTTP_2 {
+        *request.version_mut() = Version::HTTP_11;
+    }
+    // This node sends "100 Continue" when the body is first read.
+    request.headers_mut().remove(EXPECT);
+}
+
+/// Copies the bytes of an upgraded connection in both directions, until either side ends.
+async fn splice(
+    client: TokioIo<hyper::upgrade::Upgraded>,
+    leader: TokioIo<hyper::upgrade::Upgraded>,
+) {
+    let ((mut from_client, mut to_client), (mut from_leader, mut to_leader)) =
+        (tokio::io::split(client), tokio::io::split(leader));
+    tokio::select! {
+        _ = tokio::io::copy(&mut from_client, &mut to_leader) => {}
+        _ = tokio::io::copy(&mut from_leader, &mut to_client) => {}
+    }
+    let _ = to_client.shutdown().await;
+}

@@ -1,0 +1,141 @@
+//! The routes that each node of a cluster serves itself, because they must work without a leader:
+//! health checks, metrics, the cluster's status and the dashboard's files.
+
+use super::caller::Common;
+use super::input::Json;
+use super::problem::Problem;
+use super::v1::cluster::{ClusterNode, allow_change};
+use super::{dashboard, health, metrics, problem};
+use crate::net::acceptor::Port;
+use crate::net::log::Stranger;
+use crate::telemetry::metrics::of_cluster;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use courant::cluster::{Cluster, ClusterStatus, Logins};
+use courant::{Broker, Credentials, Operation, Principal, Refusal};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+const STATUS: &str = "/v1/cluster";
+const LEAD: &str = "/v1/cluster/lead";
+const REMOVE: &str = "/v1/cluster/remove";
+pub(super) const METRICS: &str = "/metrics";
+
+/// What the routes need to know about a request and the node.
+#[derive(Clone)]
+pub(super) struct Context {
+    pub(super) cluster: Arc<dyn Cluster>,
+    pub(super) logins: Arc<Logins>,
+    pub(super) port: Port,
+    /// The node's broker, while it is the leader.
+    pub(super) broker: Option<Broker>,
+    pub(super) source: IpAddr,
+    pub(super) is_tls: bool,
+}
+
+/// Returns true if one of these routes has the path.
+pub(super) fn has_route(path: &str) -> bool {
+    [STATUS, LEAD, REMOVE, METRICS].contains(&path)
+        || health::PATHS.contains(&path)
+        || dashboard::has_file(path)
+}
+
+pub(super) fn routes() -> Router {
+    let [livez, readyz, cluster] = health::PATHS;
+    dashboard::routes()
+        .route(
+            livez,
+            get(async |Extension(it): Extension<Context>| health::answer(it.cluster.failure())),
+        )
+        .route(readyz, get(async |Extension(it): Extension<Context>| health::answer(it.problems())))
+        .route(
+            cluster,
+            get(async |Extension(it): Extension<Context>| health::answer(it.cluster.unready())),
+        )
+        .route(METRICS, get(cluster_metrics))
+        .route(STATUS, get(async |user: User| user.status().map(axum::Json)))
+        .route(LEAD, post(lead))
+        .route(REMOVE, post(remove))
+        .method_not_allowed_fallback(problem::no_method)
+}
+
+impl Context {
+    fn problems(&self) -> Vec<String> {
+        let of_broker = self.broker.iter().flat_map(Broker::problems).map(str::to_owned);
+        self.cluster.failure().into_iter().chain(of_broker).collect()
+    }
+}
+
+/// The authenticated user of a request.
+struct User {
+    context: Context,
+    principal: Arc<Principal>,
+    namespace: String,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for User {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let context = parts.extensions.get::<Context>().cloned().ok_or(Refusal::Closing)?;
+        if !context.is_tls && context.port.tls().1 {
+            return Err(Refusal::TlsRequired.into());
+        }
+        let (common, mut decoded) = (Common::of(&parts.uri)?, None);
+        let credentials = common.credentials(&parts.headers, &mut decoded)?;
+        let principal =
+            context.logins.login(&credentials, context.source).await.inspect_err(|refusal| {
+                let user = if let Credentials::Password { user, .. } = credentials {
+                    Some(user)
+                } else {
+                    None
+                };
+                context
+                    .port
+                    .log
+                    .refused(Stranger { source: context.source, user, client_id: None }, *refusal);
+            })?;
+        let namespace = common.namespace.unwrap_or_else(|| "/".to_owned());
+        Ok(Self { context, principal, namespace })
+    }
+}
+
+impl User {
+    fn status(&self) -> Result<ClusterStatus, Problem> {
+        let Self { context, principal, namespace } = self;
+        if principal.may_with_all(Operation::Inspect, namespace) {
+            return Ok(context.cluster.status());
+        }
+        let detail = format!(
+            "cannot inspect the cluster: user {:?} lacks the inspect permission for all names in \
+             namespace {namespace:?}. Give the user the monitor role.",
+            principal.name
+        );
+        Err(Problem { detail, ..Refusal::NotAllowed.into() })
+    }
+}
+
+async fn cluster_metrics(user: User) -> Result<Response, Problem> {
+    Ok((metrics::TEXT_FORMAT, metrics::page(of_cluster(&user.status()?))).into_response())
+}
+
+async fn lead(
+    user: User,
+    Json(body): Json<ClusterNode>,
+) -> Result<axum::Json<ClusterStatus>, Problem> {
+    allow_change(&user.principal)?;
+    user.context.cluster.lead(&body.node).await?;
+    Ok(axum::Json(user.context.cluster.status()))
+}
+
+async fn remove(
+    user: User,
+    Json(body): Json<ClusterNode>,
+) -> Result<axum::Json<ClusterStatus>, Problem> {
+    allow_change(&user.principal)?;
+    user.context.cluster.remove(&body.node).await?;
+    Ok(axum::Json(user.context.cluster.status()))
+}

@@ -1,0 +1,80 @@
+//! The routes about the cluster, as a standalone broker serves them. In a cluster, each node serves
+//! them itself (`http/node_routes.rs`).
+
+use crate::http::caller::Caller;
+use crate::http::input::Json;
+use crate::http::problem::{Problem, Refusals};
+use courant::cluster::ClusterStatus;
+use courant::{Operation, Principal, Refusal};
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+/// A member of the cluster.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ClusterNode {
+    /// The node's cluster address or ID, as in `GET /v1/cluster`.
+    pub(crate) node: String,
+}
+
+/// Fails unless the user may change the cluster.
+pub(crate) fn allow_change(principal: &Principal) -> Result<(), Problem> {
+    if principal.may_everywhere(Operation::Configure) {
+        return Ok(());
+    }
+    let detail = format!(
+        "cannot change the cluster: user {:?} lacks the configure permission for all names in all \
+         namespaces. Use an administrator's login.",
+        principal.name
+    );
+    Err(Problem { detail, ..Refusal::NotAllowed.into() })
+}
+
+fn standalone(caller: &Caller) -> Result<axum::Json<ClusterStatus>, Problem> {
+    allow_change(caller.principal())?;
+    Err(Problem::about(Refusal::ClusterConflict, "this broker is standalone"))
+}
+
+/// Get the status of the cluster
+///
+/// Every node responds with its own view, also while there is no leader. The `state` is
+/// `standalone`, `forming`, `healthy`, `degraded`, `no-leader` or `no-majority`. Requires the
+/// inspect permission for the whole namespace.
+#[utoipa::path(
+    get, path = "/v1/cluster", tag = "overview",
+    responses((status = 200, body = Object), (status = "default", response = Refusals))
+)]
+pub(crate) async fn cluster_status(caller: Caller) -> Result<axum::Json<ClusterStatus>, Problem> {
+    caller.session()?.stats().map_err(|refusal| Problem::about(refusal, "the cluster"))?;
+    Ok(axum::Json(ClusterStatus::default()))
+}
+
+/// Make a node the leader
+///
+/// All clients are disconnected once. Returns the new status. Requires the configure permission
+/// for everything.
+#[utoipa::path(
+    post, path = "/v1/cluster/lead", tag = "overview", request_body = ClusterNode,
+    responses((status = 200, body = Object), (status = "default", response = Refusals))
+)]
+pub(crate) async fn lead_cluster(
+    caller: Caller,
+    Json(_): Json<ClusterNode>,
+) -> Result<axum::Json<ClusterStatus>, Problem> {
+    standalone(&caller)
+}
+
+/// Remove a node from the cluster
+///
+/// The request fails if the remaining members that are online would not be a majority. Returns the
+/// new status. Requires the configure permission for everything.
+#[utoipa::path(
+    post, path = "/v1/cluster/remove", tag = "overview", request_body = ClusterNode,
+    responses((status = 200, body = Object), (status = "default", response = Refusals))
+)]
+pub(crate) async fn remove_cluster_node(
+    caller: Caller,
+    Json(_): Json<ClusterNode>,
+) -> Result<axum::Json<ClusterStatus>, Problem> {
+    standalone(&caller)
+}

@@ -1,0 +1,102 @@
+//! Copies bytes between a connection and the tunnel that forwards it to the leader of a cluster.
+
+use crate::net::acceptor::Port;
+use crate::net::linger;
+use crate::net::log::End;
+use crate::net::pipe::FORWARDED_CHUNK_BYTES;
+use crate::net::read_buffer::poll_take;
+use crate::net::socket::{Reader, Writer};
+use axum::body::Bytes;
+use courant::Refusal;
+use courant::cluster::Tunnel;
+use std::future::poll_fn;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::sync::mpsc::{Receiver, Sender};
+
+/// How long one direction may continue after the other one has ended.
+const HALF_CLOSED_MAX: Duration = Duration::from_secs(10);
+
+/// Holds the adapter of the current leadership term while this node is the leader.
+#[derive(Debug)]
+pub(crate) struct Current<T: ?Sized>(RwLock<Option<Arc<T>>>);
+
+impl<T: ?Sized> Default for Current<T> {
+    fn default() -> Self {
+        Self(RwLock::new(None))
+    }
+}
+
+impl<T: ?Sized> Current<T> {
+    pub(crate) fn get(&self) -> Option<Arc<T>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set(&self, adapter: Option<Arc<T>>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = adapter;
+    }
+}
+
+/// Relays a client's connection until the leader closes it or the listener stops.
+pub(crate) async fn socket(mut reader: Reader, writer: Writer, tunnel: Tunnel, port: &Port) {
+    let Tunnel { requests, mut responses } = tunnel;
+    let inbound = async {
+        let copy = |input: &[u8]| (input.len(), Bytes::copy_from_slice(input));
+        let pass = async {
+            while let Some((_, bytes)) =
+                poll_fn(|it| poll_take(&mut reader, it, &mut Vec::new(), copy)).await
+                && requests.send(bytes).await.is_ok()
+            {}
+        };
+        tokio::select! {
+            biased;
+            () = pass => {}
+            () = requests.closed() => {}
+        }
+        drop(requests);
+        tokio::time::sleep(HALF_CLOSED_MAX).await;
+    };
+    let outbound = async {
+        while let Some(bytes) = responses.recv().await {
+            writer.send(&bytes).await;
+        }
+    };
+    let reason = tokio::select! {
+        () = inbound => Refusal::NoLeader,
+        () = outbound => Refusal::NoLeader,
+        () = port.stopped() => Refusal::Closing,
+    };
+    drop(responses);
+    linger::close(&mut reader, &writer, End::Refused(reason)).await;
+}
+
+/// Returns a stream that writes to `outgoing` and reads from `incoming`, and the future that moves
+/// its bytes. Dropping the future closes the stream.
+pub(crate) fn stream(
+    outgoing: Sender<Bytes>,
+    mut incoming: Receiver<Bytes>,
+) -> (DuplexStream, impl Future<Output = ()>) {
+    let (near, far) = tokio::io::duplex(FORWARDED_CHUNK_BYTES);
+    let (mut reader, mut writer) = tokio::io::split(far);
+    let send = async move {
+        let mut buffer = vec![0; FORWARDED_CHUNK_BYTES / 4];
+        while let Ok(count @ 1..) = reader.read(&mut buffer).await {
+            // What a closed tunnel no longer takes is discarded, so that a response can be read.
+            let _ = outgoing.send(Bytes::copy_from_slice(&buffer[..count])).await;
+        }
+    };
+    let receive = async move {
+        while let Some(bytes) = incoming.recv().await
+            && writer.write_all(&bytes).await.is_ok()
+        {}
+        let _ = writer.shutdown().await;
+    };
+    (near, async {
+        let (mut send, mut receive) = (std::pin::pin!(send), std::pin::pin!(receive));
+        tokio::select! {
+            () = &mut send => drop(tokio::time::timeout(HALF_CLOSED_MAX, receive).await),
+            () = &mut receive => drop(tokio::time::timeout(HALF_CLOSED_MAX, send).await),
+        }
+    })
+}

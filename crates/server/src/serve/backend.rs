@@ -1,0 +1,274 @@
+//! What the listeners serve: a standalone broker, or a cluster node that has a broker while it is
+//! the leader.
+
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::Context;
+use courant::access::Revoked;
+use courant::cluster::{Boxed, Frontend, Logins, Origin, Tunnel};
+use courant::{Access, AccessOptions, Broker};
+use courant_cluster::{ClusterOptions, Node};
+use courant_protocols::cluster::Listeners;
+use courant_protocols::http::ProxyOptions;
+use courant_protocols::otlp::{Collector, Exporter, OtlpOptions};
+use courant_protocols::{
+    AmqpOptions, HttpOptions, Listening, MqttOptions, NativeOptions, amqp, http, mqtt, native,
+};
+
+use crate::config::Settings;
+
+/// The timeout for the final export to the collector.
+const EXPORT_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The destination of OpenTelemetry data, and what is exported.
+pub(crate) type Export = (Collector, OtlpOptions);
+
+/// The owner of the data directory.
+pub(crate) enum Backend {
+    Standalone { broker: Broker, exporter: Option<Exporter> },
+    Cluster { node: Node, terms: Arc<Terms> },
+}
+
+/// Prepares the broker of each leadership term, and passes it to the listeners.
+pub(crate) struct Terms {
+    listeners: Listeners,
+    logins: Arc<Logins>,
+    export: Option<Export>,
+    state: Mutex<TermState>,
+}
+
+struct TermState {
+    settings: Settings,
+    broker: Option<Broker>,
+    exporter: Option<Exporter>,
+}
+
+impl Backend {
+    /// Opens or creates the data directory of a standalone broker.
+    pub(crate) async fn standalone(
+        settings: &Settings,
+        access: Access,
+        export: Option<Export>,
+    ) -> anyhow::Result<Self> {
+        let (data, options) = (settings.data.as_path(), settings.broker());
+        #[cfg(feature = "testing")]
+        let opened = crate::serve::fail_point::open(data, options).await;
+        #[cfg(not(feature = "testing"))]
+        let opened = Broker::open(data, options).await;
+        let broker = opened.with_context(|| cannot_open(data))?;
+        configure(&broker, settings);
+        if !settings.access.users.is_empty() {
+            broker.set_access(access);
+        }
+        let exporter = export.map(|(to, options)| Exporter::start(&broker, &to, &options));
+        Ok(Self::Standalone { broker, exporter })
+    }
+
+    /// Starts a cluster node. It takes part in the cluster after [`Self::serve`].
+    pub(crate) async fn cluster(
+        settings: &Settings,
+        cluster: ClusterOptions,
+        access: Access,
+        export: Option<Export>,
+    ) -> anyhow::Result<Self> {
+        #[cfg_attr(not(feature = "testing"), expect(unused_mut, reason = "tests set the clock"))]
+        let mut options = settings.broker();
+        #[cfg(feature = "testing")]
+        {
+            options.testing.clocks = crate::serve::test_clock::clocks();
+        }
+        let node = Node::start(cluster, &settings.data, options).await;
+        let node = node.context("cannot start the cluster node")?;
+        node.set_users(&describe_users(&settings.access));
+        let logins = Arc::new(Logins::new()?);
+        logins.set_access(access);
+        let listeners = Listeners::new(node.cluster(), Arc::clone(&logins));
+        let state =
+            Mutex::new(TermState { settings: settings.clone(), broker: None, exporter: None });
+        Ok(Self::Cluster { node, terms: Arc::new(Terms { listeners, logins, export, state }) })
+    }
+
+    /// Starts the work that must wait until all listeners are open.
+    pub(crate) fn serve(&mut self) {
+        if let Self::Cluster { node, terms } = self {
+            node.serve(Arc::clone(terms) as Arc<dyn Frontend>);
+        }
+    }
+
+    /// Returns the broker. A cluster node has one only while it is the leader.
+    pub(crate) fn broker(&self) -> Option<Broker> {
+        match self {
+            Self::Standalone { broker, .. } => Some(broker.clone()),
+            Self::Cluster { terms, .. } => terms.state().broker.clone(),
+        }
+    }
+
+    /// Waits until the backend has stopped by itself, and returns the reason.
+    pub(crate) async fn failed(&self) -> String {
+        match self {
+            Self::Standalone { broker, .. } => {
+                broker.failed().await;
+                "the broker stopped after a storage failure or an internal error. See the log for \
+                 the cause, and then restart it"
+                    .to_owned()
+            }
+            Self::Cluster { node, .. } => node.failed().await,
+        }
+    }
+
+    /// Applies reloaded settings other than the users.
+    pub(crate) fn set_settings(&self, settings: &Settings) {
+        if let Self::Cluster { terms, .. } = self {
+            terms.state().settings = settings.clone();
+        }
+        self.broker().inspect(|broker| configure(broker, settings));
+    }
+
+    /// Replaces the users with `access`, which was built from `settings`.
+    pub(crate) fn set_access(&self, settings: &Settings, access: Access) -> Revoked {
+        match self {
+            Self::Standalone { broker, .. } => broker.set_access(access),
+            Self::Cluster { node, terms } => {
+                node.set_users(&describe_users(&settings.access));
+                terms.logins.set_access(access);
+                let mut state = terms.state();
+                state.settings = settings.clone();
+                state.broker.as_ref().map(|it| set_users(it, settings)).unwrap_or_default()
+            }
+        }
+    }
+
+    pub(crate) async fn native(&self, options: NativeOptions) -> io::Result<Listening> {
+        match self {
+            Self::Standalone { broker, .. } => native::listen(broker.clone(), options).await,
+            Self::Cluster { terms, .. } => terms.listeners.native(options).await,
+        }
+    }
+
+    pub(crate) async fn amqp(&self, options: AmqpOptions) -> io::Result<Listening> {
+        match self {
+            Self::Standalone { broker, .. } => amqp::listen(broker.clone(), options).await,
+            Self::Cluster { terms, .. } => terms.listeners.amqp(options).await,
+        }
+    }
+
+    pub(crate) async fn mqtt(&self, options: MqttOptions) -> io::Result<Listening> {
+        match self {
+            Self::Standalone { broker, .. } => mqtt::listen(broker.clone(), options).await,
+            Self::Cluster { terms, .. } => terms.listeners.mqtt(options).await,
+        }
+    }
+
+    pub(crate) async fn http(
+        &self,
+        options: HttpOptions,
+        proxy: ProxyOptions,
+        others: &[(&'static str, &Listening)],
+    ) -> io::Result<Listening> {
+        match self {
+            Self::Standalone { broker, .. } => {
+                http::listen_behind_proxy(broker.clone(), options, proxy, others).await
+            }
+            Self::Cluster { terms, .. } => terms.listeners.http(options, proxy).await,
+        }
+    }
+
+    /// Lets another node take over if this one is the leader.
+    pub(crate) async fn step_down(&mut self) {
+        if let Self::Cluster { node, .. } = self {
+            node.step_down().await;
+        }
+    }
+
+    /// Seals the write-ahead log.
+    pub(crate) async fn close(self) -> anyhow::Result<()> {
+        match self {
+            Self::Standalone { broker, exporter } => {
+                let (closed, ()) = tokio::join!(broker.close(), stop_export(exporter));
+                closed.context("cannot close the data directory")
+            }
+            Self::Cluster { node, .. } => {
+                node.stop().await;
+                Ok(())
+            }
+        }
+    }
+}
+
+fn cannot_open(data: &Path) -> String {
+    format!("cannot open the data directory {}", data.display())
+}
+
+async fn stop_export(exporter: Option<Exporter>) {
+    if let Some(exporter) = exporter {
+        exporter.stop(EXPORT_TIME_MAX).await;
+    }
+}
+
+/// Applies the settings that a broker does not take when it opens.
+fn configure(broker: &Broker, settings: &Settings) {
+    broker.set_limits(settings.limits());
+    broker.set_live_wait(settings.limits_live_wait);
+    broker.set_auto_declare(settings.native_auto_declare);
+    broker.persistent().set_session_limits(settings.mqtt_session_limits());
+}
+
+/// Gives the broker of a term its own copy of the users, which were validated when they were loaded.
+fn set_users(broker: &Broker, settings: &Settings) -> Revoked {
+    let options = settings.access.clone();
+    let access = match settings.tls_client_authorities {
+        Some(_) => Access::with_certificates(options),
+        None => Access::new(options),
+    };
+    // invariant: `Config::prepare` has built the same users from the same options.
+    broker.set_access(access.expect("the users are valid"))
+}
+
+/// Describes the users and roles, so that nodes can compare them. The password from the environment
+/// is left out, because each node hashes it with its own salt.
+fn describe_users(access: &AccessOptions) -> String {
+    let AccessOptions { mut users, mut roles } = access.clone();
+    let admin = std::env::var("COURANT_ADMIN_USER").unwrap_or_default();
+    for user in users.iter_mut().filter(|user| user.name == admin.trim()) {
+        user.password_hash = None;
+    }
+    users.sort_by(|one, other| one.name.cmp(&other.name));
+    roles.sort_by(|one, other| one.name.cmp(&other.name));
+    let users = users.into_iter().map(|it| (it.name, it.password_hash, it.token_hashes, it.roles));
+    let roles = roles
+        .into_iter()
+        .map(|it| (it.name, it.namespace, [it.publish, it.consume, it.configure, it.inspect]));
+    serde_json::json!([users.collect::<Vec<_>>(), roles.collect::<Vec<_>>()]).to_string()
+}
+
+impl Terms {
+    fn state(&self) -> MutexGuard<'_, TermState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Frontend for Terms {
+    fn start(&self, broker: Broker) -> Boxed<'_, ()> {
+        let mut state = self.state();
+        configure(&broker, &state.settings);
+        set_users(&broker, &state.settings);
+        state.exporter =
+            self.export.as_ref().map(|(to, options)| Exporter::start(&broker, to, options));
+        state.broker = Some(broker.clone());
+        Box::pin(self.listeners.start(broker))
+    }
+
+    fn stop(&self) {
+        self.listeners.stop();
+        let mut state = self.state();
+        state.broker = None;
+        tokio::spawn(stop_export(state.exporter.take()));
+    }
+
+    fn accept(&self, origin: Origin) -> Option<Tunnel> {
+        self.listeners.accept(origin)
+    }
+}
