@@ -118,6 +118,11 @@ impl Amqp {
         self.say(0, MethodId(10, 31), |it| it.u16(2047).u32(FRAME_MAX).u16(0))
     }
 
+    /// Limits how long a read waits.
+    pub fn set_timeout(&self, timeout: Duration) -> Result<()> {
+        Ok(self.stream.set_read_timeout(Some(timeout))?)
+    }
+
     /// Sends bytes.
     pub fn send(&mut self, bytes: &[u8]) -> Result<()> {
         Ok(self.stream.write_all(bytes)?)

@@ -31,6 +31,11 @@ impl Http {
         })
     }
 
+    /// Limits how long a read waits.
+    pub fn set_timeout(&self, timeout: Duration) -> Result<()> {
+        Ok(self.stream.get_ref().set_read_timeout(Some(timeout))?)
+    }
+
     /// Sends bytes.
     pub fn send(&mut self, bytes: &[u8]) -> Result<()> {
         Ok(self.stream.get_mut().write_all(bytes)?)

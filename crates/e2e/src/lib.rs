@@ -7,8 +7,8 @@
 //! [`server`] starts and stops a broker, [`client`] connects to it over a raw socket, and [`cli`]
 //! runs its CLI. [`broker`] combines all three for a test. [`curl`] and [`browser`] test HTTP, and
 //! [`amqp`] tests AMQP. [`stamp`] creates self-verifying messages, [`oracle`] checks the
-//! deliveries, and [`counts`] holds its results. [`campaign`] repeatedly kills a broker under load
-//! and consults the oracle.
+//! deliveries, and [`campaign`] repeatedly kills a broker under load and consults the oracle.
+//! [`cluster`] runs several brokers as one cluster.
 
 pub mod amqp;
 pub mod binary;
@@ -18,7 +18,7 @@ pub mod campaign;
 pub mod capture;
 pub mod cli;
 pub mod client;
-pub mod counts;
+pub mod cluster;
 pub mod curl;
 pub mod figures;
 pub mod http;

@@ -14,6 +14,7 @@ use clap::Parser;
 use courant_e2e::campaign;
 use courant_e2e::figures::Figures;
 use courant_e2e::progress::bar;
+use courant_e2e::scenario::cluster::{self, join, sandbox};
 use courant_e2e::scenario::{abuse, backlog, backup, fulldisk, outages, scale, volume};
 
 #[derive(Parser)]
@@ -34,6 +35,12 @@ enum Campaign {
     Outages(outages::Plan),
     /// What one more costs where there are very many queues, bindings, topics or connections
     Scale(scale::Plan),
+    /// Kills, partitions and disk faults in clusters under load, with a history checker
+    Cluster(cluster::Plan),
+    /// Inject consensus bugs into clusters, and verify that the history checker finds them
+    ClusterBugs(cluster::BugPlan),
+    /// Memory of a node that joins a cluster with a long backlog, while clients keep working
+    ClusterJoin(join::Plan),
 }
 
 /// Exit code where the machine does not allow it.
@@ -46,6 +53,15 @@ fn main() -> Result<ExitCode> {
         writeln!(stderr, "NOTHING WAS TESTED: {why}")?;
         return Ok(ExitCode::from(NOT_HERE));
     }
+    let mut words: Vec<_> = std::env::args().skip(1).collect();
+    let has_seed = words.iter().any(|word| word.starts_with("--seed"));
+    if let Some(seed) = campaign.seed().filter(|_| !has_seed) {
+        words.push(format!("--seed={seed}"));
+    }
+    if matches!(campaign, Campaign::Cluster(_) | Campaign::ClusterBugs(_)) && !sandbox::is_inside()
+    {
+        return sandbox::enter(&words);
+    }
     let folder = tempfile::tempdir()?;
     match campaign.run(folder.path()) {
         Ok(figures) => {
@@ -55,10 +71,6 @@ fn main() -> Result<ExitCode> {
             }
         }
         Err(error) => writeln!(stderr, "{error:#}")?,
-    }
-    let mut words: Vec<_> = std::env::args().skip(1).collect();
-    if let Some(seed) = campaign.seed().filter(|_| !words.iter().any(|word| word == "--seed")) {
-        words.push(format!("--seed {seed}"));
     }
     writeln!(stderr, "data kept in {}", folder.keep().display())?;
     writeln!(stderr, "repeat with: cargo xtask {}", words.join(" "))?;
@@ -71,6 +83,7 @@ impl Campaign {
         match self {
             Self::Powercut(_) => courant_faultfs::mount::why_not(),
             Self::Fulldisk(plan) => volume::why_not(plan.on),
+            Self::Cluster(_) | Self::ClusterBugs(_) => sandbox::why_not(),
             _ => None,
         }
     }
@@ -80,7 +93,13 @@ impl Campaign {
             Self::Kill9(plan) | Self::Powercut(plan) => Some(plan.seed),
             Self::Fulldisk(plan) => Some(plan.seed),
             Self::Outages(plan) => Some(plan.seed),
-            Self::Backlog(_) | Self::Backup(_) | Self::Abuse(_) | Self::Scale(_) => None,
+            Self::Cluster(plan) => Some(plan.seed),
+            Self::ClusterBugs(plan) => Some(plan.seed),
+            Self::Backlog(_)
+            | Self::Backup(_)
+            | Self::Abuse(_)
+            | Self::Scale(_)
+            | Self::ClusterJoin(_) => None,
         }
     }
 
@@ -98,6 +117,9 @@ impl Campaign {
             Self::Abuse(plan) => abuse::run(plan, data, &bar("start")),
             Self::Outages(plan) => outages::run(plan, data, &bar("outages")),
             Self::Scale(plan) => scale::run(plan, folder, &bar("scale")),
+            Self::Cluster(plan) => cluster::run(plan, folder, &bar("faults")),
+            Self::ClusterBugs(plan) => cluster::find_bugs(plan, folder),
+            Self::ClusterJoin(plan) => join::run(plan, &bar("messages")),
         }
     }
 }

@@ -147,6 +147,11 @@ impl Mqtt {
         Ok(self.expect(PacketKind::PubAck)?.body.get(2).copied().unwrap_or(0))
     }
 
+    /// Limits how long a read waits.
+    pub fn set_timeout(&self, timeout: Duration) -> Result<()> {
+        Ok(self.stream.set_read_timeout(Some(timeout))?)
+    }
+
     /// Sends bytes.
     pub fn send(&mut self, bytes: &[u8]) -> Result<()> {
         Ok(self.stream.write_all(bytes)?)

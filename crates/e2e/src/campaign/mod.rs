@@ -29,9 +29,9 @@ use std::path::Path;
 use anyhow::{Result, anyhow};
 use indicatif::ProgressBar;
 
-use crate::counts::Counts;
 use crate::figures::Figures;
 use crate::oracle::Fault;
+use crate::oracle::counts::Counts;
 use data_disk::SeededFault;
 use directory::Directory;
 use point::Points;

@@ -3,6 +3,7 @@
 pub mod abuse;
 pub mod backlog;
 pub mod backup;
+pub mod cluster;
 pub mod fulldisk;
 pub mod memory_group;
 pub mod outages;

@@ -18,13 +18,15 @@
 //! - *ids reused*: two messages share an ID, one message has two IDs, or two deliveries share a
 //!   handle.
 
+pub mod counts;
+
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use courant_wire::{Handle, MessageId};
 
-use crate::counts::Counts;
 use crate::stamp::{Origin, Stamp, StampError};
+use counts::Counts;
 
 /// Faults of one kind kept with their details; all are counted.
 const FAULTS_KEPT_MAX: usize = 8;
