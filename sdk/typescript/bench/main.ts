@@ -13,8 +13,8 @@ import type { Result } from "./run.js";
 
 const { values } = parseArgs({
   options: {
-    messages: { type: "string", default: "300000" },
-    rounds: { type: "string", default: "5" },
+    messages: { type: "string", default: "100000" },
+    rounds: { type: "string", default: "3" },
   },
 });
 
