@@ -11,6 +11,7 @@ use super::store::{Missing, Peers, Proposer, ReplicatedStore, Shared};
 use crate::broker::Broker;
 use crate::broker::open::Resumed;
 use crate::clock::{Clock, ClusterClock, Stopwatch};
+use crate::delivery::outbox::Outbox;
 use crate::error::OpenError;
 use crate::jobs::compaction::{self, Bounds, Upkeep};
 use crate::jobs::shutdown::Shutdown;
@@ -296,7 +297,7 @@ impl Broker {
         let (shard, watch) = (self.shard(), Stopwatch::start());
         let is_busy = || {
             let state = shard.lock();
-            let is_mqtt = |outbox: &Arc<crate::Outbox>| outbox.client().door == "mqtt";
+            let is_mqtt = |outbox: &Arc<Outbox>| outbox.client().door == "mqtt";
             state.engine.open_deliveries() > 0 || state.outboxes().iter().any(is_mqtt)
         };
         while is_busy() && u128::from(watch.passed_ms()) < HANDOVER_STEP.as_millis() {

@@ -150,8 +150,8 @@ impl RaftNetworkV2<Types> for Peer {
         let needed = requests.enumerate().filter_map(|(nth, request)| {
             future::ready((nth == 0 || !request.entries.is_empty()).then(|| Append::from(request)))
         });
-        // hyper polls the requests in its own task, which may outlive a failed call. That task would
-        // keep openraft's state locked, so it has to end together with the responses.
+        // hyper polls the requests in its own task, which may outlive a failed call. That task
+        // would keep openraft's state locked, so it has to end together with the responses.
         let (guard, ended) = tokio::sync::oneshot::channel::<()>();
         let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
         tokio::spawn(async move {

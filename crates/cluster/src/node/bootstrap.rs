@@ -118,7 +118,8 @@ async fn discover(core: &Arc<Core>) -> Result<(), ClusterError> {
             Plan::Join { cluster, .. } => {
                 let mut identity = Identity::new(cluster, &core.options.address)?;
                 tracing::info!(cluster = show(cluster), "joining the cluster");
-                if Bug::ReusedId.is_on() && is_known(core, identity.node) {
+                // Forming a cluster takes fewer entries, so this node was a member before.
+                if Bug::ReusedId.is_on() && core.peers.online().iter().any(|it| it.applied > 20) {
                     identity.joined = Some(0);
                 }
                 return begin(core, identity, None).await;
@@ -126,13 +127,6 @@ async fn discover(core: &Arc<Core>) -> Result<(), ClusterError> {
         }
         tokio::time::sleep(POLL).await;
     }
-}
-
-/// Returns true if a peer has members already, unless it says that this ID is not among them.
-fn is_known(core: &Core, id: u64) -> bool {
-    let lacks_it =
-        |hello: &Arc<Hello>| hello.leading.as_ref().is_some_and(|it| !it.lags.contains_key(&id));
-    !core.peers.online().iter().any(lacks_it)
 }
 
 /// Decides what a node that is not a member does next.

@@ -15,6 +15,7 @@ use crate::sync::{blocking, lock};
 use bytes::Bytes;
 use courant::cluster::{Frontend, Proposer};
 use courant::{Broker, OpenError};
+use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::impls::ProgressResponder;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -202,9 +203,23 @@ impl Term {
     /// Returns true once an entry has been committed and applied.
     async fn commit(&self, entry: Bytes) -> bool {
         let write = async {
-            let (responder, done) = ProgressResponder::complete_only();
-            let write = self.raft.write(Payload(entry)).with_leader(self.id).responder(responder);
-            write.await.is_ok() && (Bug::EarlyConfirm.is_on() || matches!(done.await, Ok(Ok(_))))
+            loop {
+                let (responder, done) = ProgressResponder::complete_only();
+                let write = self.raft.write(Payload(entry.clone())).with_leader(self.id);
+                let is_sent = write.responder(responder).await.is_ok();
+                if !is_sent || Bug::EarlyConfirm.is_on() {
+                    return is_sent;
+                }
+                match done.await {
+                    // Raft has not appended the entry, so another attempt cannot duplicate it.
+                    Ok(Err(ClientWriteError::ForwardToLeader(it)))
+                        if it.reason == ForwardReason::LeaseExpired =>
+                    {
+                        sleep(RETRY).await
+                    }
+                    done => return matches!(done, Ok(Ok(_))),
+                }
+            }
         };
         self.while_leading(write).await == Some(true)
     }

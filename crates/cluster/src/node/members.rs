@@ -120,7 +120,8 @@ pub(super) async fn add(core: &Core, member: &Member, join: Join) -> Result<u64,
     let hello = timeout(CHANGE_TIMEOUT, client.call(Method::Hello, ())).await;
     if !matches!(hello, Ok(Ok(crate::net::messages::Hello { node: found, .. })) if found == node) {
         return Err(Status::unavailable(format!(
-            "the leader cannot reach this node at {address}. Check cluster.address and cluster.listen"
+            "the leader cannot reach this node at {address}. Check cluster.address and \
+             cluster.listen"
         )));
     }
     let _changing = member.changing.lock().await;

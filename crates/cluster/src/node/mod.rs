@@ -5,7 +5,7 @@
 //! | File | Task |
 //! | --- | --- |
 //! | `bootstrap.rs` | Creates or joins the cluster, and starts Raft |
-//! | `watch.rs` | Follows Raft's state, greets the other nodes, and checks the clocks and the disk |
+//! | `watch.rs` | Follows Raft's state, greets the other nodes, and checks clocks and disks |
 //! | `leader.rs` | Runs a broker during each leadership term |
 //! | `members.rs` | Adds, promotes, replaces and removes members |
 //! | `upkeep.rs` | Writes checkpoints and purges the Raft log |

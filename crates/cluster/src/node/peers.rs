@@ -130,8 +130,8 @@ fn check(hello: Hello, address: &str, cluster: u64) -> Result<Hello, Status> {
         )))
     } else if cluster != 0 && hello.cluster != 0 && hello.cluster != cluster {
         Err(Status::failed_precondition(
-            "it belongs to another cluster. Correct cluster.peers, or start that node with an empty \
-             data directory",
+            "it belongs to another cluster. Correct cluster.peers, or start that node with an \
+             empty data directory",
         ))
     } else {
         Ok(hello)

@@ -117,13 +117,18 @@ pub(super) fn report(core: &Core) -> ClusterStatus {
     status.nodes = nodes(core, &peers, leader);
     let is_healthy = |node: &NodeStatus| {
         let is_current = node.online && !node.repairing && node.lag.is_none_or(|it| it <= LAG_MAX);
-        node.role == NodeRole::Peer || node.role != NodeRole::Joining && is_current
+        match node.role {
+            // A configured peer that is online is about to join.
+            NodeRole::Peer => !node.online,
+            NodeRole::Joining => false,
+            _ => is_current,
+        }
     };
     status.state = if leader.is_none() {
         let (state, problem) = without_leader(core);
         status.problems.push(problem);
         state
-    } else if status.nodes.iter().all(is_healthy) {
+    } else if status.nodes.iter().all(is_healthy) && unready(core).is_none() {
         ClusterState::Healthy
     } else {
         ClusterState::Degraded

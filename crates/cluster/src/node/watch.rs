@@ -5,7 +5,7 @@ use super::status;
 use crate::clock::{self, Instant};
 use crate::error::ClusterError;
 use crate::net::wire::Target;
-use crate::raft::types::{LEASE, LeaderId};
+use crate::raft::types::{LeaderId, QUORUM_TIMEOUT};
 use crate::sync::lock;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
@@ -49,13 +49,14 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
 fn follow_leader(core: &Core, member: &Member, elected: &mut Option<(LeaderId, Instant)>) {
     let (leader, own, is_acked) = member.metrics(|metrics| {
         let own = metrics.state.is_leader().then_some(metrics.vote.leader_id);
-        let is_acked = metrics.last_quorum_acked.is_some_and(|then| then.elapsed() <= LEASE);
+        let is_acked =
+            metrics.last_quorum_acked.is_some_and(|then| then.elapsed() <= QUORUM_TIMEOUT);
         (metrics.current_leader, own, is_acked)
     });
     if elected.map(|(id, _)| id) != own {
         *elected = own.map(|id| (id, clock::now()));
     }
-    let is_fresh = is_acked || clock::is_within(elected.map(|(_, then)| then), LEASE);
+    let is_fresh = is_acked || clock::is_within(elected.map(|(_, then)| then), QUORUM_TIMEOUT);
     update(&core.leading, own.filter(|_| is_fresh || member.voters() == [member.id]));
     if update(&core.leader, leader)
         && let Some(leader) = leader

@@ -1,9 +1,9 @@
 //! The state machine, which passes committed entries to the node's [`Replica`].
 //!
-//! The write-ahead log (WAL) is synced lazily. A [`Checkpoint`] in the Raft log states how far it is
-//! known to be durable. After a restart, openraft applies the entries after the checkpoint again,
-//! and the replica skips those that it has. A Raft snapshot is a checkpoint together with the WAL as
-//! it is when it is copied, which may be ahead of the checkpoint for the same reason.
+//! The write-ahead log (WAL) is synced lazily. A [`Checkpoint`] in the Raft log states how far it
+//! is known to be durable. After a restart, openraft applies the entries after the checkpoint
+//! again, and the replica skips those that it has. A Raft snapshot is a checkpoint together with
+//! the WAL as it is when it is copied, which may be ahead of the checkpoint for the same reason.
 //!
 //! Without a usable replica, entries are counted but not applied, and no checkpoint is written. The
 //! Raft log therefore keeps them until a copy from another node has been installed.

@@ -8,8 +8,11 @@ use std::time::Duration;
 const HEARTBEAT_MS: u64 = 100;
 const ELECTION_MIN_MS: u64 = 500;
 const ELECTION_MAX_MS: u64 = 1_000;
-/// How long a leader continues without a response from a majority.
+/// How long Raft accepts entries without a response from a majority.
 pub(crate) const LEASE: Duration = Duration::from_millis(ELECTION_MAX_MS);
+/// How long a leader keeps its clients without a response from a majority. It is longer than the
+/// lease, because ending a term costs more than a short stall.
+pub(crate) const QUORUM_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// A batch of the broker's records. An empty one marks the clean end of a leadership term.
 #[derive(Clone, Default, PartialEq, Eq)]

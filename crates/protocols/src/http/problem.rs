@@ -135,6 +135,35 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
     })
 }
 
+/// Returns true if the request conflicts with the current state.
+fn is_conflict(refusal: Refusal) -> bool {
+    matches!(
+        refusal,
+        // The binding does not fit the type of the exchange.
+        Refusal::BadBinding
+            | Refusal::DeclaredOtherwise
+            | Refusal::QueueExists
+            | Refusal::NothingRetained
+            | Refusal::QueueNotEmpty
+            | Refusal::QueueInUse
+            | Refusal::QueueExclusive
+            | Refusal::ExchangeInUse
+            | Refusal::ExchangeInternal
+            | Refusal::QueueFull
+            | Refusal::SubscriptionExists
+            | Refusal::NotOpen
+            | Refusal::Ambiguous
+            | Refusal::TooManyQueues
+            | Refusal::TooManyExchanges
+            | Refusal::TooManyBindings
+            | Refusal::NamespaceQuota
+            | Refusal::PolicyConflict
+            | Refusal::NotDeadLetter
+            | Refusal::ClusterConflict
+            | Refusal::TooManyTargets
+    )
+}
+
 /// Returns the HTTP status of an error.
 fn status(refusal: Refusal) -> StatusCode {
     match refusal {
@@ -157,28 +186,7 @@ fn status(refusal: Refusal) -> StatusCode {
         Refusal::FrameTooLarge | Refusal::MessageTooLarge | Refusal::MessageTooLargeForQueue => {
             StatusCode::PAYLOAD_TOO_LARGE
         }
-        // The binding does not fit the type of the exchange.
-        Refusal::BadBinding
-        | Refusal::DeclaredOtherwise
-        | Refusal::QueueExists
-        | Refusal::NothingRetained
-        | Refusal::QueueNotEmpty
-        | Refusal::QueueInUse
-        | Refusal::QueueExclusive
-        | Refusal::ExchangeInUse
-        | Refusal::ExchangeInternal
-        | Refusal::QueueFull
-        | Refusal::SubscriptionExists
-        | Refusal::NotOpen
-        | Refusal::Ambiguous
-        | Refusal::TooManyQueues
-        | Refusal::TooManyExchanges
-        | Refusal::TooManyBindings
-        | Refusal::NamespaceQuota
-        | Refusal::PolicyConflict
-        | Refusal::NotDeadLetter
-        | Refusal::ClusterConflict
-        | Refusal::TooManyTargets => StatusCode::CONFLICT,
+        refusal if is_conflict(refusal) => StatusCode::CONFLICT,
         Refusal::BadCredentials | Refusal::CredentialsRequired | Refusal::AccessRevoked => {
             StatusCode::UNAUTHORIZED
         }

@@ -59,7 +59,7 @@ pub(crate) fn of_cluster(status: &ClusterStatus) -> Vec<Metric> {
     let members = || status.nodes.iter().filter(|node| node.role != NodeRole::Peer);
     let per_node = |name: &str, help: &str, value: fn(&NodeStatus) -> Option<u64>| {
         let label = |node: &NodeStatus| Labels::from([("node", node.address.clone())]);
-        // While a node replaces another one, both have the same address. The one that is online wins.
+        // A node and its replacement have the same address. The one that is online wins.
         let mut nodes: Vec<_> = members().collect();
         nodes.sort_by_key(|node| (&node.address, !node.online));
         nodes.dedup_by_key(|node| &node.address);

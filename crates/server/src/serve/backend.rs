@@ -216,7 +216,7 @@ fn configure(broker: &Broker, settings: &Settings) {
     broker.persistent().set_session_limits(settings.mqtt_session_limits());
 }
 
-/// Gives the broker of a term its own copy of the users, which were validated when they were loaded.
+/// Gives the broker of a term its own copy of the users, which were validated on loading.
 fn set_users(broker: &Broker, settings: &Settings) -> Revoked {
     let options = settings.access.clone();
     let access = match settings.tls_client_authorities {

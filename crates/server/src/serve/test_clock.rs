@@ -1,5 +1,5 @@
 //! A wall clock that end-to-end tests control. `COURANT_CLOCK` names a file that contains the Unix
-//! time in milliseconds, and `COURANT_CLOCK_OFFSET_MS` shifts the clock. Releases do not include it.
+//! time in milliseconds, and `COURANT_CLOCK_OFFSET_MS` shifts the clock. No release includes it.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;
