@@ -1,0 +1,117 @@
+package courant
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+// A Client is a connection to a broker, which it restores after a failure. It is safe for
+// concurrent use.
+type Client struct {
+	settings *settings
+	link     *link
+	live     liveSet
+	replies  requester
+	// life ends when the client is closed.
+	life context.Context
+	end  context.CancelFunc
+}
+
+// Connect connects to a broker. The URL has the form
+//
+//	courant://user:password@host1,host2:7530/namespace
+//
+// Only one host is required, each host has its own port, and the scheme courants selects TLS. If
+// url is empty, Connect uses the environment variable COURANT_URL, or else the local broker.
+//
+// Connect tries the addresses in order, once each. It keeps trying only while a cluster has no
+// leader. The context limits this call, and has no effect afterward.
+func Connect(ctx context.Context, url string, options ...Option) (*Client, error) {
+	s, err := newSettings(url, options)
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{settings: s}
+	c.replies.setup = make(chan struct{}, 1)
+	c.live.entries = map[uint32]*liveEntry{}
+	c.link = newLink(s, newSender(clientPolicy), c.live.receive, c.live.restore)
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	first, err := c.link.dialer.dial(ctx)
+	for attempt := 1; errors.Is(err, ErrNoLeader) && sleep(ctx, reconnectDelay(attempt)); attempt++ {
+		var latest error
+		if first, latest = c.link.dialer.dial(ctx); latest == nil || ctx.Err() == nil {
+			err = latest
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.life, c.end = context.WithCancel(context.Background())
+	c.link.start(c.life, first)
+	return c, nil
+}
+
+// Close closes the connection, and ends the client's subscriptions, publishers and workers. Their
+// unconfirmed messages fail with [ErrClosed], so close each [Publisher] first.
+func (c *Client) Close() error {
+	c.end()
+	c.link.close()
+	return nil
+}
+
+// limit applies the client's timeout to a context that has no deadline.
+func (c *Client) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, c.settings.timeout)
+}
+
+// call sends a request once there is a connection. If the connection ends before the reply, it
+// repeats the request only if that is safe.
+func (c *Client) call(ctx context.Context, repeatable bool, encode encoder) ([]byte, error) {
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	for current := (*conn)(nil); ; {
+		var err error
+		if current, err = c.link.wait(ctx, current); err != nil {
+			return nil, err
+		}
+		body, err := current.call(ctx, encode)
+		if !isLost(err) || !repeatable && errors.Is(err, ErrOutcomeUnknown) {
+			return body, err
+		}
+	}
+}
+
+// Publish sends a message and waits for its confirm. By default, the message is then on disk.
+// Concurrent calls share frames and disk syncs.
+//
+// Until ctx ends, Publish resends the message after a lost connection, and waits for a broker that
+// is low on memory or disk space. The error is a [*PublishError], unless the message is invalid.
+func (c *Client) Publish(
+	ctx context.Context, to string, value any, options ...PublishOption,
+) (Confirm, error) {
+	m, err := c.prepare(ctx, to, value, options)
+	if err != nil {
+		return Confirm{}, err
+	}
+	if err := ctx.Err(); err != nil {
+		return Confirm{}, m.end(err)
+	}
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	done := make(chan struct{})
+	m.finish = func(*outgoing) { close(done) }
+	c.link.sender.add(m)
+	select {
+	case <-done:
+	case <-ctx.Done():
+		cause := fmt.Errorf("no confirm: %w", c.link.explain(ctx.Err()))
+		c.link.sender.cancel(m, cause)
+		<-done
+	}
+	return m.confirm, m.end(m.err)
+}

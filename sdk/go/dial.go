@@ -1,0 +1,125 @@
+package courant
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"time"
+
+	"example.com/courant/internal/wire"
+)
+
+// A cluster node holds a login for up to 5 seconds while it waits for a leader.
+const leaderWait = 5 * time.Second
+
+// A dialer opens connections that have the same purpose.
+type dialer struct {
+	*settings
+	// idle is the silence that the broker must tolerate.
+	idle    time.Duration
+	receive receiver
+}
+
+func (d dialer) login() []byte {
+	login := map[string]any{
+		"client_id": d.clientID, "duplicates": true,
+		"idle_ms": max(d.idle, time.Second).Milliseconds(),
+	}
+	if d.user != "" {
+		login["user"], login["password"] = d.user, d.password
+	}
+	if d.token != "" {
+		login["token"] = d.token
+	}
+	if d.namespace != "" {
+		login["namespace"] = d.namespace
+	}
+	if d.declare != nil {
+		login["declare"] = *d.declare
+	}
+	encoded, _ := json.Marshal(login) // Strings, numbers and Booleans cannot fail.
+	return encoded
+}
+
+func (d dialer) dialOne(ctx context.Context, address string) (*conn, error) {
+	tcp := &net.Dialer{Timeout: d.dialTimeout}
+	dial := tcp.DialContext
+	if d.secure {
+		dial = (&tls.Dialer{NetDialer: tcp, Config: d.tls}).DialContext
+	}
+	socket, err := dial(ctx, "tcp", address)
+	if err != nil {
+		return nil, &ConnectionError{Address: address, Err: err}
+	}
+	c := newConn(socket, address, d.settings, d.receive)
+	ctx, cancel := context.WithTimeout(ctx, d.dialTimeout+leaderWait)
+	defer cancel()
+	login := d.login()
+	_, err = c.call(ctx, func(b []byte, req uint32) []byte {
+		return wire.AppendConnect(b, req, login)
+	})
+	if err == nil {
+		return c, nil
+	}
+	c.close(fmt.Errorf("no response to the login: %w", ctx.Err()))
+	if rejected := (*Error)(nil); errors.As(err, &rejected) {
+		return nil, fmt.Errorf("cannot log in to %s: %w", address, rejected)
+	}
+	return nil, c.err
+}
+
+// dial tries each address once, in order.
+func (d dialer) dial(ctx context.Context) (*conn, error) {
+	var failures []error
+	for _, address := range d.addresses {
+		c, err := d.dialOne(ctx, address)
+		if err == nil || isPermanent(err) {
+			return c, err
+		}
+		failures = append(failures, err)
+	}
+	return nil, errors.Join(failures...)
+}
+
+// redial dials until it succeeds, the broker rejects the login or ctx ends. It passes each
+// temporary failure to report.
+func (d dialer) redial(ctx context.Context, report func(error)) (*conn, error) {
+	for attempt := 1; ; attempt++ {
+		c, err := d.dial(ctx)
+		if err == nil || isPermanent(err) {
+			return c, err
+		}
+		if attempt == 1 && ctx.Err() == nil {
+			d.log.Warn("courant: cannot reach the broker; retrying", "error", err)
+		}
+		report(err)
+		if !sleep(ctx, reconnectDelay(attempt)) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+func reconnectDelay(attempt int) time.Duration {
+	return backoff(attempt, 50*time.Millisecond, 2*time.Second)
+}
+
+// backoff doubles first for each attempt after the first, up to limit. It then shortens the result
+// randomly by up to half.
+func backoff(attempt int, first, limit time.Duration) time.Duration {
+	delay := min(first<<min(max(attempt-1, 0), 20), limit)
+	return delay - rand.N(delay/2)
+}
+
+// sleep returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,3 @@
+module example.com/courant
+
+go 1.23

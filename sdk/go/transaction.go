@@ -1,0 +1,111 @@
+package courant
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"example.com/courant/internal/wire"
+)
+
+// A Transaction collects publishes and acks, which the broker applies atomically. Nothing is sent
+// before Commit, so there is nothing to roll back. It is not safe for concurrent use.
+type Transaction struct {
+	client   *Client
+	messages []*outgoing
+	leases   []*lease
+	// err is the first error, which also fails Commit.
+	err error
+}
+
+// Delivered is any [*Message].
+type Delivered interface{ held() *lease }
+
+func (m *Message[T]) held() *lease { return m.lease }
+
+// Begin starts a transaction. It can hold 10,000 operations and 16 MiB.
+func (c *Client) Begin() *Transaction { return &Transaction{client: c} }
+
+// Publish adds a message. If the message is invalid, Commit returns the error.
+func (t *Transaction) Publish(ctx context.Context, to string, value any, options ...PublishOption) {
+	if t.err != nil {
+		return
+	}
+	var m *outgoing
+	if m, t.err = t.client.prepare(ctx, to, value, options); t.err == nil {
+		t.messages = append(t.messages, m)
+	}
+}
+
+// Ack adds the ack of a message that a handler is processing. The commit fails if its lease has
+// been lost. After a commit, the handler's result no longer affects the message.
+func (t *Transaction) Ack(m Delivered) {
+	l := m.held()
+	switch {
+	case t.err != nil:
+	case l == nil:
+		t.err = invalid("ack: the message does not come from a worker")
+	case len(t.leases) > 0 && t.leases[0].conn != l.conn:
+		t.err = invalid("ack: the messages of a transaction must come from the same worker")
+	default:
+		t.leases = append(t.leases, l)
+	}
+}
+
+// Commit applies all operations or none, and returns once they are on disk. It never repeats a
+// transaction: if the connection is lost before the reply, the error matches [ErrOutcomeUnknown].
+func (t *Transaction) Commit(ctx context.Context) error {
+	err := t.err
+	if err == nil && len(t.messages)+len(t.leases) > 0 {
+		err = t.send(ctx)
+	}
+	for _, m := range t.messages {
+		if m.endSpan != nil {
+			m.endSpan(err)
+		}
+	}
+	t.messages, t.leases, t.err = nil, nil, fmt.Errorf("the transaction is %w", ErrClosed)
+	if err != nil {
+		return fmt.Errorf("cannot commit: %w", err)
+	}
+	return nil
+}
+
+func (t *Transaction) send(ctx context.Context) error {
+	var frames []byte
+	for _, m := range t.messages {
+		frames = wire.End(append(wire.BeginPublish(frames, 0, m.flags, m.to), m.data...), len(frames))
+	}
+	for _, l := range t.leases {
+		frames = wire.AppendSettle(frames, 0, wire.Verdict{Action: wire.Ack}, l.Handle)
+	}
+	if len(frames)+4 > wire.ClientFrameMax {
+		return invalid("transaction: it has %d bytes, and the limit is 16 MiB", len(frames))
+	}
+	encode := func(b []byte, req uint32) []byte { return wire.AppendCommit(b, req, frames) }
+	if len(t.leases) == 0 {
+		_, err := t.client.call(ctx, false, encode)
+		return err
+	}
+	ctx, cancel := t.client.limit(ctx)
+	defer cancel()
+	// An extension that follows the commit would fail, and look like a lost lease.
+	t.markCommitting(true)
+	_, err := t.leases[0].conn.call(ctx, encode)
+	if err != nil {
+		t.markCommitting(false)
+	}
+	if isLost(err) && !errors.Is(err, ErrOutcomeUnknown) {
+		return fmt.Errorf("%w: %w", ErrLeaseLost, err)
+	}
+	return err
+}
+
+func (t *Transaction) markCommitting(committing bool) {
+	w := t.leases[0].worker
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, l := range t.leases {
+		l.committing = committing
+	}
+}

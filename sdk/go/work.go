@@ -1,0 +1,177 @@
+package courant
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"time"
+
+	"example.com/courant/internal/wire"
+)
+
+const defaultLease = time.Minute
+
+// A Handler processes one message. Its result decides what happens to the message:
+//
+//   - nil acks it.
+//   - An error from [Reject] dead-letters it without a retry.
+//   - An error from [Snooze] redelivers it later, without counting a failed attempt.
+//   - Any other error, or a panic, nacks it. The retry delay comes from the queue's settings, or
+//     else starts at 1 second and doubles up to 5 minutes, with jitter.
+//
+// The worker cancels ctx with the cause [ErrLeaseLost], [ErrHandlerTimeout] or [ErrShutdown].
+type Handler[T any] func(ctx context.Context, m *Message[T]) error
+
+// A RejectError makes a worker reject a message. See [Reject].
+type RejectError struct{ Err error }
+
+// Reject marks a handler's error as permanent, so that the message is dead-lettered without a
+// retry. The text of err is stored as the reason.
+func Reject(err error) error { return &RejectError{err} }
+
+func (e *RejectError) Error() string {
+	if e.Err == nil {
+		return "rejected"
+	}
+	return e.Err.Error()
+}
+
+// Unwrap returns the cause.
+func (e *RejectError) Unwrap() error { return e.Err }
+
+// A SnoozeError makes a worker postpone a message. See [Snooze].
+type SnoozeError struct{ Delay time.Duration }
+
+// Snooze returns an error that has the message redelivered after delay. It does not count as a
+// failed attempt.
+func Snooze(delay time.Duration) error { return &SnoozeError{delay} }
+
+func (e *SnoozeError) Error() string { return fmt.Sprintf("snoozed for %v", e.Delay) }
+
+// A WorkOption configures [Work].
+type WorkOption func(*workSettings)
+
+type workSettings struct {
+	concurrency, buffer          int
+	lease, handlerTimeout, grace time.Duration
+	subscriber, key              string
+}
+
+// Concurrency sets the number of handlers that run at a time. The default is 1.
+func Concurrency(n int) WorkOption { return func(s *workSettings) { s.concurrency = n } }
+
+// Buffer sets the number of messages that the worker holds in addition to those being handled. A
+// buffer of a few thousand is much faster for short handlers. The default is 0.
+func Buffer(n int) WorkOption { return func(s *workSettings) { s.buffer = n } }
+
+// Lease sets how long the broker waits for a worker that stops responding. The worker extends its
+// leases after each third of this time. The default is 1 minute.
+func Lease(d time.Duration) WorkOption { return func(s *workSettings) { s.lease = d } }
+
+// HandlerTimeout sets the time after which the worker cancels a handler and stops extending its
+// lease. The default is 30 minutes.
+func HandlerTimeout(d time.Duration) WorkOption {
+	return func(s *workSettings) { s.handlerTimeout = d }
+}
+
+// Grace sets how long a shutdown waits for running handlers. The default is 25 seconds.
+func Grace(d time.Duration) WorkOption { return func(s *workSettings) { s.grace = d } }
+
+// Subscriber consumes from a topic or exchange as a durable subscriber, whose messages are kept
+// while no worker runs. Without a name, the messages are kept only while the worker is connected.
+func Subscriber(name string) WorkOption { return func(s *workSettings) { s.subscriber = name } }
+
+// BindingKey selects the messages of an exchange.
+func BindingKey(key string) WorkOption { return func(s *workSettings) { s.key = key } }
+
+func newWorkSettings(options []WorkOption) (workSettings, error) {
+	s := workSettings{
+		concurrency: 1, lease: defaultLease,
+		handlerTimeout: 30 * time.Minute, grace: 25 * time.Second,
+	}
+	for _, option := range options {
+		option(&s)
+	}
+	switch {
+	case s.concurrency < 1 || s.buffer < 0 || s.buffer > wire.PrefetchMax-s.concurrency:
+		return s, invalid("worker: Concurrency must be at least 1, Buffer at least 0, " +
+			"and their sum at most 65,535")
+	case s.lease < 100*time.Millisecond || s.lease > 12*time.Hour:
+		return s, invalid("worker: Lease is %v, but must be from 100ms to 12h", s.lease)
+	case s.handlerTimeout <= 0 || s.grace < 0:
+		return s, invalid("worker: HandlerTimeout must be positive, and Grace must not be negative")
+	case s.subscriber != "" && !isName(s.subscriber):
+		return s, invalid("worker: Subscriber must be at most 255 bytes without control characters")
+	}
+	return s, nil
+}
+
+// Work calls handle for the messages of a queue, topic or exchange until ctx ends. It uses its own
+// connection, which it restores after a failure. It rejects a message whose payload cannot be
+// decoded as a T.
+//
+// When ctx ends, the worker returns the messages that it has not started, and waits for the running
+// handlers for up to [Grace]. It then cancels them, waits one more second and returns nil. Their
+// messages are redelivered without counting a failed attempt.
+//
+// Work returns an error if retrying cannot help, for example if the queue does not exist.
+func Work[T any](
+	ctx context.Context, c *Client, from string, handle Handler[T], options ...WorkOption,
+) error {
+	s, err := newWorkSettings(options)
+	if err != nil {
+		return err
+	}
+	source, err := parseDestination(from, s.key)
+	if err != nil {
+		return err
+	}
+	w := newWorker(c, from, source, s)
+	w.handle = func(ctx context.Context, l *lease) (err error) {
+		defer func() {
+			if value := recover(); value != nil {
+				err = fmt.Errorf("panic: %v", value)
+				w.log.Error("courant: the handler panicked", "stack", string(debug.Stack()))
+			}
+		}()
+		m, err := newMessage[T](c, &l.Delivery)
+		if err != nil {
+			return Reject(err)
+		}
+		m.lease = l
+		ctx = WithTrace(ctx, m.Headers.Text("traceparent"), m.Headers.Text("tracestate"))
+		if tracer := c.settings.tracer; tracer != nil {
+			var end func(error)
+			ctx, end = tracer.StartHandler(ctx, from, &m.Properties)
+			err = errors.New("the handler panicked")
+			defer func() { end(err) }()
+		}
+		return handle(ctx, m)
+	}
+	return w.run(ctx)
+}
+
+// Consume runs [Work] for each topic or pattern, as the durable subscriber name. The options apply
+// to each topic separately. If one worker fails, the others shut down.
+func Consume[T any](
+	ctx context.Context, c *Client, name string, topics []string,
+	handle Handler[T], options ...WorkOption,
+) error {
+	if name == "" || len(topics) == 0 {
+		return invalid("consumer: it needs a name and at least one topic")
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	options = append([]WorkOption{Subscriber(name)}, options...)
+	results := make(chan error)
+	for _, topic := range topics {
+		go func() { results <- Work(ctx, c, "topic:"+topic, handle, options...) }()
+	}
+	var err error
+	for range topics {
+		err = errors.Join(err, <-results)
+		cancel()
+	}
+	return err
+}
