@@ -1,0 +1,100 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Internal;
+
+use Courant\Exception\ConfigException;
+
+/**
+ * Reads the values of a JSON configuration file, which can have comments and trailing commas.
+ *
+ * @internal
+ */
+final class ConfigFile
+{
+    private const SKIP_STRINGS = '"(?:[^"\\\\]++|\\\\.)*+"(*SKIP)(*FAIL)';
+
+    /** @var array<string, mixed> */
+    private readonly array $values;
+
+    public function __construct(private readonly string $path)
+    {
+        $text = is_file($path) ? Quiet::call(static fn () => file_get_contents($path)) : false;
+        if ($text === false) {
+            $this->fail('it does not exist or cannot be read');
+        }
+        $object = json_decode((string) preg_replace([
+            '~^\xEF\xBB\xBF|' . self::SKIP_STRINGS . '|//[^\n]*|/\*.*?\*/~s',
+            '~' . self::SKIP_STRINGS . '|,(?=\s*[}\]])~s',
+        ], ' ', $text));
+        if (!$object instanceof \stdClass) {
+            $cause = json_last_error() === JSON_ERROR_NONE ? '' : ': ' . json_last_error_msg();
+            $this->fail("expected one JSON object$cause");
+        }
+        $values = [];
+        foreach (get_object_vars($object) as $key => $value) {
+            $values[self::fold((string) $key)] = $value;
+        }
+        $this->values = $values;
+    }
+
+    public static function fold(string $key): string
+    {
+        return strtolower(str_replace(['_', '-'], '', $key));
+    }
+
+    public function has(string $key): bool
+    {
+        return isset($this->values[self::fold($key)]);
+    }
+
+    public function text(string $key): ?string
+    {
+        return $this->has($key) ? $this->expand($key, $this->values[self::fold($key)]) : null;
+    }
+
+    public function number(string $key): ?int
+    {
+        $text = $this->text($key);
+        if ($text !== null && preg_match('/^\d{1,10}$/D', $text) !== 1) {
+            $this->fail("$key must be a whole number, not \"$text\"");
+        }
+        return $text === null ? null : (int) $text;
+    }
+
+    /** @return list<string> */
+    public function list(string $key): array
+    {
+        $items = $this->values[self::fold($key)] ?? [];
+        return is_array($items)
+            ? array_map(fn (mixed $item): string => $this->expand($key, $item), $items)
+            : $this->fail("$key must be a list of strings");
+    }
+
+    public function fail(string $problem): never
+    {
+        throw new ConfigException("invalid configuration file $this->path: $problem");
+    }
+
+    private function expand(string $key, mixed $value): string
+    {
+        if (!is_string($value)) {
+            return is_scalar($value)
+                ? (string) json_encode($value)
+                : $this->fail("$key must be a string or a number");
+        }
+        $replace = function (array $match) use ($key): string {
+            if ($match[1] !== '') {
+                return substr($match[0], 1);
+            }
+            [$name, $fallback] = explode(':-', $match[2], 2) + [1 => null];
+            $text = getenv($name);
+            if ($text === false && $fallback === null) {
+                $this->fail("$key needs the environment variable $name, which is not set");
+            }
+            return (string) $text === '' ? $fallback ?? '' : $text;
+        };
+        return (string) preg_replace_callback('/(\$?)\$\{([^}]*)\}/', $replace, $value);
+    }
+}

@@ -1,0 +1,87 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Internal\Http;
+
+use Courant\Exception\ConfigException;
+use Courant\Options;
+
+/**
+ * Where and how to connect. Errors never quote the URL, because it can contain a password.
+ *
+ * @internal
+ */
+final class Endpoint
+{
+    private const EXAMPLE = 'courant://user:password@host:7531/namespace';
+    private const PORTS = ['courant' => 7531, 'courants' => 7531, 'http' => 80, 'https' => 443];
+
+    /** @var non-empty-list<array{string, int}> Hosts and ports. */
+    public readonly array $addresses;
+    public readonly bool $secure;
+    public readonly string $namespace;
+    private readonly ?\SensitiveParameterValue $authorization;
+
+    public function __construct(
+        #[\SensitiveParameter] ?string $url,
+        public readonly Options $options,
+    ) {
+        $url = trim($url ?? (getenv('COURANT_URL') ?: 'courant://127.0.0.1'));
+        $pattern = '~^(courants?|https?)://(?:([^/?#]*)@)?([^/?#@]*)(?:/([^?#@]*))?$~iD';
+        if (preg_match($pattern, $url, $parts, PREG_UNMATCHED_AS_NULL) !== 1) {
+            throw new ConfigException(
+                'invalid URL: use the form ' . self::EXAMPLE
+                . ', and percent-encode any /, ?, # or @ in the password and the namespace',
+            );
+        }
+        [, $scheme, $login, $hosts, $path] = $parts;
+        $scheme = strtolower($scheme);
+        $this->secure = str_ends_with($scheme, 's')
+            || ($options->caFile ?? $options->certFile) !== null;
+        $this->namespace = $options->namespace ?? rawurldecode($path ?? '');
+        $this->addresses = array_map(
+            static fn (string $host): array => self::address($host, self::PORTS[$scheme]),
+            explode(',', $hosts),
+        );
+        $this->authorization = $this->authorize($login);
+    }
+
+    /** Returns the header line with the credentials, or an empty string. */
+    public function authorization(): string
+    {
+        $value = $this->authorization?->getValue();
+        return $value === null ? '' : "Authorization: $value\r\n";
+    }
+
+    private function authorize(#[\SensitiveParameter] ?string $login): ?\SensitiveParameterValue
+    {
+        $options = $this->options;
+        if ($options->user !== null) {
+            $login = rawurlencode($options->user) . ':' . rawurlencode($options->password ?? '');
+        }
+        if ($login === null) {
+            $token = $options->token;
+            return $token === null ? null : new \SensitiveParameterValue("Bearer $token");
+        }
+        if ($options->token !== null) {
+            throw new ConfigException('invalid credentials: specify a token or a user, not both');
+        }
+        $pair = rawurldecode(str_contains($login, ':') ? $login : "$login:");
+        return new \SensitiveParameterValue('Basic ' . base64_encode($pair));
+    }
+
+    /** @return array{string, int} */
+    private static function address(#[\SensitiveParameter] string $text, int $port): array
+    {
+        $valid = preg_match('/^([\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/iD', $text, $parts) === 1;
+        $port = (int) ($parts[2] ?? $port);
+        if (!$valid || $port < 1 || $port > 65535) {
+            throw new ConfigException(
+                'invalid URL: each address needs a host and an optional port from 1 to 65535, '
+                . 'as in ' . self::EXAMPLE,
+            );
+        }
+        return [$parts[1], $port];
+    }
+}

@@ -1,0 +1,122 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Internal\Http;
+
+use Courant\Exception\BrokerException;
+use Courant\Exception\ConnectionException;
+use Courant\Exception\TimeoutException;
+use Courant\Internal\Clock;
+use Courant\Internal\Poll;
+
+/**
+ * Makes blocking requests, and repeats them while the broker is unavailable.
+ *
+ * @internal
+ */
+final class Transport
+{
+    private readonly Connection $connection;
+
+    public function __construct(private readonly Endpoint $endpoint)
+    {
+        $this->connection = new Connection($endpoint);
+    }
+
+    /** Verifies the credentials. This tries each address once, unless a cluster has no leader. */
+    public function greet(): void
+    {
+        $deadline = Clock::now() + $this->endpoint->options->timeout;
+        $untried = count($this->endpoint->addresses);
+        for ($attempt = 1;; $attempt++) {
+            $this->connect($deadline);
+            try {
+                $this->exchange(new Request('GET', '/v1/me'), $deadline);
+                return;
+            } catch (ConnectionException $error) {
+                // A proxy accepts connections even if its broker is down.
+                if (--$untried === 0) {
+                    throw new ConnectionException($error->getMessage());
+                }
+            } catch (BrokerException $error) {
+                if (!$error->isUnavailable() || !self::pause($attempt, $deadline)) {
+                    throw $error;
+                }
+            }
+        }
+    }
+
+    /**
+     * @param bool $repeatable Whether the request can be sent again if its outcome is unknown.
+     * @return array<string, mixed>
+     * @throws BrokerException|ConnectionException|TimeoutException
+     */
+    public function call(Request $request, bool $repeatable = true, ?float $timeout = null): array
+    {
+        $deadline = Clock::now() + ($timeout ?? $this->endpoint->options->timeout);
+        [$unknown, $last, $attempt] = [false, null, 0];
+        do {
+            try {
+                return $this->exchange($request, $deadline);
+            } catch (TimeoutException $error) {
+                $unknown = $unknown || $error->unknown;
+                break;
+            } catch (ConnectionException $last) {
+                $unknown = $unknown || $last->unknown;
+                if ($unknown && !$repeatable) {
+                    throw $last;
+                }
+            } catch (BrokerException $last) {
+                if (!$last->isUnavailable()) {
+                    throw $last;
+                }
+            }
+        } while (self::pause(++$attempt, $deadline));
+        $outcome = $unknown ? 'it may or may not have been applied' : 'it was not applied';
+        throw new TimeoutException("the request timed out, and $outcome", $unknown, $last);
+    }
+
+    private function connect(float $deadline): void
+    {
+        if ($this->connection->response !== null) {
+            // An exception from a signal handler has interrupted the previous request.
+            $this->connection->close();
+        }
+        while (!$this->connection->isReady()) {
+            $this->await($deadline);
+        }
+    }
+
+    /** @return array<string, mixed> */
+    private function exchange(Request $request, float $deadline): array
+    {
+        $this->connect($deadline);
+        $this->connection->send($request);
+        while (($response = $this->connection->receive()) === null) {
+            $this->await($deadline);
+        }
+        $json = $response->json();
+        if (isset($json['outcomes'][0]['number'])) {
+            throw Response::error($json['outcomes'][0]);
+        }
+        return $json;
+    }
+
+    private function await(float $deadline): void
+    {
+        if (Clock::now() >= $deadline) {
+            $unknown = $this->connection->hasSent();
+            $this->connection->close();
+            throw new TimeoutException('the broker did not respond in time', $unknown);
+        }
+        $this->connection->await($deadline);
+    }
+
+    /** Waits before a retry, and returns whether there is time for one. */
+    private static function pause(int $attempt, float $deadline): bool
+    {
+        (new Poll())->wait(min(Clock::now() + Clock::backoff($attempt), $deadline));
+        return Clock::now() < $deadline;
+    }
+}

@@ -1,0 +1,58 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Internal;
+
+use Courant\Exception\BrokerException;
+use Courant\Exception\TimeoutException;
+use Courant\Message;
+use Courant\Properties;
+use Courant\Subscription;
+
+/**
+ * Sends a request. Each has its own reply key, so a late reply cannot reach a later request.
+ *
+ * @internal
+ */
+final class Requester
+{
+    private const EXCHANGE = 'courant.replies';
+
+    public function __construct(private readonly Session $session)
+    {
+    }
+
+    public function request(
+        string $to,
+        mixed $data,
+        Properties $properties,
+        string $key,
+        ?float $timeout,
+    ): Message {
+        $deadline = Clock::now() + ($timeout ?? $this->session->options->timeout);
+        $id = bin2hex(random_bytes(16));
+        $address = 'exchange:' . self::EXCHANGE . " key:$id";
+        $properties = $properties->with(replyTo: $address, correlationId: $id);
+        $replies = $this->subscribe($id, $deadline);
+        $message = $this->session->prepare($to, $data, $properties, $key);
+        $this->session->publish($message, $deadline - Clock::now());
+        return $replies->next($deadline - Clock::now())
+            ?? throw new TimeoutException("no reply from $to arrived in time", unknown: true);
+    }
+
+    private function subscribe(string $key, float $deadline): Subscription
+    {
+        $from = 'exchange:' . self::EXCHANGE;
+        try {
+            return new Subscription($this->session, $from, $key, $deadline - Clock::now());
+        } catch (BrokerException $error) {
+            $missing = [BrokerException::NO_SUCH_TOPIC, BrokerException::NO_SUCH_EXCHANGE];
+            if (!in_array($error->number, $missing, true)) {
+                throw $error;
+            }
+        }
+        $this->session->admin('declare_exchange', ['name' => self::EXCHANGE, 'kind' => 'direct']);
+        return new Subscription($this->session, $from, $key, $deadline - Clock::now());
+    }
+}

@@ -1,0 +1,57 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Internal\Worker;
+
+use Courant\Exception\DecodeException;
+use Courant\Internal\Received;
+use Courant\Internal\Session;
+use Courant\Message;
+use Courant\Reject;
+use Courant\Snooze;
+
+/**
+ * Calls a handler and turns its result into a verdict.
+ *
+ * @internal
+ */
+final class Invoker
+{
+    public static function invoke(Session $session, \Closure $handler, Received $received): Verdict
+    {
+        $outer = Session::$trace;
+        [$endSpan, $error] = [null, null];
+        try {
+            $message = new Message($session, $received);
+            $message->data();
+            $headers = $message->properties->headers;
+            Session::$trace = isset($headers['traceparent'])
+                ? array_intersect_key($headers, ['traceparent' => 0, 'tracestate' => 0])
+                : [];
+            $endSpan = $session->options->tracer?->startHandler($received->queue, $message);
+            $handler($message);
+            return new Verdict('ack');
+        } catch (Snooze $error) {
+            return Verdict::giveBack($error->delay);
+        } catch (\Throwable $error) {
+            return self::judge($session, $received, $error);
+        } finally {
+            Session::$trace = $outer;
+            $endSpan?->__invoke($error);
+        }
+    }
+
+    private static function judge(Session $session, Received $received, \Throwable $error): Verdict
+    {
+        ['id' => $id, 'attempt' => $attempt] = $received->json;
+        $reason = get_debug_type($error) . ": {$error->getMessage()}";
+        $session->warn(
+            "attempt $attempt of message $id in queue $received->queue failed with $reason "
+            . "at {$error->getFile()}:{$error->getLine()}",
+        );
+        return $error instanceof Reject || $error instanceof DecodeException
+            ? Verdict::reject($error->getMessage())
+            : Verdict::nack($reason, $attempt);
+    }
+}

@@ -1,0 +1,149 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Internal\Worker;
+
+use Courant\Exception\BrokerException;
+use Courant\Exception\ConfigException;
+use Courant\Exception\CourantException;
+use Courant\Internal\Clock;
+use Courant\Internal\Destination;
+use Courant\Internal\Http\Request;
+use Courant\Internal\Poll;
+use Courant\Internal\Received;
+use Courant\Internal\Session;
+
+/**
+ * Runs the event loop of the workers, and their shutdown.
+ *
+ * @internal
+ */
+final class Supervisor
+{
+    /** The seconds for which a shutdown tries to send its last verdicts. */
+    private const LAST_CALL = 5;
+
+    /** @var array<string, Worker> By source. */
+    private array $workers = [];
+    private bool $stopping = false;
+    private ?CourantException $failure = null;
+
+    public function __construct(private readonly Session $session)
+    {
+    }
+
+    /** @param list<string> $sources */
+    public function run(array $sources, ?string $subscriber, Settings $settings, float $grace): void
+    {
+        if (!function_exists('pcntl_fork') || !function_exists('posix_kill')) {
+            throw new ConfigException('work needs the extensions pcntl and posix; or use drain');
+        }
+        if ($sources === []) {
+            throw new ConfigException('invalid worker: it needs at least one source');
+        }
+        $previous = [];
+        foreach ([SIGTERM, SIGINT] as $signal) {
+            $previous[$signal] = pcntl_signal_get_handler($signal);
+            pcntl_signal($signal, fn (): bool => $this->stopping = true);
+        }
+        try {
+            foreach ($sources as $from) {
+                $queue = Source::resolve($this->session, $from, $subscriber);
+                $this->workers[$from] = new Worker($this->session, $settings, $queue);
+            }
+            $this->runWhile(fn (): bool => !$this->stopping, INF);
+            $this->shutDown($grace);
+        } finally {
+            $this->each(static fn (Worker $worker) => $worker->killChildren());
+            array_map(pcntl_signal(...), array_keys($previous), $previous);
+        }
+        if ($this->failure !== null) {
+            throw $this->failure;
+        }
+    }
+
+    public function drain(string $from, ?string $subscriber, Settings $settings): int
+    {
+        $session = $this->session;
+        $queue = Source::resolve($session, $from, $subscriber);
+        // The short wait covers the time that the broker needs to load a long queue.
+        $query = ['lease' => Clock::duration($settings->lease), 'timeout' => '100ms'];
+        $request = new Request('POST', Request::queuePath($queue, 'claim'), $query);
+        $claim = static fn (): array => $session->transport->call($request)['messages'];
+        $destinations = $subscriber === null ? [new Destination($from)] : [];
+        for ($count = 0; $messages = $session->declaring($destinations, $claim); $count++) {
+            $expires = Clock::now() + $settings->lease;
+            $received = new Received($messages[0], $queue);
+            $verdict = Invoker::invoke($session, $settings->handler, $received);
+            if ($verdict->action === 'ack' || Clock::now() < $expires) {
+                $body = [$verdict->action => [$messages[0]['id']]] + $verdict->fields;
+                $path = Request::queuePath($queue, 'settle');
+                $session->transport->call(Request::json($path, $body));
+            }
+        }
+        return $count;
+    }
+
+    private function shutDown(float $grace): void
+    {
+        $deadline = Clock::now() + $grace;
+        $isHandling = fn (): bool => $this->any(fn (Worker $worker) => $worker->isHandling());
+        $isHolding = fn (): bool => $this->any(fn (Worker $worker) => $worker->isHolding());
+        $this->each(static fn (Worker $worker) => $worker->stop());
+        $this->runWhile($isHandling, $deadline);
+        $this->each(static fn (Worker $worker) => $worker->cancel());
+        $this->runWhile($isHandling, INF);
+        if ($this->failure === null) {
+            $this->runWhile($isHolding, Clock::now() + self::LAST_CALL);
+        }
+    }
+
+    /** @param \Closure(): bool $condition */
+    private function runWhile(\Closure $condition, float $deadline): void
+    {
+        while (true) {
+            pcntl_signal_dispatch();
+            if (!$condition() || Clock::now() >= $deadline) {
+                return;
+            }
+            $poll = new Poll();
+            foreach ($this->workers as $from => $worker) {
+                $this->advance($worker, $from);
+                $worker->watch($poll);
+            }
+            if ($condition()) {
+                $poll->wait($deadline);
+            }
+        }
+    }
+
+    private function advance(Worker $worker, string $from): void
+    {
+        try {
+            $worker->advance();
+        } catch (BrokerException $error) {
+            $source = new Destination($from);
+            try {
+                // The queue of a deleted subscriber must not come back as an ordinary queue.
+                if ($source->type !== 'queue' || !$this->session->canDeclare($error)) {
+                    throw $error;
+                }
+                $this->session->declare($source);
+            } catch (CourantException $failure) {
+                [$this->failure, $this->stopping] = [$this->failure ?? $failure, true];
+            }
+        }
+    }
+
+    private function each(\Closure $action): void
+    {
+        array_map($action, $this->workers);
+    }
+
+    /** @param \Closure(Worker): bool $test */
+    private function any(\Closure $test): bool
+    {
+        return array_filter($this->workers, $test) !== [];
+    }
+}

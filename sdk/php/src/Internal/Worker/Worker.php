@@ -1,0 +1,168 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Internal\Worker;
+
+use Courant\CancelReason;
+use Courant\Exception\ConnectionException;
+use Courant\Internal\Clock;
+use Courant\Internal\Http\Request;
+use Courant\Internal\Poll;
+use Courant\Internal\Session;
+
+/**
+ * Claims the messages of one queue and passes them to its children. It never waits for the broker,
+ * so it enforces its deadlines during an outage too.
+ *
+ * @internal
+ */
+final class Worker
+{
+    /** The seconds for which a claim waits for a message. */
+    private const WAIT = 20;
+    private const CLAIM_MAX = 1000;
+
+    private readonly Channel $channel;
+    private readonly Leases $leases;
+    /** @var array<int, Claim> */
+    private array $waiting = [];
+    /** @var array<int, Child> */
+    private array $children = [];
+    private bool $stopping = false;
+
+    public function __construct(
+        private readonly Session $session,
+        private readonly Settings $settings,
+        private readonly string $queue,
+    ) {
+        $this->channel = new Channel($session);
+        $this->leases = new Leases($session, $queue, $settings->lease);
+    }
+
+    public function advance(): void
+    {
+        foreach ($this->children as $index => $child) {
+            $child->advance();
+            if (!$child->alive) {
+                unset($this->children[$index]);
+            }
+        }
+        $this->accept($this->channel->receive());
+        $this->dispatch();
+        $this->leases->advance();
+        if ($this->capacity() > 0 && $this->channel->isReady()) {
+            $this->channel->send(new Request('POST', Request::queuePath($this->queue, 'claim'), [
+                'max' => min($this->capacity(), self::CLAIM_MAX),
+                'lease' => Clock::duration($this->settings->lease),
+                'timeout' => Clock::duration(self::WAIT),
+            ], wait: self::WAIT));
+        }
+    }
+
+    public function watch(Poll $poll): void
+    {
+        $this->channel->watch($poll, $this->capacity() > 0);
+        $this->leases->watch($poll);
+        foreach ($this->children as $child) {
+            $child->watch($poll);
+            if ($child->claim?->lost && $child->claim->canceled === null) {
+                $poll->until(0);
+            }
+        }
+    }
+
+    /** Stops claiming, and returns the messages that have not been started. */
+    public function stop(): void
+    {
+        $this->stopping = true;
+        // Closing the connection outright could lose a response whose messages are claimed.
+        $connection = $this->channel->connection;
+        if ($connection->hasSent()) {
+            $connection->endWriting();
+            $this->accept($this->lastResponse(Clock::now() + 1));
+        }
+        $connection->close();
+    }
+
+    public function cancel(): void
+    {
+        foreach ($this->children as $child) {
+            $child->cancel(CancelReason::Shutdown);
+        }
+    }
+
+    public function isHandling(): bool
+    {
+        return array_filter(array_column($this->children, 'claim')) !== [];
+    }
+
+    public function isHolding(): bool
+    {
+        return $this->leases->claims !== [];
+    }
+
+    public function killChildren(): void
+    {
+        foreach ($this->children as $child) {
+            $child->kill();
+        }
+    }
+
+    /** @return ?array<string, mixed> */
+    private function lastResponse(float $deadline): ?array
+    {
+        $connection = $this->channel->connection;
+        try {
+            while (($response = $connection->receive()) === null && Clock::now() < $deadline) {
+                $connection->await($deadline);
+            }
+            return $response?->status === 200 ? $response->json() : null;
+        } catch (ConnectionException) {
+            return null;
+        }
+    }
+
+    private function capacity(): int
+    {
+        $limit = $this->stopping ? 0 : $this->settings->concurrency + $this->settings->buffer;
+        return $limit - count($this->leases->claims);
+    }
+
+    /** @param ?array<string, mixed> $response */
+    private function accept(?array $response): void
+    {
+        [$now, $settings] = [Clock::now(), $this->settings];
+        foreach ($response['messages'] ?? [] as $json) {
+            $claim = new Claim($json, $now + $settings->lease, $now + $settings->timeout);
+            $this->leases->add($this->waiting[] = $claim);
+        }
+    }
+
+    private function dispatch(): void
+    {
+        $now = Clock::now();
+        foreach ($this->waiting as $index => $claim) {
+            if ($this->stopping || $claim->lost || $now >= min($claim->expires, $claim->giveUp)) {
+                $claim->verdict = Verdict::giveBack();
+            } elseif (($child = $this->idleChild()) !== null) {
+                $child->start($claim);
+            } else {
+                return;
+            }
+            unset($this->waiting[$index]);
+        }
+    }
+
+    private function idleChild(): ?Child
+    {
+        foreach ($this->children as $child) {
+            if ($child->claim === null) {
+                return $child;
+            }
+        }
+        return count($this->children) < $this->settings->concurrency
+            ? $this->children[] = new Child($this->session, $this->settings, $this->queue)
+            : null;
+    }
+}

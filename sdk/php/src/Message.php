@@ -1,0 +1,102 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant;
+
+use Courant\Exception\CanceledException;
+use Courant\Exception\ConfigException;
+use Courant\Exception\DecodeException;
+use Courant\Internal\EnvelopeFields;
+use Courant\Internal\Received;
+use Courant\Internal\Session;
+
+/** A received message. */
+final class Message extends Envelope
+{
+    /** The message ID, which a live message does not have. */
+    public readonly ?string $id;
+    /** The number of the delivery, starting at 1. It is 0 for a live message. */
+    public readonly int $attempt;
+    /** Whether the message was, or may have been, delivered before. */
+    public readonly bool $redelivered;
+    /** The exchange or topic that the publisher used, or an empty string. */
+    public readonly string $exchange;
+    /** The routing key that the publisher used, or an empty string. */
+    public readonly string $key;
+
+    /** @internal */
+    public function __construct(
+        private readonly Session $session,
+        public readonly Received $received,
+    ) {
+        $json = $received->json;
+        $envelope = EnvelopeFields::toEnvelope($json);
+        parent::__construct($envelope->payload, $envelope->properties);
+        $this->id = isset($json['id']) ? explode('.', $json['id'])[0] : null;
+        $this->attempt = $json['attempt'] ?? 0;
+        $this->redelivered = isset($json['redelivered']);
+        $this->exchange = $json['exchange'] ?? '';
+        $this->key = $json['key'] ?? '';
+    }
+
+    /**
+     * Returns the payload, decoded by its content type. Maps become arrays. Text, and a payload
+     * without a codec, is returned as a string.
+     *
+     * With a class, the payload must be a map, whose entries become the named arguments of the
+     * constructor. Unknown entries are ignored, and nested objects remain arrays.
+     *
+     * @template T of object
+     * @param ?class-string<T> $class
+     * @return ($class is null ? mixed : T)
+     * @throws DecodeException
+     */
+    public function data(?string $class = null): mixed
+    {
+        $codecs = $this->session->codecs;
+        $contentType = $this->properties->contentType;
+        $this->received->decoded ??= [$codecs->decode($this->payload, $contentType)];
+        $value = $this->received->decoded[0];
+        return $class === null ? $value : $codecs->instantiate($class, $value);
+    }
+
+    /** Publishes the response to a request. */
+    public function reply(mixed $data, Properties $properties = new Properties()): Confirm
+    {
+        $address = $this->properties->replyTo
+            ?? throw new ConfigException('cannot reply: the message has no replyTo property');
+        [$to, $key] = array_map(rawurldecode(...), explode(' key:', $address, 2)) + [1 => ''];
+        $properties = $properties->with(correlationId: $this->properties->correlationId);
+        return $this->session->publish($this->session->prepare($to, $data, $properties, $key));
+    }
+
+    /** Returns why the worker has canceled the handler, or null if it has not. */
+    public function cancelReason(): ?CancelReason
+    {
+        return $this->received->awaitCancel(0);
+    }
+
+    /**
+     * Call this between the steps of a long handler.
+     *
+     * @throws CanceledException
+     */
+    public function throwIfCanceled(): void
+    {
+        $this->sleep(0);
+    }
+
+    /**
+     * Sleeps, unless the worker cancels the handler first.
+     *
+     * @throws CanceledException
+     */
+    public function sleep(float $seconds): void
+    {
+        $reason = $this->received->awaitCancel($seconds);
+        if ($reason !== null) {
+            throw new CanceledException($reason);
+        }
+    }
+}

@@ -1,0 +1,185 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant;
+
+use Courant\Exception\ConfigException;
+use Courant\Exception\CourantException;
+use Courant\Exception\PublisherFullException;
+use Courant\Exception\TimeoutException;
+use Courant\Internal\Clock;
+use Courant\Internal\Lane;
+use Courant\Internal\Pacer;
+use Courant\Internal\Poll;
+use Courant\Internal\Session;
+use Courant\Internal\Tally;
+
+/**
+ * Sends messages in batches, from a queue of limited size.
+ *
+ * PHP has no background threads, so messages move only during calls of `publish`, `poll` and
+ * `flush`. Call `flush` before your code goes idle or a handler returns. The destructor also
+ * flushes, but can only log a failure. After a fork, the queued messages remain the parent's.
+ */
+final class Publisher
+{
+    /** @var non-empty-list<Lane> */
+    private array $lanes;
+    private Tally $tally;
+    private int|false $pid = false;
+    private int $turn = 0;
+
+    /** @internal */
+    public function __construct(
+        private readonly Session $session,
+        private readonly ?\Closure $onError,
+        private readonly int $queueSize,
+        private readonly WhenFull $whenFull,
+        private readonly ?float $rate,
+        private readonly int $maxRetries,
+        private readonly int $connections,
+    ) {
+        if (min($queueSize, $connections) < 1 || $maxRetries < 0 || !(($rate ?? 1) > 0)) {
+            throw new ConfigException(
+                'invalid publisher: queueSize, connections and rate must be greater than 0, '
+                . 'and maxRetries must not be negative',
+            );
+        }
+        $this->adopt();
+    }
+
+    public function __destruct()
+    {
+        try {
+            $this->flush($this->session->options->timeout);
+        } catch (CourantException $error) {
+            $this->session->warn("a publisher ended with a failure: {$error->getMessage()}");
+        }
+    }
+
+    /**
+     * Queues a message, and waits only if the queue is full in the mode `WhenFull::Block`. See
+     * `Client::publish` for the arguments.
+     *
+     * @param array<string, bool|int|float|string|null> $headers
+     * @throws ConfigException|PublisherFullException
+     */
+    public function publish(
+        string $to,
+        mixed $data,
+        ?string $dedup = null,
+        ?string $ordering = null,
+        ?float $delay = null,
+        array $headers = [],
+        Properties $properties = new Properties(),
+        string $key = '',
+    ): void {
+        $this->adopt();
+        $properties = Session::merge($properties, $dedup, $ordering, $delay, $headers);
+        $message = $this->session->prepare($to, $data, $properties, $key);
+        $hash = $properties->ordering === null ? $this->turn++ : crc32($properties->ordering);
+        $lane = $this->lanes[$hash % $this->connections];
+        if ($this->isFull() && !$this->makeCapacity($lane)) {
+            $full = new PublisherFullException(
+                "the publisher's queue of $this->queueSize is full: slow down or raise queueSize",
+            );
+            $message->end($full);
+            if ($this->whenFull === WhenFull::Fail) {
+                throw $full;
+            }
+            $this->tally->dropped++;
+            return;
+        }
+        $lane->add($message);
+        $this->poll();
+    }
+
+    /** Sends and receives what it can without waiting. */
+    public function poll(): void
+    {
+        $this->adopt();
+        foreach ($this->lanes as $lane) {
+            $lane->advance();
+        }
+        $this->tally->report();
+    }
+
+    /**
+     * Waits until every message has been confirmed, has failed or has been dropped.
+     *
+     * @throws TimeoutException If messages remain after `$timeout` seconds. They stay queued.
+     * @throws CourantException The first failure since the previous flush, without `onError`.
+     */
+    public function flush(float $timeout = INF): void
+    {
+        $deadline = Clock::now() + $timeout;
+        for ($this->poll(); $this->pending() > 0; $this->poll()) {
+            if (Clock::now() >= $deadline) {
+                $text = "cannot flush in time (unconfirmed messages: {$this->pending()})";
+                throw new TimeoutException($text, true, $this->lanes[0]->problem);
+            }
+            $this->wait($deadline);
+        }
+        $this->tally->throwFirstFailure();
+    }
+
+    /** @return array{pending: int, confirmed: int, dropped: int, failed: int} */
+    public function stats(): array
+    {
+        $this->adopt();
+        return [
+            'pending' => $this->pending(),
+            'confirmed' => $this->tally->confirmed,
+            'dropped' => $this->tally->dropped,
+            'failed' => $this->tally->failed,
+        ];
+    }
+
+    /** Gives each process its own queue and connections. */
+    private function adopt(): void
+    {
+        if ($this->pid !== getmypid()) {
+            [$this->pid, $this->tally] = [getmypid(), new Tally($this->onError)];
+            $pacer = new Pacer($this->rate);
+            $this->lanes = array_map(
+                fn (): Lane => new Lane($this->session, $this->tally, $pacer, $this->maxRetries),
+                range(1, $this->connections),
+            );
+        }
+    }
+
+    private function pending(): int
+    {
+        return $this->tally->queued + $this->tally->evicted;
+    }
+
+    private function isFull(): bool
+    {
+        return $this->tally->queued >= $this->queueSize;
+    }
+
+    private function makeCapacity(Lane $preferred): bool
+    {
+        for ($this->poll(); $this->isFull() && $this->whenFull === WhenFull::Block; $this->poll()) {
+            $this->wait(INF);
+        }
+        if ($this->whenFull === WhenFull::DropOld) {
+            foreach ([$preferred, ...$this->lanes] as $lane) {
+                if ($this->isFull()) {
+                    $lane->evict();
+                }
+            }
+        }
+        return !$this->isFull();
+    }
+
+    private function wait(float $deadline): void
+    {
+        $poll = new Poll();
+        foreach ($this->lanes as $lane) {
+            $lane->watch($poll);
+        }
+        $poll->wait($deadline);
+    }
+}

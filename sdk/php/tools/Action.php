@@ -1,0 +1,39 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Tools;
+
+use Courant\Client;
+use Courant\Exception\CanceledException;
+use Courant\Message;
+use Courant\Reject;
+use Courant\Snooze;
+
+/** What a scenario's handler does with a message. */
+final class Action
+{
+    /** @param array<string, mixed> $action */
+    public static function perform(array $action, Client $client, Message $message): void
+    {
+        try {
+            $message->sleep(Fields::seconds($action, 'sleep_ms') ?? 0);
+        } catch (CanceledException $error) {
+            Driver::emit(['event' => 'cancelled']);
+            throw $error;
+        }
+        usleep(1000 * ($action['block_ms'] ?? 0));
+        if (isset($action['forward'])) {
+            $client->publish($action['forward'], 'forwarded');
+        }
+        if (isset($action['reply'])) {
+            $message->reply($action['reply']);
+        }
+        match (true) {
+            isset($action['fail']) => throw new \RuntimeException($action['fail']),
+            isset($action['reject']) => throw new Reject($action['reject']),
+            isset($action['snooze_ms']) => throw new Snooze($action['snooze_ms'] / 1000),
+            default => null,
+        };
+    }
+}
