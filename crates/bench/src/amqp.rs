@@ -84,6 +84,22 @@ pub const RABBITMQ_DURABLE: Durable = Durable {
     parser: || Box::new(AmqpParser::default()),
 };
 
+/// queue.delete of `bench`. The next question skips the rest of the response, a message count.
+const DELETE_QUEUE: Question<'static> =
+    (b"\x01\0\x01\0\0\0\x0d\0\x32\0\x28\0\0\x05bench\0\xce", b"\0\x32\0\x29");
+/// queue.declare of `bench` as a quorum queue, which has three replicas by default.
+const QUORUM_QUEUE: Question<'static> = (
+    b"\x01\0\x01\0\0\0\x29\0\x32\0\x0a\0\0\x05bench\x02\
+      \0\0\0\x18\x0cx-queue-typeS\0\0\0\x06quorum\xce",
+    DURABLE_QUEUE.1,
+);
+
+/// The durable path with a new quorum queue, which replaces that of the previous round.
+pub const RABBITMQ_QUORUM: Durable = Durable {
+    publisher: &[GREET, START, OPEN, CHANNEL, DELETE_QUEUE, QUORUM_QUEUE, CONFIRM],
+    ..RABBITMQ_DURABLE
+};
+
 /// The header frame with these property flags and properties, and one body frame.
 fn content(out: &mut Vec<u8>, properties: &[u8], body: &[u8]) {
     let header_bytes = u32::try_from(12 + properties.len()).unwrap_or(u32::MAX);
@@ -191,6 +207,7 @@ mod tests {
     #[test]
     fn frames_are_as_long_as_they_say() {
         let durable = RABBITMQ_DURABLE.publisher[1..].iter().chain(&RABBITMQ_DURABLE.consumer[1..]);
+        let durable = durable.chain(&RABBITMQ_QUORUM.publisher[1..]);
         for (said, _) in RABBITMQ.subscriber[1..].iter().chain(durable) {
             assert!(walk(said) >= 1);
         }

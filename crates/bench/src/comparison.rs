@@ -54,6 +54,13 @@ impl Comparison {
         self.rows[at].runs[broker].push(value);
     }
 
+    /// Returns a broker's median, or `None` if the figure was not measured.
+    #[must_use]
+    pub fn median(&self, broker: usize, workload: &str, measure: Measure) -> Option<f64> {
+        let row = self.rows.iter().find(|row| row.workload == workload && row.measure == measure);
+        row?.sorted(broker).map(|runs| runs[runs.len() / 2])
+    }
+
     /// Adds a line of text, once.
     pub fn remark(&mut self, text: String) {
         if !self.remarks.contains(&text) {
@@ -186,6 +193,8 @@ mod tests {
             "| live | rate | msg/s | 40 (30 – 900) | 10 (5 – 20) **4.0×** | NOT measured |"
         ));
         assert!(table.contains("| 2.0 (2.0 – 2.0) | 3.0 (3.0 – 3.0) **1.5×** | NOT measured |"));
+        assert_eq!(comparison.median(1, "live", RATE), Some(10.0));
+        assert_eq!(comparison.median(2, "live", RATE), None);
         let json = comparison.json();
         assert_eq!(json["figures"][1]["times_better"], 4.0);
         assert!(json["figures"][2]["median"].is_null());

@@ -1,11 +1,12 @@
 //! Durable queues of other brokers: publish with confirms, deliver, acknowledge.
 
+use std::net::SocketAddr;
+
 use anyhow::Result;
 use courant_load::answered::{AnsweredPath, Parser};
 use courant_load::socket::Socket;
 
 use crate::link::{Answers, Link, Question};
-use crate::server::Server;
 
 /// How one broker keeps messages.
 #[derive(Clone, Copy)]
@@ -28,30 +29,45 @@ impl std::fmt::Debug for Durable {
     }
 }
 
-/// A broker and how it keeps messages: for one publisher.
+/// The durable path of a running broker, for one publisher.
 #[derive(Debug, Clone, Copy)]
-pub struct DurablePeer<'a>(pub &'a Server, pub &'a Durable);
+pub struct DurablePeer {
+    /// The address that the publisher connects to.
+    pub publish_at: SocketAddr,
+    /// The address that the consumer connects to.
+    pub consume_at: SocketAddr,
+    /// The protocol.
+    pub durable: Durable,
+}
 
-impl AnsweredPath for DurablePeer<'_> {
+impl DurablePeer {
+    /// Connects the publisher and the consumer to the same address.
+    #[must_use]
+    pub fn new(address: SocketAddr, durable: Durable) -> DurablePeer {
+        DurablePeer { publish_at: address, consume_at: address, durable }
+    }
+}
+
+impl AnsweredPath for DurablePeer {
     fn publisher(&self, _number: usize) -> Result<Box<dyn Socket>> {
-        Link::greeted_in(self.0.address(), self.1.answers, self.1.publisher)
+        Link::greeted_in(self.publish_at, self.durable.answers, self.durable.publisher)
     }
 
     fn consumer(&self) -> Result<Box<dyn Socket>> {
-        Link::greeted_in(self.0.address(), self.1.answers, self.1.consumer)
+        Link::greeted_in(self.consume_at, self.durable.answers, self.durable.consumer)
     }
 
     fn publish(&self, _publisher: usize, out: &mut Vec<u8>, body: &[u8]) {
-        (self.1.publish)(out, body);
+        (self.durable.publish)(out, body);
     }
 
     fn before(&self, _publisher: usize, _out: &mut Vec<u8>, _bytes: usize) {}
 
     fn publisher_parser(&self) -> Box<dyn Parser> {
-        (self.1.parser)()
+        (self.durable.parser)()
     }
 
     fn consumer_parser(&self) -> Box<dyn Parser> {
-        (self.1.parser)()
+        (self.durable.parser)()
     }
 }

@@ -1,11 +1,14 @@
 //! The `JetStream` workload for nats-server. Publishes are acknowledged, and a push consumer acks
 //! each message individually.
 
+use std::net::SocketAddr;
+
 use anyhow::{Context, Result, bail};
 use courant_load::answered::{Event, OnEvent, Parser};
+use serde_json::Value;
 
 use crate::durable::Durable;
-use crate::link::{Answers, Question};
+use crate::link::{Answers, Link, Question};
 
 const CONNECT: Question<'static> = (b"CONNECT {\"verbose\":false,\"pedantic\":false}\r\n", b"");
 
@@ -37,6 +40,22 @@ pub const JETSTREAM: Durable = Durable {
     },
     parser: || Box::new(NatsParser),
 };
+
+/// The same workload on a stream and a consumer that already exist.
+pub const JETSTREAM_EXISTING: Durable = Durable {
+    publisher: &[CONNECT, (b"SUB _I 1\r\nPING\r\n", b"PONG")],
+    consumer: &[CONNECT, (b"SUB d 2\r\nPING\r\n", b"PONG")],
+    ..JETSTREAM
+};
+
+/// Calls an operation of the `JetStream` API, and returns the response, which may report an error.
+pub fn request(address: SocketAddr, operation: &str, body: &str) -> Result<Value> {
+    let mut link = Link::open(address)?;
+    link.ask(&CONNECT)?;
+    let request = format!("SUB _R 1\r\nPUB $JS.API.{operation} _R {}\r\n{body}\r\n", body.len());
+    let response = link.ask(&(request.as_bytes(), b"{".as_slice()))?;
+    serde_json::from_str(&response).with_context(|| format!("{operation} returned {response:?}"))
+}
 
 struct NatsParser;
 

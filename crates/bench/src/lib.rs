@@ -6,11 +6,13 @@
 //! The `rivals` program measures the real binary ([`own`]) and other brokers ([`peer`]) with the
 //! workloads of `crates/load`, which `courant bench` also uses. [`protocol`] and [`durable`]
 //! implement the protocols of the other brokers. [`cost`] measures CPU time, and [`comparison`]
-//! shows the results side by side.
+//! shows the results side by side. [`cluster`] makes the same comparison with three nodes of each
+//! broker.
 
 pub mod amqp;
 mod amqp_codec;
 mod binary;
+pub mod cluster;
 pub mod comparison;
 pub mod cost;
 pub mod durable;

@@ -141,23 +141,44 @@ fn redis(place: &Place<'_>) -> Command {
     command
 }
 
-/// With a port mapper of its own: it would start one that outlives it.
 fn rabbitmq(place: &Place<'_>) -> Result<Vec<Command>> {
-    let folder = place.folder;
-    let mapper_port = free_port()?.to_string();
+    let mapper_port = free_port()?;
+    let broker = rabbitmq_node(place, "peer@localhost", mapper_port, "")?;
+    Ok(vec![port_mapper(mapper_port), broker])
+}
+
+/// Returns the path of the `rabbitmq-server` script.
+pub(crate) fn rabbitmq_script() -> PathBuf {
+    other_rabbitmq().unwrap_or_else(|| RABBITMQ_PROGRAM.into())
+}
+
+/// Returns the command for Erlang's port mapper. Without it, a node would start a mapper that
+/// outlives the node.
+pub(crate) fn port_mapper(port: u16) -> Command {
     let mut mapper = Command::new("epmd");
-    mapper.env("ERL_EPMD_ADDRESS", "127.0.0.1").env("ERL_EPMD_PORT", &mapper_port);
-    let settings = format!("listeners.tcp.1 = 127.0.0.1:{}\n", place.port);
+    mapper.env("ERL_EPMD_ADDRESS", "127.0.0.1").env("ERL_EPMD_PORT", port.to_string());
+    mapper
+}
+
+/// Writes a node's configuration, which ends with `settings`, and returns the command to start it.
+pub(crate) fn rabbitmq_node(
+    place: &Place<'_>,
+    name: &str,
+    mapper_port: u16,
+    settings: &str,
+) -> Result<Command> {
+    let folder = place.folder;
+    let settings = format!("listeners.tcp.1 = 127.0.0.1:{}\n{settings}", place.port);
     std::fs::write(folder.join("rabbitmq.conf"), settings)?;
     std::fs::write(folder.join("plugins"), "")?;
-    let mut broker = Command::new(other_rabbitmq().unwrap_or_else(|| RABBITMQ_PROGRAM.into()));
+    let mut broker = Command::new(rabbitmq_script());
     broker
         // Else a shell stays between the broker and us.
         .env("RUNNING_UNDER_SYSTEMD", "true")
-        .env("ERL_EPMD_PORT", &mapper_port)
+        .env("ERL_EPMD_PORT", mapper_port.to_string())
         .env("ERL_EPMD_ADDRESS", "127.0.0.1")
         .env("HOME", folder)
-        .env("RABBITMQ_NODENAME", "peer@localhost")
+        .env("RABBITMQ_NODENAME", name)
         .env("RABBITMQ_DIST_PORT", free_port()?.to_string())
         .env("RABBITMQ_CONFIG_FILE", folder.join("rabbitmq.conf"))
         .env("RABBITMQ_ENABLED_PLUGINS_FILE", folder.join("plugins"))
@@ -165,7 +186,7 @@ fn rabbitmq(place: &Place<'_>) -> Result<Vec<Command>> {
         .env("RABBITMQ_LOG_BASE", folder.join("log"))
         .env("RABBITMQ_PID_FILE", folder.join("pid"))
         .env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}");
-    Ok(vec![mapper, broker])
+    Ok(broker)
 }
 
 fn mosquitto(place: &Place<'_>) -> Result<Vec<Command>> {

@@ -26,7 +26,7 @@ pub(crate) struct RivalsOptions {
     /// Install nothing: measure what is there
     #[arg(long)]
     no_install: bool,
-    /// For the program: workloads, --seconds, --rounds, --peers, --folder, --json
+    /// For the program: workloads, --cluster, --seconds, --rounds, --peers, --folder, --json
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<String>,
 }

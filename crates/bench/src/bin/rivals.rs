@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
 use courant_bench::amqp::RABBITMQ;
+use courant_bench::cluster;
 use courant_bench::comparison::{Comparison, Measure};
 use courant_bench::cost::Meter;
 use courant_bench::durable::DurablePeer;
@@ -81,6 +82,12 @@ struct Arguments {
     /// The other brokers; all that are known if none is named
     #[arg(long, value_delimiter = ',')]
     peers: Vec<String>,
+    /// Compare clusters of three nodes: Courant, nats-server and rabbitmq-server
+    #[arg(long, conflicts_with = "workloads")]
+    cluster: bool,
+    /// Measure only Courant's cluster
+    #[arg(long, requires = "cluster", conflicts_with = "peers")]
+    no_peers: bool,
     /// Where data folders are made: its file system is measured too
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     folder: PathBuf,
@@ -96,6 +103,9 @@ fn main() -> Result<()> {
         return relay::serve(&std::net::TcpListener::bind(("127.0.0.1", port.parse()?))?);
     }
     let mut arguments = Arguments::parse();
+    if arguments.cluster {
+        return compare_clusters(&arguments);
+    }
     if arguments.workloads.is_empty() {
         arguments.workloads = Workload::value_variants().to_vec();
     }
@@ -107,13 +117,32 @@ fn main() -> Result<()> {
         run.round(round);
     }
     run.remark_load(run.arguments.rounds);
-    let mut out = std::io::stdout().lock();
-    if run.arguments.json {
-        writeln!(out, "{:#}", run.comparison.json())?;
-    } else {
-        write!(out, "{}", run.comparison.table())?;
+    report(&run.comparison, run.arguments.json, run.has_own_failed)
+}
+
+fn compare_clusters(arguments: &Arguments) -> Result<()> {
+    let mut peers: Vec<&str> = arguments.peers.iter().map(String::as_str).collect();
+    if peers.is_empty() && !arguments.no_peers {
+        peers = cluster::RIVALS.to_vec();
     }
-    ensure!(!run.has_own_failed, "courant itself failed a workload");
+    let outcome = cluster::compare(&cluster::Plan {
+        time: Duration::from_secs_f64(arguments.seconds),
+        rounds: arguments.rounds,
+        rivals: &peers,
+        directory: &arguments.folder,
+    })?;
+    report(&outcome.comparison, arguments.json, outcome.has_own_failed)
+}
+
+/// Prints the results, and then fails if Courant could not complete a workload.
+fn report(comparison: &Comparison, is_json: bool, has_own_failed: bool) -> Result<()> {
+    let mut out = std::io::stdout().lock();
+    if is_json {
+        writeln!(out, "{:#}", comparison.json())?;
+    } else {
+        write!(out, "{}", comparison.table())?;
+    }
+    ensure!(!has_own_failed, "courant itself failed a workload");
     Ok(())
 }
 
@@ -307,7 +336,8 @@ impl Run {
             Broker::Own(door) => Own::new(server, door)?.durable(load)?,
             Broker::Peer(peer) => {
                 let kept = peer.durable.context("it keeps no messages in this protocol")?;
-                let (path, mut meter) = (DurablePeer(server, &kept), Meter::new(server));
+                let path = DurablePeer::new(server.address(), kept);
+                let mut meter = Meter::new(server);
                 let run = answered::run(&path, load, &Watch::default(), &mut || meter.read())?;
                 let costs = meter.costs(&run.ran)?;
                 (run, costs)

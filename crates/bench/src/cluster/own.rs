@@ -1,0 +1,114 @@
+//! A cluster of Courant with the default settings.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use courant_load::Mark;
+use courant_load::answered::{self, AnsweredLoad, AnsweredRun};
+use courant_load::courant::{Access, Control, Door, Place, Queue, QueueOptions};
+use courant_load::socket::Socket;
+use courant_load::watch::Watch;
+use courant_wire::text::Login;
+use serde_json::Value;
+
+use super::nodes::{NODES, Nodes, free_addresses, http_get};
+use super::{Cluster, Column};
+use crate::amqp::RABBITMQ_QUORUM;
+use crate::durable::DurablePeer;
+use crate::server::binary;
+
+/// The processes, and the addresses of each node.
+#[derive(Debug)]
+pub(super) struct Own {
+    nodes: Nodes,
+    peers: Vec<String>,
+    native: Vec<SocketAddr>,
+    amqp: Vec<SocketAddr>,
+    http: Vec<SocketAddr>,
+    /// The number of queues that were declared over the native protocol.
+    queues: usize,
+}
+
+impl Own {
+    /// Starts the nodes. Returns when all of them are voters and there is a leader.
+    pub(super) fn start(parent: &Path) -> Result<Own> {
+        let (binary, mut nodes) = (binary()?, Nodes::new(parent)?);
+        let secret = Command::new(&binary).args(["cluster", "secret"]).output()?;
+        let error = String::from_utf8_lossy(&secret.stderr);
+        ensure!(secret.status.success(), "`courant cluster secret` failed: {}", error.trim());
+        let secret_file = nodes.directory().join("secret");
+        let mut file =
+            File::options().write(true).create_new(true).mode(0o600).open(&secret_file)?;
+        file.write_all(&secret.stdout)?;
+        let peers: Vec<String> = free_addresses()?.iter().map(ToString::to_string).collect();
+        let (native, amqp, http) = (free_addresses()?, free_addresses()?, free_addresses()?);
+        for (node, address) in peers.iter().enumerate() {
+            let mut command = Command::new(&binary);
+            command.args(["serve", "--mqtt", "off", "--log", "error"]);
+            for (flag, listeners) in [("--native", &native), ("--amqp", &amqp), ("--http", &http)] {
+                command.arg(flag).arg(listeners[node].to_string());
+            }
+            command.arg("--cluster-address").arg(address);
+            command.arg("--cluster-peers").arg(peers.join(","));
+            command.arg("--cluster-secret-file").arg(&secret_file);
+            nodes.spawn(command.arg("--data").arg(nodes.directory().join(node.to_string())))?;
+        }
+        for address in &http {
+            nodes.retry(|| http_get(*address, "/readyz/cluster"))?;
+        }
+        Ok(Own { nodes, peers, native, amqp, http, queues: 0 })
+    }
+
+    /// Returns the index of the leader. Fails unless all nodes are replicating.
+    fn leader(&mut self) -> Result<usize> {
+        let (address, peers) = (self.http[0], &self.peers);
+        self.nodes.retry(|| {
+            let status: Value = serde_json::from_str(&http_get(address, "/v1/cluster")?)?;
+            ensure!(status["state"] == "healthy", "its state is {}", status["state"]);
+            let leader = status["leader"].as_str();
+            peers.iter().position(|peer| Some(peer.as_str()) == leader).context("it has no leader")
+        })
+    }
+}
+
+impl Cluster for Own {
+    fn nodes(&self) -> &Nodes {
+        &self.nodes
+    }
+
+    fn run(&mut self, column: Column, load: &AnsweredLoad, mark: Mark<'_>) -> Result<AnsweredRun> {
+        let leader = self.leader()?;
+        if column == Column::Amqp {
+            let path = DurablePeer::new(self.amqp[leader], RABBITMQ_QUORUM);
+            return answered::run(&path, load, &Watch::default(), mark);
+        }
+        let node = if column == Column::BinaryAtFollower { (leader + 1) % NODES } else { leader };
+        self.queues += 1;
+        let (access, name) = (Native(self.native[node]), format!("bench.{}", self.queues));
+        let control = Control::open(&access)?;
+        let place = Place { access: &access, control: &control, door: Door::Binary, name: &name };
+        let queue = Queue::declare(place, QueueOptions::new(true))?;
+        answered::run(&queue, load, &Watch::default(), mark)
+    }
+}
+
+/// The native listener of one node.
+#[derive(Debug)]
+struct Native(SocketAddr);
+
+impl Access for Native {
+    fn open(&self) -> Result<Box<dyn Socket>> {
+        let stream = TcpStream::connect(self.0)?;
+        stream.set_nodelay(true)?;
+        Ok(Box::new(stream))
+    }
+
+    fn login(&self) -> Login {
+        Login::default()
+    }
+}
