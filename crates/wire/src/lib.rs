@@ -7,18 +7,22 @@
 //! Start with [`limits`], [`id`] and [`mod@escape`], then read [`text`] and [`binary`]. Those two
 //! protocols are specified in `docs/reference/protocols/text.md` and
 //! `docs/reference/protocols/binary.md`. [`amqp`] and [`mqtt`] implement AMQP 0-9-1 and MQTT.
+//! [`admin`] and [`envelope`] have owned types with serde encodings, so they do allocate.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation)]
 
+pub mod admin;
 pub mod amqp;
 pub mod binary;
 mod decimal;
+pub mod envelope;
 pub mod escape;
 pub mod excerpt;
 pub mod id;
 pub mod limits;
 pub mod mqtt;
+mod ordered;
 pub mod quantity;
 pub mod text;
 

@@ -8,18 +8,18 @@ pub(super) const HANDLE_BYTES: usize = 18;
 /// The rest of a body. Each method consumes one field. It returns `None` if the body is too short,
 /// after which the body must not be read again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Body<'a> {
+pub(crate) struct Body<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Body<'a> {
     #[inline]
-    pub(super) fn new(rest: &'a [u8]) -> Self {
+    pub(crate) fn new(rest: &'a [u8]) -> Self {
         Self { rest }
     }
 
     #[inline]
-    pub(super) fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         self.rest.is_empty()
     }
 
@@ -76,7 +76,7 @@ impl<'a> Body<'a> {
     }
 
     #[inline]
-    pub(super) fn str32(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn str32(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()?;
         self.bytes(usize::try_from(length).ok()?)
     }
@@ -136,7 +136,7 @@ pub(super) fn push_str16(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Appends what `write` appends, with its length before it.
-pub(super) fn push_str32(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn push_str32(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let at = out.len();
     out.extend_from_slice(&[0; 4]);
     write(out);

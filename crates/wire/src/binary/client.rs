@@ -271,11 +271,13 @@ fn text(bytes: &[u8]) -> Option<&str> {
 }
 
 fn take_confirmed(rest: &mut Body<'_>) -> Option<Confirmed> {
+    let (req, index, count, level) = (rest.u32()?, rest.u32()?, rest.u32()?, rest.u8()?);
     Some(Confirmed {
-        req: rest.u32()?,
-        index: rest.u32()?,
-        count: rest.u32()?,
-        level: match rest.u8()? {
+        req,
+        index,
+        count,
+        is_duplicate: level & flag::DUPLICATE != 0,
+        level: match level & !flag::DUPLICATE {
             0 => Confirm::Committed,
             1 => Confirm::Written,
             2 => Confirm::Memory,

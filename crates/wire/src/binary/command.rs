@@ -78,6 +78,11 @@ pub enum Command<'a> {
         /// Whole frames of PUBLISH and SETTLE, one behind the other: see [`super::decode`].
         frames: &'a [u8],
     },
+    /// ADMIN
+    Admin {
+        /// The request, not yet parsed. See [`crate::admin::Request`].
+        json: &'a [u8],
+    },
     /// PING
     Ping,
     /// PONG, the answer to the server's PING; has no reply.
@@ -236,6 +241,8 @@ pub struct Settle<'a> {
     pub is_synced: bool,
     /// Each handle stands for all earlier ones of its subscription too; of ack only.
     pub is_upto: bool,
+    /// The delay of a nack applies only if the queue has no `retry_delay`.
+    pub is_fallback: bool,
     /// What a person may read of it later; empty if nothing was said.
     pub reason: &'a str,
     /// The deliveries, at least one.

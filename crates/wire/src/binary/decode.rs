@@ -40,7 +40,8 @@ pub(super) mod flag {
     pub(in crate::binary) const SYNCED: u8 = 0x01;
     pub(in crate::binary) const UPTO: u8 = 0x02;
     pub(in crate::binary) const REASON: u8 = 0x04;
-    pub(in crate::binary) const SETTLE: u8 = 0x07;
+    pub(in crate::binary) const FALLBACK: u8 = 0x08;
+    pub(in crate::binary) const SETTLE: u8 = 0x0f;
 }
 
 /// Decodes the command at the beginning of `input`. Borrows, allocates nothing, reads no further
@@ -92,6 +93,7 @@ impl<'a> Fields<'a> {
             CommandKind::Get => self.get().map(Command::Get),
             CommandKind::Line => self.line(limits),
             CommandKind::Commit => Ok(Command::Commit { frames: self.body.rest() }),
+            CommandKind::Admin => Ok(Command::Admin { json: self.body.rest() }),
             CommandKind::Connect => match self.u8()? {
                 VERSION => Ok(Command::Connect { json: self.body.rest() }),
                 version => Err(WireError::Version { version }),
@@ -177,6 +179,10 @@ impl<'a> Fields<'a> {
         if is_upto && verdict != Verdict::Ack {
             return self.conflict("a cumulative acknowledgment", "a verdict other than ack");
         }
+        let is_fallback = flags & flag::FALLBACK != 0;
+        if is_fallback && !matches!(verdict, Verdict::NackFor { .. }) {
+            return self.conflict("a fallback delay", "anything other than a nack with ms");
+        }
         let command = self.command;
         match self.body.rest().as_chunks() {
             ([], []) => Err(WireError::Empty { command, what: "handle" }),
@@ -185,7 +191,7 @@ impl<'a> Fields<'a> {
             }
             (handles, []) => {
                 let handles = Handles::new(handles);
-                Ok(Settle { verdict, is_synced, is_upto, reason, handles })
+                Ok(Settle { verdict, is_synced, is_upto, is_fallback, reason, handles })
             }
             _ => Err(WireError::TooShort { command }),
         }

@@ -57,6 +57,7 @@ kinds! {
         Get = 0x09 "GET",
         Line = 0x0b "LINE",
         Commit = 0x0c "COMMIT",
+        Admin = 0x0e "ADMIN",
         Quit = 0x13 "QUIT",
     }
 }

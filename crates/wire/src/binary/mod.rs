@@ -6,7 +6,7 @@
 //!
 //! A frame is fully validated when it is decoded, so iterating over its contents cannot fail.
 
-mod body;
+pub(crate) mod body;
 mod client;
 mod command;
 mod decode;

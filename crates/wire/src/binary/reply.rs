@@ -17,6 +17,9 @@ pub(super) mod flag {
     pub(in crate::binary) const MORE: u8 = 0x01;
     pub(in crate::binary) const SUSPECT: u8 = 0x02;
     pub(in crate::binary) const SETTLED: u8 = 0x04;
+
+    /// In the level of a CONFIRM entry.
+    pub(in crate::binary) const DUPLICATE: u8 = 0x80;
 }
 
 /// OK. `fields` are words of the text protocol, as they stand behind the word OK there.
@@ -49,6 +52,9 @@ pub struct Confirmed {
     pub queues: u32,
     /// The id of the first; the others follow it one by one. None if they were kept nowhere.
     pub id: Option<MessageId>,
+    /// They were duplicates, and `id` is that of the earlier message. The server sets this only
+    /// for a client that asked for it in CONNECT.
+    pub is_duplicate: bool,
 }
 
 /// Begins a CONFIRM, for [`confirmed`].
@@ -64,7 +70,7 @@ pub fn confirmed(out: &mut Vec<u8>, confirmed: &Confirmed) {
     bytes[..4].copy_from_slice(&confirmed.req.to_be_bytes());
     bytes[4..8].copy_from_slice(&confirmed.index.to_be_bytes());
     bytes[8..12].copy_from_slice(&confirmed.count.to_be_bytes());
-    bytes[12] = level(confirmed.level);
+    bytes[12] = level(confirmed.level) | if confirmed.is_duplicate { flag::DUPLICATE } else { 0 };
     bytes[13..17].copy_from_slice(&confirmed.queues.to_be_bytes());
     if let Some(id) = confirmed.id {
         bytes[17..19].copy_from_slice(&id.shard.to_be_bytes());

@@ -153,6 +153,30 @@ pub fn begin_settle_saying(
     (is_synced, is_upto): (bool, bool),
     reason: &str,
 ) -> OpenFrame {
+    let flags = bit(is_synced, flag::SYNCED) | bit(is_upto, flag::UPTO);
+    begin_settle_with_flags(out, req, verdict, flags, reason)
+}
+
+/// Begins a SETTLE that nacks, with a delay that applies only if the queue has no `retry_delay`.
+pub fn begin_fallback_nack(
+    out: &mut Vec<u8>,
+    req: u32,
+    milliseconds: u64,
+    is_synced: bool,
+    reason: &str,
+) -> OpenFrame {
+    let flags = bit(is_synced, flag::SYNCED) | flag::FALLBACK;
+    begin_settle_with_flags(out, req, Verdict::NackFor { milliseconds }, flags, reason)
+}
+
+#[inline]
+fn begin_settle_with_flags(
+    out: &mut Vec<u8>,
+    req: u32,
+    verdict: Verdict,
+    flags: u8,
+    reason: &str,
+) -> OpenFrame {
     let frame = begin(out, CommandKind::Settle, req);
     let (number, milliseconds) = match verdict {
         Verdict::Ack => (1, None),
@@ -162,9 +186,7 @@ pub fn begin_settle_saying(
         Verdict::NackFor { milliseconds } => (2, Some(milliseconds.max(1))),
         Verdict::Snooze { milliseconds } => (5, Some(milliseconds)),
     };
-    let flags = bit(is_synced, flag::SYNCED)
-        | bit(is_upto, flag::UPTO)
-        | bit(!reason.is_empty(), flag::REASON);
+    let flags = flags | bit(!reason.is_empty(), flag::REASON);
     out.extend_from_slice(&[number, flags]);
     out.extend_from_slice(&milliseconds.unwrap_or_default().to_be_bytes());
     if !reason.is_empty() {
@@ -203,6 +225,13 @@ pub fn commit(out: &mut Vec<u8>, req: u32, frames: &[u8]) {
     head(out, CommandKind::Commit.number(), 4 + frames.len());
     out.extend_from_slice(&req.to_be_bytes());
     out.extend_from_slice(frames);
+}
+
+/// ADMIN. `json` is a [`crate::admin::Request`].
+pub fn admin(out: &mut Vec<u8>, req: u32, json: &[u8]) {
+    head(out, CommandKind::Admin.number(), 4 + json.len());
+    out.extend_from_slice(&req.to_be_bytes());
+    out.extend_from_slice(json);
 }
 
 /// PING

@@ -2,6 +2,9 @@
 
 use crate::excerpt::Excerpt;
 
+/// The range of `idle_ms`: one second to 12 hours.
+const IDLE_MS: std::ops::RangeInclusive<u64> = 1_000..=43_200_000;
+
 /// The fields of CONNECT, all of which are optional.
 #[derive(Clone, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 #[serde(deny_unknown_fields, default)]
@@ -32,6 +35,15 @@ pub struct Login {
     pub credit_bytes: Option<u64>,
     /// Whether a command without `req:` gets an OK.
     pub verbose: bool,
+    /// How long the connection may be silent before the server closes it, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_ms: Option<u64>,
+    /// Whether a binary CONFIRM marks duplicates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub duplicates: Option<bool>,
+    /// Whether queues and topics are created on first use. `None` leaves that to the server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declare: Option<bool>,
 }
 
 /// The reason why the JSON object of a CONNECT is invalid.
@@ -72,6 +84,9 @@ impl Default for Login {
             credit: None,
             credit_bytes: None,
             verbose: true,
+            idle_ms: None,
+            duplicates: None,
+            declare: None,
         }
     }
 }
@@ -101,7 +116,17 @@ impl Login {
         {
             return Err(LoginError::Credentials);
         }
+        if login.idle_ms.is_some_and(|ms| !IDLE_MS.contains(&ms)) {
+            let reason = Excerpt::from(&b"idle_ms must be from 1000 to 43200000"[..]);
+            return Err(LoginError::Field { reason });
+        }
         Ok(login)
+    }
+
+    /// Returns true if the OK should list the server's version and features. Clients that use none
+    /// of these fields may expect an OK without fields.
+    pub fn wants_features(&self) -> bool {
+        self.idle_ms.is_some() || self.duplicates.is_some() || self.declare.is_some()
     }
 }
 

@@ -277,6 +277,9 @@ keys! {
     Operator: row(K::Operator, "operator", DECLARE | DELETE, YES_NO, "yes or no");
     DryRun: row(K::DryRun, "dry_run", Verb::Rewind.bit(), YES_NO, "yes or no");
     Offset: row(K::Offset, "offset", LIST, Form::Number(0, U32), "a number of bytes from 0");
+    FallbackDelay: row(
+        K::FallbackDelay, "fallback_delay", NACK, Form::Number(1, MS_MAX), "milliseconds from 1",
+    );
 }
 
 // A set of keys is a u64.

@@ -2,9 +2,11 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests panic and print their seed")]
 
+mod admin;
 mod amqp;
 mod decoding;
 mod encoding;
+mod envelope;
 mod frames;
 mod ids;
 mod mqtt;

@@ -196,13 +196,14 @@ fn answer() -> impl Strategy<Value = Vec<u8>> {
             frame.end(&mut out);
             out
         });
-    let entry = (any::<[u32; 4]>(), confirm(), prop::option::of(handle()));
+    let entry = (any::<[u32; 4]>(), confirm(), prop::option::of(handle()), any::<bool>());
     let confirm = prop::collection::vec(entry, 0..5).prop_map(|entries| {
         let mut out = Vec::new();
         let frame = reply::begin_confirm(&mut out);
-        for ([req, index, count, queues], level, handle) in entries {
+        for ([req, index, count, queues], level, handle, is_duplicate) in entries {
             let id = handle.map(|handle| handle.id);
-            reply::confirmed(&mut out, &Confirmed { req, index, count, level, queues, id });
+            let entry = Confirmed { req, index, count, level, queues, id, is_duplicate };
+            reply::confirmed(&mut out, &entry);
         }
         frame.end(&mut out);
         out

@@ -1,7 +1,8 @@
 //! Writes a frame that was decoded again, from what the decoder said of it.
 
 use courant_wire::binary::{
-    Command, Destination, Get, Properties, Publish, Reply, Settle, Subscribe, reply, request,
+    Command, Destination, Get, Properties, Publish, Reply, Settle, Subscribe, Verdict, reply,
+    request,
 };
 
 /// A command. What is accepted has one form, so these are the bytes that it came in. `bytes` are
@@ -19,10 +20,16 @@ pub(crate) fn command(out: &mut Vec<u8>, req: u32, command: &Command<'_>, bytes:
         Command::Credit { sub, messages, bytes } => {
             request::credit(out, req, *sub, *messages, *bytes);
         }
-        Command::Settle(Settle { verdict, is_synced, is_upto, reason, handles }) => {
+        Command::Settle(Settle { verdict, is_synced, is_upto, is_fallback, reason, handles }) => {
             assert!(handles.len() > 0);
-            let frame =
-                request::begin_settle_saying(out, req, *verdict, (*is_synced, *is_upto), reason);
+            let frame = match *verdict {
+                Verdict::NackFor { milliseconds } if *is_fallback => {
+                    request::begin_fallback_nack(out, req, milliseconds, *is_synced, reason)
+                }
+                _ => {
+                    request::begin_settle_saying(out, req, *verdict, (*is_synced, *is_upto), reason)
+                }
+            };
             for handle in handles.clone() {
                 request::handle(out, handle);
             }
@@ -38,6 +45,7 @@ pub(crate) fn command(out: &mut Vec<u8>, req: u32, command: &Command<'_>, bytes:
             request::line(out, req, bytes.get(9..).unwrap_or_default());
         }
         Command::Commit { frames } => request::commit(out, req, frames),
+        Command::Admin { json } => request::admin(out, req, json),
         Command::Ping => request::ping(out, req),
         Command::Pong => request::pong(out),
         Command::Quit => request::quit(out, req),

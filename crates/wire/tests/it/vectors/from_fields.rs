@@ -49,7 +49,11 @@ pub(crate) fn command(out: &mut Vec<u8>, frame: &str, fields: &Value) {
             let (synced, upto) = (flag(fields, "synced"), flag(fields, "upto"));
             let reason = fields["reason"].as_str().unwrap_or_default();
             let flags = (synced, upto);
-            let frame = request::begin_settle_saying(out, req(), verdict, flags, reason);
+            let frame = if fields["fallback"] == true {
+                request::begin_fallback_nack(out, req(), ms, synced, reason)
+            } else {
+                request::begin_settle_saying(out, req(), verdict, flags, reason)
+            };
             for one in fields["handles"].as_array().unwrap() {
                 request::handle(out, handle(one));
             }
@@ -63,6 +67,7 @@ pub(crate) fn command(out: &mut Vec<u8>, frame: &str, fields: &Value) {
         }
         "LINE" => request::line(out, req(), text(fields, "line").as_bytes()),
         "COMMIT" => request::commit(out, req(), &bytes(&fields["frames"])),
+        "ADMIN" => request::admin(out, req(), text(fields, "object").as_bytes()),
         "PING" => request::ping(out, req()),
         "PONG" => request::pong(out),
         "QUIT" => request::quit(out, req()),
@@ -165,6 +170,7 @@ fn confirmed(fields: &Value) -> Confirmed {
         level: Confirm::parse(text(fields, "level").as_bytes()).unwrap(),
         queues: int(fields, "queues"),
         id: (!id.is_null()).then(|| message_id(id)),
+        is_duplicate: fields["duplicate"] == true,
     }
 }
 

@@ -2,7 +2,7 @@
 //! with its fields, and its fields are encoded and compared with its bytes.
 
 mod from_fields;
-mod to_fields;
+pub(crate) mod to_fields;
 
 use std::collections::BTreeSet;
 

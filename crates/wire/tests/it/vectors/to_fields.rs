@@ -63,6 +63,9 @@ pub(crate) fn command(req: u32, command: &Command<'_>, bytes: &[u8]) -> (&'stati
             if !settle.reason.is_empty() {
                 fields["reason"] = json!(settle.reason);
             }
+            if settle.is_fallback {
+                fields["fallback"] = json!(true);
+            }
             ("SETTLE", fields)
         }
         Command::Get(get) => {
@@ -74,6 +77,7 @@ pub(crate) fn command(req: u32, command: &Command<'_>, bytes: &[u8]) -> (&'stati
         // The line as it came: what it says is for the tests of the text protocol.
         Command::Line { .. } => ("LINE", json!({ "req": req, "line": told(&bytes[9..]) })),
         Command::Commit { frames } => ("COMMIT", json!({ "req": req, "frames": told(frames) })),
+        Command::Admin { json } => ("ADMIN", json!({ "req": req, "object": told(json) })),
         Command::Ping => ("PING", json!({ "req": req })),
         Command::Pong => ("PONG", json!({})),
         Command::Quit => ("QUIT", json!({ "req": req })),
@@ -169,10 +173,14 @@ fn confirmed(entry: Confirmed) -> Value {
         Confirm::Written => "written",
         Confirm::Memory => "memory",
     };
-    json!({
+    let mut fields = json!({
         "req": entry.req, "index": entry.index, "count": entry.count, "level": level,
         "queues": entry.queues, "id": id,
-    })
+    });
+    if entry.is_duplicate {
+        fields["duplicate"] = json!(true);
+    }
+    fields
 }
 
 fn delivery(delivery: Delivery<'_>) -> Value {

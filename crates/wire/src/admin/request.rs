@@ -1,0 +1,381 @@
+//! Administrative requests. Names are not escaped, and message IDs are in their text form.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Rule, Settings, is_default};
+use crate::envelope::Envelope;
+
+/// An administrative request. More variants may be added in later releases.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum Request {
+    /// Creates a queue, or verifies that it exists with the same settings.
+    DeclareQueue {
+        /// The name. If it is empty, the broker generates one.
+        #[serde(default, skip_serializing_if = "is_default")]
+        name: String,
+        /// Omitted settings have their default values.
+        #[serde(default, skip_serializing_if = "is_default")]
+        settings: Settings,
+    },
+    /// Changes settings of an existing queue.
+    ChangeQueue {
+        /// The name of the queue.
+        name: String,
+        /// Omitted settings keep their values, and null resets a setting.
+        settings: Settings,
+    },
+    /// Creates a topic, or verifies that it exists.
+    DeclareTopic {
+        /// The name of the topic.
+        name: String,
+    },
+    /// Creates an exchange, or verifies that it exists with the same options.
+    DeclareExchange(NewExchange),
+    /// Creates a durable subscriber, or verifies that it exists with the same settings.
+    DeclareSubscriber {
+        /// The name of the topic.
+        topic: String,
+        /// The name of the subscriber.
+        name: String,
+        /// The settings of the subscriber's queue.
+        #[serde(default, skip_serializing_if = "is_default")]
+        settings: Settings,
+    },
+    /// Creates a namespace, or verifies that it exists.
+    DeclareNamespace {
+        /// The name of the namespace.
+        name: String,
+    },
+    /// Deletes a queue, topic, exchange or durable subscriber, and its contents.
+    Delete {
+        /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+        target: String,
+        /// With a topic, the name of one of its durable subscribers.
+        #[serde(default, skip_serializing_if = "is_default")]
+        subscriber: Option<String>,
+        /// Deletes a queue only if it has no messages.
+        #[serde(default, skip_serializing_if = "is_default")]
+        if_empty: bool,
+        /// Deletes a queue only if it has no consumers, or an exchange only if it has no bindings.
+        #[serde(default, skip_serializing_if = "is_default")]
+        if_unused: bool,
+    },
+    /// Creates a binding.
+    Bind {
+        /// The source: `topic:NAME` or `exchange:NAME`.
+        from: String,
+        /// The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+        to: String,
+        /// Selects the messages to route.
+        #[serde(default, skip_serializing_if = "is_default")]
+        rule: Rule,
+    },
+    /// Removes a binding.
+    Unbind {
+        /// The source: `topic:NAME` or `exchange:NAME`.
+        from: String,
+        /// The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+        to: String,
+        /// Selects the messages to route.
+        #[serde(default, skip_serializing_if = "is_default")]
+        rule: Rule,
+    },
+    /// Deletes the ready and delayed messages of a queue.
+    Purge {
+        /// The name of the queue.
+        queue: String,
+    },
+    /// Deletes specific messages of a queue, unless a consumer holds them.
+    Remove {
+        /// The name of the queue.
+        queue: String,
+        /// The message IDs.
+        ids: Vec<String>,
+    },
+    /// Moves specific messages of a queue, unless a consumer holds them.
+    Move {
+        /// The name of the queue.
+        queue: String,
+        /// The message IDs.
+        ids: Vec<String>,
+        /// The destination. By default, dead letters return to their original queues.
+        #[serde(default, skip_serializing_if = "is_default")]
+        to: Option<String>,
+        /// The routing key, if the destination is an exchange.
+        #[serde(default, skip_serializing_if = "is_default")]
+        key: String,
+    },
+    /// Moves dead letters back to their original queues.
+    Redrive(Redrive),
+    /// Returns the state of a queue, topic, exchange or durable subscriber.
+    Show {
+        /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+        target: String,
+        /// With a topic, the name of one of its durable subscribers.
+        #[serde(default, skip_serializing_if = "is_default")]
+        subscriber: Option<String>,
+    },
+    /// Returns the broker's counters.
+    Stats,
+    /// Returns a summary of the broker, and its top queues.
+    Overview {
+        /// Ranks the queues by `name`, `ready` (the default), `open`, `bytes`, `oldest`,
+        /// `published` or `delivered`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        sort: Option<String>,
+        /// The number of queues. The default is 20.
+        #[serde(default, skip_serializing_if = "is_default")]
+        count: Option<usize>,
+    },
+    /// Returns one page of a list.
+    List(List),
+    /// Explains what a queue or message is waiting for, or how a message would be routed.
+    Explain {
+        /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+        target: String,
+        /// The ID of a message in the queue.
+        #[serde(default, skip_serializing_if = "is_default")]
+        message: Option<String>,
+        /// The routing key, for a topic or exchange.
+        #[serde(default, skip_serializing_if = "is_default")]
+        key: String,
+    },
+    /// Redelivers the messages that a queue has retained.
+    Rewind {
+        /// `queue:NAME`, or `topic:NAME` together with `subscriber`.
+        target: String,
+        /// With a topic, the name of one of its durable subscribers.
+        #[serde(default, skip_serializing_if = "is_default")]
+        subscriber: Option<String>,
+        /// Starts with the messages published at or after this time, in Unix milliseconds.
+        #[serde(default, skip_serializing_if = "is_default")]
+        since: Option<u64>,
+        /// Starts with the message that has this ID. It cannot be combined with `since`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        message: Option<String>,
+        /// Counts the messages, and changes nothing.
+        #[serde(default, skip_serializing_if = "is_default")]
+        dry_run: bool,
+    },
+    /// Creates a queue with the messages of another one, including retained messages.
+    Fork {
+        /// `queue:NAME`, or `topic:NAME` together with `subscriber`.
+        target: String,
+        /// With a topic, the name of one of its durable subscribers.
+        #[serde(default, skip_serializing_if = "is_default")]
+        subscriber: Option<String>,
+        /// The name of the new queue.
+        name: String,
+        /// Starts with the messages published at or after this time, in Unix milliseconds.
+        #[serde(default, skip_serializing_if = "is_default")]
+        since: Option<u64>,
+        /// Starts with the message that has this ID. It cannot be combined with `since`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        message: Option<String>,
+    },
+    /// Creates or changes a schedule.
+    SetSchedule(Box<NewSchedule>),
+    /// Publishes the message of a schedule immediately.
+    RunSchedule {
+        /// The name of the schedule.
+        name: String,
+    },
+    /// Deletes a schedule.
+    DeleteSchedule {
+        /// The name of the schedule.
+        name: String,
+    },
+    /// Creates or replaces a policy.
+    SetPolicy(NewPolicy),
+    /// Deletes a policy.
+    DeletePolicy {
+        /// The name of the policy.
+        name: String,
+        /// Selects the operator policy with this name.
+        #[serde(default, skip_serializing_if = "is_default")]
+        operator: bool,
+    },
+}
+
+/// The type of an exchange.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ExchangeKind {
+    /// Routes to the bindings whose key equals the routing key.
+    #[default]
+    Direct,
+    /// Routes to all bindings.
+    Fanout,
+    /// Routes to the bindings whose pattern matches the routing key.
+    Topic,
+    /// Routes to the bindings whose headers match.
+    Headers,
+    /// Routes to one binding, chosen by a hash of the routing key.
+    Hash,
+}
+
+/// The definition of an exchange.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewExchange {
+    /// The name of the exchange.
+    pub name: String,
+    /// The exchange type.
+    #[serde(alias = "type", default, skip_serializing_if = "is_default")]
+    pub kind: ExchangeKind,
+    /// If true, only other exchanges can route messages to this exchange.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub internal: bool,
+    /// If true, the exchange is deleted when its last binding is removed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub auto_delete: bool,
+    /// The exchange that receives the messages that match no binding.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub alternate: Option<String>,
+}
+
+/// Selects the dead letters to redrive, and the rate.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Redrive {
+    /// The queue that contains the dead letters.
+    pub queue: String,
+    /// Selects only the messages with this cause, such as `rejected`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cause: Option<String>,
+    /// Selects only the messages for which the last consumer gave exactly this reason.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub error: Option<String>,
+    /// Selects only the messages from this original queue, as `queue:NAME`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub from: Option<String>,
+    /// Selects only the messages with these IDs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ids: Option<Vec<String>>,
+    /// The maximum number of messages per second.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rate: Option<u32>,
+    /// Previews the redrive, and moves nothing.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub dry_run: bool,
+    /// Responds once the messages have been moved, instead of moving them in the background.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub wait: bool,
+    /// With `wait`, moves the messages to this destination instead of their original queues.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub to: Option<String>,
+}
+
+/// A type of object that can be listed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Collection {
+    /// Queues.
+    #[default]
+    Queues,
+    /// Exchanges, including topics.
+    Exchanges,
+    /// Bindings.
+    Bindings,
+    /// Consumers.
+    Subscriptions,
+    /// Connections.
+    Sessions,
+    /// Background jobs.
+    Workers,
+    /// Namespaces.
+    Namespaces,
+    /// Schedules.
+    Schedules,
+    /// Policies.
+    Policies,
+    /// The messages of one queue. Listing does not consume them.
+    Messages,
+}
+
+/// A request for one page of a list.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct List {
+    /// The type of object to list.
+    pub what: Collection,
+    /// Lists only the bindings, subscriptions or messages of this `queue:NAME`, `topic:NAME` or
+    /// `exchange:NAME`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub of: Option<String>,
+    /// The `next` value of the previous page.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub after: Option<String>,
+    /// The maximum number of items, from 1 to 1,000. The default is 100.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub count: Option<usize>,
+    /// Includes the internal queues, which hold MQTT state.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub internal: bool,
+    /// Lists only the sessions or subscriptions whose client is or was too slow.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub slow: bool,
+    /// Returns one message or schedule, with the part of its payload that starts at this byte.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub offset: Option<usize>,
+}
+
+/// The definition of a schedule. Omitted fields keep their values. A new schedule requires `cron`
+/// and `to`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewSchedule {
+    /// The name of the schedule.
+    pub name: String,
+    /// A cron expression: minute, hour, day of the month, month and day of the week.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cron: Option<String>,
+    /// The IANA time zone of the cron expression.
+    #[serde(alias = "timezone", default, skip_serializing_if = "is_default")]
+    pub zone: Option<String>,
+    /// How to handle runs that were missed while the broker was down: `once`, `all` or `skip`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub missed: Option<String>,
+    /// A paused schedule publishes nothing.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub paused: Option<bool>,
+    /// The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub to: Option<String>,
+    /// The routing key. It applies only together with `to`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub key: String,
+    /// The time to live of each message in milliseconds, or 0 for no limit.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ttl_ms: Option<u64>,
+    /// The payload and properties of the message.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub message: Option<Envelope>,
+}
+
+/// The definition of a policy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewPolicy {
+    /// The name of the policy.
+    pub name: String,
+    /// A regular expression that is searched for in the names of queues and exchanges.
+    pub pattern: String,
+    /// Whether it is an operator policy.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub operator: bool,
+    /// `all` (the default), `queues`, `exchanges`, `classic_queues` or `quorum_queues`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub apply_to: Option<String>,
+    /// If several policies match, the one with the highest priority applies.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub priority: i32,
+    /// The settings for queues.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub settings: Settings,
+    /// The alternate exchange for exchanges that have none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub alternate: Option<String>,
+}
