@@ -81,18 +81,7 @@ impl Session {
         match request {
             AdminRequest::Check(what) => return self.check(what),
             AdminRequest::Delete { what, if_empty, if_unused } => {
-                let deleted = match what {
-                    Resource::Subscriber(topic, name) => {
-                        self.delete_subscriber(topic, name, (if_empty, if_unused)).await
-                    }
-                    Resource::Queue(name) => {
-                        self.change(Topology::DeleteQueue { name, if_empty, if_unused }).await
-                    }
-                    Resource::Topic(name) | Resource::Exchange(name) => {
-                        self.change(Topology::DeleteExchange { name, if_unused }).await
-                    }
-                };
-                deleted.map_err(|refusal| Refused::at(what, refusal))?;
+                self.delete(what, if_empty, if_unused).await.map_err(|it| Refused::at(what, it))?;
             }
             AdminRequest::Bind(from, to, rule) => self.bind((from, to), &rule, true).await?,
             AdminRequest::Unbind(from, to, rule) => self.bind((from, to), &rule, false).await?,
@@ -125,6 +114,7 @@ impl Session {
                 return Ok(AdminAnswer::Explained(found));
             }
             AdminRequest::Show(what) => return self.show(what),
+            AdminRequest::Redrive(wanted) => return Box::pin(self.run_redrive(&wanted)).await,
             AdminRequest::List(wanted) if wanted.what == Collection::Messages => {
                 return self.list_messages(&wanted).await.map(AdminAnswer::Listed);
             }
@@ -146,6 +136,25 @@ impl Session {
             declaration => return self.declare(declaration).await,
         }
         Ok(AdminAnswer::Done)
+    }
+
+    async fn delete(
+        &mut self,
+        what: Resource<'_>,
+        if_empty: bool,
+        if_unused: bool,
+    ) -> Result<(), Refusal> {
+        match what {
+            Resource::Subscriber(topic, name) => {
+                self.delete_subscriber(topic, name, (if_empty, if_unused)).await
+            }
+            Resource::Queue(name) => {
+                self.change(Topology::DeleteQueue { name, if_empty, if_unused }).await
+            }
+            Resource::Topic(name) | Resource::Exchange(name) => {
+                self.change(Topology::DeleteExchange { name, if_unused }).await
+            }
+        }
     }
 
     async fn overview_with_queues(

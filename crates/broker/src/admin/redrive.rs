@@ -1,14 +1,16 @@
 //! Groups dead letters by cause, and redrives them with an optional rate limit.
 //!
 //! The cause is stored in the message and never changes, so it is read once and cached. A redrive
-//! runs as a task that owns the requester's session. It has the requester's permissions, continues
+//! normally runs as a task with a session of its own. It has the requester's permissions, continues
 //! after the requester disconnects, and ends when the broker stops.
 
 use crate::admin::browse::Part;
-use crate::delivery::outbox::Outbox;
+use crate::admin::request::{AdminAnswer, Resource};
+use crate::error::Refused;
 use crate::jobs::Jobs;
 use crate::jobs::redrive::Deaths;
 use crate::message::dead_letter::LastDeath;
+use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::threads;
@@ -27,6 +29,10 @@ const CHOSEN_MAX: usize = 100_000;
 const STEP: usize = 1_000;
 /// The number of steps per second in a rate-limited redrive.
 const STEPS_A_SECOND: u32 = 10;
+/// The highest rate, in messages per second.
+const RATE_MAX: u32 = 1_000_000;
+/// The longest time for which a rate limit may keep a requester waiting, in seconds.
+const WAIT_SECONDS_MAX: u64 = 60;
 
 /// A filter for dead letters. A field that is `None` matches any value.
 #[derive(Debug, Clone, Copy, Default)]
@@ -74,7 +80,114 @@ pub struct Chosen {
     pub to: BTreeMap<String, u64>,
 }
 
+/// A request to redrive dead letters.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct RedriveRequest<'a> {
+    /// The queue that holds the dead letters.
+    pub queue: &'a str,
+    /// Selects only the dead letters that match.
+    pub died: Died<'a>,
+    /// Selects only these messages.
+    pub messages: Option<&'a [MessageId]>,
+    /// The maximum number of messages per second, from 1 to 1,000,000.
+    pub rate: Option<u32>,
+    /// Selects the messages, but moves none of them.
+    pub is_dry_run: bool,
+    /// Responds with [`AdminAnswer::Moved`] when the messages have been moved, instead of starting
+    /// a worker. With `messages` and no filter, it reports each message that it cannot move.
+    pub waits: bool,
+    /// The destination, instead of the original queues. This requires `waits`.
+    pub to: Option<Destination<'a>>,
+}
+
+impl<'a> RedriveRequest<'a> {
+    /// Returns a request to redrive all dead letters of a queue in the background.
+    pub fn new(queue: &'a str) -> Self {
+        let died = Died::default();
+        Self { queue, died, messages: None, rate: None, is_dry_run: false, waits: false, to: None }
+    }
+}
+
 impl Session {
+    pub(super) async fn run_redrive(
+        &mut self,
+        wanted: &RedriveRequest<'_>,
+    ) -> Result<AdminAnswer, Refused> {
+        let RedriveRequest { queue, died, messages, rate, is_dry_run, waits, to } = *wanted;
+        if rate.is_some_and(|rate| !(1..=RATE_MAX).contains(&rate)) {
+            let sentence = format!("rate must be from 1 to {RATE_MAX} messages per second");
+            return Err(Refused::bad_option(sentence));
+        }
+        if to.is_some() && (!waits || is_dry_run) {
+            return Err(Refused::bad_option("to requires wait, and excludes dry_run"));
+        }
+        let refused = |refusal| Refused::about(refusal, queue);
+        let has_filter = died.queue.or(died.cause).or(died.error).is_some();
+        match messages {
+            Some(named) if waits && !is_dry_run && !has_filter && !named.is_empty() => {
+                return self.redrive_now(wanted, named).await;
+            }
+            // The queue is checked even if no messages are selected.
+            _ => self.check(Resource::Queue(queue))?,
+        };
+        let chosen = self.choose_dead_letters(queue, &died, messages).await.map_err(refused)?;
+        if waits && !is_dry_run {
+            return self.redrive_now(wanted, &chosen.messages).await;
+        }
+        if is_dry_run || chosen.messages.is_empty() {
+            return Ok(AdminAnswer::Redriven(chosen, None));
+        }
+        let worker =
+            self.detached().and_then(|it| it.redrive(queue, chosen.messages.clone(), rate));
+        Ok(AdminAnswer::Redriven(chosen, Some(worker.map_err(refused)?)))
+    }
+
+    /// Redrives messages in this session, and waits until the moves are on disk.
+    async fn redrive_now(
+        &mut self,
+        &RedriveRequest { queue, rate, to, .. }: &RedriveRequest<'_>,
+        messages: &[MessageId],
+    ) -> Result<AdminAnswer, Refused> {
+        let count = messages.len() as u64;
+        if rate.is_some_and(|rate| count > u64::from(rate) * WAIT_SECONDS_MAX) {
+            return Err(Refused::bad_option(format!(
+                "at this rate, redriving {count} messages takes more than {WAIT_SECONDS_MAX} \
+                 seconds. Raise the rate, select fewer messages, or do not wait"
+            )));
+        }
+        let mut results = Vec::with_capacity(messages.len());
+        let note = |step: &[Result<(), Refusal>]| results.extend_from_slice(step);
+        let moved = self.move_at_rate(queue, messages, to, rate, note).await;
+        if let (Ok(()), Some(rate)) = (moved, rate) {
+            // The last step takes its time too, so that consecutive requests keep the rate.
+            tokio::time::sleep(pace(rate).1).await;
+        }
+        self.moved(queue, messages, moved.map(|()| results)).await
+    }
+
+    /// Moves messages in steps, and passes the results of each step to `note`.
+    async fn move_at_rate(
+        &mut self,
+        queue: &str,
+        messages: &[MessageId],
+        to: Option<Destination<'_>>,
+        rate: Option<u32>,
+        mut note: impl FnMut(&[Result<(), Refusal>]),
+    ) -> Result<(), Refusal> {
+        let (together, pause) = rate.map_or((STEP, Duration::ZERO), pace);
+        for (index, some) in messages.chunks(together).enumerate() {
+            if index > 0 && !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+            if self.outbox.is_closed() {
+                return Err(self.outbox.refusal().unwrap_or(Refusal::Closing));
+            }
+            note(&self.move_messages(queue, some, to).await?);
+        }
+        Ok(())
+    }
+
     /// Groups the dead letters that the session may consume. Also returns whether the result is
     /// complete, because at most 10,000 messages are examined.
     pub async fn dead_letters(&mut self) -> Result<(Vec<DeadGroup>, bool), Refusal> {
@@ -204,40 +317,33 @@ impl Session {
         rate: Option<u32>,
     ) {
         let running = Running { jobs: Arc::clone(&self.jobs), id };
-        let outbox: Arc<Outbox> = Arc::clone(&self.outbox);
-        // Move a batch several times per second, or single messages at low rates.
-        let together = rate
-            .map_or(STEP, |rate| usize::try_from((rate / STEPS_A_SECOND).max(1)).unwrap_or(STEP));
-        let pause = rate.map(|rate| {
-            Duration::from_secs(1) * u32::try_from(together).unwrap_or(1) / rate.max(1)
-        });
         let (mut left, mut stayed) = (messages.len(), 0);
-        for some in messages.chunks(together) {
-            if outbox.is_closed() {
-                break;
-            }
-            let moved = match self.move_messages(&queue, some, None).await {
-                Ok(results) => results.iter().filter(|result| result.is_ok()).count(),
-                Err(refusal) => {
-                    tracing::warn!(
-                        queue,
-                        remaining = left,
-                        error = %refusal,
-                        "redrive stopped because of an error"
-                    );
-                    return;
-                }
-            };
-            left -= some.len();
-            stayed += some.len() - moved;
+        let note = |results: &[Result<(), Refusal>]| {
+            let moved = results.iter().filter(|result| result.is_ok()).count();
+            left -= results.len();
+            stayed += results.len() - moved;
             running.jobs.redrives.note(id, moved as u64, left as u64);
-            if let Some(pause) = pause.filter(|_| left > 0) {
-                tokio::time::sleep(pause).await;
+        };
+        match self.move_at_rate(&queue, &messages, None, rate, note).await {
+            Err(refusal) if !self.outbox.is_closed() => tracing::warn!(
+                queue,
+                remaining = left,
+                error = %refusal,
+                "redrive stopped because of an error"
+            ),
+            _ => {
+                let sent = messages.len() - left - stayed;
+                tracing::info!(queue, moved = sent, not_moved = stayed, "redrive finished");
             }
         }
-        let sent = messages.len() - left - stayed;
-        tracing::info!(queue, moved = sent, not_moved = stayed, "redrive finished");
     }
+}
+
+/// Returns the number of messages per step and the time between steps. There are several steps per
+/// second, or single messages at low rates.
+fn pace(rate: u32) -> (usize, Duration) {
+    let together = (rate / STEPS_A_SECOND).max(1);
+    (usize::try_from(together).unwrap_or(STEP), Duration::from_secs(1) * together / rate.max(1))
 }
 
 /// Keeps a redrive listed until it is dropped.

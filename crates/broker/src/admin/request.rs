@@ -3,6 +3,7 @@
 use super::explain::Finding;
 use super::list::{Item, ListRequest, Page};
 use super::overview::{FoundQueue, Overview, SortBy};
+use super::redrive::{Chosen, RedriveRequest};
 use crate::error::Refused;
 use crate::message::destination::Destination;
 use crate::schedule::ScheduleChange;
@@ -93,6 +94,8 @@ pub enum AdminRequest<'a> {
     EndSchedule(&'a str),
     /// Counts the messages that [`AdminRequest::Rewind`] would redeliver, and changes nothing.
     PreviewRewind(Resource<'a>, Since),
+    /// Moves dead letters back to the queues that dead-lettered them.
+    Redrive(RedriveRequest<'a>),
 }
 
 /// Selects the messages of an exchange that a binding routes.
@@ -133,6 +136,8 @@ pub enum AdminAnswer {
     Overview(Box<Overview>, Vec<FoundQueue>),
     /// The number of messages that a rewind or fork affected.
     Messages(u64),
+    /// The dead letters that a redrive selected, and the ID of its worker if one was started.
+    Redriven(Chosen, Option<u32>),
 }
 
 impl Refused {

@@ -43,6 +43,11 @@ impl Share {
         Self { budget: Arc::clone(budget), account, counted: AtomicUsize::new(0) }
     }
 
+    /// Returns an empty share for another outbox of the same namespace.
+    pub(crate) fn sibling(&self) -> Self {
+        Self::new(&self.budget, Arc::clone(&self.account))
+    }
+
     /// Returns the bytes that all outboxes hold together.
     pub(crate) fn held_by_all(&self) -> usize {
         self.budget.held()

@@ -4,6 +4,7 @@ mod deprecated;
 pub(crate) mod dispatch;
 pub(crate) mod moving;
 pub(crate) mod prefetch;
+mod retry_delay;
 pub(crate) mod revocation;
 pub(crate) mod settle;
 pub(crate) mod settle_by_id;

@@ -156,7 +156,7 @@ impl Engine {
     }
 
     /// The handle of the only open delivery of a message in a session.
-    fn only_open(&self, session: SessionId, seq: u64) -> Result<Handle, Refusal> {
+    pub(super) fn only_open(&self, session: SessionId, seq: u64) -> Result<Handle, Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let mut found = None;
         for id in &who.subscriptions {

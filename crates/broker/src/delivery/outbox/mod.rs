@@ -251,6 +251,11 @@ impl Outbox {
         self.share.held_by_all()
     }
 
+    /// Returns an empty share of the budget for another outbox of the same namespace.
+    pub(crate) fn new_share(&self) -> Share {
+        self.share.sibling()
+    }
+
     /// Returns true if the outbox is over its limit, so callers should hold back whatever can wait.
     pub fn is_congested(&self) -> bool {
         let pressure = self.pressure();

@@ -1,0 +1,71 @@
+//! Sessions for background work that outlives the connection that requested it.
+
+use crate::alarm::Alarm;
+use crate::delivery::client_info::Client;
+use crate::delivery::outbox::Outbox;
+use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
+use crate::limits::SHARD;
+use crate::session::Session;
+use crate::shard::Shard;
+use crate::stats::losses::Reporter;
+use courant_engine::{Cause, Presence, Refusal};
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+
+impl Session {
+    /// Starts a session with this one's user and namespace, but without its connection. The user's
+    /// current permissions apply to it, and it is not listed as a connection.
+    pub(crate) fn detached(&self) -> Result<Self, Refusal> {
+        let shard = &self.shard;
+        let outlet = Box::new(NoClient(self.outbox.client().clone()));
+        let (alarms, now_ms) = (Arc::clone(&shard.alarms), shard.clock.now_ms());
+        let (id, reporter, outbox) = {
+            let mut state = shard.lock_intact()?;
+            let (principal, _, namespace) =
+                state.engine.principal_of(self.id).ok_or(Refusal::Closing)?;
+            let id = state.engine.attach_as(namespace.as_str(), principal, Presence::Internal)?;
+            let outbox = Outbox::new(SHARD, outlet, alarms, self.outbox.new_share(), now_ms);
+            outbox.belongs_to(Arc::downgrade(shard) as Weak<Shard>, id);
+            state.join(id, Arc::clone(&outbox));
+            let reporter = Reporter { last: state.engine.last_denial(id), ..self.reporter.clone() };
+            let _ = outbox.reporter.set(reporter.clone());
+            (id, reporter, outbox)
+        };
+        let (jobs, account) = (Arc::clone(&self.jobs), Arc::clone(&self.account));
+        let max = self.in_flight_bytes_max;
+        Ok(Self::new(Arc::clone(shard), jobs, id, reporter, outbox, account, max))
+    }
+}
+
+/// An outlet that discards everything.
+struct NoClient(Client);
+
+impl Outlet for NoClient {
+    fn client(&self) -> Client {
+        self.0.clone()
+    }
+
+    fn deliver(&mut self, _: Tag, _: &Message<'_>) {}
+
+    fn cancelled(&mut self, _: Tag, _: Cause) {}
+
+    fn blocked(&mut self, _: Alarm) {}
+
+    fn unblocked(&mut self) {}
+
+    fn refused(&mut self, _: Refusal) {}
+
+    fn bytes(&mut self, _: &mut Vec<u8>) {}
+
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
+    fn flush(&mut self) -> Flush {
+        Flush::Done
+    }
+
+    fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(std::future::ready(()))
+    }
+}
