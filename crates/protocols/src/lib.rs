@@ -4,8 +4,11 @@
 //! only translates between its protocol and a [`courant::Session`]. [`tls`] loads certificates, and
 //! [`otlp`] exports spans and metrics to an OpenTelemetry collector.
 
+mod admin;
 pub mod amqp;
 mod clock;
+#[doc(hidden)]
+pub mod cluster;
 mod consumer;
 pub mod http;
 pub mod mqtt;

@@ -4,6 +4,7 @@ use crate::net::connection::Batch;
 use courant::{
     Destination, Header, Outgoing, Properties, Selector, Session, TransactionError, Value, Verdict,
 };
+use courant_wire::binary;
 
 /// What a publisher says of a message, in the words of a protocol.
 pub(crate) trait Describe: Sync {
@@ -108,4 +109,32 @@ pub(crate) fn place<'a>(to: &'a str, key: &'a [u8]) -> Result<Destination<'a>, S
 /// The trace that a program in this process gave a message, as the header that clients look for.
 pub(crate) fn trace_header<'a>(properties: &courant::Properties<'a>) -> Option<Header<'a>> {
     Some(Header { name: courant::span::TRACEPARENT, value: Value::Text(properties.trace?) })
+}
+
+/// Converts the value of a header for the broker.
+#[inline]
+pub(crate) fn value_in(value: binary::Value<'_>) -> Value<'_> {
+    match value {
+        binary::Value::Null => Value::Null,
+        binary::Value::Bool(value) => Value::Bool(value),
+        binary::Value::Int(value) => Value::Int(value),
+        binary::Value::Float(value) => Value::Float(value),
+        binary::Value::Text(value) => Value::Text(value),
+        binary::Value::Bytes(value) => Value::Bytes(value),
+        binary::Value::Time(value) => Value::Time(value),
+    }
+}
+
+/// Converts the value of a header for a client.
+#[inline]
+pub(crate) fn value_out(value: Value<'_>) -> binary::Value<'_> {
+    match value {
+        Value::Null => binary::Value::Null,
+        Value::Bool(value) => binary::Value::Bool(value),
+        Value::Int(value) => binary::Value::Int(value),
+        Value::Float(value) => binary::Value::Float(value),
+        Value::Text(value) => binary::Value::Text(value),
+        Value::Bytes(value) => binary::Value::Bytes(value),
+        Value::Time(value) => binary::Value::Time(value),
+    }
 }

@@ -64,6 +64,11 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
          number means seconds. For `nack`, the default comes from the queue's retry settings.",
     ),
     (
+        "Verdicts.fallback_delay",
+        "Like `delay` for the messages in `nack`, but it applies only if the queue has no \
+         `retry_delay`. It cannot be combined with `delay`.",
+    ),
+    (
         "Verdicts.reason",
         "The reason why the messages in `nack` and `reject` failed. Up to 512 bytes are stored \
          with each message.",
@@ -171,6 +176,7 @@ fn add_exclusions(schemas: &mut Value) {
         json!({"required": [one, other], "properties": properties})
     };
     schemas["Said"]["not"] = both("delay", "deliver_at");
+    schemas["Verdicts"]["not"] = both("delay", "fallback_delay");
     schemas["Start"]["not"] = both("since", "message");
     schemas["NewFork"]["not"] = both("since", "message");
     let message = &mut schemas["NewMessage"];
@@ -189,6 +195,7 @@ fn examples() -> Vec<(&'static str, Value)> {
     let error = courant::Refusal::NoSuchQueue;
     vec![
         ("Policies", json!({"max_length": 1000})),
+        ("AdminRequest", json!({"op": "list", "what": "queues"})),
         ("NewExchange", json!({"type": "topic"})),
         ("NewBinding", binding),
         ("NewMessages", json!({"messages": [message]})),

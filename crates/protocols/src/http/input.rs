@@ -2,6 +2,7 @@
 
 use super::json;
 use super::problem::Problem;
+use crate::admin::input::whole;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{FromRequest, FromRequestParts, Request};
@@ -180,15 +181,6 @@ pub(crate) fn duration(text: &str) -> Option<Duration> {
         let is_number = text.trim().chars().all(|it| it.is_ascii_digit() || it == '.');
         Duration::try_from_secs_f64(text.trim().parse().ok().filter(|_| is_number)?).ok()
     })
-}
-
-/// Reads a non-negative integer of up to 63 bits, which most languages can represent. JSON does not
-/// distinguish `5.0` from `5`, so both are accepted.
-pub(crate) fn whole(number: &serde_json::Number) -> Option<u64> {
-    let float = || number.as_f64().filter(|float| float.fract() == 0.0 && *float >= 0.0);
-    // Above 2⁵³, a fraction cannot be distinguished from an integer.
-    let whole = number.as_u64().or_else(|| format!("{:.0}", float()?).parse().ok());
-    whole.filter(|whole| i64::try_from(*whole).is_ok())
 }
 
 /// Like [`whole`], for an optional field.

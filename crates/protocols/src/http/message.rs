@@ -204,20 +204,7 @@ fn unquoted(text: String) -> String {
 
 /// Converts the JSON value of a message header.
 pub(crate) fn header<'a>(name: &str, value: &'a serde_json::Value) -> Result<Value<'a>, Problem> {
-    Ok(match value {
-        serde_json::Value::Null => Value::Null,
-        serde_json::Value::Bool(is_so) => Value::Bool(*is_so),
-        serde_json::Value::String(text) => Value::Text(text),
-        serde_json::Value::Number(number) => match (number.as_i64(), number.as_f64()) {
-            (Some(whole), _) => Value::Int(whole),
-            (None, Some(other)) => Value::Float(other),
-            (None, None) => Value::Null,
-        },
-        _ => {
-            let detail = format!("header {name:?} must be a string, a number, a boolean or null");
-            return Err(Problem::bad(detail));
-        }
-    })
+    Ok(crate::admin::input::header(name, value)?)
 }
 
 /// Returns the bytes of a payload: the text of a JSON string, or the JSON of any other value.

@@ -1,11 +1,12 @@
 //! The fields that describe an object, both in the ITEM of a LIST and in the OK of a STATS.
 
+use crate::admin::object::session_id;
 use crate::native::admin::fields;
 use crate::native::{option, policy};
 use courant::{
     BrowsedMessage, ExchangeKind, Finding, FoundQueue, HeaderFilter, Item, ListedBinding,
     ListedExchange, ListedQueue, Listening, MessageState, Overview, QueueCounts, QueuePolicies,
-    Rates, SessionId, SessionReport, Settling, SubscriptionReport, Target, WorkerReport,
+    Rates, SessionReport, Settling, SubscriptionReport, Target, WorkerReport,
 };
 use courant_wire::text::{Key, Line};
 use courant_wire::{Handle, MessageId};
@@ -51,7 +52,7 @@ fn queue<'o>(line: Line<'o>, queue: &ListedQueue) -> Line<'o> {
         line = line.number(name, count);
     }
     if let Some(owner) = queue.owner {
-        line = line.token("owner", session_word(owner).as_bytes());
+        line = line.token("owner", session_id(owner).as_bytes());
     }
     for (cause, count) in queue.counts.left.iter() {
         let key = format!("left_{}", cause.as_str().replace('-', "_"));
@@ -73,7 +74,7 @@ pub(crate) fn message<'o>(
     match message.state {
         MessageState::Delayed(until_ms) => line = line.number("until", until_ms),
         MessageState::Delivered(session) => {
-            line = line.token("session", session_word(session).as_bytes());
+            line = line.token("session", session_id(session).as_bytes());
         }
         _ => {}
     }
@@ -213,7 +214,7 @@ fn binding<'o>(line: Line<'o>, binding: &ListedBinding) -> Line<'o> {
 fn session<'o>(line: Line<'o>, report: &SessionReport) -> Line<'o> {
     let SessionReport { listed, client, .. } = report;
     let mut line = line
-        .token("session", session_word(listed.id).as_bytes())
+        .token("session", session_id(listed.id).as_bytes())
         .token("door", client.door.as_bytes());
     // The name is empty if the broker has no users.
     if !listed.user.is_empty() {
@@ -234,7 +235,7 @@ fn session<'o>(line: Line<'o>, report: &SessionReport) -> Line<'o> {
 
 /// Writes a subscription: its owner, its source and its unacked messages.
 fn subscription<'o>(line: Line<'o>, report: &SubscriptionReport) -> Line<'o> {
-    let mut line = line.token("session", session_word(report.session).as_bytes());
+    let mut line = line.token("session", session_id(report.session).as_bytes());
     if let Some(name) = &report.name {
         line = line.token("sub_id", name);
     }
@@ -287,11 +288,6 @@ fn worker<'o>(line: Line<'o>, worker: &WorkerReport) -> Line<'o> {
         .text("queue", worker.queue.as_bytes())
         .number("done", worker.done)
         .number("ready", worker.ready)
-}
-
-/// Returns the ID of a session in lists, which consists of its slot and the slot's generation.
-fn session_word(id: SessionId) -> String {
-    format!("{}.{}", id.0.index, id.0.generation)
 }
 
 /// Writes the rule of a binding as options of BIND.

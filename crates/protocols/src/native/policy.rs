@@ -80,12 +80,8 @@ pub(super) async fn delete(
     options: &Options<'_>,
 ) -> Result<AdminAnswer, Refused> {
     let is_operator = options.yes_no(Key::Operator) == Some(true);
-    if session.delete_policy(name, is_operator).await? {
-        return Ok(AdminAnswer::Done);
-    }
-    let kind = if is_operator { "operator policy" } else { "policy" };
-    let sentence = format!("{kind} \"{name}\" does not exist. List the policies to check the name");
-    Err(Refused { refusal: Refusal::BadPolicy, sentence, closes: false })
+    crate::admin::delete_policy(session, name, is_operator).await?;
+    Ok(AdminAnswer::Done)
 }
 
 /// Writes the fields of a policy, which are the options that would declare it.

@@ -8,6 +8,7 @@ mod caps;
 mod commands;
 mod full_queue;
 mod ranges;
+mod router;
 mod silence;
 mod slow_disk;
 mod tls;

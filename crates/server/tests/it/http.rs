@@ -71,6 +71,7 @@ fn the_routes_of_pub_sub() {
         let answer = broker.curl(&["--header", JSON, "--data", &data, path]);
         assert_eq!((answer.status, &answer.body[..]), (200, ""), "{path} {data}");
     };
+    assert_eq!(broker.curl(&["/ping"]).is(200), json!({"message": "PONG"}));
     post(&broker, "/exchanges", &json!({"name": "news", "type": "fanout"}));
     post(&broker, "/exchanges", &json!({"name": "jobs", "type": "direct"}));
     post(&broker, "/queues", &json!({"name": "all", "durable": true}));

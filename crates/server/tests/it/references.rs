@@ -1,4 +1,5 @@
-//! Generates the table rows of `metrics.md` and `queue-settings.md` in `docs/reference`.
+//! Generates the table rows of `metrics.md` and `queue-settings.md` in `docs/reference`, and
+//! `sdk/queue-settings.json`.
 //!
 //! The pages provide the prose, the order of the rows, and the columns that the code cannot supply.
 //! The tests compare the other columns with the product. `COURANT_WRITE=1` rewrites them.
@@ -50,6 +51,36 @@ fn the_metrics_page_matches_the_broker() {
         rows.entry(name.to_owned()).or_default().insert(column, text.to_owned());
     }
     check_page("metrics.md", "Metric", rows);
+}
+
+/// The client libraries generate their typed settings from this file.
+#[test]
+fn the_queue_settings_of_the_sdks_match_the_broker() {
+    let rows = POLICIES.iter().map(|setting| {
+        let (min, max) = setting.range;
+        let number = |kind| format!(r#""{kind}","min":{min},"max":{max}"#);
+        let kind = match setting.form {
+            PolicyForm::YesNo => r#""boolean""#.to_owned(),
+            PolicyForm::Text => r#""string""#.to_owned(),
+            PolicyForm::Count => number("count"),
+            PolicyForm::Bytes => number("bytes"),
+            PolicyForm::Milliseconds => number("duration"),
+            PolicyForm::Word(words) => {
+                let words: serde_json::Value = words.iter().map(|(word, _)| *word).collect();
+                format!(r#""enum","values":{words}"#)
+            }
+        };
+        let (name, about) = (setting.name, serde_json::json!(setting.about));
+        format!(r#"    {{"name":"{name}","type":{kind},"description":{about}}}"#)
+    });
+    let rows = rows.collect::<Vec<_>>().join(",\n");
+    let generated = format!("{{\n  \"settings\": [\n{rows}\n  ]\n}}\n");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/queue-settings.json");
+    if std::env::var_os("COURANT_WRITE").is_some() {
+        std::fs::write(path, &generated).unwrap();
+    }
+    let is_current = std::fs::read_to_string(path).unwrap() == generated;
+    assert!(is_current, "sdk/queue-settings.json is outdated. Run `cargo xtask fix`.");
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Routes that are compatible with the `pub-sub` broker: exchanges, queues, bindings, publishing,
-//! and a WebSocket that streams a queue's messages. Responses have no body.
+//! and a WebSocket that streams a queue's messages. Only `/ping` has a response body.
 
 use crate::http::caller::Caller;
 use crate::http::input::{self, GoJson};
@@ -33,6 +33,12 @@ pub(crate) fn routes() -> Router {
         .route("/bindings", post(make_binding))
         .route("/publish", post(publish_one))
         .route("/ws", get(open))
+        .route("/ping", get(ping))
+}
+
+/// Responds without a login, like the other health checks.
+async fn ping() -> axum::Json<serde_json::Value> {
+    axum::Json(serde_json::json!({ "message": "PONG" }))
 }
 
 #[derive(Deserialize)]

@@ -1,15 +1,15 @@
 //! Routes that browse and move the messages of a queue, and explain why they are not delivered.
 
+use crate::admin::input::original_queue;
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query};
 use crate::http::message::{Id, Waiting, header};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
 use crate::http::v1::claim::NotSettled;
-use crate::http::v1::dead_letters::died_in;
 use crate::http::v1::publish::destination;
 use crate::http::v1::resources::{Page, Place, ask, list_of};
-use crate::http::v1::view::{Binding, Listed};
+use crate::http::v1::view::{self, Binding, Listed};
 use axum::Json as Answer;
 use courant::{
     AdminAnswer, AdminRequest, BrowsedMessage, Collection, Died, Finding, Header, Item, Refusal,
@@ -40,7 +40,7 @@ pub(crate) struct Part {
 }
 
 impl Listed for BrowsedMessage {
-    fn new(item: Item) -> Option<Self> {
+    fn new(item: Item, _: &courant::Session) -> Option<Self> {
         match item {
             Item::Message(message) => Some(*message),
             _ => None,
@@ -64,7 +64,7 @@ pub(crate) async fn browse(
     let of = Some(format!("queue:{queue}"));
     let place = Place { after: part.after, count: part.count, of, internal: false };
     let (cause, error) = (part.cause.as_deref(), part.error.as_deref());
-    let died = Died { queue: died_in(part.from.as_deref())?, cause, error };
+    let died = Died { queue: original_queue(part.from.as_deref())?, cause, error };
     let has_any = died.queue.or(cause).or(error).is_some();
     let listed = list_of(&caller, Collection::Messages, &place, has_any.then_some(died));
     let Answer(Page::<BrowsedMessage> { items, next, total }) = listed.await?;
@@ -154,7 +154,8 @@ pub(crate) struct Probe {
 pub(crate) struct Way {
     /// The matching bindings in order, at most 1,000. A step with an empty rule can also be an
     /// alternate exchange.
-    steps: Vec<Binding>,
+    #[schema(value_type = Vec<Binding>)]
+    steps: Vec<courant_wire::admin::Binding>,
     /// The queues that would receive the message.
     queues: Vec<String>,
     /// The number of live subscribers that would receive it.
@@ -180,7 +181,7 @@ pub(crate) async fn route(
     let name = probe.to.split_once(':').map_or("", |(_, name)| name);
     let traced = traced.map_err(|refusal| Problem::about(refusal, name))?;
     Ok(Answer(Way {
-        steps: traced.steps.iter().map(Binding::new).collect(),
+        steps: traced.steps.iter().map(view::binding).collect(),
         queues: traced.queues.iter().map(ToString::to_string).collect(),
         live: traced.lives,
     }))

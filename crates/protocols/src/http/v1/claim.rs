@@ -12,7 +12,9 @@ use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use courant::limits::{VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
-use courant::{Lease, LiveMessage, Message, MessageId, Refusal, Session, Tag, Verdict};
+use courant::{
+    Lease, LiveMessage, Message, MessageId, QueuePolicies, Refusal, Session, Tag, Verdict,
+};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
@@ -187,6 +189,8 @@ pub(crate) struct Verdicts {
     snooze: Vec<Id>,
     #[schema(schema_with = schema::delay, required = false)]
     delay: Option<Time>,
+    #[schema(schema_with = schema::delay, required = false)]
+    fallback_delay: Option<Time>,
     #[schema(schema_with = schema::some_text, required = false)]
     reason: Option<String>,
     #[schema(schema_with = schema::ids, required = false)]
@@ -242,8 +246,13 @@ pub(crate) async fn settle_some(
     Path(queue): Path<String>,
     Json(verdicts): Json<Verdicts>,
 ) -> Result<axum::Json<Settled>, Problem> {
-    let Verdicts { ack, nack, reject, extend, lease, snooze, delay, reason } = verdicts;
-    let delay = delay.map(|delay| delay.ms().min(DELAY_MS_MAX));
+    let Verdicts { ack, nack, reject, extend, lease, snooze, delay, fallback_delay, reason } =
+        verdicts;
+    if delay.is_some() && fallback_delay.is_some() {
+        return Err(Problem::bad("cannot set both delay and fallback_delay; remove one of them"));
+    }
+    let [delay, fallback_delay] =
+        [delay, fallback_delay].map(|delay| delay.map(|delay| delay.ms().min(DELAY_MS_MAX)));
     let reason = reason.unwrap_or_default();
     if ack.len() + nack.len() + reject.len() + extend.len() + snooze.len() > SETTLE_MAX {
         return Err(Problem::bad(format!("a request can have at most {SETTLE_MAX} message IDs")));
@@ -253,10 +262,13 @@ pub(crate) async fn settle_some(
         return Err(Problem::bad("the lease must be between 100ms and 12h"));
     }
     let mut session = caller.kept_session()?;
+    let has_retry_delay = |(_, settings): (_, QueuePolicies)| settings.retry_delay_ms.is_some();
+    let fallback_delay =
+        fallback_delay.filter(|_| !session.probe_queue(&queue).is_ok_and(has_retry_delay));
     let mut answer = Settled { settled: 0, refused: Vec::new() };
     for (ids, verdict) in [
         (ack, Verdict::Ack),
-        (nack, delay.map_or(Verdict::Nack, Verdict::NackFor)),
+        (nack, delay.or(fallback_delay).map_or(Verdict::Nack, Verdict::NackFor)),
         (snooze, Verdict::Snooze(delay.unwrap_or_default())),
         (reject, Verdict::Reject),
         (extend, Verdict::Extend(lease)),

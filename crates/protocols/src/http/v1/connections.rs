@@ -4,12 +4,13 @@ use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::{Problem, Refusals};
 use axum::http::StatusCode;
-use courant::{ChannelReport, Refusal};
+use courant::Refusal;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 /// An AMQP channel.
 #[derive(Debug, Serialize, ToSchema)]
+#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
 pub(crate) struct Channel {
     /// The channel number.
     number: u16,
@@ -21,13 +22,6 @@ pub(crate) struct Channel {
     published: u64,
     /// The number of messages that were acked, nacked or rejected on the channel.
     settled: u64,
-}
-
-impl Channel {
-    pub(crate) fn new(report: &ChannelReport) -> Self {
-        let ChannelReport { number, consumers, unacked, published, settled, .. } = *report;
-        Self { number, consumers, unacked, published, settled }
-    }
 }
 
 /// Close a connection

@@ -5,9 +5,9 @@ use crate::http::input::Json;
 use crate::http::message::Id;
 use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
-use crate::http::v1::resources::ask;
 use axum::Json as Answer;
-use courant::{AdminRequest, Chosen, Died, MessageId, Resource};
+use courant::Refusal;
+use courant_wire::admin as model;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -62,9 +62,6 @@ pub(crate) async fn groups(caller: Caller) -> Result<Answer<Groups>, Problem> {
     Ok(Answer(Groups { groups: groups.into_iter().map(group).collect(), is_complete }))
 }
 
-/// The highest rate, in messages per second.
-const RATE_MAX: u32 = 1_000_000;
-
 /// Selects the dead letters to redrive, and the rate.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -94,16 +91,9 @@ pub(crate) struct Redrive {
     dry_run: bool,
 }
 
-/// Parses the original queue of a dead letter, which has the form `queue:NAME`.
-pub(crate) fn died_in(from: Option<&str>) -> Result<Option<&str>, Problem> {
-    let Some(from) = from else { return Ok(None) };
-    let name = from.strip_prefix("queue:");
-    name.map(Some)
-        .ok_or_else(|| Problem::bad(format!("from must have the form queue:NAME, not {from:?}")))
-}
-
 /// One destination of a redrive.
 #[derive(Debug, Serialize, ToSchema)]
+#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
 pub(crate) struct Going {
     /// The destination, as `queue:NAME`.
     to: String,
@@ -113,6 +103,7 @@ pub(crate) struct Going {
 
 /// The result or the preview of a redrive.
 #[derive(Debug, Serialize, ToSchema)]
+#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
 pub(crate) struct Redriven {
     /// The number of selected dead letters.
     messages: usize,
@@ -137,26 +128,13 @@ pub(crate) struct Redriven {
 pub(crate) async fn redrive(
     caller: Caller,
     Json(wanted): Json<Redrive>,
-) -> Result<Answer<Redriven>, Problem> {
-    if wanted.rate.is_some_and(|rate| !(1..=RATE_MAX).contains(&rate)) {
-        return Err(Problem::bad(format!("rate must be from 1 to {RATE_MAX} messages per second")));
+) -> Result<Answer<model::Redriven>, Problem> {
+    let Redrive { queue, cause, error, from, ids, rate, dry_run } = wanted;
+    let ids = ids.map(|ids| ids.iter().map(ToString::to_string).collect());
+    let wanted =
+        model::Redrive { queue, cause, error, from, ids, rate, dry_run, wait: false, to: None };
+    match crate::admin::run(&mut caller.session()?, &model::Request::Redrive(wanted)).await? {
+        model::Answer::Redriven(redriven) => Ok(Answer(redriven)),
+        _ => Err(Refusal::Closing.into()),
     }
-    let Redrive { queue, cause, error, from, ids, rate, dry_run } = &wanted;
-    let (cause, error) = (cause.as_deref(), error.as_deref());
-    let died = Died { queue: died_in(from.as_deref())?, cause, error };
-    let ids = ids.as_ref().map(|ids| ids.iter().map(|id| id.parts().0).collect::<Vec<MessageId>>());
-    // The queue is checked even if no messages are selected.
-    ask(&caller, AdminRequest::Check(Resource::Queue(queue))).await?;
-    let mut session = caller.session()?;
-    let refused = |refusal| Problem::about(refusal, queue);
-    let chosen = session.choose_dead_letters(queue, &died, ids.as_deref()).await;
-    let Chosen { messages, to } = chosen.map_err(refused)?;
-    let going = |(name, messages)| Going { to: format!("queue:{name}"), messages };
-    let (count, to) = (messages.len(), to.into_iter().map(going).collect());
-    let worker = if *dry_run || messages.is_empty() {
-        None
-    } else {
-        Some(session.redrive(queue, messages, *rate).map_err(refused)?)
-    };
-    Ok(Answer(Redriven { messages: count, to, worker }))
 }

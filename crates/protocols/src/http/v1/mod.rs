@@ -1,7 +1,9 @@
 //! The routes under `/v1` and their JSON.
 
+pub(crate) mod admin;
 pub(crate) mod browse;
 pub(crate) mod claim;
+pub(crate) mod cluster;
 pub(crate) mod commit;
 pub(crate) mod connections;
 pub(crate) mod dead_letters;

@@ -1,10 +1,11 @@
 //! The data of the dashboard's overview: the current user, the broker's status, and the last hour.
 
+use crate::admin::object::{self, permissions, tenths};
 use crate::http::caller::Caller;
 use crate::http::input::{Path, Query};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::browse::Found;
-use crate::http::v1::view::{Rates, tenths, words};
+use crate::http::v1::view::Rates;
 use axum::Json as Answer;
 use courant::{Operation, Point, Session, UserReport};
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ pub(crate) struct Me {
     namespaces: Vec<String>,
     /// The permissions that the user has on at least one name in this namespace: `publish`,
     /// `consume`, `configure` and `inspect`.
-    may: Vec<&'static str>,
+    may: Vec<String>,
     /// The permissions that the user has on every name in this namespace.
     may_all: Vec<&'static str>,
     /// Whether the user may inspect everything in all namespaces.
@@ -57,7 +58,7 @@ pub(crate) async fn me(caller: Caller, Query(entry): Query<Entry>) -> Result<Ans
         login: caller.connection.gate.broker.has_credentials(),
         namespace: caller.namespace().to_owned(),
         namespaces: namespaces(&session)?,
-        may: words(view.operations_on_any()),
+        may: permissions(view.operations_on_any()),
         may_all,
         sees_all: view.allow_everywhere().is_ok(),
     }))
@@ -111,6 +112,7 @@ pub(crate) async fn users(caller: Caller) -> Result<Answer<Users>, Problem> {
 
 /// The oldest ready message.
 #[derive(Debug, Serialize, ToSchema)]
+#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
 pub(crate) struct Oldest {
     /// The name of its queue.
     queue: String,
@@ -120,6 +122,7 @@ pub(crate) struct Oldest {
 
 /// Disk usage, in bytes.
 #[derive(Debug, Serialize, ToSchema)]
+#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
 pub(crate) struct Disk {
     /// The size of the write-ahead log.
     log: u64,
@@ -131,6 +134,7 @@ pub(crate) struct Disk {
 
 /// Memory usage, in bytes.
 #[derive(Debug, Serialize, ToSchema)]
+#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
 pub(crate) struct Memory {
     /// The memory that the broker uses.
     used: u64,
@@ -140,6 +144,7 @@ pub(crate) struct Memory {
 
 /// A queue that makes no progress.
 #[derive(Debug, Serialize, ToSchema)]
+#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
 pub(crate) struct Stuck {
     /// The queue's name.
     queue: String,
@@ -149,6 +154,7 @@ pub(crate) struct Stuck {
 
 /// The broker's status. Queue figures cover only the queues that the user may inspect.
 #[derive(Debug, Serialize, ToSchema)]
+#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
 pub(crate) struct Overview {
     /// The broker's version.
     version: &'static str,
@@ -189,40 +195,6 @@ pub(crate) struct Overview {
     stuck: Vec<Stuck>,
 }
 
-impl From<courant::Overview> for Overview {
-    fn from(it: courant::Overview) -> Self {
-        let stuck = it.stuck.into_iter();
-        Self {
-            version: env!("CARGO_PKG_VERSION"),
-            started: it.started_ms,
-            now: it.now_ms,
-            status: if it.problems.is_empty() { "ok" } else { "failing" },
-            problems: it.problems,
-            queues: it.queues,
-            connections: it.connections,
-            consumers: it.consumers,
-            ready: it.ready,
-            delayed: it.delayed,
-            open: it.open,
-            bytes: it.bytes,
-            oldest: it.oldest.map(|(queue, since)| Oldest { queue, since }),
-            rates: it.rates.into(),
-            dead_letters: it.dead_letters,
-            disk: it.disk.map(|disk| Disk {
-                log: disk.log_bytes,
-                free: disk.free_bytes,
-                capacity: disk.capacity_bytes,
-            }),
-            memory: it
-                .memory
-                .map(|memory| Memory { used: memory.used_bytes, limit: memory.max_bytes }),
-            stuck: stuck
-                .map(|courant::Stuck { queue, finding }| Stuck { queue, found: finding.into() })
-                .collect(),
-        }
-    }
-}
-
 /// Get the broker's status
 ///
 /// Queue figures are up to ten seconds old.
@@ -230,8 +202,10 @@ impl From<courant::Overview> for Overview {
     get, path = "/v1/overview", tag = "overview",
     responses((status = 200, body = Overview), (status = "default", response = Refusals))
 )]
-pub(crate) async fn overview(caller: Caller) -> Result<Answer<Overview>, Problem> {
-    Ok(Answer(caller.session()?.overview().await?.into()))
+pub(crate) async fn overview(
+    caller: Caller,
+) -> Result<Answer<courant_wire::admin::Overview>, Problem> {
+    Ok(Answer(object::overview(caller.session()?.overview().await?, &[])))
 }
 
 /// Samples of the last hour, oldest first. All lists have the same length, and contain null where

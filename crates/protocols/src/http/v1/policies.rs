@@ -3,6 +3,7 @@
 use axum::Json as Answer;
 use axum::http::StatusCode;
 use courant::{ApplyTo, PolicyRule, Refusal};
+use courant_wire::admin as model;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -11,7 +12,7 @@ use crate::http::input::{Json, Path, Query};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
 use crate::http::v1::resources::Page;
-use crate::http::v1::view::Policies as Settings;
+use crate::http::v1::view::{self, Policies as Settings};
 
 /// Selects between the two sets of policies.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -47,6 +48,7 @@ pub(crate) struct NewPolicy {
 
 /// A policy, which applies settings to the queues and exchanges whose names match a pattern.
 #[derive(Debug, Serialize, ToSchema)]
+#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
 pub(crate) struct Policy {
     /// The name of the policy.
     name: String,
@@ -66,20 +68,6 @@ pub(crate) struct Policy {
     alternate: Option<String>,
 }
 
-impl Policy {
-    fn new(rule: &PolicyRule) -> Self {
-        Self {
-            name: rule.name.clone(),
-            operator: rule.is_operator,
-            pattern: rule.pattern.clone(),
-            apply_to: rule.apply_to.as_str(),
-            priority: rule.priority,
-            settings: Settings::with(rule.settings.iter().cloned()),
-            alternate: rule.alternate.clone(),
-        }
-    }
-}
-
 /// Returns the error for a policy that does not exist.
 pub(crate) fn no_such_policy(name: &str, is_operator: bool) -> Problem {
     let kind = if is_operator { "operator policy" } else { "policy" };
@@ -94,8 +82,8 @@ pub(crate) fn no_such_policy(name: &str, is_operator: bool) -> Problem {
     get, path = "/v1/policies", tag = "policies",
     responses((status = 200, body = Page<Policy>), (status = "default", response = Refusals))
 )]
-pub(crate) async fn list_policies(caller: Caller) -> Result<Answer<Page<Policy>>, Problem> {
-    let items = caller.session()?.policies()?.iter().map(|rule| Policy::new(rule)).collect();
+pub(crate) async fn list_policies(caller: Caller) -> Result<Answer<Page<model::Policy>>, Problem> {
+    let items = caller.session()?.policies()?.iter().map(|rule| view::policy(rule)).collect();
     Ok(Answer(Page { items, next: None, total: None }))
 }
 
@@ -109,10 +97,10 @@ pub(crate) async fn policy(
     caller: Caller,
     Path(name): Path<String>,
     Query(Which { operator }): Query<Which>,
-) -> Result<Answer<Policy>, Problem> {
+) -> Result<Answer<model::Policy>, Problem> {
     let all = caller.session()?.policies()?;
     let rule = all.iter().find(|rule| rule.name == name && rule.is_operator == operator);
-    rule.map(|rule| Answer(Policy::new(rule))).ok_or_else(|| no_such_policy(&name, operator))
+    rule.map(|rule| Answer(view::policy(rule))).ok_or_else(|| no_such_policy(&name, operator))
 }
 
 /// Create or replace a policy
@@ -142,10 +130,7 @@ pub(crate) async fn set_policy(
 
 /// Reads the objects that a policy applies to.
 pub(crate) fn apply_to(word: Option<&str>) -> Result<ApplyTo, Problem> {
-    word.map_or(Some(ApplyTo::All), ApplyTo::from_word).ok_or_else(|| {
-        let words = ApplyTo::ALL.map(ApplyTo::as_str).join(", ");
-        Problem::bad(format!("a policy can apply to one of: {words}"))
-    })
+    Ok(crate::admin::input::apply_to(word)?)
 }
 
 /// Delete a policy

@@ -1,6 +1,7 @@
 //! Routes that create, get, list and delete queues, exchanges, topics, subscribers, bindings and
 //! namespaces.
 
+use crate::admin::{input, object};
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query};
 use crate::http::problem::{Problem, Refusals};
@@ -8,6 +9,7 @@ use crate::http::schema;
 use crate::http::v1::publish::destination;
 use crate::http::v1::view::{
     Binding, Consumer, Exchange, Kind, Listed, Namespace, Policies, Queue, Rule, Session, Worker,
+    complete_exchange,
 };
 use axum::Json as Answer;
 use axum::http::StatusCode;
@@ -15,6 +17,7 @@ use courant::{
     AdminAnswer, AdminRequest, Collection, Destination, Died, ExchangeKind, ExchangeOptions,
     ListRequest, Refusal, Resource, subscriber_queue,
 };
+use courant_wire::admin as model;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
@@ -85,7 +88,8 @@ pub(crate) async fn list_of<T: Listed>(
     if let Some(count) = count(place.count)? {
         wanted.count = count;
     }
-    let page = match ask(caller, AdminRequest::List(wanted)).await {
+    let mut session = caller.session()?;
+    let page = match session.admin(AdminRequest::List(wanted)).await.map_err(Problem::from) {
         Ok(AdminAnswer::Listed(page)) => page,
         Ok(_) => return Err(Refusal::Closing.into()),
         Err(problem) if problem.number == Refusal::BadOption.number() => {
@@ -93,7 +97,7 @@ pub(crate) async fn list_of<T: Listed>(
         }
         Err(problem) => return Err(problem),
     };
-    let items = page.items.into_iter().filter_map(T::new).collect();
+    let items = page.items.into_iter().filter_map(|item| T::new(item, &session)).collect();
     Ok(Answer(Page { items, next: page.next, total: None }))
 }
 
@@ -120,8 +124,9 @@ async fn delete(
 }
 
 async fn show<T: Listed>(caller: &Caller, what: Resource<'_>) -> Result<Answer<T>, Problem> {
-    let shown = match ask(caller, AdminRequest::Show(what)).await? {
-        AdminAnswer::Shown(item) => T::new(*item),
+    let mut session = caller.session()?;
+    let shown = match session.admin(AdminRequest::Show(what)).await? {
+        AdminAnswer::Shown(item) => T::new(*item, &session),
         _ => None,
     };
     Ok(Answer(shown.ok_or(Refusal::Closing)?))
@@ -159,7 +164,7 @@ pub(crate) struct NewBinding {
     rule: Rule,
 }
 
-async fn bind(caller: &Caller, binding: &NewBinding, is_made: bool) -> Result<StatusCode, Problem> {
+async fn bind(caller: &Caller, binding: NewBinding, is_made: bool) -> Result<StatusCode, Problem> {
     let resource = |text| -> Result<_, Problem> {
         Ok(match destination(text, "")? {
             Destination::Queue(name) => Resource::Queue(name),
@@ -167,7 +172,8 @@ async fn bind(caller: &Caller, binding: &NewBinding, is_made: bool) -> Result<St
             Destination::Exchange(name, _) => Resource::Exchange(name),
         })
     };
-    let (from, to, rule) = (resource(&binding.from)?, resource(&binding.to)?, binding.rule.read()?);
+    let rule = binding.rule.into();
+    let (from, to, rule) = (resource(&binding.from)?, resource(&binding.to)?, input::rule(&rule)?);
     let request = if is_made {
         AdminRequest::Bind(from, to, rule)
     } else {
@@ -193,12 +199,7 @@ pub(crate) struct Purged {
 
 /// Validates the `count` parameter.
 pub(crate) fn count(wanted: Option<usize>) -> Result<Option<usize>, Problem> {
-    match wanted {
-        Some(count) if !(1..=1000).contains(&count) => {
-            Err(Problem::bad(format!("count must be from 1 to 1000, not {count}")))
-        }
-        wanted => Ok(wanted),
-    }
+    Ok(input::count(wanted)?)
 }
 
 pub(crate) fn no_page() -> Problem {
@@ -215,10 +216,10 @@ pub(crate) fn no_page() -> Problem {
 pub(crate) async fn list_exchanges(
     caller: Caller,
     Query(place): Query<Place>,
-) -> Result<Answer<Page<Exchange>>, Problem> {
-    let Answer(mut page) = list::<Exchange>(&caller, Collection::Exchanges, &place).await?;
+) -> Result<Answer<Page<model::Exchange>>, Problem> {
+    let Answer(mut page) = list::<model::Exchange>(&caller, Collection::Exchanges, &place).await?;
     let session = caller.session()?;
-    page.items.iter_mut().for_each(|exchange| exchange.add_policy(&session));
+    page.items.iter_mut().for_each(|exchange| complete_exchange(exchange, &session));
     Ok(Answer(page))
 }
 
@@ -231,7 +232,7 @@ pub(crate) async fn list_exchanges(
 pub(crate) async fn list_bindings(
     caller: Caller,
     Query(place): Query<Place>,
-) -> Result<Answer<Page<Binding>>, Problem> {
+) -> Result<Answer<Page<model::Binding>>, Problem> {
     list(&caller, Collection::Bindings, &place).await
 }
 
@@ -246,11 +247,8 @@ pub(crate) async fn list_bindings(
 pub(crate) async fn list_sessions(
     caller: Caller,
     Query(place): Query<Place>,
-) -> Result<Answer<Page<Session>>, Problem> {
-    let Answer(mut page) = list::<Session>(&caller, Collection::Sessions, &place).await?;
-    let session = caller.session()?;
-    page.items.iter_mut().for_each(|connection| connection.add_channels(&session));
-    Ok(Answer(page))
+) -> Result<Answer<Page<model::Session>>, Problem> {
+    list(&caller, Collection::Sessions, &place).await
 }
 
 /// List consumers
@@ -262,7 +260,7 @@ pub(crate) async fn list_sessions(
 pub(crate) async fn list_subscriptions(
     caller: Caller,
     Query(place): Query<Place>,
-) -> Result<Answer<Page<Consumer>>, Problem> {
+) -> Result<Answer<Page<model::Consumer>>, Problem> {
     list(&caller, Collection::Subscriptions, &place).await
 }
 
@@ -277,7 +275,7 @@ pub(crate) async fn list_subscriptions(
 pub(crate) async fn list_workers(
     caller: Caller,
     Query(place): Query<Place>,
-) -> Result<Answer<Page<Worker>>, Problem> {
+) -> Result<Answer<Page<model::Worker>>, Problem> {
     list(&caller, Collection::Workers, &place).await
 }
 
@@ -290,7 +288,7 @@ pub(crate) async fn list_workers(
 pub(crate) async fn list_namespaces(
     caller: Caller,
     Query(place): Query<Place>,
-) -> Result<Answer<Page<Namespace>>, Problem> {
+) -> Result<Answer<Page<model::Namespace>>, Problem> {
     list(&caller, Collection::Namespaces, &place).await
 }
 
@@ -375,10 +373,11 @@ pub(crate) async fn change_queue(
 pub(crate) async fn queue(
     caller: Caller,
     Path(queue): Path<String>,
-) -> Result<Answer<Queue>, Problem> {
-    let Answer(shown) = show::<Queue>(&caller, Resource::Queue(&queue)).await?;
+) -> Result<Answer<model::Queue>, Problem> {
+    let Answer(mut shown) = show::<model::Queue>(&caller, Resource::Queue(&queue)).await?;
     let session = caller.session()?;
-    Ok(Answer(shown.seen_in(&session, &session.view()?)))
+    object::complete_queue(&mut shown, &session, &session.view()?);
+    Ok(Answer(shown))
 }
 
 /// Delete a queue
@@ -449,9 +448,9 @@ pub(crate) async fn make_exchange(
 pub(crate) async fn exchange(
     caller: Caller,
     Path(exchange): Path<String>,
-) -> Result<Answer<Exchange>, Problem> {
-    let Answer(mut shown) = show::<Exchange>(&caller, Resource::Exchange(&exchange)).await?;
-    shown.add_policy(&caller.session()?);
+) -> Result<Answer<model::Exchange>, Problem> {
+    let Answer(mut shown) = show::<model::Exchange>(&caller, Resource::Exchange(&exchange)).await?;
+    complete_exchange(&mut shown, &caller.session()?);
     Ok(Answer(shown))
 }
 
@@ -497,7 +496,7 @@ pub(crate) async fn make_topic(
 pub(crate) async fn topic(
     caller: Caller,
     Path(topic): Path<String>,
-) -> Result<Answer<Exchange>, Problem> {
+) -> Result<Answer<model::Exchange>, Problem> {
     show(&caller, Resource::Topic(&topic)).await
 }
 
@@ -552,7 +551,7 @@ pub(crate) async fn make_subscriber(
 pub(crate) async fn subscriber(
     caller: Caller,
     Path((topic, subscriber)): Path<(String, String)>,
-) -> Result<Answer<Queue>, Problem> {
+) -> Result<Answer<model::Queue>, Problem> {
     show(&caller, Resource::Subscriber(&topic, &subscriber)).await
 }
 
@@ -588,7 +587,7 @@ pub(crate) async fn make_binding(
     caller: Caller,
     Json(binding): Json<NewBinding>,
 ) -> Result<StatusCode, Problem> {
-    bind(&caller, &binding, true).await
+    bind(&caller, binding, true).await
 }
 
 /// Delete a binding
@@ -601,7 +600,7 @@ pub(crate) async fn end_binding(
     caller: Caller,
     Json(binding): Json<NewBinding>,
 ) -> Result<StatusCode, Problem> {
-    bind(&caller, &binding, false).await
+    bind(&caller, binding, false).await
 }
 
 /// Get the broker's counters

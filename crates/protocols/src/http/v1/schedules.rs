@@ -7,11 +7,10 @@ use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
 use crate::http::v1::publish::destination;
 use crate::http::v1::resources::{Page, Place, ask, list};
-use crate::http::v1::view::Listed;
 use axum::Json as Answer;
 use axum::http::StatusCode;
 use courant::{
-    AdminRequest, Calendar, Collection, Header, Item, Missed, Properties, Refusal, ScheduleChange,
+    AdminRequest, Calendar, Collection, Header, Missed, Properties, Refusal, ScheduleChange,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -32,14 +31,6 @@ pub(crate) enum MissedRuns {
 }
 
 impl MissedRuns {
-    fn of(missed: Missed) -> Self {
-        match missed {
-            Missed::All => Self::All,
-            Missed::Skip => Self::Skip,
-            _ => Self::Once,
-        }
-    }
-
     fn read(self) -> Missed {
         match self {
             Self::Once => Missed::Once,
@@ -84,6 +75,7 @@ pub(crate) struct NewSchedule {
 
 /// A schedule, which publishes a message at recurring times.
 #[derive(Debug, Serialize, ToSchema)]
+#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
 pub(crate) struct Schedule {
     /// The name of the schedule.
     name: String,
@@ -121,27 +113,6 @@ pub(crate) struct Schedule {
     owner: Option<String>,
 }
 
-impl Listed for Schedule {
-    fn new(item: Item) -> Option<Self> {
-        let Item::Schedule(report) = item else { return None };
-        Some(Self {
-            missed: MissedRuns::of(report.missed),
-            name: report.name,
-            cron: report.cron,
-            about: report.about,
-            zone: report.zone,
-            paused: report.paused,
-            to: report.to,
-            key: report.key,
-            ttl_ms: report.ttl_ms,
-            next: report.next_ms,
-            ran: report.ran_ms,
-            problem: report.problem,
-            owner: report.owner,
-        })
-    }
-}
-
 /// List schedules
 #[utoipa::path(
     get, path = "/v1/schedules", tag = "schedules",
@@ -151,7 +122,7 @@ impl Listed for Schedule {
 pub(crate) async fn list_schedules(
     caller: Caller,
     Query(place): Query<Place>,
-) -> Result<Answer<Page<Schedule>>, Problem> {
+) -> Result<Answer<Page<courant_wire::admin::Schedule>>, Problem> {
     list(&caller, Collection::Schedules, &place).await
 }
 

@@ -1,12 +1,14 @@
 //! Lists queues, with optional searching and sorting.
 
+use crate::admin::object::complete_queue;
 use crate::http::caller::Caller;
 use crate::http::input::Query;
 use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::resources::{Page, Place, count, list, no_page};
-use crate::http::v1::view::Queue;
+use crate::http::v1::view::{self, Queue};
 use axum::Json as Answer;
 use courant::{Collection, Find, SortBy};
+use courant_wire::admin as model;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
@@ -84,20 +86,20 @@ impl From<Sort> for SortBy {
 pub(crate) async fn list_queues(
     caller: Caller,
     Query(search): Query<Listing>,
-) -> Result<Answer<Page<Queue>>, Problem> {
+) -> Result<Answer<Page<model::Queue>>, Problem> {
     if search.search.is_some() || search.sort.is_some() || search.descending {
         return find_queues(&caller, &search);
     }
     let place =
         Place { after: search.after, count: search.count, of: None, internal: search.internal };
-    let Answer(mut page) = list::<Queue>(&caller, Collection::Queues, &place).await?;
+    let Answer(mut page) = list::<model::Queue>(&caller, Collection::Queues, &place).await?;
     let session = caller.session()?;
     let view = session.view()?;
-    page.items = page.items.into_iter().map(|queue| queue.seen_in(&session, &view)).collect();
+    page.items.iter_mut().for_each(|queue| complete_queue(queue, &session, &view));
     Ok(Answer(page))
 }
 
-fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Answer<Page<Queue>>, Problem> {
+fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Answer<Page<model::Queue>>, Problem> {
     let count = count(wanted.count)?.unwrap_or(100);
     let skip = wanted.after.as_deref().map(str::parse).transpose();
     let skip: usize = skip.map_err(|_| no_page())?.unwrap_or(0);
@@ -115,7 +117,9 @@ fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Answer<Page<Queue>>,
         // Skip a queue that has been deleted, and report the counts that were used for sorting.
         let mut queue = session.queue(found.name.as_str()).ok()?;
         queue.counts = found.counts;
-        Some(Queue::new(found.name.to_string(), &queue).seen_in(&session, &view))
+        let mut queue = view::queue(found.name.to_string(), &queue);
+        complete_queue(&mut queue, &session, &view);
+        Some(queue)
     });
     let next = (after < total).then(|| after.to_string());
     Ok(Answer(Page { items: items.collect(), next, total: Some(total) }))

@@ -10,7 +10,7 @@ use crate::net::connection::Next;
 use crate::net::log::End;
 use crate::refusal::Refused;
 use crate::subscriptions::Subscription;
-use courant::{Refusal, Settling, SubscribeOptions, Subscribed};
+use courant::{Operation, Refusal, Settling, SubscribeOptions, Subscribed};
 use courant_wire::binary::{Command, Get, Subscribe, reply};
 use courant_wire::text::DestinationKind;
 use courant_wire::validate_name;
@@ -22,61 +22,14 @@ impl Handler {
         self.consumer.forget_ended(&mut self.session);
         let (is_subscribe, is_quit) =
             (matches!(command, Command::Subscribe(_)), command == Command::Quit);
-        let done = match command {
-            Command::Subscribe(subscribe) => self.subscribe(&subscribe).await,
-            Command::Unsubscribe { sub } => {
-                self.consumer.unsubscribe(&mut self.session, sub.to_string().as_bytes())
-            }
-            Command::Credit { sub: 0, messages, bytes } => {
-                let messages = (messages != 0).then_some(messages);
-                self.session.set_credit(messages, (bytes != 0).then_some(bytes));
-                Ok(())
-            }
-            Command::Credit { sub, messages, .. } => {
-                self.consumer.credit(&mut self.session, sub.to_string().as_bytes(), messages)
-            }
-            Command::Get(get) => match self.get(&get).await {
-                Ok(count) => {
-                    if req != 0 {
-                        reply::ok(&mut self.replies, req, count, b"");
-                    }
-                    self.send();
-                    return Next::Go;
-                }
-                Err(refused) => Err(refused),
-            },
-            Command::Line { command } => match self.line(req, &command).await {
-                Ok(()) => {
-                    self.send();
-                    return Next::Go;
-                }
-                Err(refused) => Err(refused),
-            },
-            Command::Commit { frames } => match self.commit(frames).await {
-                Ok(words) => {
-                    if req != 0 {
-                        reply::ok(&mut self.replies, req, 0, words.trim_ascii_start());
-                    }
-                    self.send();
-                    return Next::Go;
-                }
-                Err(refused) => Err(refused),
-            },
-            Command::Connect { .. } => Err(Refused::about(Refusal::AlreadyConnected, "")),
-            // PUBLISH, SETTLE and PING are the reader's; PONG has no reply.
-            _ => Ok(()),
-        };
+        let done = self.carry_out(req, command).await;
         let mut next = if is_quit { Next::Close(End::Quit) } else { Next::Go };
-        match done {
-            Ok(()) if req != 0 => reply::ok(&mut self.replies, req, 0, b""),
-            Ok(()) => {}
-            Err(refused) => {
-                self.replies.clear();
-                let refused = refused.reported(&self.session);
-                write_refused(&mut self.replies, &refused, req, (0, 0));
-                if refused.closes {
-                    next = Next::Close(End::Refused(refused.refusal));
-                }
+        if let Err(refused) = done {
+            self.replies.clear();
+            let refused = refused.reported(&self.session);
+            write_refused(&mut self.replies, &refused, req, (0, 0));
+            if refused.closes {
+                next = Next::Close(End::Refused(refused.refusal));
             }
         }
         self.session.outbox().reply(&self.replies, None);
@@ -88,10 +41,35 @@ impl Handler {
         next
     }
 
-    fn send(&mut self) {
-        self.session.outbox().reply(&self.replies, None);
-        self.replies.clear();
-        self.session.outbox().flush();
+    /// Runs a command and adds its replies, unless it fails.
+    async fn carry_out(&mut self, req: u32, command: Command<'_>) -> Result<(), Refused> {
+        let (mut count, mut fields) = (0, Vec::new());
+        match command {
+            Command::Subscribe(subscribe) => self.subscribe(&subscribe).await?,
+            Command::Unsubscribe { sub } => {
+                self.consumer.unsubscribe(&mut self.session, sub.to_string().as_bytes())?;
+            }
+            Command::Credit { sub: 0, messages, bytes } => {
+                let messages = (messages != 0).then_some(messages);
+                self.session.set_credit(messages, (bytes != 0).then_some(bytes));
+            }
+            Command::Credit { sub, messages, .. } => {
+                self.consumer.credit(&mut self.session, sub.to_string().as_bytes(), messages)?;
+            }
+            Command::Get(get) => count = self.get(&get).await?,
+            Command::Line { command } => return self.line(req, &command).await,
+            Command::Admin { json } => return Box::pin(self.admin(req, json)).await,
+            Command::Commit { frames } => fields = self.commit(frames).await?,
+            Command::Connect { .. } => return Err(Refused::about(Refusal::AlreadyConnected, "")),
+            // A PUBLISH gets here only if its destination could not be created.
+            Command::Publish(_) => self.first_use.take_failure()?,
+            // `intake.rs` handles SETTLE, PING and PONG.
+            Command::Settle(_) | Command::Ping | Command::Pong | Command::Quit => {}
+        }
+        if req != 0 {
+            reply::ok(&mut self.replies, req, count, fields.trim_ascii_start());
+        }
+        Ok(())
     }
 
     async fn subscribe(&mut self, wanted: &Subscribe<'_>) -> Result<(), Refused> {
@@ -99,6 +77,7 @@ impl Handler {
         let (kind, key) = (wanted.destination.kind, wanted.destination.key);
         let sub_id = wanted.sub.to_string();
         self.consumer.check_unused(sub_id.as_bytes())?;
+        self.first_use.provide(&mut self.session, (kind, name), Operation::Consume).await?;
         let listened_to = consumer::listened_to(&self.session, (kind, name), key)?;
         // Live frames are the same for all subscriptions of a number, but for those to patterns.
         let pattern = if listened_to == name { "" } else { name };
@@ -130,6 +109,10 @@ impl Handler {
     /// Adds ready messages of a queue to the replies. Returns how many they are.
     async fn get(&mut self, get: &Get<'_>) -> Result<u32, Refused> {
         let name = get.destination.name()?;
+        if get.destination.kind == DestinationKind::Queue {
+            let queue = (DestinationKind::Queue, name);
+            self.first_use.provide(&mut self.session, queue, Operation::Consume).await?;
+        }
         let mut open = reply::begin_deliver(&mut self.replies, 0);
         let to = (&mut self.session, &mut self.replies);
         let wanted = (u32::from(get.count), settling(get.is_auto));

@@ -5,7 +5,7 @@ use crate::native::binary::message::{read_headers, read_properties};
 use crate::native::binary::settle::SettleBatch;
 use crate::native::transaction::{self, OPERATIONS_MAX};
 use crate::refusal::Refused;
-use courant::{ConfirmLevel, Outgoing, Refusal};
+use courant::{ConfirmLevel, Operation, Outgoing, Refusal};
 use courant_wire::Limits;
 use courant_wire::binary::{Command, Decoded, Verdict, decode};
 
@@ -24,12 +24,15 @@ impl Handler {
             at += consumed;
             match command {
                 Command::Publish(publish) => {
+                    let to = publish.head.destination;
+                    let to = (to.kind, to.name()?);
+                    self.first_use.provide(&mut self.session, to, Operation::Publish).await?;
                     let to = self.find(&publish.head.destination)?;
                     let is_durable = !publish.head.is_transient;
                     messages.extend(publish.messages.map(|message| (to, is_durable, message)));
                 }
                 Command::Settle(settle) if !matches!(settle.verdict, Verdict::Extend { .. }) => {
-                    settles.add(0, &settle);
+                    settles.add(&self.session, 0, &settle);
                 }
                 _ => return Err(bad("COMMIT can contain only PUBLISH and SETTLE frames")),
             }

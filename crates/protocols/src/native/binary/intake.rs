@@ -5,13 +5,17 @@ use crate::native::binary::handler::Handler;
 use crate::native::binary::publish::PublishBatch;
 use crate::native::binary::refusal::write_refused;
 use crate::native::binary::settle::SettleBatch;
+use crate::native::first_use::{Batched, Cut};
 use crate::net::connection::{Next, Protocol, Stop};
+use crate::net::door::Door;
 use crate::net::keepalive::Ahead;
 use crate::net::log::End;
 use crate::refusal::Refused;
 use courant::{Outbox, Refusal, Session};
 use courant_wire::Limits;
 use courant_wire::binary::{Command, Decoded, decode, reply};
+use std::borrow::Cow;
+use std::time::Duration;
 
 /// What was read and is not done yet, in order: at most one of the two batches holds anything.
 #[derive(Debug, Default)]
@@ -29,14 +33,19 @@ impl Protocol for Handler {
     }
 
     fn take(&mut self, input: &[u8]) -> (usize, Stop) {
+        let cut = if self.first_use.is_on { self.look_ahead(input) } else { None };
         let mut batches = Batches::default();
-        let taken = self.take_all(input, &mut batches);
+        let taken = self.take_all(Cut::apply(cut, input), &mut batches);
         let taken = taken.and_then(|taken| self.finish(&mut batches).map(|()| taken));
         self.session.outbox().flush_news();
-        taken.unwrap_or_else(|start| (start, Stop::Backpressure))
+        Cut::stop(cut, taken.unwrap_or_else(|start| (start, Stop::Backpressure)))
     }
 
     async fn run(&mut self, command: &[u8]) -> Next {
+        if command.is_empty() {
+            self.first_use.create_missing(&mut self.session).await;
+            return Next::Go;
+        }
         let Decoded::Command { req, command, .. } = decode(command, &Limits::DEFAULT) else {
             return Next::Close(End::Disconnected);
         };
@@ -59,7 +68,7 @@ impl Protocol for Handler {
                 }
                 Command::Settle(settle) if req == 0 => {
                     let mut batch = SettleBatch::default();
-                    batch.add(req, &settle);
+                    batch.add(&self.session, req, &settle);
                     let is_synced = settle.is_synced;
                     self.settle(&mut batch, is_synced);
                     carry.drain(at..at + consumed);
@@ -90,12 +99,24 @@ impl Protocol for Handler {
         outbox.notice(&ping);
     }
 
+    fn ping_every(&self, door: &Door) -> Duration {
+        door.ping_every.max(self.ping_every_min)
+    }
+
     fn refuse(&mut self, refusal: Refusal) {
         self.send_refusal(&Refused::about(refusal, ""), 0);
     }
 }
 
 impl Handler {
+    fn look_ahead(&mut self, input: &[u8]) -> Option<Cut> {
+        if self.published > 0 {
+            // A part of the first frame has already been published.
+            self.first_use.skip_next();
+        }
+        self.first_use.look_ahead(&self.session, input, batched)
+    }
+
     /// Takes what stands at the beginning into the batches, or does it.
     fn take_all<'a>(
         &mut self,
@@ -154,7 +175,7 @@ impl Handler {
                 }
             }
             Command::Settle(settle) => {
-                settles.add(req, &settle);
+                settles.add(&self.session, req, &settle);
                 if settle.is_synced {
                     self.settle(settles, true);
                 }
@@ -178,6 +199,24 @@ impl Handler {
         write_refused(&mut frame, &refused.clone().reported(&self.session), req, (0, 0));
         self.session.outbox().reply(&frame, None);
     }
+}
+
+/// Decodes the first command, unless it is incomplete or may have to wait.
+fn batched(input: &[u8]) -> Option<Batched<'_>> {
+    let (bytes, to) = match decode(input, &Limits::DEFAULT) {
+        Decoded::Command { command: Command::Publish(publish), consumed, .. } => {
+            let to = publish.head.destination;
+            (consumed, to.name().ok().map(|name| (to.kind, Cow::Borrowed(name))))
+        }
+        Decoded::Command {
+            command: Command::Settle(_) | Command::Ping | Command::Pong,
+            consumed,
+            ..
+        }
+        | Decoded::Refused { consumed: Some(consumed), .. } => (consumed, None),
+        _ => return None,
+    };
+    Some(Batched { bytes, to })
 }
 
 /// Answers a PING before all that waits.

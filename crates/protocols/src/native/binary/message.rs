@@ -1,6 +1,6 @@
 //! Encodes deliveries for the binary protocol, and converts message properties in both directions.
 
-use crate::publish::trace_header;
+use crate::publish::{trace_header, value_in, value_out};
 use courant::limits::NAME_BYTES_MAX;
 use courant::persistent::short_key;
 use courant::{Header, Lease, Message, Properties, Value};
@@ -99,28 +99,4 @@ pub(super) fn read_headers<'a>(said: &binary::Properties<'a>, headers: &mut Vec<
         }
         _ => None,
     }));
-}
-
-fn value_in(value: binary::Value<'_>) -> Value<'_> {
-    match value {
-        binary::Value::Null => Value::Null,
-        binary::Value::Bool(value) => Value::Bool(value),
-        binary::Value::Int(value) => Value::Int(value),
-        binary::Value::Float(value) => Value::Float(value),
-        binary::Value::Text(value) => Value::Text(value),
-        binary::Value::Bytes(value) => Value::Bytes(value),
-        binary::Value::Time(value) => Value::Time(value),
-    }
-}
-
-fn value_out(value: Value<'_>) -> binary::Value<'_> {
-    match value {
-        Value::Null => binary::Value::Null,
-        Value::Bool(value) => binary::Value::Bool(value),
-        Value::Int(value) => binary::Value::Int(value),
-        Value::Float(value) => binary::Value::Float(value),
-        Value::Text(value) => binary::Value::Text(value),
-        Value::Bytes(value) => binary::Value::Bytes(value),
-        Value::Time(value) => binary::Value::Time(value),
-    }
 }

@@ -1,5 +1,6 @@
 //! The adapter for the binary protocol, which `docs/reference/protocols/binary.md` specifies.
 
+mod admin;
 mod command;
 mod commit;
 mod handler;

@@ -190,6 +190,7 @@ impl Handler {
             out: &mut self.replies,
             confirm: None,
             after: None,
+            marks_duplicates: self.marks_duplicates,
         };
         let mut outcomes = session.outcomes();
         let mut place = 0;
@@ -258,6 +259,7 @@ struct Answers<'o> {
     confirm: Option<OpenFrame>,
     /// What `out` waits for.
     after: Option<(Ticket, ConfirmLevel)>,
+    marks_duplicates: bool,
 }
 
 impl Answers<'_> {
@@ -276,7 +278,9 @@ impl Answers<'_> {
         let (index, count, queues) = (short(index), short(count), published.queues);
         let out = &mut *self.out;
         self.confirm.get_or_insert_with(|| reply::begin_confirm(out));
-        reply::confirmed(self.out, &Confirmed { req, index, count, level, queues, id });
+        let is_duplicate = published.is_duplicate && self.marks_duplicates;
+        let entry = Confirmed { req, index, count, level, queues, id, is_duplicate };
+        reply::confirmed(self.out, &entry);
     }
 
     fn refused(&mut self, frame: &Frame<'_>, (index, count): (usize, usize), refused: &Refused) {

@@ -31,7 +31,7 @@ impl SettleBatch {
     }
 
     /// Adds the handles of a frame.
-    pub(super) fn add(&mut self, req: u32, settle: &Settle<'_>) {
+    pub(super) fn add(&mut self, session: &Session, req: u32, settle: &Settle<'_>) {
         let verdict = match settle.verdict {
             binary::Verdict::Ack => Verdict::Ack,
             binary::Verdict::Nack => Verdict::Nack,
@@ -52,6 +52,9 @@ impl SettleBatch {
             };
             (one, verdict)
         }));
+        if settle.is_fallback {
+            session.prefer_retry_delay(&mut self.verdicts.all[before..]);
+        }
         self.verdicts.explain(before, settle.reason.to_owned());
     }
 }

@@ -15,7 +15,9 @@ use crate::net::connection::Next;
 use crate::net::log::End;
 use crate::refusal::Refused;
 use crate::subscriptions::Subscription;
-use courant::{Lease, Refusal, Selector, Session, Settling, SubscribeOptions, Subscribed, Verdict};
+use courant::{
+    Lease, Operation, Refusal, Selector, Session, Settling, SubscribeOptions, Subscribed, Verdict,
+};
 use courant_wire::text::{
     AckMode, Command, Destination, DestinationKind, Key, Line, Options, Settle, SubMode, Verb,
     reply,
@@ -43,6 +45,7 @@ impl SettleBatch<'_> {
 impl Handler {
     /// Adds a settle to the batch.
     pub(crate) fn add_settle<'a>(
+        &self,
         verb: Verb,
         settle: &Settle<'a>,
         ordinal: u64,
@@ -50,7 +53,8 @@ impl Handler {
     ) -> Result<(), Refused> {
         let options = &settle.options;
         let (delay_ms, snooze_ms) = (options.number(Key::DelayMs), options.number(Key::Snooze));
-        let verdict = match (verb, delay_ms, snooze_ms) {
+        let fallback_ms = if verb == Verb::Nack { fallback_delay(options)? } else { None };
+        let verdict = match (verb, delay_ms.or(fallback_ms), snooze_ms) {
             (Verb::Ack, ..) => Verdict::Ack,
             (Verb::Nack, None, None) if options.yes_no(Key::Requeue) == Some(false) => {
                 Verdict::Reject
@@ -75,6 +79,9 @@ impl Handler {
         batch.verdicts.all.extend(settle.handles().map(|handle| (one(handle), verdict)));
         if let Some(Selector::One(handle)) = settle.upto().map(one) {
             batch.verdicts.all.push((Selector::UpTo(handle), verdict));
+        }
+        if fallback_ms.is_some() {
+            self.session.prefer_retry_delay(&mut batch.verdicts.all[before..]);
         }
         if let Some(reason) = text(options, Key::Reason)? {
             batch.verdicts.explain(before, reason);
@@ -187,7 +194,9 @@ impl Handler {
                 Ok(())
             }
             Command::Connect { .. } => Err(Refused::about(Refusal::AlreadyConnected, "")),
-            // PUB, settles and PING are the reader's; PONG has no reply.
+            // A PUB gets here only if its destination could not be created.
+            Command::Publish(_) => self.first_use.take_failure(),
+            // Settles and PING are the reader's; PONG has no reply.
             _ => {
                 let answer = admin::ask(&mut self.session, command).await?;
                 let words = admin::words(&self.session, &answer);
@@ -224,6 +233,7 @@ impl Handler {
         let name = destination.name(&mut buffer)?;
         let key = text(options, Key::RoutingKey)?.unwrap_or_default();
         let what = (destination.kind, name);
+        self.first_use.provide(&mut self.session, what, Operation::Consume).await?;
         let listened_to = consumer::listened_to(&self.session, what, key.as_bytes())?;
         let given = options.token(Key::SubId);
         let chosen;
@@ -269,6 +279,10 @@ impl Handler {
     ) -> Result<(), Refused> {
         let mut buffer = Vec::new();
         let name = destination.name(&mut buffer)?;
+        if destination.kind == DestinationKind::Queue {
+            let queue = (DestinationKind::Queue, name);
+            self.first_use.provide(&mut self.session, queue, Operation::Consume).await?;
+        }
         let count_max = options.number(Key::Count).and_then(|count| u32::try_from(count).ok());
         let wanted = (count_max.unwrap_or(1), settling(options));
         let (mut word, mut prefix) = (Vec::new(), Vec::new());
@@ -283,6 +297,17 @@ impl Handler {
         Line::ok(&mut self.replies, options.req()).number("count", count).end();
         Ok(())
     }
+}
+
+/// Returns the `fallback_delay` of a NACK.
+fn fallback_delay(options: &Options<'_>) -> Result<Option<u64>, Refused> {
+    let Some(ms) = options.number(Key::FallbackDelay) else { return Ok(None) };
+    let has_delay = options.get(Key::DelayMs).or(options.get(Key::Snooze)).is_some();
+    if has_delay || options.yes_no(Key::Requeue) == Some(false) {
+        let sentence = "fallback_delay: cannot be combined with delay:, snooze: or requeue:no";
+        return Err(Refused::bad_option(sentence));
+    }
+    Ok(Some(ms))
 }
 
 /// Writes a destination as it stood on its line.

@@ -1,11 +1,13 @@
 //! The state that the commands of a connection share after CONNECT.
 
 use crate::consumer::Consumer;
+use crate::native::first_use::FirstUse;
 use crate::native::text::transaction::Transaction;
 use crate::subscriptions::Subscriptions;
 use courant::{DestinationId, Session};
 use courant_wire::text::{DestinationKind, reply};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The state of one connection's handler with the broker.
 #[derive(Debug)]
@@ -21,6 +23,9 @@ pub(crate) struct Handler {
     pub(crate) ordinal: u64,
     /// What waits for COMMIT, between BEGIN and that.
     pub(crate) transaction: Option<Transaction>,
+    pub(crate) first_use: FirstUse,
+    /// The shortest interval of pings, if the client has asked for a longer idle timeout.
+    pub(crate) ping_every_min: Duration,
 }
 
 /// The last destination of a connection, as it stood on its line.
@@ -39,6 +44,8 @@ impl Handler {
             last_destination: LastDestination::default(),
             ordinal: 0,
             transaction: None,
+            first_use: FirstUse::default(),
+            ping_every_min: Duration::ZERO,
         }
     }
 

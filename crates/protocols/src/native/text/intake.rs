@@ -1,18 +1,22 @@
 //! Decodes incoming commands. Consecutive PUBs of one read form a batch, and so do consecutive
 //! acknowledgments.
 
+use crate::native::first_use::{Batched, Cut};
 use crate::native::text::command::SettleBatch;
 use crate::native::text::handler::Handler;
 use crate::native::text::publish::PublishBatch;
 use crate::native::text::refusal;
 use crate::native::text::transaction::Transaction;
 use crate::net::connection::{Next, Protocol, Stop};
+use crate::net::door::Door;
 use crate::net::keepalive::Ahead;
 use crate::net::log::End;
 use crate::refusal::Refused;
 use courant::{Outbox, Refusal, Session};
 use courant_wire::Limits;
 use courant_wire::text::{Command, Decoded, Key, Verb, decode, reply};
+use std::borrow::Cow;
+use std::time::Duration;
 
 /// A command that asks for nothing.
 const NOTHING: &[u8] = b"PONG\r\n";
@@ -23,6 +27,104 @@ impl Protocol for Handler {
     }
 
     fn take(&mut self, input: &[u8]) -> (usize, Stop) {
+        // The destinations of a transaction are created when it is committed.
+        let looks_ahead = self.first_use.is_on && self.transaction.is_none();
+        let cut = looks_ahead.then(|| self.first_use.look_ahead(&self.session, input, batched));
+        let cut = cut.flatten();
+        Cut::stop(cut, self.take_all(Cut::apply(cut, input)))
+    }
+
+    async fn run(&mut self, command: &[u8]) -> Next {
+        if command.is_empty() {
+            self.first_use.create_missing(&mut self.session).await;
+            return Next::Go;
+        }
+        let Decoded::Command { command, .. } = decode(command, &Limits::DEFAULT) else {
+            return Next::Close(End::Disconnected);
+        };
+        self.ordinal += 1;
+        self.run_one(&command, self.ordinal).await
+    }
+
+    /// In the carried bytes a PONG takes the place of each, which counts as a command as it did.
+    fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize {
+        let (mut at, mut first, mut ordinal) = (0, 0, self.ordinal);
+        loop {
+            let mut batch = SettleBatch::default();
+            let consumed = match decode(&carry[at..], &Limits::DEFAULT) {
+                Decoded::Blank { consumed } => {
+                    at += consumed;
+                    continue;
+                }
+                Decoded::Command { command, consumed } => {
+                    ordinal += 1;
+                    match &command {
+                        Command::Publish(_) | Command::Pong => {
+                            at += consumed;
+                            first = if first == 0 { at } else { first };
+                            continue;
+                        }
+                        Command::Ping { .. } => pong(self.session.outbox(), command.req()),
+                        Command::Ack(settle)
+                        | Command::Nack(settle)
+                        | Command::Reject(settle)
+                        | Command::Extend(settle)
+                            if !self.is_verbose
+                                && command.req().is_none()
+                                && !settle.options.confirm_synced() =>
+                        {
+                            let verb = command.verb();
+                            if self.add_settle(verb, settle, ordinal, &mut batch).is_err() {
+                                return first;
+                            }
+                            self.settle(&mut batch, false);
+                        }
+                        _ => return first,
+                    }
+                    consumed
+                }
+                Decoded::Incomplete { .. } | Decoded::Refused { .. } => return first,
+            };
+            carry.splice(at..at + consumed, NOTHING.iter().copied());
+            at += NOTHING.len();
+        }
+    }
+
+    fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
+        match decode(input, &Limits::DEFAULT) {
+            Decoded::Command { command: command @ Command::Ping { .. }, consumed } => {
+                pong(outbox, command.req());
+                Ahead::Ping(consumed)
+            }
+            Decoded::Blank { consumed } => Ahead::Blank(consumed),
+            Decoded::Incomplete { .. } => Ahead::Incomplete,
+            _ => Ahead::Other,
+        }
+    }
+
+    fn note_pongs(&mut self, count: u64) {
+        self.ordinal += count;
+    }
+
+    fn ping(&self, outbox: &Outbox) {
+        let mut ping = Vec::new();
+        reply::ping(&mut ping);
+        outbox.notice(&ping);
+    }
+
+    fn ping_every(&self, door: &Door) -> Duration {
+        door.ping_every.max(self.ping_every_min)
+    }
+
+    fn refuse(&mut self, refusal: Refusal) {
+        self.send_refusal(&Refused::about(refusal, ""), None, None);
+    }
+}
+
+impl Handler {
+    /// Takes the commands at the start of the input into batches, and runs those.
+    #[inline]
+    fn take_all(&mut self, input: &[u8]) -> (usize, Stop) {
         let mut publishes = PublishBatch::default();
         let mut settles = SettleBatch::default();
         let mut at = 0;
@@ -92,86 +194,6 @@ impl Protocol for Handler {
         (at, stop)
     }
 
-    async fn run(&mut self, command: &[u8]) -> Next {
-        let Decoded::Command { command, .. } = decode(command, &Limits::DEFAULT) else {
-            return Next::Close(End::Disconnected);
-        };
-        self.ordinal += 1;
-        self.run_one(&command, self.ordinal).await
-    }
-
-    /// In the carried bytes a PONG takes the place of each, which counts as a command as it did.
-    fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize {
-        let (mut at, mut first, mut ordinal) = (0, 0, self.ordinal);
-        loop {
-            let mut batch = SettleBatch::default();
-            let consumed = match decode(&carry[at..], &Limits::DEFAULT) {
-                Decoded::Blank { consumed } => {
-                    at += consumed;
-                    continue;
-                }
-                Decoded::Command { command, consumed } => {
-                    ordinal += 1;
-                    match &command {
-                        Command::Publish(_) | Command::Pong => {
-                            at += consumed;
-                            first = if first == 0 { at } else { first };
-                            continue;
-                        }
-                        Command::Ping { .. } => pong(self.session.outbox(), command.req()),
-                        Command::Ack(settle)
-                        | Command::Nack(settle)
-                        | Command::Reject(settle)
-                        | Command::Extend(settle)
-                            if !self.is_verbose
-                                && command.req().is_none()
-                                && !settle.options.confirm_synced() =>
-                        {
-                            let verb = command.verb();
-                            if Self::add_settle(verb, settle, ordinal, &mut batch).is_err() {
-                                return first;
-                            }
-                            self.settle(&mut batch, false);
-                        }
-                        _ => return first,
-                    }
-                    consumed
-                }
-                Decoded::Incomplete { .. } | Decoded::Refused { .. } => return first,
-            };
-            carry.splice(at..at + consumed, NOTHING.iter().copied());
-            at += NOTHING.len();
-        }
-    }
-
-    fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
-        match decode(input, &Limits::DEFAULT) {
-            Decoded::Command { command: command @ Command::Ping { .. }, consumed } => {
-                pong(outbox, command.req());
-                Ahead::Ping(consumed)
-            }
-            Decoded::Blank { consumed } => Ahead::Blank(consumed),
-            Decoded::Incomplete { .. } => Ahead::Incomplete,
-            _ => Ahead::Other,
-        }
-    }
-
-    fn note_pongs(&mut self, count: u64) {
-        self.ordinal += count;
-    }
-
-    fn ping(&self, outbox: &Outbox) {
-        let mut ping = Vec::new();
-        reply::ping(&mut ping);
-        outbox.notice(&ping);
-    }
-
-    fn refuse(&mut self, refusal: Refusal) {
-        self.send_refusal(&Refused::about(refusal, ""), None, None);
-    }
-}
-
-impl Handler {
     fn send_refusal(
         &mut self,
         refused: &Refused,
@@ -231,7 +253,7 @@ impl Handler {
             | Command::Nack(settle)
             | Command::Reject(settle)
             | Command::Extend(settle) => {
-                let added = Self::add_settle(command.verb(), settle, ordinal, settles);
+                let added = self.add_settle(command.verb(), settle, ordinal, settles);
                 if added.is_ok() && settle.options.confirm_synced() {
                     self.settle(settles, true);
                 }
@@ -269,6 +291,31 @@ impl Handler {
         self.settle(settles, false);
         Ok(())
     }
+}
+
+/// Decodes the first command, unless it is incomplete or may have to wait.
+fn batched(input: &[u8]) -> Option<Batched<'_>> {
+    let (bytes, to) = match decode(input, &Limits::DEFAULT) {
+        Decoded::Command { command: Command::Publish(publish), consumed } => {
+            let to = publish.destination;
+            let name = to.name(&mut Vec::new()).map(str::to_owned);
+            (consumed, name.ok().map(|name| (to.kind, Cow::Owned(name))))
+        }
+        Decoded::Command {
+            command:
+                Command::Ack(_)
+                | Command::Nack(_)
+                | Command::Reject(_)
+                | Command::Extend(_)
+                | Command::Ping { .. }
+                | Command::Pong,
+            consumed,
+        }
+        | Decoded::Blank { consumed }
+        | Decoded::Refused { consumed: Some(consumed), .. } => (consumed, None),
+        _ => return None,
+    };
+    Some(Batched { bytes, to })
 }
 
 /// Answers a PING before all that waits.

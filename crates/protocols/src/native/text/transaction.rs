@@ -6,7 +6,7 @@ use crate::native::text::command::SettleBatch;
 use crate::native::text::handler::Handler;
 use crate::native::transaction::{self, BYTES_MAX, OPERATIONS_MAX};
 use crate::refusal::Refused;
-use courant::{ConfirmLevel, Outgoing, Refusal};
+use courant::{ConfirmLevel, Operation, Outgoing, Refusal};
 use courant_wire::Limits;
 use courant_wire::text::{Command, Decoded, Key, decode};
 
@@ -50,11 +50,14 @@ impl Handler {
             at += consumed;
             match &command {
                 Command::Publish(publish) => {
+                    let mut buffer = Vec::new();
+                    let to = (publish.destination.kind, publish.destination.name(&mut buffer)?);
+                    self.first_use.provide(&mut self.session, to, Operation::Publish).await?;
                     let (to, said) = self.prepare(publish)?;
                     publishes.push((to, said, *publish));
                 }
                 Command::Ack(settle) | Command::Nack(settle) | Command::Reject(settle) => {
-                    Self::add_settle(command.verb(), settle, 0, &mut settles)?;
+                    self.add_settle(command.verb(), settle, 0, &mut settles)?;
                 }
                 _ => {}
             }

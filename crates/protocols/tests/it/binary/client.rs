@@ -185,6 +185,7 @@ pub(crate) fn tell(reply: &Reply<'_>, handles: &mut Vec<Handle>) -> String {
                 let level = entry.level.name();
                 let id = if entry.id.is_some() { "id" } else { "none" };
                 let _ = write!(told, " {req}:{index}+{count} {level} {queues} {id}");
+                told.push_str(if entry.is_duplicate { " duplicate" } else { "" });
             }
             told
         }

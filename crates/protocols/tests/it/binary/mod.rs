@@ -1,7 +1,9 @@
 //! The binary door over a socket: what is sent as frames, and what comes, told in short.
 
+mod admin;
 mod client;
 mod cuts;
+mod features;
 
 use client::{
     Client, EXCHANGE, PATIENCE, QUEUE, TOPIC, listen, open, open_with, publish, subscription, text,

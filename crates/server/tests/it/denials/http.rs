@@ -40,6 +40,8 @@ const ROWS: &[(Rule, &str)] = &[
     (Needs("consume"), "POST /v1/queues/{queue}/rewind {}"),
     (Needs("consume"), r#"POST /v1/queues/{queue}/fork {"name":"own-fork"}"#),
     (Needs("consume"), r#"POST /v1/dead-letters/redrive {"queue":"secret"}"#),
+    (Needs("consume"), r#"POST /v1/admin {"op":"purge","queue":"secret"}"#),
+    (Filtered, r#"POST /v1/admin {"op":"list","what":"queues"}"#),
     (Needs("consume"), "GET /v1/topics/{topic}/events"),
     (Needs("consume"), "GET /v1/topics/{topic}/subscribers/{subscriber}/events"),
     (Needs("consume"), "GET /topics/{topic}/subscribers/{subscriber}"),
@@ -193,7 +195,8 @@ const MANAGEMENT_ROWS: &[(Rule, &str)] = &[
 ];
 
 /// The routes that reach no named object.
-const GENERAL: &str = "GET /v1/calendar, /openapi.json, /docs, /api/whoami, /api/cluster-name,
+const GENERAL: &str = "GET /v1/calendar, /openapi.json, /docs, /ping, /api/whoami,
+    /api/cluster-name,
     /api/version, /api/feature-flags, /api/deprecated-features, /api/deprecated-features/used,
     /api/extensions, /api/parameters, /api/global-parameters, /api/vhost-limits, /api/user-limits,
     /api/topic-permissions, /api/topic-permissions/{vhost}/{user}";

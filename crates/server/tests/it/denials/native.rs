@@ -130,6 +130,13 @@ const BINARY: &[(Rule, (&str, &str))] = &[
     (Needs("consume"), ("Subscribe", "queue")),
     (Needs("consume"), ("Subscribe", "topic")),
     (Needs("consume"), ("Subscribe", "live")),
+    (Needs("consume"), ("Admin", r#"{"op":"purge","queue":"secret"}"#)),
+    (Needs("consume"), ("Admin", r#"{"op":"redrive","queue":"secret"}"#)),
+    (Needs("consume"), ("Admin", r#"{"op":"redrive","queue":"secret","ids":["1"],"wait":true}"#)),
+    (Needs("consume"), ("Admin", r#"{"op":"list","what":"messages","of":"queue:secret"}"#)),
+    (Needs("inspect"), ("Admin", r#"{"op":"show","target":"queue:secret"}"#)),
+    (Needs("configure"), ("Admin", r#"{"op":"set_policy","name":"secret-p","pattern":"own"}"#)),
+    (Needs("configure"), ("Admin", r#"{"op":"delete","target":"topic:secret-t"}"#)),
     (Needs("configure"), ("Line", "DELETE queue:secret")),
 ];
 
@@ -152,6 +159,10 @@ async fn send(site: &Site, user: &str, (frame, what): (&str, &str)) -> Outcome {
             let subscribe = Subscribe::new(to);
             let subscribe = if what == "live" { subscribe.mode(Mode::Live) } else { subscribe };
             client.subscribe(subscribe).await.err().map(|it| it.to_string())
+        }
+        "Admin" => {
+            let request: courant_wire::admin::Request = serde_json::from_str(what).unwrap();
+            client.admin(request).await.err().map(|it| it.to_string())
         }
         _ => client.command(what).await.err().map(|it| it.to_string()),
     };

@@ -1,7 +1,6 @@
-//! The JSON representations of sessions, consumers and background workers.
+//! The schemas of sessions, consumers and background workers.
 
 use crate::http::v1::connections::Channel;
-use courant::{Listening, SessionId, SessionReport, Settling, SubscriptionReport, WorkerReport};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -37,36 +36,6 @@ pub(crate) struct Session {
     settled: u64,
     /// The open channels of an AMQP connection. The figures above include all of them.
     channels: Vec<Channel>,
-    #[serde(skip)]
-    key: SessionId,
-}
-
-impl Session {
-    pub(super) fn new(report: &SessionReport) -> Self {
-        let SessionReport { listed, client, .. } = report;
-        Self {
-            id: session_word(listed.id),
-            door: client.door,
-            user: listed.user.clone(),
-            source: client.source.map(|source| source.to_string()),
-            client_id: client.id.to_string(),
-            since: report.since_ms,
-            subscriptions: u64::from(listed.subscriptions) + u64::from(report.lives),
-            open: listed.open,
-            held_bytes: report.bytes,
-            stalled: report.is_stalled,
-            dropped: report.dropped,
-            published: report.published,
-            settled: report.settled,
-            channels: Vec::new(),
-            key: listed.id,
-        }
-    }
-
-    /// Adds the connection's channels.
-    pub(crate) fn add_channels(&mut self, session: &courant::Session) {
-        self.channels = session.channels(self.key).iter().map(Channel::new).collect();
-    }
 }
 
 /// A consumer of a queue, or a subscription to an exchange or topic.
@@ -101,53 +70,6 @@ pub(crate) struct Consumer {
     oldest: Option<u64>,
 }
 
-impl Consumer {
-    pub(super) fn new(report: &SubscriptionReport) -> Self {
-        let text = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
-        let session = session_word(report.session);
-        let stalled = report.is_stalled;
-        let (client_id, door) = (report.client_id.to_string(), report.door);
-        match &report.listening {
-            Listening::Live(exchange, key, dropped) => Self {
-                session,
-                to: format!("exchange:{exchange}"),
-                key: text(key),
-                credit: None,
-                open: 0,
-                auto: true,
-                stalled,
-                dropped: *dropped,
-                client_id,
-                door,
-                settled: None,
-                oldest: None,
-            },
-            Listening::Queue(listed) => {
-                let (to, key) = match &listed.source {
-                    Some((exchange, key)) => (format!("exchange:{exchange}"), text(key)),
-                    None => (format!("queue:{}", listed.queue), String::new()),
-                };
-                let (credit, auto) = (Some(listed.credit), listed.settling == Settling::Auto);
-                let (settled, oldest) = (Some(listed.settled), listed.open_since_ms);
-                Self {
-                    session,
-                    to,
-                    key,
-                    credit,
-                    open: listed.open,
-                    auto,
-                    stalled,
-                    dropped: 0,
-                    client_id,
-                    door,
-                    settled,
-                    oldest,
-                }
-            }
-        }
-    }
-}
-
 /// A background job.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Worker {
@@ -162,20 +84,4 @@ pub(crate) struct Worker {
     done: u64,
     /// For a redrive, the number of messages that remain. For a purge, the queue's ready messages.
     ready: u64,
-}
-
-impl Worker {
-    pub(super) fn new(report: &WorkerReport) -> Self {
-        Self {
-            id: u64::from(report.id),
-            kind: report.kind.to_string(),
-            queue: report.queue.clone(),
-            done: report.done,
-            ready: report.ready,
-        }
-    }
-}
-
-pub(super) fn session_word(id: SessionId) -> String {
-    format!("{}.{}", id.0.index, id.0.generation)
 }

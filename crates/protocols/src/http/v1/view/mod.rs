@@ -1,16 +1,23 @@
-//! The JSON representations of queues, exchanges, bindings and related objects.
+//! The `OpenAPI` schemas of queues, exchanges, bindings and related objects.
+//!
+//! The routes return the types of [`courant_wire::admin`], which has no `OpenAPI` support. The
+//! structs here describe those types, and [`Listed`] removes the fields that they do not describe.
+
+#![allow(dead_code, reason = "most of the structs only describe a type of the admin model")]
 
 mod activity;
 mod queue;
 mod routing;
 mod settings;
 
+use crate::admin::object;
 pub(crate) use activity::{Consumer, Session, Worker};
-use courant::{Item, Operation, Operations};
+use courant::Item;
+use courant_wire::admin as model;
 pub(crate) use queue::Queue;
-pub(crate) use routing::{Binding, Exchange, Kind, Rule, header_value};
+pub(crate) use routing::{Binding, Exchange, Kind, Rule};
 use serde::Serialize;
-pub(crate) use settings::Policies;
+pub(crate) use settings::{Policies, reject_exclusive};
 use utoipa::ToSchema;
 
 /// A namespace.
@@ -31,34 +38,16 @@ pub(crate) struct Rates {
     settled: f64,
 }
 
-impl From<courant::Rates> for Rates {
-    fn from(courant::Rates { published, delivered, settled }: courant::Rates) -> Self {
-        let [published, delivered, settled] = [published, delivered, settled].map(tenths);
-        Self { published, delivered, settled }
-    }
-}
-
-/// Rounds a rate to one decimal place.
-pub(crate) fn tenths(rate: f64) -> f64 {
-    (rate * 10.0).round() / 10.0
-}
-
-/// Returns the names of the operations in a set.
-pub(crate) fn words(operations: Operations) -> Vec<&'static str> {
-    let permitted = Operation::ALL.into_iter().filter(|one| operations.has(*one));
-    permitted.map(Operation::as_str).collect()
-}
-
 /// An object that can appear in a list.
 pub(crate) trait Listed: Sized {
-    /// Returns `None` for an item of another type.
-    fn new(item: Item) -> Option<Self>;
+    /// Returns `None` for an item of another type. `viewer` is the session of the request.
+    fn new(item: Item, viewer: &courant::Session) -> Option<Self>;
 }
 
 macro_rules! listed {
-    ($($kind:ident: $pattern:pat => $value:expr;)*) => {$(
-        impl Listed for $kind {
-            fn new(item: Item) -> Option<Self> {
+    ($($kind:ident: $pattern:pat, $viewer:pat => $value:expr;)*) => {$(
+        impl Listed for model::$kind {
+            fn new(item: Item, $viewer: &courant::Session) -> Option<Self> {
                 match item {
                     $pattern => Some($value),
                     _ => None,
@@ -69,11 +58,41 @@ macro_rules! listed {
 }
 
 listed! {
-    Queue: Item::Queue(name, queue) => Self::new(name, &queue);
-    Exchange: Item::Exchange(name, exchange) => Self::new(name, &exchange);
-    Binding: Item::Binding(binding) => Self::new(&binding);
-    Session: Item::Session(report) => Self::new(&report);
-    Consumer: Item::Subscription(report) => Self::new(&report);
-    Worker: Item::Worker(report) => Self::new(&report);
-    Namespace: Item::Namespace(name) => Self { name };
+    Queue: Item::Queue(name, listed), _ => queue(name, &listed);
+    Exchange: Item::Exchange(name, exchange), _ => object::exchange(name, &exchange);
+    Binding: Item::Binding(listed), _ => binding(&listed);
+    Session: Item::Session(report), viewer => {
+        Self { open_bytes: None, ..object::session(&report, viewer) }
+    };
+    Consumer: Item::Subscription(report), _ => {
+        Self { sub_id: None, open_bytes: None, credit_bytes: None, ..object::consumer(&report) }
+    };
+    Worker: Item::Worker(report), _ => object::worker(report);
+    Namespace: Item::Namespace(name), _ => Self { name };
+    Schedule: Item::Schedule(report), _ => object::schedule(*report);
+}
+
+/// Converts a queue, without the fields that [`object::complete_queue`] adds.
+pub(crate) fn queue(name: String, listed: &courant::ListedQueue) -> model::Queue {
+    let mut queue = object::queue(name, listed);
+    queue.left.sort();
+    queue
+}
+
+/// Adds the policy that matches an exchange, and the user's permissions.
+pub(crate) fn complete_exchange(exchange: &mut model::Exchange, viewer: &courant::Session) {
+    object::complete_exchange(exchange, viewer);
+    (exchange.delayed, exchange.hash_header, exchange.hash_property) = (false, None, None);
+}
+
+pub(crate) fn binding(listed: &courant::ListedBinding) -> model::Binding {
+    let mut binding = object::binding(listed);
+    binding.rule.headers.iter_mut().for_each(model::Ordered::sort);
+    binding
+}
+
+pub(crate) fn policy(rule: &courant::PolicyRule) -> model::Policy {
+    let mut policy = model::Policy { definition: None, ..object::policy(rule) };
+    policy.settings.sort();
+    policy
 }

@@ -1,8 +1,6 @@
-//! The JSON representation of a queue.
+//! The schema of a queue.
 
-use super::activity::session_word;
-use super::{Policies, Rates, words};
-use courant::{ListedQueue, View};
+use super::{Policies, Rates};
 use serde::Serialize;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -59,54 +57,4 @@ pub(crate) struct Applied {
     /// The source of each setting that is not the queue's own: `policy` or `operator_policy`.
     #[schema(value_type = BTreeMap<String, String>)]
     sources: BTreeMap<&'static str, &'static str>,
-}
-
-impl Applied {
-    fn new(applied: courant::AppliedPolicies) -> Option<Self> {
-        let [policy, operator_policy] =
-            [applied.policy, applied.operator_policy].map(|rule| Some(rule?.name.clone()));
-        let sources = applied.sources.into_iter().map(|(setting, rule)| {
-            (setting, if rule.is_operator { "operator_policy" } else { "policy" })
-        });
-        (policy.is_some() || operator_policy.is_some()).then(|| Self {
-            policy,
-            operator_policy,
-            settings: Policies::of(&applied.settings),
-            sources: sources.collect(),
-        })
-    }
-}
-
-impl Queue {
-    pub(crate) fn new(name: String, queue: &ListedQueue) -> Self {
-        let counts = &queue.counts;
-        let left = counts.left.iter().map(|(cause, count)| (cause.as_str().to_owned(), count));
-        Self {
-            name,
-            ready: counts.ready,
-            delayed: counts.delayed,
-            open: counts.leased,
-            bytes: counts.bytes,
-            retained: counts.retained,
-            retained_bytes: counts.retained_bytes,
-            subscriptions: counts.subscriptions,
-            owner: queue.owner.map(session_word),
-            policies: Policies::of(&queue.policies),
-            applied: None,
-            left: left.collect(),
-            oldest: None,
-            rates: Rates::default(),
-            may: Vec::new(),
-        }
-    }
-
-    /// Adds the policies, the sampled figures and the user's permissions.
-    pub(crate) fn seen_in(mut self, session: &courant::Session, view: &View) -> Self {
-        self.applied = session.applied_policies(&self.name).ok().and_then(Applied::new);
-        if let Some(found) = view.queue(&self.name) {
-            (self.oldest, self.rates) = (found.oldest_ms, found.rates.into());
-        }
-        self.may = words(view.operations(&self.name));
-        self
-    }
 }

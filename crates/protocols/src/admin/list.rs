@@ -1,0 +1,109 @@
+//! Returns one page of a list.
+
+use super::{input, object};
+use crate::refusal::Refused;
+use courant::{AdminAnswer, AdminRequest, Item, ListRequest, Session, View};
+use courant_wire::admin::{Answer, Collection, List, Namespace, Page};
+use std::ops::Range;
+
+/// The default number of items on a page.
+const COUNT_DEFAULT: usize = 100;
+/// The most bytes of a payload that a list shows.
+const PREVIEW_BYTES_MAX: usize = 1024;
+/// The most bytes of a payload that a list with `offset` shows.
+const PART_BYTES_MAX: usize = 1 << 20;
+
+pub(super) async fn page(session: &mut Session, list: &List) -> Result<Answer, Refused> {
+    let page = fetch(session, list).await?;
+    let part = list.offset.map(|offset| offset..offset.saturating_add(PART_BYTES_MAX));
+    if let (Collection::Schedules, Some(part)) = (list.what, part.clone()) {
+        return schedules_with_messages(session, page, part).await;
+    }
+    let session = &*session;
+    macro_rules! page {
+        ($answer:ident, $item:pat => $object:expr) => {{
+            let items = page.items.into_iter().filter_map(|item| match item {
+                $item => Some($object),
+                _ => None,
+            });
+            Answer::$answer(Page { items: items.collect(), next: page.next })
+        }};
+    }
+    let view = view(session)?;
+    Ok(match list.what {
+        Collection::Queues => page!(Queues, Item::Queue(name, queue) => {
+            let mut queue = object::queue(name, &queue);
+            object::complete_queue(&mut queue, session, &view);
+            queue
+        }),
+        Collection::Exchanges => page!(Exchanges, Item::Exchange(name, exchange) => {
+            let mut exchange = object::exchange(name, &exchange);
+            object::complete_exchange(&mut exchange, session);
+            exchange
+        }),
+        Collection::Bindings => page!(Bindings, Item::Binding(it) => object::binding(&it)),
+        Collection::Subscriptions => {
+            page!(Subscriptions, Item::Subscription(it) => object::consumer(&it))
+        }
+        Collection::Sessions => page!(Sessions, Item::Session(it) => object::session(&it, session)),
+        Collection::Workers => page!(Workers, Item::Worker(it) => object::worker(it)),
+        Collection::Namespaces => page!(Namespaces, Item::Namespace(name) => Namespace { name }),
+        Collection::Schedules => page!(Schedules, Item::Schedule(it) => object::schedule(*it)),
+        Collection::Policies => page!(Policies, Item::Policy(it) => object::policy(&it)),
+        Collection::Messages => page!(Messages, Item::Message(it) => {
+            object::message(&it, part.clone().unwrap_or(0..PREVIEW_BYTES_MAX))
+        }),
+    })
+}
+
+pub(super) fn view(session: &Session) -> Result<View, Refused> {
+    session.view().map_err(|refusal| Refused::about(refusal, ""))
+}
+
+async fn fetch(session: &mut Session, list: &List) -> Result<courant::Page, Refused> {
+    let count = match (list.offset, list.what) {
+        (None, _) => input::count(list.count)?.unwrap_or(COUNT_DEFAULT),
+        (Some(_), Collection::Messages | Collection::Schedules) => 1,
+        (Some(_), _) => {
+            return Err(Refused::bad_option("offset applies only to messages and schedules"));
+        }
+    };
+    let mut wanted = ListRequest::new(match list.what {
+        Collection::Queues => courant::Collection::Queues,
+        Collection::Exchanges => courant::Collection::Exchanges,
+        Collection::Bindings => courant::Collection::Bindings,
+        Collection::Subscriptions => courant::Collection::Subscriptions,
+        Collection::Sessions => courant::Collection::Sessions,
+        Collection::Workers => courant::Collection::Workers,
+        Collection::Namespaces => courant::Collection::Namespaces,
+        Collection::Schedules => courant::Collection::Schedules,
+        Collection::Messages => courant::Collection::Messages,
+        Collection::Policies => return Ok(session.policy_page(list.after.as_deref(), count)),
+    });
+    wanted.of = list.of.as_deref().map(|of| input::resource(of, None)).transpose()?;
+    (wanted.after, wanted.count) = (list.after.as_deref(), count);
+    (wanted.is_slow, wanted.with_internal) = (list.slow, list.internal);
+    match session.admin(AdminRequest::List(wanted)).await? {
+        AdminAnswer::Listed(page) => Ok(page),
+        _ => Ok(courant::Page { items: Vec::new(), next: None }),
+    }
+}
+
+async fn schedules_with_messages(
+    session: &mut Session,
+    page: courant::Page,
+    part: Range<usize>,
+) -> Result<Answer, Refused> {
+    let mut items = Vec::new();
+    for item in page.items {
+        let Item::Schedule(report) = item else { continue };
+        let message = session.schedule_message(&report.name).await;
+        let message = message.map_err(|refusal| Refused::about(refusal, &report.name))?;
+        let (mut schedule, mut headers) = (object::schedule(*report), Vec::new());
+        let (properties, payload) = (message.properties(&mut headers), message.payload());
+        schedule.bytes = Some(payload.len() as u64);
+        schedule.message = Some(object::envelope(&properties, payload, part.clone()));
+        items.push(schedule);
+    }
+    Ok(Answer::Schedules(Page { items, next: page.next }))
+}
