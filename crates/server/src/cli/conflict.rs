@@ -1,7 +1,7 @@
 //! Explains a declaration that conflicts with an existing object, by comparing the two values.
 
 use courant::{Policy, PolicyForm};
-use courant_wire::text::{DestinationKind, Fields, Line};
+use courant_wire::text::{DestinationKind, Fields};
 
 use crate::cli::destination::Destination;
 use crate::cli::item::{Item, shown};
@@ -33,9 +33,7 @@ async fn describe(session: &Session, declare: &[u8], option: &str) -> Option<Str
         (("exchange", name), _) => (DestinationKind::Exchange, name.to_owned()),
         _ => return None,
     };
-    let stats =
-        |out: &mut Vec<u8>| Line::new(out, b"STATS").destination(kind, name.as_bytes()).end();
-    let current = session.ask(stats).await.ok()?.item;
+    let current = session.show(kind, &name).await.ok()?;
     let policy = Policy::find(option).filter(|_| kind == DestinationKind::Queue);
     let default = policy.and_then(|policy| Some(policy.text(&policy.usual()?)));
     let [has, wants] = [&current, &wanted].map(|item| {

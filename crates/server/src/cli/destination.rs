@@ -27,6 +27,11 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
+    /// Returns the type and the name as an administrative request takes them, without escapes.
+    pub(crate) fn target(&self) -> String {
+        format!("{}:{}", self.kind.name(), self.name)
+    }
+
     /// Parses a queue.
     pub(crate) fn parse_queue(typed: &str) -> Result<Self, String> {
         Self::among(typed, &[DestinationKind::Queue], "a queue name or queue:NAME")

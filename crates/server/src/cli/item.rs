@@ -1,7 +1,9 @@
-//! The fields of an OK or ITEM response, and their display as text or JSON.
+//! The fields of one of the broker's objects, and their display as text or JSON.
 //!
 //! A field's type depends only on its key, never on its value, so a queue named `17` stays a
 //! string.
+
+use std::fmt::Display;
 
 use courant::{Policy, PolicyForm};
 use courant_wire::text::Fields;
@@ -12,7 +14,7 @@ use crate::cli::moment::moment_text;
 use crate::cli::table::Align;
 use crate::quantity::time_text;
 
-/// The fields of one reply, without their escapes, in the order in which they came.
+/// The fields of one object, in the order in which they are printed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Item {
     fields: Vec<(String, String)>,
@@ -108,18 +110,44 @@ impl Kind {
 }
 
 impl Item {
-    /// Copies the fields of a reply. Invalid UTF-8 becomes U+FFFD.
+    /// Returns an item with one field.
+    pub(crate) fn new(key: &str, value: impl Display) -> Self {
+        Self::default().with(key, value)
+    }
+
+    /// Appends a field.
+    pub(crate) fn with(mut self, key: &str, value: impl Display) -> Self {
+        self.fields.push((key.to_owned(), format!("{value}")));
+        self
+    }
+
+    /// Appends a field for each value, if there are any.
+    pub(crate) fn with_all(self, key: &str, values: impl IntoIterator<Item: Display>) -> Self {
+        values.into_iter().fold(self, |item, value| item.with(key, value))
+    }
+
+    /// Appends a field unless the text is empty.
+    pub(crate) fn with_text(self, key: &str, text: &str) -> Self {
+        self.with_all(key, (!text.is_empty()).then_some(text))
+    }
+
+    /// Appends a field unless the count is zero.
+    pub(crate) fn with_count(self, key: &str, count: u64) -> Self {
+        self.with_all(key, (count > 0).then_some(count))
+    }
+
+    /// Appends a field with the value `yes` if the flag is set.
+    pub(crate) fn with_flag(self, key: &str, is_set: bool) -> Self {
+        self.with_all(key, is_set.then_some("yes"))
+    }
+
+    /// Copies the options of a text protocol command. Invalid UTF-8 becomes U+FFFD.
     pub(crate) fn of(fields: Fields<'_>) -> Self {
-        let payload = fields.get("payload");
-        let fields = fields.iter().map(|(key, value)| {
+        fields.iter().fold(Self::default(), |item, (key, value)| {
             let mut buffer = Vec::new();
             let bytes = value.bytes(&mut buffer).unwrap_or(value.raw());
-            let key = String::from_utf8_lossy(key).into_owned();
-            (key, String::from_utf8_lossy(bytes).into_owned())
-        });
-        let mut buffer = Vec::new();
-        let payload = payload.and_then(|text| text.bytes(&mut buffer).ok()).unwrap_or_default();
-        Self { fields: fields.collect(), payload: payload.to_vec() }
+            item.with(&String::from_utf8_lossy(key), String::from_utf8_lossy(bytes))
+        })
     }
 
     /// Adds the object's name as the first field, unless the reply already has it.

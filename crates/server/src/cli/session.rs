@@ -7,12 +7,14 @@ use std::io::ErrorKind;
 
 use anyhow::anyhow;
 use courant_client::{Client, ConnectError, Lost, Options, RequestError, TlsError};
-use courant_wire::text::{Fields, request};
+use courant_wire::admin::{Answer, Collection, List, Overview, Page, Request};
+use courant_wire::text::{DestinationKind, request};
 
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::warn;
 use crate::cli::item::Item;
+use crate::cli::record;
 use crate::cli::refused::Refused;
 use crate::cli::similar;
 use crate::cli::url::{PORT_DEFAULT, port_advice};
@@ -29,15 +31,8 @@ pub(crate) struct Session {
     pub(crate) command: String,
 }
 
-/// The response to a command, and the items that preceded it.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) item: Item,
-    pub(crate) items: Vec<Item>,
-}
-
 impl Session {
-    /// Connects to the address of an endpoint and begins a session, which ends with its connection.
+    /// Connects to an address of an endpoint and begins a session, which ends with its connection.
     pub(crate) async fn open(endpoint: &Endpoint, client_id: &str) -> anyhow::Result<Self> {
         Self::open_with(endpoint, client_id, Options::once).await
     }
@@ -48,30 +43,78 @@ impl Session {
         client_id: &str,
         change: impl FnOnce(Options) -> Options,
     ) -> anyhow::Result<Self> {
-        let address = with_port(&endpoint.addr);
-        let options = change(endpoint.options(&address, client_id)?);
+        let options = change(endpoint.options(client_id)?);
         let command = client_id.trim_start_matches("courant ").to_owned();
         match Client::connect(options).await {
-            Ok(client) => Ok(Self { client, address, flags: endpoint.flags(), command }),
-            Err(error) => Err(unconnected(error, &address, endpoint)),
+            Ok(client) => {
+                let address = client.address().to_owned();
+                Ok(Self { client, address, flags: endpoint.flags(), command })
+            }
+            Err(error) => Err(unconnected(error, endpoint)),
         }
     }
 
-    /// Opens a session for one command and returns its response.
+    /// Opens a session for one command that has no result.
     pub(crate) async fn once(
         endpoint: &Endpoint,
         client_id: &str,
         write: impl FnOnce(&mut Vec<u8>),
-    ) -> anyhow::Result<Item> {
-        let session = Self::open(endpoint, client_id).await?;
-        Ok(session.ask(write).await?.item)
+    ) -> anyhow::Result<()> {
+        Self::open(endpoint, client_id).await?.ask(write).await
     }
 
-    /// Sends the text protocol command that `write` produces.
-    pub(crate) async fn ask(&self, write: impl FnOnce(&mut Vec<u8>)) -> anyhow::Result<Answer> {
+    /// Sends the text protocol command that `write` produces. Use [`Self::admin`] for a result.
+    pub(crate) async fn ask(&self, write: impl FnOnce(&mut Vec<u8>)) -> anyhow::Result<()> {
         match self.request(write).await {
-            Ok(answer) => Ok(answer),
+            Ok(()) => Ok(()),
             Err(error) => Err(self.with_suggestion(self.failed(error)).await),
+        }
+    }
+
+    /// Runs an administrative request.
+    pub(crate) async fn admin(&self, request: Request) -> anyhow::Result<Answer> {
+        match self.client.admin(request).await {
+            Ok(answer) => Ok(answer),
+            Err(RequestError::Refused(refusal)) if refusal.name == "unknown-verb" => Err(anyhow!(
+                "the broker at {} is older than this command. Upgrade or restart the broker, or \
+                 use the courant binary of its version",
+                self.address
+            )),
+            Err(error) => Err(self.with_suggestion(self.failed(error)).await),
+        }
+    }
+
+    /// Runs a purge, rewind or fork, and returns the number of messages.
+    pub(crate) async fn count(&self, request: Request) -> anyhow::Result<u64> {
+        match self.admin(request).await? {
+            Answer::Count { messages } => Ok(messages),
+            _ => Err(RequestError::UnexpectedAnswer.into()),
+        }
+    }
+
+    /// Returns the fields of a queue, topic or exchange, without its name.
+    pub(crate) async fn show(&self, kind: DestinationKind, name: &str) -> anyhow::Result<Item> {
+        self.object(Request::Show { target: format!("{}:{name}", kind.name()), subscriber: None })
+            .await
+    }
+
+    /// Returns the fields of the object that a request asks for.
+    pub(crate) async fn object(&self, request: Request) -> anyhow::Result<Item> {
+        Ok(record::object(&self.admin(request).await?).ok_or(RequestError::UnexpectedAnswer)?)
+    }
+
+    /// Returns one page of a list.
+    pub(crate) async fn page(&self, list: List) -> anyhow::Result<Page<Item>> {
+        let answer = self.admin(Request::List(list)).await?;
+        Ok(record::page(answer).ok_or(RequestError::UnexpectedAnswer)?)
+    }
+
+    /// Returns the broker's status, and `count` queues that rank highest by `sort`.
+    pub(crate) async fn overview(&self, sort: &str, count: usize) -> anyhow::Result<Overview> {
+        let request = Request::Overview { sort: Some(sort.to_owned()), count: Some(count) };
+        match self.admin(request).await? {
+            Answer::Overview(overview) => Ok(*overview),
+            _ => Err(RequestError::UnexpectedAnswer.into()),
         }
     }
 
@@ -86,19 +129,19 @@ impl Session {
     }
 
     /// Returns the first page of a list, or `None` if the request fails.
-    pub(crate) async fn first_page(&self, what: &str) -> Option<Vec<Item>> {
-        let line = format!("LIST {what} count:1000");
-        Some(self.request(|out| out.extend_from_slice(line.as_bytes())).await.ok()?.items)
+    pub(crate) async fn first_page(&self, what: Collection) -> Option<Vec<Item>> {
+        let list = List { what, count: Some(1000), ..List::default() };
+        Some(record::page(self.client.admin(Request::List(list)).await.ok()?)?.items)
     }
 
     /// Warns if the broker's lists omit objects because of the user's permissions.
     pub(crate) async fn warn_if_restricted(&self, endpoint: &Endpoint) {
         // Only a user who can inspect the whole namespace gets the number of connections.
-        let overview = self.request(|out| out.extend_from_slice(b"LIST overview count:1"));
+        let overview = self.client.admin(Request::Overview { sort: None, count: Some(1) });
         let is_restricted = match overview.await {
-            Ok(answer) => answer.items.iter().all(|item| item.get("connections").is_none()),
+            Ok(Answer::Overview(overview)) => overview.connections.is_none(),
             Err(RequestError::Refused(refusal)) => refusal.name == "not-allowed",
-            Err(_) => false,
+            _ => false,
         };
         if is_restricted {
             warn(&format!(
@@ -116,17 +159,15 @@ impl Session {
         let declare = |out: &mut _| request::declare_line(out, *kind, name.as_bytes()).end();
         match self.request(declare).await {
             Err(RequestError::Refused(refusal)) if refusal.name == "declared-otherwise" => Ok(()),
-            declared => declared.map(drop).map_err(|error| self.failed(error)),
+            declared => declared.map_err(|error| self.failed(error)),
         }
     }
 
-    async fn request(&self, write: impl FnOnce(&mut Vec<u8>)) -> Result<Answer, RequestError> {
+    async fn request(&self, write: impl FnOnce(&mut Vec<u8>)) -> Result<(), RequestError> {
         let mut line = Vec::new();
         write(&mut line);
         let line = String::from_utf8(line).map_err(|_| RequestError::Unsayable)?;
-        let answer = self.client.command(line.trim_end_matches('\n')).await?;
-        let item = |fields: &String| Item::of(Fields::new(fields.as_bytes()));
-        Ok(Answer { item: item(&answer.fields), items: answer.items.iter().map(item).collect() })
+        self.client.command(line.trim_end_matches('\n')).await.map(drop)
     }
 
     /// Explains a failed request.
@@ -134,7 +175,7 @@ impl Session {
         match error {
             RequestError::Refused(refusal) => Refused::in_session(refusal, self).into(),
             RequestError::Unknown | RequestError::Closed => self.lost(),
-            error @ (RequestError::Unsayable | RequestError::AnswerTooLarge) => error.into(),
+            error => error.into(),
         }
     }
 
@@ -160,19 +201,28 @@ impl Session {
 }
 
 /// Explains why a connection failed, and suggests a fix where one is known.
-fn unconnected(error: ConnectError, address: &str, endpoint: &Endpoint) -> anyhow::Error {
+fn unconnected(error: ConnectError, endpoint: &Endpoint) -> anyhow::Error {
+    let addresses = endpoint.addresses();
+    let (address, start) = match addresses.as_slice() {
+        [only] => (
+            only.clone(),
+            format!("Check the address, or start a broker with: {}", serve_command(only)),
+        ),
+        several => {
+            let fix = "Check the addresses, and that the nodes are running.";
+            (format!("any of {}", several.join(", ")), fix.to_owned())
+        }
+    };
     let failed = |why: &str, fix: &str| {
-        let fix = port_advice(address).unwrap_or_else(|| fix.to_owned());
+        let advice = addresses.iter().find_map(|it| port_advice(it));
+        let fix = advice.unwrap_or_else(|| fix.to_owned());
         anyhow!("cannot connect to {address}: {why}\n{fix}")
     };
     let check_port =
         format!("Check that this is the broker's native port, which is {PORT_DEFAULT} by default.");
     match error {
         ConnectError::Io(error) => match error.kind() {
-            ErrorKind::ConnectionRefused => failed(
-                "no broker is listening there",
-                &format!("Check the address, or start a broker with: {}", serve_command(address)),
-            ),
+            ErrorKind::ConnectionRefused => failed("no broker is listening there", &start),
             ErrorKind::InvalidData if endpoint.is_tls() => {
                 let (why, fix) = tls_failure(&error);
                 failed(&format!("the TLS handshake failed: {why}"), fix)
@@ -180,7 +230,9 @@ fn unconnected(error: ConnectError, address: &str, endpoint: &Endpoint) -> anyho
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
                 failed("the server closed the connection", &check_port)
             }
-            _ => anyhow!(error).context(format!("cannot connect to {address}")),
+            // The error starts with the address that it concerns.
+            _ if addresses.len() == 1 => anyhow!("cannot connect to {error}"),
+            _ => anyhow!("cannot connect to {address}: {error}"),
         },
         ConnectError::TimedOut => failed("the server did not respond", &check_port),
         ConnectError::Protocol => failed("it is not the native port of a broker", &check_port),
@@ -231,50 +283,10 @@ fn tls_failure(error: &std::io::Error) -> (String, &'static str) {
     (format!("the broker's certificate {why}"), fix)
 }
 
-pub(crate) fn with_port(address: &str) -> String {
-    if address.is_empty() {
-        return crate::cli::endpoint::ADDRESS_DEFAULT.to_owned();
-    }
-    let has_port = address.rsplit_once(':').is_some_and(|(host, port)| {
-        !port.is_empty()
-            && port.bytes().all(|byte| byte.is_ascii_digit())
-            && (!host.contains(':') || host.ends_with(']'))
-    });
-    if has_port {
-        return address.to_owned();
-    }
-
-    if address.contains(':') && !address.ends_with(']') {
-        format!("[{address}]:{PORT_DEFAULT}")
-    } else {
-        format!("{address}:{PORT_DEFAULT}")
-    }
-}
-
 fn serve_command(address: &str) -> String {
     if address == crate::cli::endpoint::ADDRESS_DEFAULT {
         "courant serve".to_owned()
     } else {
         format!("courant serve --native {}", shell::word(address))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_address_may_leave_out_its_port() {
-        for (typed, address) in [
-            ("", "127.0.0.1:7530"),
-            ("localhost", "localhost:7530"),
-            ("localhost:1", "localhost:1"),
-            ("127.0.0.1", "127.0.0.1:7530"),
-            ("[::1]:99", "[::1]:99"),
-            ("[::1]", "[::1]:7530"),
-            ("::1", "[::1]:7530"),
-        ] {
-            assert_eq!(with_port(typed), address);
-        }
     }
 }

@@ -1,5 +1,6 @@
 //! Finds the existing object that a user may have meant by a name that does not exist.
 
+use courant_wire::admin::Collection;
 use courant_wire::text::DestinationKind;
 
 use crate::cli::destination::{Destination, Escaped};
@@ -16,8 +17,8 @@ const ANY_TYPE: &[&str] = &["pub", "sub", "delete", "show", "explain", "schedule
 ///
 /// Only the first page of each list is searched, so that an error is reported without delay.
 pub(crate) async fn find(session: &Session, missing: &Destination) -> Option<Destination> {
-    let queues = session.first_page("queues").await.unwrap_or_default();
-    let exchanges = session.first_page("exchanges").await.unwrap_or_default();
+    let queues = session.first_page(Collection::Queues).await.unwrap_or_default();
+    let exchanges = session.first_page(Collection::Exchanges).await.unwrap_or_default();
     let is_queue = |it: &Destination| it.kind == DestinationKind::Queue;
     let accepts_any = ANY_TYPE.contains(&session.command.as_str());
     let scored = queues.into_iter().chain(exchanges).filter_map(destination).filter_map(|known| {

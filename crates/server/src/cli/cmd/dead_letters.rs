@@ -1,10 +1,9 @@
 //! `courant dlq`: inspects, redrives and deletes dead letters.
 
-use std::time::Duration;
-
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use courant_wire::text::{DestinationKind, Line};
+use courant_wire::admin::{self, Collection, Request};
+use courant_wire::text::DestinationKind;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
@@ -23,6 +22,11 @@ const DEAD: &str = "/dead";
 
 /// On a narrower terminal, the body comes before the less important columns.
 const WIDE: usize = 100;
+
+/// The highest rate that the broker accepts, in messages per second.
+const RATE_MAX: u32 = 1_000_000;
+/// The most dead letters in one request.
+const BATCH_MAX: u32 = 10_000;
 
 const HELP: &str = "\
 If a queue has the max-attempts or dead-letter setting, a message is dead-lettered
@@ -173,10 +177,7 @@ async fn holder(session: &Session, queue: &Destination) -> anyhow::Result<Destin
     if queue.name.ends_with(DEAD) {
         return Ok(queue.clone());
     }
-    let stats = |out: &mut Vec<u8>| {
-        Line::new(out, b"STATS").destination(queue.kind, queue.name.as_bytes()).end();
-    };
-    let item = session.ask(stats).await?.item;
+    let item = session.show(queue.kind, &queue.name).await?;
     match item.get("dead_letter") {
         None => Ok(Destination { name: courant::dead_letter_queue(&queue.name), ..queue.clone() }),
         Some("none") => bail!("{queue} has no dead letters, because dead_letter is set to none"),
@@ -215,7 +216,7 @@ async fn each(
     filter: &Filter,
     mut see: impl FnMut(Vec<Item>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut pages = Pages::of("messages", Some(queue));
+    let mut pages = Pages::of(Collection::Messages, Some(queue));
     while let Some(mut items) = next_page(session, &mut pages, origin).await? {
         items.retain(|item| filter.takes(item));
         see(items)?;
@@ -234,16 +235,18 @@ impl DeadLetters {
             }
             What::Show(show) => show.run().await,
             What::Redrive(Redrive { chosen, to, rate }) => {
-                chosen.run((b"MOVE", "redriven"), to.as_ref(), rate).await
+                let rate = rate.map(|rate| rate.min(RATE_MAX));
+                let to = to.as_ref().map(Destination::target);
+                chosen.run(Some(admin::Redrive { to, rate, ..admin::Redrive::default() })).await
             }
-            What::Purge(Purge { chosen }) => chosen.run((b"PURGE", "purged"), None, None).await,
+            What::Purge(Purge { chosen }) => chosen.run(None).await,
         }
     }
 }
 
 async fn queues(endpoint: &Endpoint, json: bool) -> anyhow::Result<()> {
     let session = Session::open(endpoint, "courant dlq").await?;
-    let mut pages = Pages::of("queues", None);
+    let mut pages = Pages::of(Collection::Queues, None);
     let columns = [("Queue", Align::Left), ("Messages", Align::Right)];
     let (mut rows, mut text) = (Vec::new(), String::new());
     while let Some(items) = pages.next(&session).await? {
@@ -315,7 +318,7 @@ impl Show {
     async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant dlq").await?;
         let queue = holder(&session, &self.queue).await?;
-        let mut pages = Pages::of("messages", Some(&queue));
+        let mut pages = Pages::of(Collection::Messages, Some(&queue));
         while let Some(items) = next_page(&session, &mut pages, &self.queue).await? {
             let is_it = |item: &&Item| item.get("msg_id") == Some(self.message.as_str());
             let Some(item) = items.iter().find(is_it) else { continue };
@@ -332,13 +335,9 @@ impl Show {
 }
 
 impl Chosen {
-    /// Runs an operation on the dead letters that exist when it starts.
-    async fn run(
-        self,
-        (verb, word): (&[u8], &str),
-        to: Option<&Destination>,
-        rate: Option<u32>,
-    ) -> anyhow::Result<()> {
+    /// Redrives the dead letters that exist when it starts, or without `redrive` deletes them.
+    async fn run(self, redrive: Option<admin::Redrive>) -> anyhow::Result<()> {
+        let word = if redrive.is_some() { "redriven" } else { "purged" };
         let session = Session::open(&self.endpoint, "courant dlq").await?;
         let queue = holder(&session, &self.queue).await?;
         let mut ids = Vec::new();
@@ -356,15 +355,16 @@ impl Chosen {
             let count = ids.len().to_string();
             return crate::cli::cmd::print_done(self.json, &[("found", &count)]);
         }
-        // Ten times a second, or one by one.
-        let together = rate.map_or(1000, |rate| (rate / 10).max(1));
-        let pause = rate.map(|rate| Duration::from_secs(1) * together / rate);
+        let Some(redrive) = redrive else {
+            return Done::remove(&session, &queue, &ids).await?.print(self.json, word);
+        };
+        // A request takes about a second at most, so interrupting the command stops the redrive.
+        let together = redrive.rate.unwrap_or(1000).min(BATCH_MAX);
         let mut done = Done::default();
         for ids in ids.chunks(usize::try_from(together).unwrap_or(usize::MAX)) {
-            done.add(&session, verb, (&queue, to), ids).await?;
-            if let Some(pause) = pause {
-                tokio::time::sleep(pause).await;
-            }
+            let (queue, ids) = (queue.name.clone(), Some(ids.to_vec()));
+            let batch = admin::Redrive { queue, ids, wait: true, ..redrive.clone() };
+            done.add(&session, Request::Redrive(batch)).await?;
         }
         done.print(self.json, word)
     }

@@ -1,6 +1,8 @@
 //! `courant declare`: creates queues, exchanges, topics, durable subscribers and namespaces.
 
 use clap::{Args, Subcommand, ValueEnum};
+use courant_client::RequestError;
+use courant_wire::admin::{Answer, Request};
 use courant_wire::text::{DestinationKind, Line, request};
 
 use crate::cli::cmd::policies::Policies;
@@ -157,21 +159,36 @@ impl Declare {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let common = self.what.common();
         let session = Session::open(&common.endpoint, "courant declare").await?;
-        let mut command = Vec::new();
-        self.what.write(&mut command);
-        let answer = match session.ask(|out| out.extend_from_slice(&command)).await {
-            Ok(answer) => answer.item,
-            Err(error) => return Err(conflict::with_values(error, &session, &command).await),
-        };
-        // Only a name that the broker chose is in its answer.
-        let name = answer.get("queue").unwrap_or_else(|| self.what.name());
-        let declared = format!("{}:{}", self.what.kind(), Escaped(name));
+        let declared = format!("{}:{}", self.what.kind(), Escaped(&self.declare(&session).await?));
         match &self.what {
             What::Subscriber(Subscriber { name, .. }) => {
                 let name = Escaped(name).to_string();
                 print_done(common.json, &[("declared", &declared), ("subscriber", &name)])
             }
             _ => print_done(common.json, &[("declared", &declared)]),
+        }
+    }
+
+    /// Returns the name of the object, which the broker generates for a queue without one.
+    async fn declare(&self, session: &Session) -> anyhow::Result<String> {
+        // Invalid settings take the other path, so that the error is the same as with a name.
+        if let (What::Queue(queue), "") = (&self.what, self.what.name())
+            && queue.policies.are_valid()
+        {
+            let settings = queue.policies.settings();
+            return match session
+                .admin(Request::DeclareQueue { name: String::new(), settings })
+                .await?
+            {
+                Answer::Named { name } => Ok(name),
+                _ => Err(RequestError::UnexpectedAnswer.into()),
+            };
+        }
+        let mut command = Vec::new();
+        self.what.write(&mut command);
+        match session.ask(|out| out.extend_from_slice(&command)).await {
+            Ok(()) => Ok(self.what.name().to_owned()),
+            Err(error) => Err(conflict::with_values(error, session, &command).await),
         }
     }
 }

@@ -1,13 +1,15 @@
 //! `courant explain`: shows why a queue, message, consumer or publisher is waiting.
 
 use clap::Args;
-use courant_wire::text::Line;
+use courant_client::RequestError;
+use courant_wire::admin::{Answer, Request};
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::move_messages::parse_id;
 use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
+use crate::cli::record;
 use crate::cli::session::Session;
 use crate::cli::suggested::Suggestions;
 use crate::visible::one_line;
@@ -51,21 +53,15 @@ pub(crate) struct Explain {
 impl Explain {
     /// Prints the broker's findings.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let Destination { kind, name } = &self.destination;
         let session = Session::open(&self.endpoint, "courant explain").await?;
-        let write = |out: &mut Vec<u8>| {
-            let mut line = Line::new(out, b"EXPLAIN").destination(*kind, name.as_bytes());
-            if let Some(id) = &self.message {
-                line = line.token("msg_id", id.as_bytes());
-            }
-            if let Some(key) = &self.key {
-                line = line.text("key", key.as_bytes());
-            }
-            line.end();
+        let (target, key) = (self.destination.target(), self.key.unwrap_or_default());
+        let request = Request::Explain { target, message: self.message, key };
+        let Answer::Findings { findings } = session.admin(request).await? else {
+            return Err(RequestError::UnexpectedAnswer.into());
         };
         let suggestions = Suggestions::of(&self.endpoint);
         let mut text = String::new();
-        for item in session.ask(write).await?.items {
+        for item in findings.iter().map(record::finding) {
             if self.json {
                 text.push_str(&item.json());
             } else {

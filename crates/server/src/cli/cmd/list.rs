@@ -4,7 +4,7 @@
 //! follow the columns as `key:value`. A narrow terminal shows only the most important columns.
 
 use clap::{Args, ValueEnum};
-use courant_wire::text::Line;
+use courant_wire::admin::{self, Collection, Page};
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::destination::Destination;
@@ -12,11 +12,11 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::cli::heading::{heading, message_heading};
 use crate::cli::item::{Item, align, shown};
-use crate::cli::session::{Answer, Session};
+use crate::cli::session::Session;
 use crate::cli::table::{self, Align, Table, terminal_width};
 
 /// The most items that the broker returns per page.
-const PAGE: u64 = 1000;
+const PAGE: usize = 1000;
 
 const HELP: &str = "\
 With DEST, the list has only the bindings, consumers or messages of that queue,
@@ -97,7 +97,22 @@ enum What {
 }
 
 impl What {
-    /// Returns the name of the list in the native protocol.
+    fn collection(self) -> Collection {
+        match self {
+            Self::Queues => Collection::Queues,
+            Self::Topics | Self::Exchanges => Collection::Exchanges,
+            Self::Bindings => Collection::Bindings,
+            Self::Consumers => Collection::Subscriptions,
+            Self::Connections => Collection::Sessions,
+            Self::Workers => Collection::Workers,
+            Self::Namespaces => Collection::Namespaces,
+            Self::Schedules => Collection::Schedules,
+            Self::Policies => Collection::Policies,
+            Self::Messages => Collection::Messages,
+        }
+    }
+
+    /// Returns the broker's name for the list, which selects its columns.
     fn list(self) -> &'static str {
         match self {
             Self::Topics => "exchanges",
@@ -154,7 +169,7 @@ impl List {
     /// Prints all of them.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant ls").await?;
-        let mut pages = Pages::of(self.what.list(), self.of.as_ref());
+        let mut pages = Pages::of(self.what.collection(), self.of.as_ref());
         pages.is_slow = self.slow;
         pages.with_internal = self.internal;
         let mut columns: Option<Columns> = None;
@@ -192,7 +207,7 @@ impl List {
 /// The pages of one listing.
 #[derive(Debug)]
 pub(crate) struct Pages<'a> {
-    what: &'static str,
+    what: Collection,
     of: Option<&'a Destination>,
     is_slow: bool,
     with_internal: bool,
@@ -202,13 +217,13 @@ pub(crate) struct Pages<'a> {
 
 impl<'a> Pages<'a> {
     /// Lists all objects of one type, or only those that belong to `of`.
-    pub(crate) fn of(what: &'static str, of: Option<&'a Destination>) -> Self {
+    pub(crate) fn of(what: Collection, of: Option<&'a Destination>) -> Self {
         Self { what, of, is_slow: false, with_internal: false, after: None, is_done: false }
     }
 
     /// Lists the connections that are or were too slow.
     pub(crate) fn of_slow_sessions() -> Self {
-        Self { is_slow: true, ..Self::of("sessions", None) }
+        Self { is_slow: true, ..Self::of(Collection::Sessions, None) }
     }
 
     /// Returns true if the last page has been received.
@@ -221,8 +236,8 @@ impl<'a> Pages<'a> {
         if self.is_done {
             return Ok(None);
         }
-        let Answer { item: answer, items } = session.ask(|out| self.write(out, None)).await?;
-        self.advance(&answer);
+        let Page { items, next } = session.page(self.request(None)).await?;
+        self.advance(next);
         Ok(Some(items))
     }
 
@@ -234,8 +249,7 @@ impl<'a> Pages<'a> {
         let mut partial: Option<Item> = None;
         while !self.is_done {
             let offset = partial.as_ref().map_or(0, |item| item.payload.len());
-            let Answer { item: answer, mut items } =
-                session.ask(|out| self.write(out, Some(offset))).await?;
+            let Page { mut items, next } = session.page(self.request(Some(offset))).await?;
             let item = match (partial.take(), items.pop()) {
                 (None, Some(item)) => item,
                 (Some(mut item), Some(part)) if part.continues(&item) => {
@@ -245,13 +259,13 @@ impl<'a> Pages<'a> {
                 // The object was removed or replaced between two parts, so start again.
                 (Some(_), _) => continue,
                 (None, None) => {
-                    self.advance(&answer);
+                    self.advance(next);
                     continue;
                 }
             };
             let size = item.get("bytes").and_then(|bytes| bytes.parse().ok()).unwrap_or(0);
             if item.payload.len() >= size {
-                self.advance(&answer);
+                self.advance(next);
                 return Ok(Some(item));
             }
             anyhow::ensure!(item.payload.len() > offset, "the broker sent an incomplete body");
@@ -261,33 +275,22 @@ impl<'a> Pages<'a> {
     }
 
     /// Moves to the page that follows a response.
-    fn advance(&mut self, answer: &Item) {
-        let after = answer.get("after").filter(|_| answer.get("more") == Some("yes"));
+    fn advance(&mut self, next: Option<String>) {
         // The same cursor would return the same page again.
-        self.is_done = after.is_none() || after == self.after.as_deref();
-        self.after = after.map(str::to_owned);
+        self.is_done = next.is_none() || next == self.after;
+        self.after = next;
     }
 
-    fn write(&self, out: &mut Vec<u8>, offset: Option<usize>) {
-        let head = format!("LIST {}", self.what);
-        let mut line = Line::new(out, head.as_bytes());
-        if let Some(Destination { kind, name }) = self.of {
-            line = line.destination(*kind, name.as_bytes());
+    fn request(&self, offset: Option<usize>) -> admin::List {
+        admin::List {
+            what: self.what,
+            of: self.of.map(Destination::target),
+            after: self.after.clone(),
+            count: Some(PAGE),
+            internal: self.with_internal,
+            slow: self.is_slow,
+            offset,
         }
-        line = match offset {
-            Some(offset) => line.number("offset", offset as u64),
-            None => line.number("count", PAGE),
-        };
-        if self.with_internal {
-            line = line.yes_no("internal", true);
-        }
-        if self.is_slow {
-            line = line.yes_no("slow", true);
-        }
-        if let Some(after) = &self.after {
-            line = line.text("after", after.as_bytes());
-        }
-        line.end();
     }
 }
 

@@ -1,9 +1,10 @@
 //! `courant mv`: moves waiting messages to another queue. All operations on individual messages use
-//! [`Messages`].
+//! [`Done`].
 
 use clap::Args;
+use courant_client::RequestError;
 use courant_wire::Handle;
-use courant_wire::text::Line;
+use courant_wire::admin::{Answer, Moved, Request};
 
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
@@ -11,7 +12,7 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::plural;
 use crate::cli::session::Session;
 
-/// The most IDs per command.
+/// The most IDs per request.
 const TOGETHER_MAX: usize = 100;
 
 const HELP: &str = "\
@@ -58,7 +59,9 @@ impl Move {
         let session = Session::open(&self.endpoint, "courant mv").await?;
         let mut done = Done::default();
         for ids in self.messages.chunks(TOGETHER_MAX) {
-            done.add(&session, b"MOVE", (&self.queue, Some(&self.to)), ids).await?;
+            let (queue, to) = (self.queue.name.clone(), Some(self.to.target()));
+            let request = Request::Move { queue, ids: ids.to_vec(), to, key: String::new() };
+            done.add(&session, request).await?;
         }
         done.print(self.json, "moved")
     }
@@ -72,29 +75,28 @@ pub(crate) struct Done {
 }
 
 impl Done {
-    /// Runs the operation on some messages.
-    pub(crate) async fn add(
-        &mut self,
-        session: &Session,
-        verb: &[u8],
-        (from, to): (&Destination, Option<&Destination>),
-        ids: &[String],
-    ) -> anyhow::Result<()> {
-        for ids in ids.chunks(TOGETHER_MAX) {
-            let answer = session.ask(|out| {
-                let mut line = Line::new(out, verb).destination(from.kind, from.name.as_bytes());
-                if let Some(to) = to {
-                    line = line.destination(to.kind, to.name.as_bytes());
-                }
-                ids.iter().fold(line, |line, id| line.token("msg_id", id.as_bytes())).end();
-            });
-            let item = answer.await?.item;
-            self.messages +=
-                item.get("messages").and_then(|it| it.parse::<u64>().ok()).unwrap_or(0);
-            let refused = item.iter().filter(|(key, _)| *key == "refused");
-            self.refused.extend(refused.map(|(_, why)| why.replace(',', ": ")));
-        }
+    /// Runs a request that moves or deletes messages, and adds its result.
+    pub(crate) async fn add(&mut self, session: &Session, request: Request) -> anyhow::Result<()> {
+        let Answer::Moved(Moved { moved, refused }) = session.admin(request).await? else {
+            return Err(RequestError::UnexpectedAnswer.into());
+        };
+        self.messages += moved;
+        self.refused.extend(refused.iter().map(|it| format!("{}: {}", it.id, it.name)));
         Ok(())
+    }
+
+    /// Deletes messages of a queue.
+    pub(crate) async fn remove(
+        session: &Session,
+        queue: &Destination,
+        ids: &[String],
+    ) -> anyhow::Result<Self> {
+        let mut done = Self::default();
+        for ids in ids.chunks(TOGETHER_MAX) {
+            let request = Request::Remove { queue: queue.name.clone(), ids: ids.to_vec() };
+            done.add(session, request).await?;
+        }
+        Ok(done)
     }
 
     /// Prints the result, and fails if the operation failed for any message.

@@ -6,6 +6,7 @@
 use std::io::{self, IsTerminal, Write};
 
 use clap::Args;
+use courant_wire::admin::Collection;
 use courant_wire::text::HeaderForm;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
@@ -63,7 +64,7 @@ impl Peek {
     /// Prints the messages one at a time.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant peek").await?;
-        let mut pages = Pages::of("messages", Some(&self.queue));
+        let mut pages = Pages::of(Collection::Messages, Some(&self.queue));
         let is_terminal = io::stdout().is_terminal();
         let mut printed = 0;
         while printed < self.count

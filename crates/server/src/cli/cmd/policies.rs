@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::builder::PossibleValue;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
-use courant::{POLICIES, Policy, PolicyForm, PolicyValue};
+use courant::{POLICIES, Policy, PolicyForm, PolicyValue, QueuePolicies};
+use courant_wire::admin::Settings;
 use courant_wire::text::Line;
 
 use crate::cli::cmd::set::quantity_of;
@@ -19,6 +20,21 @@ const TRANSIENT: &str = "transient";
 pub(super) struct Policies(Vec<(&'static str, String)>);
 
 impl Policies {
+    /// Returns true if each value is valid for its setting.
+    pub(super) fn are_valid(&self) -> bool {
+        let mut all = QueuePolicies::default();
+        // The ranges of some settings depend on the type, which is among the last.
+        self.0.iter().rev().all(|(name, value)| {
+            let setting = Policy::find(name);
+            setting.is_some_and(|it| it.parse(value).and_then(|to| it.set(&mut all, to)).is_ok())
+        })
+    }
+
+    /// Returns them for an administrative request, which also accepts every value as text.
+    pub(super) fn settings(&self) -> Settings {
+        self.0.iter().map(|(name, value)| ((*name).to_owned(), value.as_str().into())).collect()
+    }
+
     /// Adds them to a DECLARE.
     pub(super) fn write<'o>(&self, line: Line<'o>) -> Line<'o> {
         self.0.iter().fold(line, |line, (name, value)| line.text(name, value.as_bytes()))

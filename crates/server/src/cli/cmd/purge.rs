@@ -1,7 +1,7 @@
 //! `courant purge`: deletes the waiting messages of a queue.
 
 use clap::Args;
-use courant_wire::text::Line;
+use courant_wire::admin::Request;
 
 use crate::cli::cmd::move_messages::{Done, parse_id};
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
@@ -42,22 +42,17 @@ pub(crate) struct Purge {
 impl Purge {
     /// Starts the purge, and prints the number of messages.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let session = Session::open(&self.endpoint, "courant purge").await?;
         if !self.messages.is_empty() {
-            let session = Session::open(&self.endpoint, "courant purge").await?;
-            let mut done = Done::default();
-            done.add(&session, b"PURGE", (&self.queue, None), &self.messages).await?;
+            let done = Done::remove(&session, &self.queue, &self.messages).await?;
             return done.print(self.json, "purged");
         }
-        let Destination { kind, name } = &self.queue;
-        let answer = Session::once(&self.endpoint, "courant purge", |out| {
-            Line::new(out, b"PURGE").destination(*kind, name.as_bytes()).end();
-        });
-        let answer = answer.await?;
-        let messages = answer.get("messages").unwrap_or("0");
+        let count = session.count(Request::Purge { queue: self.queue.name.clone() }).await?;
         if !self.json {
-            let messages = plural(messages.parse()?, "message", "messages");
+            let messages = plural(count, "message", "messages");
             return print(&format!("purged {messages} from {}\n", self.queue));
         }
-        print_done(self.json, &[("purged", &self.queue.to_string()), ("messages", messages)])
+        let (queue, count) = (self.queue.to_string(), count.to_string());
+        print_done(self.json, &[("purged", &queue), ("messages", &count)])
     }
 }

@@ -1,7 +1,8 @@
 //! `courant rewind` and `courant fork`: redeliver retained messages.
 
 use clap::Args;
-use courant_wire::text::{DestinationKind, Line};
+use courant_wire::admin::Request;
+use courant_wire::text::DestinationKind;
 
 use crate::cli::cmd::move_messages::parse_id;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
@@ -9,7 +10,7 @@ use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{plural, print, warn};
 use crate::cli::moment::{moment_text, parse_past};
-use crate::cli::session::{Answer, Session};
+use crate::cli::session::Session;
 
 const HELP: &str = "\
 The queue's retain and retain-bytes settings control which acknowledged messages
@@ -119,29 +120,21 @@ impl Of {
     async fn ask(
         &self,
         endpoint: &Endpoint,
-        (verb, new): (&str, Option<&Destination>),
-        Start { since_ms, message, is_dry_run }: Start<'_>,
+        new: Option<&Destination>,
+        Start { since_ms: since, message, is_dry_run }: Start<'_>,
     ) -> anyhow::Result<String> {
-        let client_id = format!("courant {}", verb.to_lowercase());
-        let session = Session::open(endpoint, &client_id).await?;
+        let client_id = if new.is_some() { "courant fork" } else { "courant rewind" };
+        let session = Session::open(endpoint, client_id).await?;
         self.warn_of_losses(&session).await;
-        let answer = session.ask(|out| {
-            let (kind, name) = (self.of.kind, self.of.name.as_bytes());
-            let mut line = Line::new(out, verb.as_bytes()).destination(kind, name);
-            if let Some(new) = new {
-                line = line.destination(new.kind, new.name.as_bytes());
+        let (target, subscriber) = (self.of.target(), self.subscriber.clone());
+        let message = message.map(str::to_owned);
+        let request = match new {
+            Some(new) => {
+                Request::Fork { target, subscriber, name: new.name.clone(), since, message }
             }
-            if let Some(subscriber) = &self.subscriber {
-                line = line.text("name", subscriber.as_bytes());
-            }
-            line = since_ms.into_iter().fold(line, |line, ms| line.number("since", ms));
-            line = message.into_iter().fold(line, |line, id| line.token("msg_id", id.as_bytes()));
-            if is_dry_run {
-                line = line.yes_no("dry_run", true);
-            }
-            line.end();
-        });
-        Ok(answer.await?.item.get("messages").unwrap_or("0").to_owned())
+            None => Request::Rewind { target, subscriber, since, message, dry_run: is_dry_run },
+        };
+        Ok(session.count(request).await?.to_string())
     }
 
     /// Warns if the queue's settings can discard replayed messages. A fork has the same settings.
@@ -150,11 +143,8 @@ impl Of {
             Some(subscriber) => format!("{}/{subscriber}", self.of.name),
             None => self.of.name.clone(),
         };
-        let stats = session.ask(|out| {
-            Line::new(out, b"STATS").destination(DestinationKind::Queue, queue.as_bytes()).end();
-        });
         // Replaying does not need the inspect permission, and reports other errors itself.
-        let Ok(Answer { item, .. }) = stats.await else { return };
+        let Ok(item) = session.show(DestinationKind::Queue, &queue).await else { return };
         if let Some(ttl) = item.shown("message_ttl") {
             warn(&format!(
                 "queue {queue} has a message_ttl of {ttl}. Replayed messages that are older than \
@@ -194,7 +184,7 @@ impl Rewind {
             message: self.to_message.as_deref(),
             is_dry_run: self.dry_run,
         };
-        let messages = self.of.ask(&self.endpoint, ("REWIND", None), start).await?;
+        let messages = self.of.ask(&self.endpoint, None, start).await?;
         let (name, to) = (self.of.name(), self.to.map(moment_text));
         if !self.json {
             let messages = plural(messages.parse()?, "message", "messages");
@@ -220,7 +210,7 @@ impl Fork {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let start =
             Start { since_ms: self.from, message: self.from_message.as_deref(), is_dry_run: false };
-        let messages = self.of.ask(&self.endpoint, ("FORK", Some(&self.new)), start).await?;
+        let messages = self.of.ask(&self.endpoint, Some(&self.new), start).await?;
         let (name, new) = (self.of.name(), self.new.to_string());
         if !self.json {
             let messages = plural(messages.parse()?, "message", "messages");

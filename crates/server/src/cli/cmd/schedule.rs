@@ -6,6 +6,7 @@ use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use courant::{Calendar, Missed};
 use courant_wire::Text;
+use courant_wire::admin::Collection;
 use courant_wire::text::{DestinationKind, Line, request};
 
 use crate::cli::cmd::list::Pages;
@@ -191,7 +192,7 @@ fn line<'o>(out: &'o mut Vec<u8>, verb: &str, name: &str) -> Line<'o> {
 impl List {
     async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant schedule").await?;
-        let mut pages = Pages::of("schedules", None);
+        let mut pages = Pages::of(Collection::Schedules, None);
         let titles =
             ["Schedule", "Cron", "Time zone", "Next run", "Last run", "To", "Owner", "Description"];
         let mut table =
@@ -241,7 +242,7 @@ impl Set {
                 self.ttl.into_iter().fold(line, |line, ms| line.number("ttl", ms)).end();
             })
             .await?;
-        let mut pages = Pages::of("schedules", None);
+        let mut pages = Pages::of(Collection::Schedules, None);
         let mut next = None;
         while let Some(items) = pages.next(&session).await? {
             let found = items.iter().find(|item| item.get("schedule") == Some(&self.name));

@@ -144,7 +144,7 @@ async fn change(
         let each = changes.iter();
         each.fold(line, |line, it| line.text(it.policy, it.value.as_bytes())).end();
     };
-    Session::once(endpoint, command, write).await.map(drop)
+    Session::once(endpoint, command, write).await
 }
 
 #[cfg(test)]

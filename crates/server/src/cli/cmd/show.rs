@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::Args;
 use courant::Policy;
-use courant_wire::text::Line;
+use courant_wire::admin::Collection;
 use serde_json::Value;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
@@ -58,13 +58,12 @@ impl Show {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let Destination { kind, name } = &self.destination;
         let session = Session::open(&self.endpoint, "courant show").await?;
-        let stats = |out: &mut Vec<u8>| {
-            Line::new(out, b"STATS").destination(*kind, name.as_bytes()).end();
-        };
-        let item = session.ask(stats).await?.item.named(kind.name(), name);
+        let item = session.show(*kind, name).await?.named(kind.name(), name);
         let mut shown = Shown { item, parts: Vec::new() };
-        for what in ["bindings", "subscriptions"] {
-            let part = Part::ask(&session, what, &self.destination).await?;
+        for (what, list) in
+            [("bindings", Collection::Bindings), ("subscriptions", Collection::Subscriptions)]
+        {
+            let part = Part::ask(&session, what, Pages::of(list, Some(&self.destination))).await?;
             shown.parts.push(part);
         }
         if self.json {
@@ -93,8 +92,11 @@ struct Part {
 }
 
 impl Part {
-    async fn ask(session: &Session, what: &'static str, of: &Destination) -> anyhow::Result<Self> {
-        let mut pages = Pages::of(what, Some(of));
+    async fn ask(
+        session: &Session,
+        what: &'static str,
+        mut pages: Pages<'_>,
+    ) -> anyhow::Result<Self> {
         let mut items = Vec::new();
         while let Some(page) = pages.next(session).await? {
             items.extend(page);

@@ -7,7 +7,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
-use courant_wire::text::Line;
+use courant_wire::admin::Request;
 use serde_json::Value;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
@@ -65,7 +65,7 @@ impl Stats {
         let session = Session::open(&self.endpoint, "courant stats").await?;
         let mut before: Option<Item> = None;
         loop {
-            let counters = session.ask(|out| Line::new(out, b"STATS").end()).await?.item;
+            let counters = session.object(Request::Stats).await?;
             let mut text = self.page(before.as_ref(), &counters);
             if !self.json {
                 let slow = slow_sessions(&session).await?;

@@ -1,7 +1,8 @@
 //! Counts and summarizes the outcomes of published messages.
 
 use courant_client::Confirm;
-use courant_wire::text::{DestinationKind, Line};
+use courant_wire::admin::Collection;
+use courant_wire::text::DestinationKind;
 
 use crate::cli::cmd::list::Pages;
 use crate::cli::destination::Destination;
@@ -52,13 +53,10 @@ impl Counts {
 
 /// Explains why messages reached no queue, as far as the user's permissions allow.
 pub(super) async fn why_unqueued(session: &Session, to: &Destination, key: Option<&str>) -> String {
-    let stats = |out: &mut Vec<u8>| {
-        Line::new(out, b"STATS").destination(to.kind, to.name.as_bytes()).end();
-    };
-    let Ok(stats) = session.ask(stats).await else {
+    let Ok(stats) = session.show(to.kind, &to.name).await else {
         return format!("no binding of {to} matched");
     };
-    let has_bindings = stats.item.get("bindings") != Some("0");
+    let has_bindings = stats.get("bindings") != Some("0");
     if !has_bindings && to.kind == DestinationKind::Topic {
         let which = if has_subscriptions(session, to).await { "only live" } else { "no" };
         return format!("{to} has {which} subscribers");
@@ -71,7 +69,7 @@ pub(super) async fn why_unqueued(session: &Session, to: &Destination, key: Optio
         shell::word(to),
         session.flags
     );
-    match (stats.item.get("kind"), key) {
+    match (stats.get("kind"), key) {
         (Some("direct" | "topic"), Some(key)) => {
             format!("no binding of {to} matches the key \"{key}\". {see}")
         }
@@ -84,7 +82,7 @@ pub(super) async fn why_unqueued(session: &Session, to: &Destination, key: Optio
 }
 
 async fn has_subscriptions(session: &Session, to: &Destination) -> bool {
-    let mut pages = Pages::of("subscriptions", Some(to));
+    let mut pages = Pages::of(Collection::Subscriptions, Some(to));
     while let Ok(Some(page)) = pages.next(session).await {
         if !page.is_empty() {
             return true;

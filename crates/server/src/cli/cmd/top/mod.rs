@@ -7,7 +7,6 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use courant_wire::text::Line;
 use serde_json::{Value, json};
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
@@ -15,6 +14,7 @@ use crate::cli::cmd::top::screen::Screen;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{print, size};
 use crate::cli::item::Item;
+use crate::cli::record;
 use crate::cli::session::Session;
 use crate::cli::suggested::Suggestions;
 use crate::cli::table::{Align, Table, terminal_width};
@@ -112,12 +112,9 @@ impl Overview {
         sort: Sort,
         count: usize,
     ) -> anyhow::Result<Self> {
-        let write = |out: &mut Vec<u8>| {
-            let line = Line::new(out, b"LIST overview").token("sort", sort.as_str().as_bytes());
-            line.number("count", count as u64).end();
-        };
+        let items = record::overview(&session.overview(sort.as_str(), count).await?);
         let suggestions = Suggestions::of(endpoint);
-        Ok(Self { suggestions, ..Self::of(session.ask(write).await?.items) })
+        Ok(Self { suggestions, ..Self::of(items) })
     }
 
     fn of(items: Vec<Item>) -> Self {

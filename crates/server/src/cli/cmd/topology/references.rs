@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::bail;
-use courant_wire::text::{DestinationKind, Line};
+use courant_wire::admin::Collection;
+use courant_wire::text::DestinationKind;
 
 use crate::cli::cmd::topology::changes::{Plan, Step};
 use crate::cli::cmd::topology::file::Topology;
@@ -59,10 +60,7 @@ impl Reference {
     /// Asks the broker, because its lists omit the objects that the user cannot inspect.
     async fn is_missing(&self, session: &Session) -> bool {
         let kind = if self.is_queue { DestinationKind::Queue } else { DestinationKind::Exchange };
-        let stats = |out: &mut Vec<u8>| {
-            Line::new(out, b"STATS").destination(kind, self.name.as_bytes()).end();
-        };
-        let error = session.ask(stats).await.err();
+        let error = session.show(kind, &self.name).await.err();
         error.is_some_and(|error| error.downcast_ref().and_then(Refused::missing).is_some())
     }
 
@@ -88,7 +86,7 @@ pub(super) async fn check(
     let (mut needed, mut existing) = (Reference::all_in(wanted), Reference::all_in(there));
     if wanted.schedules.is_none() && !deleted.is_empty() {
         // The plan keeps the schedules that the file does not manage.
-        for item in all(session, "schedules").await? {
+        for item in all(session, Collection::Schedules).await? {
             let reference = || Reference::of_schedule(item.get("schedule")?, item.get("to")?);
             needed.extend(reference());
             existing.extend(reference());

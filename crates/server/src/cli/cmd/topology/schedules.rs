@@ -10,6 +10,7 @@ use anyhow::{Context, anyhow, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use courant::{Calendar, Missed};
+use courant_wire::admin::Collection;
 use courant_wire::text::{DestinationKind, HeaderForm, request};
 use serde::{Deserialize, Serialize};
 
@@ -198,12 +199,7 @@ impl Change {
 /// properties that a file cannot express.
 pub(super) async fn read_all(session: &Session) -> anyhow::Result<(Schedules, Vec<String>)> {
     let (mut schedules, mut inexact) = (Schedules::new(), Vec::new());
-    // An older broker rejects the request for messages even if it has no schedules.
-    let mut pages = Pages::of("schedules", None);
-    if pages.next(session).await?.is_none_or(|page| page.is_empty()) && pages.is_done() {
-        return Ok((schedules, inexact));
-    }
-    let mut pages = Pages::of("schedules", None);
+    let mut pages = Pages::of(Collection::Schedules, None);
     while let Some(item) = pages.next_with_payload(session).await? {
         let name = item.get("schedule").unwrap_or_default().to_owned();
         let mut others = OTHER_PROPERTIES.into_iter().chain(HeaderForm::ALL.map(HeaderForm::key));

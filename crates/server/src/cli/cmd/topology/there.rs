@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use courant::{POLICIES, QueuePolicies};
+use courant_wire::admin::Collection;
 use serde::Deserialize as _;
 use serde::de::IntoDeserializer as _;
 use serde::de::value::Error as NoKind;
@@ -30,7 +31,7 @@ pub(super) struct There {
     pub(super) messages: BTreeMap<String, u64>,
 }
 
-pub(super) async fn all(session: &Session, what: &'static str) -> anyhow::Result<Vec<Item>> {
+pub(super) async fn all(session: &Session, what: Collection) -> anyhow::Result<Vec<Item>> {
     let (mut pages, mut all) = (Pages::of(what, None), Vec::new());
     while let Some(items) = pages.next(session).await? {
         all.extend(items);
@@ -49,10 +50,10 @@ fn is_set(item: &Item, key: &str) -> bool {
 impl There {
     /// Reads everything except the schedules from the broker.
     pub(super) async fn read(session: &Session) -> anyhow::Result<Self> {
-        let queues = all(session, "queues").await?;
-        let exchanges = all(session, "exchanges").await?;
-        let mut there = Self::of(&queues, &exchanges, &all(session, "bindings").await?);
-        for item in all(session, "policies").await? {
+        let queues = all(session, Collection::Queues).await?;
+        let exchanges = all(session, Collection::Exchanges).await?;
+        let mut there = Self::of(&queues, &exchanges, &all(session, Collection::Bindings).await?);
+        for item in all(session, Collection::Policies).await? {
             let key =
                 (is_set(&item, "operator"), item.get("policy").unwrap_or_default().to_owned());
             there.topology.policies.insert(key, options_of(&item));
