@@ -1,42 +1,62 @@
 //! Subcommands for the campaigns in `crates/e2e`, which are long tests of the real binary, such as
 //! `cargo xtask kill9 --cycles 1000`. Options are passed to that program, which documents them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, bail};
 
 use crate::process::{self, Outcome};
-use crate::workspace;
+use crate::{packages, workspace};
 
-const NAMES: &[&str] =
-    &["kill9", "powercut", "fulldisk", "backlog", "backup", "abuse", "outages", "scale"];
+const NAMES: &[&str] = &[
+    "kill9",
+    "powercut",
+    "fulldisk",
+    "backlog",
+    "backup",
+    "abuse",
+    "outages",
+    "scale",
+    "cluster",
+    "cluster-bugs",
+    "cluster-join",
+];
 
 /// What the program ends with where the machine does not allow what it does.
 const NOT_HERE: i32 = 3;
 
 /// Builds the program and runs the campaign that the first argument names.
 pub(crate) fn run(arguments: &[String]) -> Result<Outcome> {
+    run_against(arguments, process::shipped_binary)
+}
+
+/// Runs a short fault campaign on clusters of the dev build, and then the one with injected bugs.
+pub(crate) fn check_cluster() -> Result<Outcome> {
+    packages::install()?;
+    let run = |line: &str| {
+        let arguments: Vec<_> = line.split(' ').map(str::to_owned).collect();
+        run_against(&arguments, process::dev_binary)
+    };
+    run("cluster --kills 6 --partitions 4 --others 8 --rolling 0 --any-time --seed 1")?;
+    run("cluster-bugs --seed 1")
+}
+
+fn run_against(arguments: &[String], broker: fn(&Path) -> Result<PathBuf>) -> Result<Outcome> {
     let name = arguments.first().map(String::as_str).unwrap_or_default();
     if !NAMES.contains(&name) {
         bail!("no subcommand `{name}`: see `cargo xtask help`; campaigns: {}", NAMES.join(", "));
     }
     let root = workspace::root()?;
     let mut command = Command::new(process::test_binary(&root, "campaign")?);
-    binaries(&root, &mut command)?;
+    command.env("COURANT_BIN", broker(&root)?);
+    if std::env::var_os("COURANT_TESTING_BIN").is_none() {
+        command.env("COURANT_TESTING_BIN", process::test_binary(&root, "courant")?);
+    }
     if process::run_unless(command.current_dir(&root).args(arguments), NOT_HERE)? {
         return Ok(Outcome::Passed);
     }
     Ok(Outcome::PassedWith(format!("`{name}` was NOT run: this machine does not allow it")))
-}
-
-/// Tells a program or a test where the binaries under test are; builds those that nobody named.
-fn binaries(root: &Path, command: &mut Command) -> Result<()> {
-    binary(root, command)?;
-    if std::env::var_os("COURANT_TESTING_BIN").is_none() {
-        command.env("COURANT_TESTING_BIN", process::test_binary(root, "courant")?);
-    }
-    Ok(())
 }
 
 /// Tells a program where the release binary is; builds it if nobody named one.

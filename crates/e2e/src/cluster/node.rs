@@ -216,7 +216,7 @@ impl Node {
                 fs::remove_file(entry.path())?;
             }
         }
-        Ok(())
+        Ok(fs::File::open(&self.data)?.sync_all()?)
     }
 
     /// Returns true if the process exists, even if it is frozen.

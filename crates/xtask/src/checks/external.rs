@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::process::{self, Outcome};
 use crate::steps::Step;
-use crate::{clients, counts, dashboard, openapi, packages, tools};
+use crate::{campaigns, clients, counts, dashboard, openapi, packages, sdk, tools};
 
 pub(crate) const STEPS: &[Step] = &[
     Step {
@@ -21,6 +21,12 @@ pub(crate) const STEPS: &[Step] = &[
         name: "dashboard",
         about: "its lints, and every page in Chromium",
         run: dashboard::check,
+    },
+    Step { name: "sdk", about: "the SDKs: lints, packages and scenarios", run: sdk::check },
+    Step {
+        name: "cluster",
+        about: "a short fault campaign on clusters",
+        run: |_| campaigns::check_cluster(),
     },
     Step { name: "counts", about: "instructions per message", run: |_| counts::check() },
 ];

@@ -57,6 +57,16 @@ pub(crate) const STEPS: &[Step] = &[
             )
         },
     },
+    Step {
+        name: "cluster",
+        about: "200 kills, 100 partitions and disk faults on 3 and 5 nodes",
+        run: |_| campaign("cluster"),
+    },
+    Step {
+        name: "cluster-join",
+        about: "a node joins a cluster with 10 million messages",
+        run: |_| campaign("cluster-join"),
+    },
     Step { name: "fuzz", about: "every fuzz target, for a few seconds", run: |_| fuzz::check() },
     Step { name: "doc", about: "rustdoc, without warnings", run: doc },
     Step { name: "package", about: "cargo package and cargo install", run: package::check },

@@ -93,8 +93,7 @@ pub fn find_bugs(plan: &BugPlan, directory: &Path) -> Result<Figures> {
     let clusters: Vec<_> = (1..=u8::MAX).zip(bugs).collect();
     let reports = at_once(&clusters, |(subnet, bug)| {
         let setup = Setup { size: 3, subnet: *subnet, seed: plan.seed, bug: Some(bug.name()) };
-        let (faults, home) = ([Fault::Directed(**bug)], directory.join(bug.name()));
-        run_cluster(setup, &faults, &home, &ProgressBar::hidden())
+        expose(setup, **bug, &directory.join(bug.name()))
     })?;
     let mut figures = Figures::default();
     for (bug, report) in bugs.iter().zip(&reports) {
@@ -167,21 +166,40 @@ fn run_cluster(
         verify::hashes(&mut bed.nodes, &mut bed.load)
     });
     report.fail(compared.err());
-    bed.load.stop();
-    bed.nodes.iter_mut().for_each(crate::cluster::Node::kill);
-    if setup.bug.is_none() && (report.has_failed() || !bed.load.history().violations().is_empty()) {
+    if report.has_failed() || !bed.load.history().violations().is_empty() {
         bed.keep_disks();
     }
-    for disk in &bed.disks {
+    drain(&mut bed, &mut report)?;
+    report.collect(&bed);
+    Ok(report)
+}
+
+/// Runs the sequence for a bug. It does not wait for the cluster to recover, which may not happen.
+fn expose(setup: Setup<'_>, bug: Bug, directory: &Path) -> Result<Report> {
+    let mut bed = Testbed::start(setup, directory).context("the cluster did not form")?;
+    let mut report = Report::new(setup.size);
+    let leader = bed.wait_healthy()?;
+    report.fail(bugs::provoke(bug, &mut bed, leader).err());
+    if bed.load.history().violations().is_empty() {
+        drain(&mut bed, &mut report)?;
+    }
+    report.collect(&bed);
+    Ok(report)
+}
+
+/// Restarts all nodes without faults, and checks the history against their queues.
+fn drain(bed: &mut Testbed, report: &mut Report) -> Result<()> {
+    for (node, disk) in bed.nodes.iter_mut().zip(&bed.disks) {
+        node.kill();
         disk.leave_free(None);
     }
+    bed.load.stop();
     bed.repair()?;
     match verify::messages(&bed.nodes, &mut bed.load) {
         Ok(runs) => report.runs = runs,
         Err(error) => report.fail(Some(error)),
     }
-    report.collect(&bed);
-    Ok(report)
+    Ok(())
 }
 
 fn inject(fault: Fault, bed: &mut Testbed) -> Result<()> {
