@@ -7,10 +7,13 @@ use std::time::Duration;
 use courant_wire::binary::Verdict;
 use courant_wire::limits::LINE_BYTES_MAX;
 use courant_wire::{BATCH_MAX, Handle, Limits};
-use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
+use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 
+use crate::buffered::{BufferOptions, BufferedPublisher};
+use crate::connection::link::Link;
 use crate::connection::outbox::{Outbox, Settling};
 use crate::connection::task::{self, Command, TaskHandle};
+use crate::connection::ticket::Ticket;
 use crate::destination::Destination;
 use crate::error::{
     ConnectError, Lost, PublishError, Refusal, ReplyError, RequestError, SettleError,
@@ -20,10 +23,12 @@ use crate::limits::{CLAIM_MAX, EVENTS_MAX, REQUESTS_MAX};
 use crate::message::Message;
 use crate::new_message::NewMessage;
 use crate::options::Options;
-use crate::publisher::{self, Confirm, Publisher, PublisherOptions, Sent, Window};
+use crate::publisher::{self, Confirm, Publisher, PublisherOptions, Receipt, Sent, Window};
 use crate::requester::{PendingReplies, Requester};
 use crate::subscription::{Inbox, Subscribe, Subscription};
+use crate::trace;
 use crate::transaction::Transaction;
+use crate::worker::Worker;
 
 /// How long [`Client::close`] waits for outstanding confirms and a clean shutdown.
 const CLOSE_WITHIN: Duration = Duration::from_secs(10);
@@ -60,6 +65,34 @@ pub(crate) struct Shared {
     pub(crate) outbox: Outbox,
     /// Why the client stopped, if it does not reconnect.
     pub(crate) lost: OnceLock<Lost>,
+    pub(crate) options: Arc<Options>,
+    pub(crate) status: watch::Sender<Status>,
+}
+
+/// The state of the connection.
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+pub(crate) struct Status {
+    pub(crate) is_connected: bool,
+    /// The broker has a resource alarm.
+    pub(crate) is_blocked: bool,
+    /// The connection task has exited.
+    pub(crate) is_closed: bool,
+    /// See [`Link::has_fallback_delay`].
+    pub(crate) has_fallback_delay: bool,
+    /// The index of the latest connection's address.
+    address: usize,
+}
+
+impl Shared {
+    pub(crate) fn set_connected(&self, link: &Link) {
+        self.status.send_replace(Status {
+            is_connected: true,
+            has_fallback_delay: link.has_fallback_delay,
+            address: link.address,
+            ..Status::default()
+        });
+    }
 }
 
 /// The connection task has exited.
@@ -87,6 +120,9 @@ pub struct Settled {
 impl Client {
     /// Connects to the broker and authenticates. After that, the client reconnects automatically.
     ///
+    /// Each address is tried once, except that the client keeps trying while a cluster has no
+    /// leader, for up to [`Options::leader_timeout`].
+    ///
     /// This function must be called within a Tokio runtime.
     pub async fn connect(options: Options) -> Result<Self, ConnectError> {
         let window = Window::new(options.window);
@@ -95,8 +131,10 @@ impl Client {
             events: broadcast::Sender::new(EVENTS_MAX),
             outbox: Outbox::default(),
             lost: OnceLock::new(),
+            options: Arc::new(options),
+            status: watch::Sender::new(Status::default()),
         });
-        let (commands, task) = task::start(options, Arc::clone(&shared)).await?;
+        let (commands, task) = task::start(Arc::clone(&shared)).await?;
         let requests = Semaphore::new(REQUESTS_MAX);
         let last_sub = AtomicU32::new(0);
         let requester = Requester::default();
@@ -107,13 +145,32 @@ impl Client {
     /// Publishes a message and waits for its confirm.
     ///
     /// By default, the broker confirms a message once it is on disk in all of its queues. An
-    /// unconfirmed message is resent after a disconnect, which can cause a duplicate.
+    /// unconfirmed message is resent after a disconnect, which can cause a duplicate. If the
+    /// options or the message have a timeout, the call can fail with [`PublishError::TimedOut`].
     pub async fn publish(
         &self,
         to: &Destination,
         message: impl Into<NewMessage>,
     ) -> Result<Confirm, PublishError> {
-        self.send(to, message).await?.await
+        self.publish_with_receipt(to, message).await.map(Confirm::from)
+    }
+
+    /// Publishes a message as [`Client::publish`] does, and also reports whether the broker
+    /// discarded it as a duplicate.
+    pub async fn publish_with_receipt(
+        &self,
+        to: &Destination,
+        message: impl Into<NewMessage>,
+    ) -> Result<Receipt, PublishError> {
+        let mut message = message.into();
+        trace::propagate(&mut message);
+        let Some(timeout) = message.timeout.or(self.options().timeouts.request) else {
+            return self.send_with(to, &message, None).await?.receipt().await;
+        };
+        let ticket = Arc::new(Ticket::new(u32::MAX));
+        let sent = self.send_with(to, &message, Some(Arc::clone(&ticket)));
+        let confirmed = tokio::time::timeout(timeout, async { sent.await?.receipt().await }).await;
+        confirmed.unwrap_or_else(|_| Err(PublishError::TimedOut { was_sent: ticket.withdraw() }))
     }
 
     /// Publishes a message and returns a future that resolves to its confirm.
@@ -125,12 +182,43 @@ impl Client {
         to: &Destination,
         message: impl Into<NewMessage>,
     ) -> Result<Sent, PublishError> {
-        publisher::send(self, &self.inner.window, to, message.into()).await
+        let mut message = message.into();
+        trace::propagate(&mut message);
+        self.send_with(to, &message, None).await
+    }
+
+    pub(crate) async fn send_with(
+        &self,
+        to: &Destination,
+        message: &NewMessage,
+        ticket: Option<Arc<Ticket>>,
+    ) -> Result<Sent, PublishError> {
+        publisher::send(self, &self.inner.window, to, message, ticket).await
     }
 
     /// Creates a publisher, which sends many messages and tracks their confirms in the background.
     pub fn publisher(&self, to: &Destination, options: PublisherOptions) -> Publisher {
         Publisher::new(self.clone(), to.clone(), options)
+    }
+
+    /// Creates a publisher that queues messages in memory and sends them in the background, with a
+    /// choice of what happens when its queue is full. It fails only if it cannot open the
+    /// additional connections that the options request.
+    pub async fn buffered_publisher(
+        &self,
+        options: BufferOptions,
+    ) -> Result<BufferedPublisher, ConnectError> {
+        BufferedPublisher::start(self, options).await
+    }
+
+    /// Creates a worker, which runs a handler for each message of a queue or topic.
+    pub fn worker(&self, from: &Destination) -> Worker {
+        self.worker_for([from.clone()])
+    }
+
+    /// Creates a worker for several queues or topics, which share its handlers.
+    pub fn worker_for(&self, sources: impl IntoIterator<Item = Destination>) -> Worker {
+        Worker::new(self.clone(), sources.into_iter().collect())
     }
 
     /// Creates a subscription and waits until the broker has accepted it.
@@ -276,6 +364,16 @@ impl Client {
         self.request_of_task(|answer| Command::Line { line, answer }).await
     }
 
+    /// Waits until the broker has responded to a ping, and has therefore received all earlier acks.
+    pub async fn ping(&self) -> Result<(), RequestError> {
+        self.request_of_task(|answer| Command::Ping { answer }).await
+    }
+
+    /// Returns the address of the broker that the client is connected to, or was last.
+    pub fn address(&self) -> &str {
+        self.options().addresses().get(self.current_status().address).map_or("", String::as_str)
+    }
+
     /// Returns a receiver for the events that occur after this call.
     pub fn events(&self) -> Events {
         Events { receiver: self.inner.shared.events.subscribe() }
@@ -321,6 +419,25 @@ impl Client {
 
     pub(crate) fn try_send_command(&self, command: Command) -> Result<(), Ended> {
         self.inner.commands.try_send(command).map_err(|_| Ended)
+    }
+
+    pub(crate) fn options(&self) -> &Options {
+        &self.inner.shared.options
+    }
+
+    pub(crate) fn status(&self) -> watch::Receiver<Status> {
+        self.inner.shared.status.subscribe()
+    }
+
+    pub(crate) fn current_status(&self) -> Status {
+        *self.inner.shared.status.borrow()
+    }
+
+    /// Waits until a message would be sent at once, or would fail because the client is closed.
+    pub(crate) async fn until_writable(&self) {
+        // This cannot fail while the client exists.
+        let _ =
+            self.status().wait_for(|it| it.is_closed || it.is_connected && !it.is_blocked).await;
     }
 
     #[inline]

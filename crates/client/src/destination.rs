@@ -68,6 +68,21 @@ impl Destination {
         is_clone && self.kind == other.kind || self == other
     }
 
+    pub(crate) fn is_queue(&self) -> bool {
+        self.kind == DestinationKind::Queue
+    }
+
+    /// Returns the name, without the type and the key.
+    pub fn name(&self) -> &str {
+        // invariant: the name was validated when the destination was created.
+        std::str::from_utf8(&self.name).unwrap_or_default()
+    }
+
+    /// Returns the type and the unescaped name, as administration requests take them.
+    pub(crate) fn target(&self) -> String {
+        format!("{}:{}", self.kind.name(), self.name())
+    }
+
     pub(crate) fn wire(&self) -> binary::Destination<'_> {
         binary::Destination { kind: self.kind, raw_name: &self.name, key: &self.key }
     }

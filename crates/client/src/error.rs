@@ -8,6 +8,13 @@ use courant_wire::binary::{Properties, Refused, Retry, WireError};
 
 use crate::publisher::Confirm;
 
+// The numbers of the errors that the client reacts to.
+pub(crate) const BAD_JSON: u16 = 106;
+pub(crate) const LOCKED_OUT: u16 = 302;
+pub(crate) const CLOSING: u16 = 701;
+pub(crate) const NO_LEADER: u16 = 704;
+pub(crate) const LEADER_CHANGED: u16 = 705;
+
 /// An error returned by the broker. See `docs/reference/errors.md`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{number} {name}: {sentence}")]
@@ -53,6 +60,15 @@ pub enum ConnectError {
     Protocol,
 }
 
+impl ConnectError {
+    pub(crate) fn refusal(&self) -> Option<&Refusal> {
+        match self {
+            Self::Refused(refusal) => Some(refusal),
+            _ => None,
+        }
+    }
+}
+
 impl From<std::io::Error> for ConnectError {
     fn from(error: std::io::Error) -> Self {
         Self::Io(error)
@@ -71,7 +87,7 @@ pub enum TlsError {
     /// The host in the address is not a valid server name.
     #[error("{0} is not a valid TLS server name")]
     Host(String),
-    /// The CA file could not be read.
+    /// The CA file, or a file of the client certificate, could not be read.
     #[error("{file}: {error}")]
     Ca {
         /// The path of the file.
@@ -158,6 +174,24 @@ pub enum PublishError {
     /// The client was closed.
     #[error("the client is closed")]
     Closed,
+    /// No confirm arrived within the timeout ([`crate::Options::timeout`]). The client does not
+    /// send the message after that.
+    #[error(
+        "timed out waiting for the confirm; {}",
+        if *was_sent { "the outcome is unknown" } else { "the message was not published" }
+    )]
+    TimedOut {
+        /// The message was sent, so the broker may or may not have it.
+        was_sent: bool,
+    },
+}
+
+impl PublishError {
+    /// Returns true if the broker may have the message despite this error. Publishing it again can
+    /// then cause a duplicate, unless it has a [`crate::NewMessage::dedup_key`].
+    pub fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Self::Unknown | Self::Closed | Self::TimedOut { was_sent: true })
+    }
 }
 
 /// An error that occurred while making a request or replying to one.
@@ -207,6 +241,15 @@ pub enum RequestError {
     /// The client was closed.
     #[error("the client is closed")]
     Closed,
+    /// No response arrived within the timeout ([`crate::Options::timeout`]).
+    #[error("timed out waiting for the broker; the request may or may not have taken effect")]
+    TimedOut,
+    /// The response to an administration request does not have the expected form.
+    #[error("the broker's response has an unexpected form; check that the client is up to date")]
+    UnexpectedAnswer,
+    /// The key in an administration request is not UTF-8.
+    #[error("the key is not valid UTF-8; percent-encode it in a text command instead")]
+    KeyNotUtf8,
 }
 
 /// An error that occurred while acking, nacking or rejecting a message.

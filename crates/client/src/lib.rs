@@ -1,5 +1,28 @@
 //! The Rust client for Courant. It uses the binary protocol (`docs/reference/protocols/binary.md`).
 //!
+//! A [`Worker`] runs a handler for each message, and takes care of acks, retries and leases:
+//!
+//! ```no_run
+//! use courant_client::{Client, Json, NewMessage, Options, QueueSettings, shutdown_signal};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = Client::connect(Options::from_env()?).await?;
+//! let orders = client.declare_queue("orders", QueueSettings::new().max_attempts(5)).await?;
+//! client.publish(&orders, NewMessage::json(&[17, 4])?).await?;
+//!
+//! let worker = client.worker(&orders).concurrency(8).until(shutdown_signal()?);
+//! worker
+//!     .run(async |Json(items): Json<Vec<u32>>| {
+//!         println!("shipping {items:?}");
+//!         Ok(())
+//!     })
+//!     .await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Subscriptions and publishers give you direct control:
+//!
 //! ```no_run
 //! use std::time::Duration;
 //!
@@ -40,6 +63,8 @@
 //!   subscriptions with their original numbers. It resends unconfirmed messages in order, so a lost
 //!   confirm can cause a duplicate. A publisher can choose to have such messages fail instead
 //!   ([`PublisherOptions::is_sent_again`]).
+//! - With several addresses, the client moves to the next one when it loses its connection. A
+//!   change of the cluster's leader counts as a lost connection, never as a rejected request.
 //! - A message received before a disconnect can no longer be acknowledged ([`SettleError::Stale`]),
 //!   and the broker redelivers it. Unread messages are discarded because they are redelivered too.
 //!   Live subscriptions keep their unread messages.
@@ -58,21 +83,30 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation)]
 
+pub mod admin;
+mod buffered;
 mod client;
 mod connection;
 mod destination;
+mod envelope;
 mod error;
 mod event;
 mod limits;
 mod message;
 mod new_message;
 mod options;
+mod payload;
 mod publisher;
 mod requester;
 mod run;
 mod subscription;
+pub mod testing;
+mod trace;
 mod transaction;
+mod worker;
 
+pub use admin::QueueSettings;
+pub use buffered::{BufferOptions, BufferStats, BufferedPublisher, EnqueueError, Failed, WhenFull};
 pub use bytes::Bytes;
 pub use client::{Answer, Client, Settled};
 #[doc(hidden)]
@@ -81,6 +115,7 @@ pub use courant_wire::binary::{Header, Properties, Property, Retry, Value, Verdi
 pub use courant_wire::text::Confirm as Level;
 pub use courant_wire::{Handle, MessageId};
 pub use destination::{Destination, DestinationError};
+pub use envelope::Format;
 pub use error::{
     ConnectError, EndOfSubscription, Lost, PublishError, Refusal, ReplyError, RequestError,
     Returned, SettleError, TlsError,
@@ -88,7 +123,15 @@ pub use error::{
 pub use event::{Event, Events};
 pub use message::Message;
 pub use new_message::NewMessage;
-pub use options::{Login, Options, Tls, WindowSize};
-pub use publisher::{Confirm, Publisher, PublisherOptions, Sent, Unconfirmed};
+#[doc(hidden)]
+pub use options::Url;
+pub use options::{Config, ConfigError, Login, Options, Tls, UrlError, WindowSize};
+pub use payload::CodecError;
+pub use publisher::{Confirm, Publisher, PublisherOptions, Receipt, Sent, Unconfirmed};
 pub use subscription::{Mode, Subscribe, Subscription};
+pub use trace::TraceContext;
 pub use transaction::Transaction;
+pub use worker::{
+    Data, FromJob, Handler, Job, JobError, Json, MsgPack, Reject, Snooze, Worker, WorkerError,
+    shutdown_signal,
+};

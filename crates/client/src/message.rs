@@ -1,12 +1,15 @@
 //! Received messages and their acknowledgment.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use courant_wire::binary::{Delivery, Properties, Verdict};
+use courant_wire::binary::{Delivery, OpenFrame, Properties, Property, Value, Verdict, request};
 use courant_wire::{Handle, MessageId};
 
 use crate::client::Client;
 use crate::connection::outbox::Settling;
 use crate::error::{ReplyError, SettleError};
+use crate::limits::{REASON_BYTES_MAX, milliseconds};
 use crate::new_message::NewMessage;
 use crate::requester;
 
@@ -124,6 +127,31 @@ impl Message {
         self.delivered.properties()
     }
 
+    /// Returns the MIME type of the payload, if the publisher set one.
+    pub fn content_type(&self) -> Option<&str> {
+        self.properties().iter().find_map(|property| match property {
+            Property::ContentType(content_type) => Some(content_type),
+            _ => None,
+        })
+    }
+
+    /// Returns the value of the first header with this name.
+    pub fn header(&self, name: &str) -> Option<Value<'_>> {
+        self.properties().iter().find_map(|property| match property {
+            Property::Header(header) if header.name == name => Some(header.value),
+            _ => None,
+        })
+    }
+
+    /// Returns the value of the first header with this name, if it is text.
+    pub fn text_header(&self, name: &str) -> Option<&str> {
+        match self.header(name)? {
+            Value::Text(text) => Some(text),
+            Value::Bytes(bytes) => std::str::from_utf8(bytes).ok(),
+            _ => None,
+        }
+    }
+
     /// Returns the delivery attempt number, starting at 1.
     pub fn attempt(&self) -> u16 {
         self.delivered.attempt
@@ -180,7 +208,39 @@ impl Message {
         requester::reply(self, reply.into()).await
     }
 
+    /// Rejects the message with a reason.
+    pub(crate) fn reject_because(&self, reason: &str) {
+        let reason = truncated(reason);
+        self.settle_alone(|out| {
+            request::begin_settle_saying(out, 0, Verdict::Reject, (false, false), reason)
+        });
+    }
+
+    /// Nacks the message with a reason. The queue's retry settings take precedence over `delay`, if
+    /// the broker supports that.
+    pub(crate) fn nack_because(&self, reason: &str, delay: Duration) {
+        let (reason, milliseconds) = (truncated(reason), milliseconds(delay).max(1));
+        let has_fallback_delay = self.client.current_status().has_fallback_delay;
+        self.settle_alone(|out| {
+            if has_fallback_delay {
+                return request::begin_fallback_nack(out, 0, milliseconds, false, reason);
+            }
+            let verdict = Verdict::NackFor { milliseconds };
+            request::begin_settle_saying(out, 0, verdict, (false, false), reason)
+        });
+    }
+
+    fn settle_alone(&self, begin: impl FnOnce(&mut Vec<u8>) -> OpenFrame) {
+        if let Some(handle) = self.delivered.open() {
+            self.client.outbox().settle_alone(self.delivered.epoch, handle, begin);
+        }
+    }
+
     async fn settle(&self, verdict: Verdict, is_upto: bool) -> Result<(), SettleError> {
         self.client.settle_all(Settling { verdict, is_upto }, std::slice::from_ref(self)).await
     }
+}
+
+fn truncated(reason: &str) -> &str {
+    reason.split_at(reason.floor_char_boundary(REASON_BYTES_MAX)).0
 }

@@ -1,14 +1,14 @@
 //! Outgoing messages and their properties.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use courant_wire::Limits;
 use courant_wire::binary::{Header, Properties, Property, Value};
-use courant_wire::limits::MS_MAX;
 use courant_wire::text::Confirm as Level;
 
 use crate::error::PublishError;
+use crate::limits::milliseconds;
 
 /// A message to publish. Any value that converts into [`Bytes`] also converts into a message
 /// without properties.
@@ -32,6 +32,7 @@ pub struct NewMessage {
     pub(crate) is_transient: bool,
     pub(crate) is_mandatory: bool,
     pub(crate) is_urgent: bool,
+    pub(crate) timeout: Option<Duration>,
 }
 
 impl<T: Into<Bytes>> From<T> for NewMessage {
@@ -76,15 +77,32 @@ impl NewMessage {
     /// Sets how long the message may stay in a queue before it expires. The minimum is 1 ms.
     #[must_use]
     pub fn time_to_live(self, time: Duration) -> Self {
-        let milliseconds = u64::try_from(time.as_millis()).unwrap_or(MS_MAX);
-        self.with(Property::TimeToLive(milliseconds.clamp(1, MS_MAX)))
+        self.with(Property::TimeToLive(milliseconds(time).max(1)))
     }
 
     /// Delays delivery of the message by at least `time`.
     #[must_use]
     pub fn delay(self, time: Duration) -> Self {
-        let milliseconds = u64::try_from(time.as_millis()).unwrap_or(MS_MAX);
-        self.with(Property::Delay(milliseconds.min(MS_MAX)))
+        self.with(Property::Delay(milliseconds(time)))
+    }
+
+    /// Delays delivery of the message until at least `time`.
+    #[must_use]
+    pub fn deliver_at(self, time: SystemTime) -> Self {
+        let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.with(Property::DeliverAt(milliseconds(since_epoch)))
+    }
+
+    /// Sets the MIME type of the payload, replacing any earlier one.
+    #[must_use]
+    pub fn content_type(mut self, content_type: &str) -> Self {
+        let earlier = std::mem::take(&mut self.properties);
+        for property in Properties::of_server(&earlier).unwrap_or_default().iter() {
+            if !matches!(property, Property::ContentType(_)) {
+                property.write(&mut self.properties);
+            }
+        }
+        self.with(Property::ContentType(content_type))
     }
 
     /// Sets the priority. Higher priorities are delivered first, and the default is 0. The queue's
@@ -134,6 +152,34 @@ impl NewMessage {
     pub fn urgent(mut self) -> Self {
         self.is_urgent = true;
         self
+    }
+
+    /// Overrides [`Options::timeout`](crate::Options::timeout) for this message.
+    #[must_use]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    /// Returns the payload.
+    pub fn body(&self) -> &Bytes {
+        &self.payload
+    }
+
+    /// Returns the properties, including the headers.
+    pub fn properties(&self) -> Properties<'_> {
+        Properties::of_server(&self.properties).unwrap_or_default()
+    }
+
+    pub(crate) fn has_header(&self, name: &str) -> bool {
+        self.properties().iter().any(|it| matches!(it, Property::Header(it) if it.name == name))
+    }
+
+    pub(crate) fn ordering_key_value(&self) -> Option<&[u8]> {
+        self.properties().iter().find_map(|property| match property {
+            Property::OrderingKey(key) => Some(key),
+            _ => None,
+        })
     }
 
     /// Validates the message. The broker would reject a whole frame for one invalid message.

@@ -12,10 +12,12 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::client::Client;
 use crate::connection::batch::{PublishMode, Recipient, Waiter, wire_bytes};
+use crate::connection::ticket::Ticket;
 use crate::destination::Destination;
 use crate::error::PublishError;
 use crate::new_message::NewMessage;
 use crate::options::WindowSize;
+use crate::trace;
 
 /// The broker's confirmation that it accepted a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +28,26 @@ pub struct Confirm {
     pub level: Level,
     /// The number of queues that received the message.
     pub queues: u32,
+}
+
+/// A [`Confirm`] with more detail. See [`Client::publish_with_receipt`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// The message ID. For a duplicate, this is the ID of the earlier message.
+    pub id: Option<MessageId>,
+    /// The durability level that the message reached.
+    pub level: Level,
+    /// The number of queues that received the message.
+    pub queues: u32,
+    /// An earlier message had the same deduplication key, so nothing was published.
+    pub is_duplicate: bool,
+}
+
+impl From<Receipt> for Confirm {
+    fn from(Receipt { id, level, queues, .. }: Receipt) -> Self {
+        Self { id, level, queues }
+    }
 }
 
 /// The options of a publisher. They are the defaults for messages that do not set their own.
@@ -149,7 +171,8 @@ impl Publisher {
     /// earlier failure is reported once. In all cases, this message is not queued.
     #[inline]
     pub async fn send(&mut self, message: impl Into<NewMessage>) -> Result<u64, Unconfirmed> {
-        let (message, number) = (message.into(), self.sent);
+        let (mut message, number) = (message.into(), self.sent);
+        trace::propagate(&mut message);
         self.account.take_failure()?;
         message.check().map_err(|error| Unconfirmed { number, error })?;
         let bytes = u64::try_from(wire_bytes(&message)).unwrap_or(u64::MAX);
@@ -223,7 +246,14 @@ impl Window {
 #[derive(Debug)]
 #[must_use = "only the confirm shows that the broker has the message"]
 pub struct Sent {
-    receiver: oneshot::Receiver<Result<Confirm, PublishError>>,
+    receiver: oneshot::Receiver<Result<Receipt, PublishError>>,
+}
+
+impl Sent {
+    /// Waits for the confirm, and returns it with more detail.
+    pub async fn receipt(self) -> Result<Receipt, PublishError> {
+        self.receiver.await.unwrap_or(Err(PublishError::Closed))
+    }
 }
 
 impl Future for Sent {
@@ -231,7 +261,7 @@ impl Future for Sent {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let told = Pin::new(&mut self.receiver).poll(context);
-        told.map(|told| told.unwrap_or(Err(PublishError::Closed)))
+        told.map(|told| told.unwrap_or(Err(PublishError::Closed)).map(Confirm::from))
     }
 }
 
@@ -240,14 +270,15 @@ pub(crate) async fn send(
     client: &Client,
     window: &Window,
     to: &Destination,
-    message: NewMessage,
+    message: &NewMessage,
+    ticket: Option<Arc<Ticket>>,
 ) -> Result<Sent, PublishError> {
     message.check()?;
-    let room = window.room(wire_bytes(&message)).await?;
+    let room = window.room(wire_bytes(message)).await?;
     let (sender, receiver) = oneshot::channel();
-    let mode = PublisherOptions::default().mode(&message);
-    let recipient = Recipient::Waiter(Waiter { sender, _room: room });
-    let handed_over = client.outbox().publish(to, mode, &message, recipient);
+    let mode = PublisherOptions::default().mode(message);
+    let recipient = Recipient::Waiter(Waiter { sender, ticket, _room: room });
+    let handed_over = client.outbox().publish(to, mode, message, recipient);
     handed_over.map_err(|_| PublishError::Closed)?;
     Ok(Sent { receiver })
 }

@@ -250,7 +250,7 @@ impl Subscription {
         Message { delivered, client: self.client.clone() }
     }
 
-    fn poll_message(
+    pub(crate) fn poll_message(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<Message, EndOfSubscription>> {

@@ -7,6 +7,7 @@ use crate::destination::Destination;
 use crate::error::PublishError;
 use crate::message::Message;
 use crate::new_message::NewMessage;
+use crate::trace;
 
 /// A group of publishes and acknowledgments that [`Client::commit`] applies atomically.
 ///
@@ -43,7 +44,8 @@ impl Transaction {
         to: &Destination,
         message: impl Into<NewMessage>,
     ) -> Result<(), PublishError> {
-        let message = message.into();
+        let mut message = message.into();
+        trace::propagate(&mut message);
         message.check()?;
         let head = PublishHead {
             destination: to.wire(),

@@ -9,11 +9,12 @@ use courant_wire::binary::request::{self, RequestError};
 use courant_wire::text::Confirm as Level;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::connection::ticket::Ticket;
 use crate::destination::Destination;
 use crate::error::PublishError;
 use crate::limits::{FRAME_BYTES_MAX, FRAME_MESSAGES_MAX};
 use crate::new_message::NewMessage;
-use crate::publisher::{Account, Confirm};
+use crate::publisher::{Account, Receipt};
 
 /// The options that all messages of a PUBLISH share, apart from the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +42,9 @@ pub(crate) enum Recipient<'a> {
 /// A caller that awaits a confirm, and the window capacity that its message occupies.
 #[derive(Debug)]
 pub(crate) struct Waiter {
-    pub(crate) sender: oneshot::Sender<Result<Confirm, PublishError>>,
+    pub(crate) sender: oneshot::Sender<Result<Receipt, PublishError>>,
+    /// Set if the message has a timeout or a limit on retries.
+    pub(crate) ticket: Option<Arc<Ticket>>,
     pub(crate) _room: OwnedSemaphorePermit,
 }
 
@@ -141,6 +144,42 @@ impl Batch {
         self.answered
     }
 
+    /// Counts a send on the tickets of a batch without results. Messages that must not be sent any
+    /// more are removed and fail.
+    pub(crate) fn begin_send(&mut self) {
+        let Recipients::Waiters(waiters) = &mut self.recipients else { return };
+        let is_spent =
+            |waiter: &mut Waiter| waiter.ticket.as_ref().is_some_and(|it| !it.begin_send());
+        let mut has_gaps = false;
+        for waiter in waiters.iter_mut().filter_map(|slot| slot.take_if(is_spent)) {
+            has_gaps = true;
+            // A caller that withdrew its message has stopped waiting.
+            let _ = waiter.sender.send(Err(PublishError::Unknown));
+        }
+        if !has_gaps {
+            return;
+        }
+        let (bytes, ends) = (std::mem::take(&mut self.bytes), std::mem::take(&mut self.ends));
+        let mut start = 0;
+        for (waiter, end) in waiters.iter().zip(ends) {
+            if waiter.is_some() {
+                self.bytes.extend_from_slice(bytes.get(start..end).unwrap_or_default());
+                self.ends.push(self.bytes.len());
+            }
+            start = end;
+        }
+        waiters.retain(Option::is_some);
+    }
+
+    /// Records that the broker did not store the messages when they were last sent.
+    pub(crate) fn undo_send(&self) {
+        if let Recipients::Waiters(waiters) = &self.recipients {
+            for ticket in waiters.iter().flatten().filter_map(|waiter| waiter.ticket.as_ref()) {
+                ticket.undo_send();
+            }
+        }
+    }
+
     /// Appends a PUBLISH frame with all messages of the batch.
     pub(crate) fn write(&self, req: u32, out: &mut Vec<u8>) -> Result<(), RequestError> {
         let head = PublishHead {
@@ -160,7 +199,7 @@ impl Batch {
     pub(crate) fn answer(
         &mut self,
         count: usize,
-        result: impl Fn(u64) -> Result<Confirm, PublishError>,
+        result: impl Fn(u64) -> Result<Receipt, PublishError>,
     ) {
         let start = self.answered;
         let end = start.saturating_add(count).min(self.ends.len());
@@ -189,7 +228,7 @@ impl Batch {
 
     /// Confirms the next `count` messages. A publisher does not need the individual confirms, so
     /// they are built only for waiters.
-    pub(crate) fn confirm(&mut self, count: usize, confirm: impl Fn(u64) -> Confirm) {
+    pub(crate) fn confirm(&mut self, count: usize, confirm: impl Fn(u64) -> Receipt) {
         if let Recipients::Publisher { account, .. } = &self.recipients {
             let start = self.answered;
             let end = start.saturating_add(count).min(self.ends.len());

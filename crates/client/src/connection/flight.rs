@@ -11,7 +11,7 @@ use courant_wire::binary::Confirmed;
 use crate::connection::batch::Batch;
 use crate::connection::outbox::Outbox;
 use crate::error::{PublishError, Refusal, Returned};
-use crate::publisher::Confirm;
+use crate::publisher::Receipt;
 
 /// The error numbers for the memory alarm and a full disk.
 const ALARMS: [u16; 2] = [613, 703];
@@ -79,9 +79,10 @@ impl Flight {
         }
         let is_next = |batch: &Batch| !is_short || batch.mode().is_urgent;
         let Some(next) = self.unsent.iter().position(is_next) else { return false };
-        let Some(batch) = self.unsent.remove(next) else { return false };
+        let Some(mut batch) = self.unsent.remove(next) else { return false };
+        batch.begin_send();
         // invariant: the name and key were validated when the destination was created.
-        if batch.write(req, out).is_ok() {
+        if batch.left() > 0 && batch.write(req, out).is_ok() {
             self.frames.push_back(Frame { req, batch, returned: Vec::new() });
         }
         true
@@ -94,10 +95,11 @@ impl Flight {
         if index != frame.batch.answered() || count > frame.batch.left() {
             return false;
         }
-        let confirm = |behind| Confirm {
+        let confirm = |behind| Receipt {
             id: confirmed.id.map(|id| courant_wire::MessageId { seq: id.seq + behind, ..id }),
             level: confirmed.level,
             queues: confirmed.queues,
+            is_duplicate: confirmed.is_duplicate,
         };
         let Frame { batch, returned, .. } = frame;
         if returned.is_empty() {
@@ -108,7 +110,8 @@ impl Flight {
                 match returned.iter().find(|(index, _)| *index == at) {
                     None => Ok(confirm(behind)),
                     Some((_, returned)) => {
-                        let returned = Returned { confirm: confirm(behind), ..returned.clone() };
+                        let returned =
+                            Returned { confirm: confirm(behind).into(), ..returned.clone() };
                         Err(PublishError::Returned(Box::new(returned)))
                     }
                 }
@@ -138,6 +141,7 @@ impl Flight {
         let is_postponed = ALARMS.contains(&refusal.number) && !frame.batch.mode().is_urgent;
         if is_postponed {
             let batch = frame.batch.split_off(count);
+            batch.undo_send();
             self.postponed.push_back(batch);
         } else {
             frame.batch.answer(count, |_| Err(PublishError::Refused(refusal.clone())));
@@ -187,11 +191,13 @@ mod tests {
 
     use super::*;
     use crate::connection::batch::{PublishMode, Recipient, Waiter};
+    use crate::connection::ticket::Ticket;
     use crate::destination::Destination;
     use crate::limits::{FRAME_BYTES_MAX, FRAME_MESSAGES_MAX};
     use crate::new_message::NewMessage;
+    use crate::publisher::Confirm;
 
-    type Told = oneshot::Receiver<Result<Confirm, PublishError>>;
+    type Told = oneshot::Receiver<Result<Receipt, PublishError>>;
 
     const HOW: PublishMode = PublishMode {
         level: Level::Committed,
@@ -213,10 +219,20 @@ mod tests {
 
     impl World {
         fn push(&self, queue: &str, payload: &str, mode: PublishMode) -> Told {
+            self.push_with(queue, payload, mode, None)
+        }
+
+        fn push_with(
+            &self,
+            queue: &str,
+            payload: &str,
+            mode: PublishMode,
+            ticket: Option<Arc<Ticket>>,
+        ) -> Told {
             let to = Destination::queue(queue).unwrap();
             let (sender, told) = oneshot::channel();
             let room = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-            let recipient = Recipient::Waiter(Waiter { sender, _room: room });
+            let recipient = Recipient::Waiter(Waiter { sender, ticket, _room: room });
             let message = NewMessage::new(payload.to_owned());
             self.outbox.publish(&to, mode, &message, recipient).unwrap();
             told
@@ -246,8 +262,8 @@ mod tests {
 
         fn confirm(&mut self, req: u32, index: u32, count: u32) -> bool {
             let id = Some(courant_wire::MessageId { shard: 0, seq: 10 });
-            let (level, queues) = (Level::Committed, 1);
-            self.flight.confirmed(&Confirmed { req, index, count, level, queues, id })
+            let (level, queues, is_duplicate) = (Level::Committed, 1, false);
+            self.flight.confirmed(&Confirmed { req, index, count, level, queues, id, is_duplicate })
         }
 
         fn refuse(&mut self, number: u16, req: u32, range: (u32, u32)) -> Refused {
@@ -296,6 +312,23 @@ mod tests {
         unsent.try_recv().unwrap_err();
         drop(world);
         assert_eq!(unsent.try_recv().unwrap(), Err(PublishError::Closed));
+    }
+
+    #[test]
+    fn a_ticket_withdraws_a_message_or_limits_its_retries() {
+        let mut world = World::default();
+        let [withdrawn, retried, once] = [9, 9, 0].map(|retries| Arc::new(Ticket::new(retries)));
+        let push = |payload, ticket| world.push_with("q", payload, HOW, Some(Arc::clone(ticket)));
+        let mut told = [push("a", &once), push("bb", &withdrawn), push("ccc", &retried)];
+        assert!(!withdrawn.withdraw(), "it was never sent");
+        assert_eq!(world.frames(1), [frame("q", &["a", "ccc"])]);
+        assert_eq!(world.refuse(613, 1, (0, 2)), Refused::Postponed);
+        world.flight.resume();
+        assert_eq!(world.frames(2), [frame("q", &["a", "ccc"])], "an alarm uses no retry");
+        world.flight.take_back();
+        assert_eq!(world.frames(3), [frame("q", &["ccc"])]);
+        assert_eq!(told[0].try_recv().unwrap(), Err(PublishError::Unknown));
+        assert!(retried.withdraw(), "the broker may have it");
     }
 
     #[test]

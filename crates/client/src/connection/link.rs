@@ -1,14 +1,16 @@
 //! A single connection, with its handshake and its read and write buffers.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use courant_wire::binary::{DecodedReply, Reply, Retry, decode_reply, reply_bytes, request};
 use courant_wire::{Limits, text};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::connection::transport::Transport;
-use crate::error::{ConnectError, Lost, Refusal};
-use crate::limits::{CONNECT_WITHIN, COPIED_BYTES_MAX, OUT_BYTES_MAX, READ_BYTES};
+use crate::error::{BAD_JSON, ConnectError, Lost, Refusal};
+use crate::limits::{COPIED_BYTES_MAX, LOGIN_WITHIN, OUT_BYTES_MAX, READ_BYTES};
 use crate::options::Options;
 
 /// A read buffer that grew beyond this size for a large frame is freed once it is empty.
@@ -28,19 +30,55 @@ pub(crate) struct Link {
     pub(crate) out: Vec<u8>,
     /// The number of bytes of `out` that have been written.
     written: usize,
+    write_timeout: Option<Duration>,
+    /// When the socket must have accepted more data. It is set only while the socket is full.
+    write_deadline: Option<Instant>,
+    /// The index of the broker's address in the options.
+    pub(crate) address: usize,
+    /// The broker supports a nack whose delay yields to the queue's retry settings.
+    pub(crate) has_fallback_delay: bool,
 }
 
 impl Link {
-    /// Connects and authenticates.
-    pub(crate) async fn open(options: &Options) -> Result<Self, ConnectError> {
-        let opened = tokio::time::timeout(CONNECT_WITHIN, Self::open_slowly(options)).await;
-        opened.unwrap_or(Err(ConnectError::TimedOut))
+    /// Connects to the address with the given index, and authenticates.
+    pub(crate) async fn open(options: &Options, index: usize) -> Result<Self, ConnectError> {
+        let address = options.addresses().get(index).map_or("", String::as_str);
+        let open = |is_legacy| async move {
+            let transport = Transport::connect(options, address).await?;
+            let login = timeout(LOGIN_WITHIN, Self::log_in(transport, options, is_legacy)).await;
+            login.unwrap_or(Err(ConnectError::TimedOut))
+        };
+        let opened = match open(false).await {
+            // An older broker rejects the fields that it does not know.
+            Err(ConnectError::Refused(refusal)) if refusal.number == BAD_JSON => open(true).await,
+            opened => opened,
+        };
+        match opened {
+            Ok(link) => Ok(Self { address: index, ..link }),
+            // A TLS error stays as it is, so that callers can downcast it.
+            Err(ConnectError::Io(error)) if error.kind() != ErrorKind::InvalidData => {
+                Err(io::Error::new(error.kind(), format!("{address}: {error}")).into())
+            }
+            Err(error) => Err(error),
+        }
     }
 
-    async fn open_slowly(options: &Options) -> Result<Self, ConnectError> {
-        let transport = Transport::connect(options).await?;
-        let mut link = Self { transport, input: BytesMut::new(), out: Vec::new(), written: 0 };
-        request::connect(&mut link.out, CONNECT_REQ, &options.json());
+    async fn log_in(
+        transport: Transport,
+        options: &Options,
+        is_legacy: bool,
+    ) -> Result<Self, ConnectError> {
+        let mut link = Self {
+            transport,
+            input: BytesMut::new(),
+            out: Vec::new(),
+            written: 0,
+            write_timeout: None,
+            write_deadline: None,
+            address: 0,
+            has_fallback_delay: false,
+        };
+        request::connect(&mut link.out, CONNECT_REQ, &options.json(is_legacy));
         loop {
             link.turn().await.map_err(|lost| match lost {
                 Lost::Io(error) => ConnectError::Io(error),
@@ -57,7 +95,11 @@ impl Link {
             }
             let consumed = match decode_reply(&link.input, &Limits::DEFAULT) {
                 DecodedReply::Incomplete { .. } => continue,
-                DecodedReply::Reply { reply: Reply::Ok { req: CONNECT_REQ, .. }, consumed } => {
+                DecodedReply::Reply {
+                    reply: Reply::Ok { req: CONNECT_REQ, fields, .. },
+                    consumed,
+                } => {
+                    link.has_fallback_delay = has_feature(fields.raw(), "fallback_delay");
                     consumed
                 }
                 DecodedReply::Reply { reply: Reply::Refused(refused), .. } => {
@@ -68,6 +110,7 @@ impl Link {
                 }
             };
             link.input.advance(consumed);
+            link.write_timeout = options.timeouts.write;
             return Ok(link);
         }
     }
@@ -82,7 +125,13 @@ impl Link {
     pub(crate) async fn turn(&mut self) -> Result<(), Lost> {
         self.write()?;
         let has_outgoing = !self.out.is_empty();
-        let ready = self.transport.ready(has_outgoing).await?;
+        let ready = self.transport.ready(has_outgoing);
+        let ready = match self.write_deadline {
+            None => ready.await?,
+            Some(deadline) => timeout_at(deadline, ready).await.map_err(|_| {
+                io::Error::new(ErrorKind::TimedOut, "timed out writing to the broker")
+            })??,
+        };
         if ready.is_readable() {
             self.read()?;
         }
@@ -119,6 +168,7 @@ impl Link {
 
     /// Writes as much as possible without blocking.
     fn write(&mut self) -> Result<(), Lost> {
+        let before = self.written;
         loop {
             let left = self.out.get(self.written..).unwrap_or_default();
             match self.transport.try_write(left) {
@@ -131,6 +181,11 @@ impl Link {
             }
         }
         if self.written == self.out.len() {
+            self.write_deadline = None;
+        } else if self.written > before || self.write_deadline.is_none() {
+            self.write_deadline = self.write_timeout.map(|timeout| Instant::now() + timeout);
+        }
+        if self.written == self.out.len() {
             self.out.clear();
             self.out.shrink_to(OUT_BYTES_MAX);
             self.written = 0;
@@ -140,6 +195,13 @@ impl Link {
         }
         Ok(())
     }
+}
+
+/// Returns true if the `features` field of the response to CONNECT lists `name`.
+fn has_feature(fields: &[u8], name: &str) -> bool {
+    let fields = String::from_utf8_lossy(fields);
+    let features = fields.split(' ').find_map(|field| field.strip_prefix("features:"));
+    features.is_some_and(|features| features.split(',').any(|feature| feature == name))
 }
 
 /// Parses the text protocol error that a broker sends when it rejects a connection before detecting

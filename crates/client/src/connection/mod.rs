@@ -2,9 +2,10 @@
 //!
 //! Callers encode their messages and acks into the `outbox`, in `batch`es. The `task` sends them
 //! over a `link`, keeps its state in `flight`, `subscriptions` and `requests`, and handles incoming
-//! frames in `replies`.
+//! frames in `replies`. `dial` chooses the address.
 
 pub(crate) mod batch;
+pub(crate) mod dial;
 pub(crate) mod flight;
 pub(crate) mod link;
 pub(crate) mod outbox;
@@ -12,5 +13,6 @@ pub(crate) mod replies;
 pub(crate) mod requests;
 pub(crate) mod subscriptions;
 pub(crate) mod task;
+pub(crate) mod ticket;
 pub(crate) mod transport;
 pub(crate) mod trust;

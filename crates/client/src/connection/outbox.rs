@@ -190,6 +190,29 @@ impl Outbox {
         Ok(true)
     }
 
+    /// Queues a verdict for one delivery in a frame of its own, which `begin` starts. The prefetch
+    /// limit of the delivery's subscription limits the number of these frames.
+    pub(crate) fn settle_alone(
+        &self,
+        epoch: u64,
+        handle: Handle,
+        begin: impl FnOnce(&mut Vec<u8>) -> OpenFrame,
+    ) {
+        let mut state = self.lock();
+        if state.is_ended || epoch < state.settles.epoch {
+            return;
+        }
+        if state.settles.epoch != epoch {
+            state.settles = Settles { epoch, ..Settles::default() };
+        }
+        state.settles.end();
+        let out = &mut state.settles.bytes;
+        let frame = begin(out);
+        request::handle(out, handle);
+        frame.end(out);
+        self.tell(state);
+    }
+
     /// Appends the SETTLE frames for connection `epoch` to `out`.
     pub(crate) fn take_settles(&self, epoch: u64, out: &mut Vec<u8>) {
         let mut state = self.lock();

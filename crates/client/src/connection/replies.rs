@@ -10,7 +10,7 @@ use crate::connection::flight;
 use crate::connection::link::Link;
 use crate::connection::requests::Pending;
 use crate::connection::task::{End, Task, give_back};
-use crate::error::{Lost, Refusal, RequestError, Returned};
+use crate::error::{CLOSING, LEADER_CHANGED, Lost, NO_LEADER, Refusal, RequestError, Returned};
 use crate::event::Event;
 use crate::limits::ITEM_BYTES_MAX;
 use crate::publisher::Confirm;
@@ -99,18 +99,21 @@ impl Task {
             }
             Reply::Blocked { reason } => {
                 (self.is_blocked, self.may_resume) = (true, false);
+                self.shared.status.send_modify(|status| status.is_blocked = true);
                 self.tell(Event::Blocked { reason: reason.to_owned() });
             }
             Reply::Unblocked => {
                 (self.is_blocked, self.may_resume) = (false, true);
+                self.shared.status.send_modify(|status| status.is_blocked = false);
                 self.tell(Event::Unblocked);
+            }
+            Reply::Pong { req } => self.answered(req, 0, &[]),
+            Reply::Refused(refused) if self.ends_connection(&refused) => {
+                return Err(Lost::Refused(Refusal::of(&refused)));
             }
             Reply::Refused(refused) => self.refused(&refused),
             // The caller has handled all frames with messages, so only an empty DELIVER gets here.
-            Reply::Deliver { .. }
-            | Reply::Live { .. }
-            | Reply::Pong { .. }
-            | Reply::Unknown { .. } => {}
+            Reply::Deliver { .. } | Reply::Live { .. } | Reply::Unknown { .. } => {}
         }
         Ok(())
     }
@@ -157,7 +160,8 @@ impl Task {
         // The caller may have stopped waiting.
         match self.requests.take(req) {
             Some(Pending::Subscribe(sub)) => self.subscriptions.made(sub),
-            Some(Pending::Unsubscribe(answer)) => drop(answer.send(Ok(()))),
+            Some(Pending::Unsubscribe(answer) | Pending::Ping(answer)) => drop(answer.send(Ok(()))),
+            Some(Pending::Admin(answer)) => drop(answer.send(Ok(fields.to_vec()))),
             Some(Pending::Settle { answer, so_far }) => {
                 drop(answer.send(Ok(Settled { count, ..so_far })));
             }
@@ -169,6 +173,17 @@ impl Task {
                 drop(answer.send(result));
             }
             None => {}
+        }
+    }
+
+    /// Returns true for an error that concerns the node and not the request that it names. After a
+    /// leader change, that request may even have succeeded, so it must not be reported as rejected.
+    fn ends_connection(&self, refused: &Refused<'_>) -> bool {
+        match refused.number {
+            NO_LEADER | LEADER_CHANGED => true,
+            // The request can be sent again on the next connection, if there is one.
+            CLOSING => refused.req != 0 && !self.shared.options.is_once,
+            _ => false,
         }
     }
 
@@ -203,6 +218,8 @@ impl Task {
             Some(Pending::Claim { answer, .. }) => drop(answer.send(Err(error))),
             Some(Pending::Settle { answer, .. }) => drop(answer.send(Err(error))),
             Some(Pending::Line { answer, .. }) => drop(answer.send(Err(error))),
+            Some(Pending::Admin(answer)) => drop(answer.send(Err(error))),
+            Some(Pending::Ping(answer)) => drop(answer.send(Err(error))),
             None => {
                 if let RequestError::Refused(refusal) = error {
                     self.tell(Event::Refused(refusal));

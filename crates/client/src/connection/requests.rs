@@ -16,6 +16,8 @@ pub(crate) enum Pending {
     Settle { answer: Responder<Settled>, so_far: Settled },
     Claim { answer: Responder<Vec<Delivered>>, taken: Vec<Delivered> },
     Line { answer: Responder<Answer>, so_far: Answer, bytes: usize },
+    Admin(Responder<Vec<u8>>),
+    Ping(Responder<()>),
 }
 
 /// All pending commands. The client limits how many there can be.
@@ -96,6 +98,8 @@ impl Requests {
                 Pending::Settle { answer, .. } => drop(answer.send(Err(RequestError::Unknown))),
                 Pending::Claim { answer, .. } => drop(answer.send(Err(RequestError::Unknown))),
                 Pending::Line { answer, .. } => drop(answer.send(Err(RequestError::Unknown))),
+                Pending::Admin(answer) => drop(answer.send(Err(RequestError::Unknown))),
+                Pending::Ping(answer) => drop(answer.send(Err(RequestError::Unknown))),
             }
         }
     }

@@ -12,26 +12,27 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use courant_wire::Handle;
-use courant_wire::binary::{Get, OpenFrame, Verdict, request};
+use courant_wire::binary::{Get, OpenFrame, Retry, Verdict, request};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
+use tokio::time::MissedTickBehavior;
 
 use crate::client::{Answer, Settled, Shared};
+use crate::connection::dial::{self, jittered};
 use crate::connection::flight::Flight;
 use crate::connection::link::Link;
 use crate::connection::requests::{Pending, Requests};
 use crate::connection::subscriptions::Subscriptions;
 use crate::destination::Destination;
-use crate::error::{ConnectError, Lost, Refusal, RequestError};
+use crate::error::{ConnectError, LEADER_CHANGED, Lost, NO_LEADER, Refusal, RequestError};
 use crate::event::Event;
 use crate::limits::{
-    AGAIN_AFTER, COMMAND_BATCH_MAX, COMMANDS_MAX, PAUSE_MAX, PAUSE_MIN, SILENT_TICKS_MAX, TICK,
+    AGAIN_AFTER, CLUSTER_PAUSE_MAX, COMMAND_BATCH_MAX, COMMANDS_MAX, PAUSE_MAX, PAUSE_MIN,
+    SILENT_TICKS_MAX,
 };
 use crate::message::Delivered;
-use crate::options::Options;
 use crate::subscription::{Inbox, Subscribe};
 use crate::transaction::Transaction;
 
@@ -47,6 +48,8 @@ pub(crate) enum Command {
     Claim { queue: Destination, count: u16, answer: Responder<Vec<Delivered>> },
     Line { line: String, answer: Responder<Answer> },
     Commit { transaction: Transaction, answer: Responder<Answer> },
+    Admin { json: Vec<u8>, answer: Responder<Vec<u8>> },
+    Ping { answer: Responder<()> },
     Close { answer: oneshot::Sender<()> },
 }
 
@@ -62,13 +65,12 @@ impl TaskHandle {
 
 /// Connects, and starts the task.
 pub(crate) async fn start(
-    options: Options,
     shared: Arc<Shared>,
 ) -> Result<(mpsc::Sender<Command>, TaskHandle), ConnectError> {
-    let link = Link::open(&options).await?;
+    let link = dial::connect(&shared.options).await?;
+    shared.set_connected(&link);
     let (sender, commands) = mpsc::channel(COMMANDS_MAX);
     let task = Task {
-        options,
         commands,
         shared,
         flight: Flight::default(),
@@ -88,7 +90,6 @@ pub(crate) async fn start(
 /// The state of the connection task.
 #[derive(Debug)]
 pub(crate) struct Task {
-    options: Options,
     commands: mpsc::Receiver<Command>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) flight: Flight,
@@ -131,17 +132,19 @@ impl Task {
                 return;
             }
             let cause = lost.to_string();
-            if self.options.is_once {
+            if self.shared.options.is_once {
                 // This is the only place that sets it, and it runs once.
                 let _ = self.shared.lost.set(lost);
             }
             self.disconnected(cause);
-            if self.options.is_once {
+            if self.shared.options.is_once {
                 return;
             }
+            let previous = link.address;
             drop(link);
-            let Some(next) = self.connect_again().await else { return };
+            let Some(next) = self.connect_again(previous).await else { return };
             link = next;
+            self.shared.set_connected(&link);
             self.subscribe_again(&mut link);
             self.tell(Event::Connected);
         }
@@ -159,21 +162,34 @@ impl Task {
         self.flight.take_back();
         self.requests.fail();
         self.subscriptions.clear();
+        self.shared.status.send_modify(|it| (it.is_connected, it.is_blocked) = (false, false));
         self.tell(Event::Disconnected { cause });
     }
 
     /// Retries until connected. Returns `None` once all client handles have been dropped.
-    async fn connect_again(&mut self) -> Option<Link> {
+    ///
+    /// The `previous` address is tried last, because its node is the most likely to be down.
+    async fn connect_again(&mut self, previous: usize) -> Option<Link> {
+        let options = Arc::clone(&self.shared.options);
+        let pause_max = if options.addresses().len() > 1 { CLUSTER_PAUSE_MAX } else { PAUSE_MAX };
         let mut pause = PAUSE_MIN;
         loop {
             tokio::time::sleep(jittered(pause)).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = (pause * 2).min(pause_max);
             if self.commands.is_closed() && self.commands.is_empty() {
                 return None;
             }
-            match Link::open(&self.options).await {
+            match dial::try_each(&options, previous + 1).await {
                 Ok(link) => return Some(link),
-                Err(ConnectError::Refused(refusal)) => self.tell(Event::Refused(refusal)),
+                Err(ConnectError::Refused(refusal)) => {
+                    match refusal.number {
+                        // The node has done the waiting, and a leader can be elected at any moment.
+                        NO_LEADER | LEADER_CHANGED => pause = PAUSE_MIN,
+                        _ if refusal.retry != Retry::Later => pause = PAUSE_MAX,
+                        _ => {}
+                    }
+                    self.tell(Event::Refused(refusal));
+                }
                 Err(_) => {}
             }
         }
@@ -188,7 +204,9 @@ impl Task {
 
     /// Runs until the client shuts down or the connection is lost.
     async fn serve(&mut self, link: &mut Link) -> Result<(), Lost> {
-        let mut tick = tokio::time::interval(TICK);
+        let mut tick = tokio::time::interval(self.shared.options.timeouts.read / SILENT_TICKS_MAX);
+        // Time during which this process was blocked is not silence on the broker's part.
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         tick.reset();
         let (mut again, mut tries_again) = (tokio::time::interval(AGAIN_AFTER), false);
         let mut batch = Vec::with_capacity(COMMAND_BATCH_MAX);
@@ -320,6 +338,16 @@ impl Task {
                 let req = self.requests.add(pending);
                 request::commit(&mut link.out, req, &transaction.frames);
             }
+            // The caller has timed out, and would not expect the request to run now.
+            Command::Admin { answer, .. } if answer.is_closed() => {}
+            Command::Admin { json, answer } => {
+                let req = self.requests.add(Pending::Admin(answer));
+                request::admin(&mut link.out, req, &json);
+            }
+            Command::Ping { answer } => {
+                let req = self.requests.add(Pending::Ping(answer));
+                request::ping(&mut link.out, req);
+            }
             Command::Close { answer } => {
                 self.shared.outbox.end();
                 self.end = End::Draining(Some(answer));
@@ -346,6 +374,7 @@ impl Task {
 impl Drop for Task {
     fn drop(&mut self) {
         self.shared.outbox.give_up();
+        self.shared.status.send_modify(|it| (it.is_connected, it.is_closed) = (false, true));
     }
 }
 
@@ -364,10 +393,4 @@ pub(crate) fn give_back(messages: impl IntoIterator<Item = Delivered>, out: &mut
     if let Some(open) = open {
         open.end(out);
     }
-}
-
-/// Returns a random delay of 50% to 100% of `pause`, so that clients do not all reconnect at once.
-fn jittered(pause: Duration) -> Duration {
-    let random = getrandom::u32().unwrap_or(u32::MAX);
-    pause / 2 + pause.mul_f64(f64::from(random) / f64::from(u32::MAX) / 2.0)
 }

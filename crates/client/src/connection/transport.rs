@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use crate::connection::trust::CaFileVerifier;
 use crate::error::{ConnectError, TlsError};
 use crate::limits::READ_BYTES;
-use crate::options::Options;
+use crate::options::{Identity, Options};
 
 /// The maximum number of bytes encrypted at a time.
 const SEALED_BYTES_MAX: usize = 32 * 1024;
@@ -57,12 +57,16 @@ impl Write for Socket<'_> {
 }
 
 impl Transport {
-    pub(crate) async fn connect(options: &Options) -> Result<Self, ConnectError> {
+    pub(crate) async fn connect(options: &Options, address: &str) -> Result<Self, ConnectError> {
         let tls = match &options.tls {
             None => None,
-            Some(tls) => Some(Box::new(secure(&options.address, tls.ca.as_deref())?)),
+            Some(tls) => {
+                let config = config_with(tls.ca.as_deref(), options.identity.as_ref())?;
+                Some(Box::new(secure(address, config)?))
+            }
         };
-        let stream = TcpStream::connect(&options.address).await?;
+        let stream = tokio::time::timeout(options.timeouts.dial, TcpStream::connect(address)).await;
+        let stream = stream.map_err(|_| ConnectError::TimedOut)??;
         stream.set_nodelay(true)?;
         Ok(Self { stream, tls })
     }
@@ -138,16 +142,23 @@ fn finish(stream: &TcpStream, tls: &mut ClientConnection) -> io::Result<()> {
     Ok(())
 }
 
-fn secure(address: &str, ca: Option<&Path>) -> Result<ClientConnection, TlsError> {
+fn secure(address: &str, config: Arc<ClientConfig>) -> Result<ClientConnection, TlsError> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host.clone()).map_err(|_| TlsError::Host(host))?;
-    Ok(ClientConnection::new(tls_config(ca)?, name)?)
+    Ok(ClientConnection::new(config, name)?)
 }
 
 /// Builds the client's TLS configuration, for callers that manage their own sockets. `ca` is a file
 /// of trusted certificates, and `None` uses the system's trust store.
 pub fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
+    config_with(ca, None)
+}
+
+fn config_with(
+    ca: Option<&Path>,
+    identity: Option<&Identity>,
+) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?;
@@ -163,16 +174,34 @@ pub fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
     } else {
         builder.with_webpki_verifier(chains)
     };
-    Ok(Arc::new(builder.with_no_client_auth()))
+    let Some(Identity { certificate, key }) = identity else {
+        return Ok(Arc::new(builder.with_no_client_auth()));
+    };
+    let missing = |file: &Path, what: &str| {
+        let error = io::Error::new(ErrorKind::InvalidData, format!("it contains no PEM {what}"));
+        TlsError::Ca { file: file.display().to_string(), error }
+    };
+    let chain: Vec<CertificateDer<'static>> = read_pem(certificate)?;
+    if chain.is_empty() {
+        return Err(missing(certificate, "certificate"));
+    }
+    let keys: Vec<PrivateKeyDer<'static>> = read_pem(key)?;
+    let key = keys.into_iter().next().ok_or_else(|| missing(key, "private key"))?;
+    Ok(Arc::new(builder.with_client_auth_cert(chain, key)?))
 }
 
 /// Reads the certificates of the CA file, or else those that the system trusts.
 fn trusted(ca: Option<&Path>) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let system = || TRUSTED.iter().map(PathBuf::from).find(|file| file.exists());
     let file = ca.map(Path::to_owned).or_else(system).ok_or(TlsError::NoRoots)?;
-    let text = std::fs::read(&file)
+    read_pem(&file)
+}
+
+/// Reads the valid items of one type from a PEM file.
+fn read_pem<T: PemObject>(file: &Path) -> Result<Vec<T>, TlsError> {
+    let text = std::fs::read(file)
         .map_err(|error| TlsError::Ca { file: file.display().to_string(), error })?;
     // A byte-order mark would hide the first certificate.
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
-    Ok(CertificateDer::pem_slice_iter(text).filter_map(Result::ok).collect())
+    Ok(T::pem_slice_iter(text).filter_map(Result::ok).collect())
 }

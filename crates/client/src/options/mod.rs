@@ -1,24 +1,63 @@
 //! Connection options and credentials.
 
-use std::path::PathBuf;
+mod config;
+mod url;
+
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::Duration;
 
 use serde_json::{Map, Value};
+
+pub use self::config::{Config, ConfigError};
+pub use self::url::{Url, UrlError};
+use crate::limits::{IDLE_MIN, LEASE_MAX, READ_WITHIN_MIN, milliseconds};
 
 /// Options for connecting to a broker.
 ///
 /// ```
 /// use courant_client::{Login, Options};
-/// let options = Options::new("localhost:7530").login(Login::Token("secret".to_owned()));
+/// let single = Options::new("localhost:7530").login(Login::Token("secret".to_owned()));
+/// let cluster = Options::from_url("courants://app:secret@a,b,c/shop")?;
+/// # Ok::<(), courant_client::UrlError>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Options {
-    pub(crate) address: String,
+    /// At least one `HOST:PORT`.
+    addresses: Vec<String>,
     pub(crate) tls: Option<Tls>,
+    pub(crate) identity: Option<Identity>,
     login: Option<Login>,
     namespace: Option<String>,
     client_id: Option<String>,
     pub(crate) window: WindowSize,
     pub(crate) is_once: bool,
+    declares: bool,
+    pub(crate) timeouts: Timeouts,
+}
+
+/// The PEM files of a client certificate.
+#[derive(Clone, Debug)]
+pub(crate) struct Identity {
+    pub(crate) certificate: PathBuf,
+    pub(crate) key: PathBuf,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeouts {
+    pub(crate) dial: Duration,
+    pub(crate) leader: Duration,
+    pub(crate) read: Duration,
+    pub(crate) write: Option<Duration>,
+    pub(crate) request: Option<Duration>,
+    idle: Option<Duration>,
+}
+
+impl Default for Timeouts {
+    fn default() -> Self {
+        let [dial, leader, read] = [10, 30, 30].map(Duration::from_secs);
+        Self { dial, leader, read, write: None, request: None, idle: None }
+    }
 }
 
 /// The credentials that the client authenticates with.
@@ -65,23 +104,78 @@ impl Default for WindowSize {
 }
 
 impl Options {
-    /// Creates options for the broker at `host:port`, without TLS or credentials.
+    /// Creates options for the broker at `host:port`, without TLS or credentials. The default port
+    /// is 7530.
+    ///
+    /// For a cluster, separate the addresses of its nodes with commas. The client tries them in
+    /// order, and continues with the next one if a node is unreachable or has no leader.
     pub fn new(address: impl Into<String>) -> Self {
         Self {
-            address: address.into(),
+            addresses: url::addresses(&address.into()),
             tls: None,
+            identity: None,
             login: None,
             namespace: None,
             client_id: None,
             window: WindowSize::default(),
             is_once: false,
+            declares: false,
+            timeouts: Timeouts::default(),
         }
+    }
+
+    /// Creates options from `courant://USER:PASSWORD@HOST:PORT,HOST:PORT/NAMESPACE`, in which only
+    /// one host is required. The scheme `courants` enables TLS.
+    ///
+    /// Unlike [`Options::new`], this also sets a [timeout](Options::timeout) of 30 seconds and an
+    /// [idle timeout](Options::idle_timeout) of 60 seconds.
+    pub fn from_url(url: &str) -> Result<Self, UrlError> {
+        let Url { address, is_tls, user, password, namespace } = Url::parse(url)?;
+        let options = Self::new(address);
+        if options.addresses.iter().any(|address| url::host_of(address).is_none()) {
+            return Err(UrlError::Address);
+        }
+        let login = match (user, password) {
+            (Some(user), Some(password)) => Some(Login::Password { user, password }),
+            (None, None) => None,
+            _ => return Err(UrlError::Credentials),
+        };
+        let options = Self { tls: is_tls.then(Tls::default), login, namespace, ..options };
+        Ok(options.timeout(Duration::from_secs(30)).idle_timeout(Duration::from_mins(1)))
+    }
+
+    /// Creates options from the URL in `COURANT_URL`, or for `127.0.0.1:7530` if it is not set.
+    pub fn from_env() -> Result<Self, UrlError> {
+        Self::from_url(&std::env::var_os("COURANT_URL").unwrap_or_default().to_string_lossy())
+    }
+
+    /// Creates options from a JSON file. See [`Config`] for its keys.
+    pub fn from_config(file: impl AsRef<Path>) -> Result<Self, ConfigError> {
+        Config::from_file(file).map(|config| config.options)
+    }
+
+    /// Returns the addresses as `HOST:PORT`, in the order in which they are tried.
+    pub fn addresses(&self) -> &[String] {
+        &self.addresses
     }
 
     /// Enables TLS. The broker's certificate must be valid for the host in the address.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
+        self
+    }
+
+    /// Enables TLS and authenticates with a client certificate. Both files are in PEM format, and
+    /// are read again for each connection, so they can be renewed while the client runs.
+    #[must_use]
+    pub fn client_certificate(
+        mut self,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Self {
+        self.tls.get_or_insert_default();
+        self.identity = Some(Identity { certificate: certificate.into(), key: key.into() });
         self
     }
 
@@ -121,8 +215,65 @@ impl Options {
         self
     }
 
-    /// Returns the JSON object for the CONNECT frame.
-    pub(crate) fn json(&self) -> Vec<u8> {
+    /// Makes the broker create a missing queue or topic when this client first uses it. That
+    /// requires the `configure` permission. A broker without this feature ignores the option.
+    #[must_use]
+    pub fn declare_on_first_use(mut self) -> Self {
+        self.declares = true;
+        self
+    }
+
+    /// Limits how long [`crate::Client::publish`] and the administration calls wait, including any
+    /// time without a connection.
+    #[must_use]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeouts.request = Some(timeout);
+        self
+    }
+
+    /// Sets how long [`crate::Client::connect`] keeps starting new attempts while a cluster has no
+    /// leader. The default is 30 seconds.
+    #[must_use]
+    pub fn leader_timeout(mut self, timeout: Duration) -> Self {
+        self.timeouts.leader = timeout;
+        self
+    }
+
+    /// Limits the time for opening a TCP connection to one address. The default is 10 seconds. The
+    /// login has another 10 seconds, because a cluster node may wait 5 seconds for a leader.
+    #[must_use]
+    pub fn dial_timeout(mut self, timeout: Duration) -> Self {
+        self.timeouts.dial = timeout;
+        self
+    }
+
+    /// Ends a connection on which nothing arrives for this long, even after a ping. The default is
+    /// 30 seconds.
+    #[must_use]
+    pub fn read_timeout(mut self, timeout: Duration) -> Self {
+        self.timeouts.read = timeout.clamp(READ_WITHIN_MIN, LEASE_MAX);
+        self
+    }
+
+    /// Ends a connection that accepts no data for this long. By default there is no such limit,
+    /// because the broker stops reading to apply backpressure.
+    #[must_use]
+    pub fn write_timeout(mut self, timeout: Duration) -> Self {
+        self.timeouts.write = Some(timeout.min(LEASE_MAX));
+        self
+    }
+
+    /// Makes the broker keep the connection open if this client is silent for up to this long, as
+    /// it is while its runtime is blocked. The limit is 12 hours.
+    #[must_use]
+    pub fn idle_timeout(mut self, timeout: Duration) -> Self {
+        self.timeouts.idle = Some(timeout.clamp(IDLE_MIN, LEASE_MAX));
+        self
+    }
+
+    /// Returns the JSON object for the CONNECT frame. `is_legacy` omits the fields that a broker
+    /// without the feature list rejects.
+    pub(crate) fn json(&self, is_legacy: bool) -> Vec<u8> {
         let mut object = Map::new();
         let mut set = |key: &str, value: &str| {
             object.insert(key.to_owned(), Value::from(value));
@@ -141,6 +292,23 @@ impl Options {
         if let Some(client_id) = &self.client_id {
             set("client_id", client_id);
         }
+        if !is_legacy {
+            object.insert("duplicates".to_owned(), true.into());
+            if self.declares {
+                object.insert("declare".to_owned(), true.into());
+            }
+            if let Some(idle) = self.timeouts.idle {
+                object.insert("idle_ms".to_owned(), milliseconds(idle).into());
+            }
+        }
         Value::Object(object).to_string().into_bytes()
+    }
+}
+
+impl FromStr for Options {
+    type Err = UrlError;
+
+    fn from_str(url: &str) -> Result<Self, UrlError> {
+        Self::from_url(url)
     }
 }

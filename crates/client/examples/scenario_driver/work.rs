@@ -1,0 +1,79 @@
+//! Runs a worker whose handler performs the actions of a scenario.
+
+use std::sync::Arc;
+
+use courant_client::{
+    Client, CodecError, FromJob, Job, JobError, NewMessage, Reject, Snooze, Worker, shutdown_signal,
+};
+use serde_json::{Value, json};
+
+use crate::failure::Failure;
+use crate::{count, destination, duration, message, set};
+
+/// A decoded message, as the `started` event reports it.
+struct Described(Value);
+
+impl FromJob for Described {
+    fn from_job(job: &Job) -> Result<Self, CodecError> {
+        message::describe(job).map(Self)
+    }
+}
+
+/// Reports that the handler's future was dropped while it slept.
+struct Sleeping {
+    is_over: bool,
+}
+
+impl Drop for Sleeping {
+    fn drop(&mut self) {
+        if !self.is_over {
+            println!("{}", json!({ "event": "cancelled" }));
+        }
+    }
+}
+
+pub(crate) async fn run(client: &Client, command: &Value) -> Result<(), Failure> {
+    let mut worker = client.worker(&destination(&command["from"])?);
+    worker = set(worker, command["subscriber"].as_str(), Worker::subscriber);
+    worker = set(worker, count(&command["concurrency"]), Worker::concurrency);
+    worker = set(worker, count(&command["buffer"]), Worker::buffer);
+    worker = set(worker, duration(&command["lease_ms"]), Worker::lease);
+    worker = set(worker, duration(&command["timeout_ms"]), Worker::timeout);
+    worker = set(worker, duration(&command["grace_ms"]), Worker::grace);
+    let actions = Arc::new(command["actions"].as_array().cloned().unwrap_or_default());
+    let client = client.clone();
+    let handler = async move |Described(message): Described, job: Job| {
+        println!("{}", json!({ "event": "started", "message": message }));
+        if let Some(action) = actions.get(usize::from(job.attempt()) - 1).or(actions.last()) {
+            perform(&client, &job, action).await?;
+        }
+        println!("{}", json!({ "event": "finished" }));
+        Ok(())
+    };
+    Ok(worker.until(shutdown_signal().map_err(Failure::config)?).run(handler).await?)
+}
+
+async fn perform(client: &Client, job: &Job, action: &Value) -> Result<(), JobError> {
+    if let Some(time) = duration(&action["sleep_ms"]) {
+        let mut sleeping = Sleeping { is_over: false };
+        tokio::time::sleep(time).await;
+        sleeping.is_over = true;
+        drop(sleeping);
+    }
+    if let Some(time) = duration(&action["block_ms"]) {
+        std::thread::sleep(time);
+    }
+    if let Some(to) = action["forward"].as_str() {
+        client.publish(&to.parse()?, NewMessage::text("forwarded")).await?;
+    }
+    if let Some(text) = action["reply"].as_str() {
+        job.reply(NewMessage::text(text)).await?;
+    }
+    if let Some(reason) = action["fail"].as_str() {
+        return Err(reason.into());
+    }
+    if let Some(reason) = action["reject"].as_str() {
+        return Err(Reject::new(reason).into());
+    }
+    duration(&action["snooze_ms"]).map_or(Ok(()), |time| Err(Snooze(time).into()))
+}

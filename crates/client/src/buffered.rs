@@ -1,0 +1,359 @@
+//! A publisher that queues messages in memory and sends them in the background.
+//!
+//! One task takes messages from the queue and passes them to a connection, but only while that
+//! connection can send. During an outage, the messages therefore stay in the queue, where
+//! [`WhenFull`] applies. One more task per connection collects the confirms.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+
+use crate::client::Client;
+use crate::connection::ticket::Ticket;
+use crate::destination::Destination;
+use crate::error::{ConnectError, PublishError};
+use crate::limits::{BUFFER_IN_FLIGHT_MAX, RATE_SLACK};
+use crate::new_message::NewMessage;
+use crate::publisher::Sent;
+use crate::trace;
+
+/// What a [`BufferedPublisher`] does with a new message when its queue is full.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WhenFull {
+    /// Wait until there is space.
+    #[default]
+    Block,
+    /// Drop the new message and count it.
+    DropNew,
+    /// Drop the oldest message that has not been sent yet, and count it.
+    DropOld,
+    /// Return [`EnqueueError::Full`].
+    Fail,
+}
+
+/// The reason that a [`BufferedPublisher`] did not accept a message.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum EnqueueError {
+    /// The queue is full, and the mode is [`WhenFull::Fail`].
+    #[error("the publisher's queue is full; try again later, or raise its queue size")]
+    Full,
+    /// The message is invalid.
+    #[error(transparent)]
+    Invalid(#[from] PublishError),
+}
+
+/// A message that a [`BufferedPublisher`] accepted and could not publish.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Failed {
+    /// The destination of the message.
+    pub to: Destination,
+    /// The message.
+    pub message: NewMessage,
+    /// The cause. It is [`PublishError::Unknown`] if the message has used up its retries.
+    pub error: PublishError,
+}
+
+/// The counters of a [`BufferedPublisher`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BufferStats {
+    /// The messages that are queued or waiting for their confirm.
+    pub pending: usize,
+    /// The messages that the broker has confirmed.
+    pub confirmed: u64,
+    /// The messages that were dropped because the queue was full.
+    pub dropped: u64,
+    /// The messages that were passed to [`BufferOptions::on_error`].
+    pub failed: u64,
+}
+
+/// The options of a [`BufferedPublisher`].
+#[derive(Clone)]
+pub struct BufferOptions {
+    pub(crate) queue_size: usize,
+    pub(crate) when_full: WhenFull,
+    rate: u32,
+    max_retries: u32,
+    connections: usize,
+    on_error: Arc<dyn Fn(Failed) + Send + Sync>,
+}
+
+impl Default for BufferOptions {
+    fn default() -> Self {
+        Self {
+            queue_size: 1000,
+            when_full: WhenFull::Block,
+            rate: 0,
+            max_retries: 3,
+            connections: 1,
+            on_error: Arc::new(drop),
+        }
+    }
+}
+
+impl fmt::Debug for BufferOptions {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("BufferOptions")
+            .field("queue_size", &self.queue_size)
+            .field("when_full", &self.when_full)
+            .field("rate", &self.rate)
+            .field("max_retries", &self.max_retries)
+            .field("connections", &self.connections)
+            .finish_non_exhaustive()
+    }
+}
+
+impl BufferOptions {
+    /// Returns the default options.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the maximum number of unconfirmed messages, sent or not. The default is 1,000.
+    #[must_use]
+    pub fn queue_size(mut self, messages: usize) -> Self {
+        self.queue_size = messages.max(1);
+        self
+    }
+
+    /// Sets what happens when the queue is full. The default is [`WhenFull::Block`].
+    #[must_use]
+    pub fn when_full(mut self, when_full: WhenFull) -> Self {
+        self.when_full = when_full;
+        self
+    }
+
+    /// Limits the number of messages that are sent per second. The default, 0, means no limit.
+    #[must_use]
+    pub fn rate(mut self, per_second: u32) -> Self {
+        self.rate = per_second;
+        self
+    }
+
+    /// Sets how often a message is resent after its connection was lost. The default is 3. Time
+    /// spent without a connection does not use up retries.
+    #[must_use]
+    pub fn max_retries(mut self, retries: u32) -> Self {
+        self.max_retries = retries;
+        self
+    }
+
+    /// Sets the number of connections, including the client's own. The default is 1. With more,
+    /// only messages with the same ordering key stay in order.
+    #[must_use]
+    pub fn connections(mut self, connections: usize) -> Self {
+        self.connections = connections.max(1);
+        self
+    }
+
+    /// Sets the function that receives each message that could not be published. It runs in a
+    /// background task and must not block.
+    #[must_use]
+    pub fn on_error(mut self, on_error: impl Fn(Failed) + Send + Sync + 'static) -> Self {
+        self.on_error = Arc::new(on_error);
+        self
+    }
+
+    fn in_flight_max(&self) -> usize {
+        // A sent message cannot be dropped, so part of the queue must remain unsent.
+        let is_halved = self.when_full == WhenFull::DropOld;
+        self.queue_size.div_ceil(if is_halved { 2 } else { 1 }).min(BUFFER_IN_FLIGHT_MAX)
+    }
+}
+
+/// A publisher that returns without waiting for the broker. See [`Client::buffered_publisher`].
+///
+/// If it is dropped, the queued messages are still sent for as long as the runtime runs. Call
+/// [`BufferedPublisher::close`] to wait for them.
+#[derive(Debug)]
+pub struct BufferedPublisher {
+    options: BufferOptions,
+    state: watch::Sender<State>,
+    /// The connections other than the client's own.
+    pool: Vec<Client>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    unsent: VecDeque<Entry>,
+    stats: BufferStats,
+    is_closed: bool,
+}
+
+#[derive(Debug)]
+struct Entry {
+    to: Destination,
+    message: NewMessage,
+}
+
+/// A connection, and the channel to the task that collects its confirms.
+struct Lane {
+    client: Client,
+    confirms: mpsc::Sender<(Entry, Result<Sent, PublishError>)>,
+}
+
+impl BufferedPublisher {
+    pub(crate) async fn start(
+        client: &Client,
+        options: BufferOptions,
+    ) -> Result<Self, ConnectError> {
+        let mut pool = Vec::new();
+        for _ in 1..options.connections {
+            pool.push(Client::connect(client.options().clone()).await?);
+        }
+        let state = watch::Sender::new(State::default());
+        let lane = |client: &Client| {
+            let (confirms, receiver) = mpsc::channel(options.in_flight_max());
+            tokio::spawn(collect(receiver, state.clone(), options.clone()));
+            Lane { client: client.clone(), confirms }
+        };
+        let lanes = std::iter::once(client).chain(&pool).map(lane).collect();
+        tokio::spawn(pump(lanes, state.clone(), options.clone()));
+        Ok(Self { options, state, pool })
+    }
+
+    /// Queues a message. This waits only if the queue is full and the mode is [`WhenFull::Block`].
+    pub async fn publish(
+        &self,
+        to: &Destination,
+        message: impl Into<NewMessage>,
+    ) -> Result<(), EnqueueError> {
+        let mut message = message.into();
+        trace::propagate(&mut message);
+        message.check()?;
+        let BufferOptions { queue_size, when_full, .. } = self.options;
+        let mut entry = Some(Entry { to: to.clone(), message });
+        loop {
+            self.state.send_if_modified(|state| {
+                if state.stats.pending < queue_size {
+                    state.stats.pending += 1;
+                    state.unsent.extend(entry.take());
+                    return true;
+                }
+                if matches!(when_full, WhenFull::DropNew | WhenFull::DropOld) {
+                    let new = entry.take();
+                    if when_full == WhenFull::DropOld && state.unsent.pop_front().is_some() {
+                        state.unsent.extend(new);
+                    }
+                    state.stats.dropped += 1;
+                }
+                false
+            });
+            if entry.is_none() {
+                return Ok(());
+            }
+            if when_full == WhenFull::Fail {
+                return Err(EnqueueError::Full);
+            }
+            until(&self.state, |state| state.stats.pending < queue_size).await;
+        }
+    }
+
+    /// Waits until no message is pending, and returns the counters. This waits for as long as the
+    /// broker is unavailable, so wrap it in a timeout if you need one.
+    pub async fn flush(&self) -> BufferStats {
+        until(&self.state, |state| state.stats.pending == 0).await;
+        self.stats()
+    }
+
+    /// Returns the counters.
+    pub fn stats(&self) -> BufferStats {
+        self.state.borrow().stats
+    }
+
+    /// Flushes, and then closes the publisher's additional connections. The client stays open.
+    pub async fn close(mut self) -> BufferStats {
+        let stats = self.flush().await;
+        for client in std::mem::take(&mut self.pool) {
+            client.close().await;
+        }
+        stats
+    }
+}
+
+impl Drop for BufferedPublisher {
+    fn drop(&mut self) {
+        self.state.send_modify(|state| state.is_closed = true);
+    }
+}
+
+async fn until(state: &watch::Sender<State>, condition: impl FnMut(&State) -> bool) {
+    // This cannot fail while the sender exists.
+    let _ = state.subscribe().wait_for(condition).await;
+}
+
+/// Passes the queued messages to the connections.
+async fn pump(lanes: Vec<Lane>, state: watch::Sender<State>, options: BufferOptions) {
+    let in_flight_max = options.in_flight_max();
+    let interval = Duration::from_secs(1).checked_div(options.rate);
+    let (hasher, mut due) = (RandomState::new(), Instant::now());
+    let lane_of = |entry: &Entry, turn: u64| {
+        let hash = entry.message.ordering_key_value().map_or(turn, |key| hasher.hash_one(key));
+        lanes.get(usize::try_from(hash % lanes.len() as u64).ok()?)
+    };
+    for turn in 0..u64::MAX {
+        until(&state, |state| match state.unsent.len() {
+            0 => state.is_closed,
+            unsent => state.stats.pending - unsent < in_flight_max,
+        })
+        .await;
+        let next = state.borrow().unsent.front().and_then(|entry| lane_of(entry, turn));
+        let Some(next) = next else { return };
+        next.client.until_writable().await;
+        if let Some(interval) = interval {
+            let now = Instant::now();
+            // Timers fire late, so the schedule may catch up a little, but never with a burst.
+            due = due.max(now.checked_sub(RATE_SLACK).unwrap_or(now));
+            if due > now {
+                sleep_until(due).await;
+            }
+            due += interval;
+        }
+        // The first message may have been dropped in the meantime, so its lane is chosen again.
+        let mut entry = None;
+        state.send_if_modified(|state| {
+            entry = state.unsent.pop_front();
+            false
+        });
+        let Some(entry) = entry else { continue };
+        let lane = lane_of(&entry, turn).unwrap_or(next);
+        let ticket = Arc::new(Ticket::new(options.max_retries));
+        let sent = lane.client.send_with(&entry.to, &entry.message, Some(ticket)).await;
+        if lane.confirms.send((entry, sent)).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Waits for the confirms of one connection, which arrive in order.
+async fn collect(
+    mut confirms: mpsc::Receiver<(Entry, Result<Sent, PublishError>)>,
+    state: watch::Sender<State>,
+    options: BufferOptions,
+) {
+    while let Some((Entry { to, message }, sent)) = confirms.recv().await {
+        let error = match sent {
+            Ok(sent) => sent.await.err(),
+            Err(error) => Some(error),
+        };
+        let has_failed = error.is_some();
+        if let Some(error) = error {
+            let report = || (options.on_error)(Failed { to, message, error });
+            // A panic in the application's function must not leave `flush` waiting forever.
+            let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(report));
+        }
+        state.send_modify(|state| {
+            state.stats.pending -= 1;
+            state.stats.failed += u64::from(has_failed);
+            state.stats.confirmed += u64::from(!has_failed);
+        });
+    }
+}

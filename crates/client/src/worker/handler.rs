@@ -1,0 +1,224 @@
+//! Handlers, their arguments and their results.
+
+use std::error::Error;
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+
+use crate::message::Message;
+use crate::payload::CodecError;
+
+/// A message that a [`Worker`](crate::Worker) is handling. It is cheap to clone.
+///
+/// The worker acknowledges the message according to the handler's result, so the handler should not
+/// call [`Message::ack`] or the related methods.
+#[derive(Clone, Debug)]
+pub struct Job(Arc<State>);
+
+#[derive(Debug)]
+struct State {
+    message: Message,
+    is_cancelled: AtomicBool,
+}
+
+impl Job {
+    pub(super) fn new(message: Message) -> Self {
+        Self(Arc::new(State { message, is_cancelled: AtomicBool::new(false) }))
+    }
+
+    /// Returns true if the worker has canceled the handler, after losing the lease, after a timeout
+    /// or during shutdown.
+    ///
+    /// The worker cancels a handler by dropping its future. That does not stop work on another
+    /// thread, such as `spawn_blocking`, which should check this method.
+    pub fn is_cancelled(&self) -> bool {
+        self.0.is_cancelled.load(Ordering::Acquire)
+    }
+
+    pub(super) fn cancel(&self) {
+        self.0.is_cancelled.store(true, Ordering::Release);
+    }
+}
+
+impl Deref for Job {
+    type Target = Message;
+
+    fn deref(&self) -> &Message {
+        &self.0.message
+    }
+}
+
+/// An error that rejects the message. It is not retried, but dead-lettered or else discarded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Reject(String);
+
+impl Reject {
+    /// Creates the error. The reason appears in the dead letter.
+    pub fn new(reason: impl fmt::Display) -> Self {
+        Self(reason.to_string())
+    }
+}
+
+/// An error that postpones the message by the given time, without counting a failed attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("snoozed for {0:?}")]
+pub struct Snooze(pub Duration);
+
+/// The error of a handler. Any error converts into it, so a handler can use `?` on everything.
+///
+/// The message is nacked with the error as the reason, and is retried later. [`Reject`] and
+/// [`Snooze`] change that, also if they are the source of another error.
+#[derive(Debug)]
+pub struct JobError(pub(super) Failure);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    Retry(String),
+    Reject(String),
+    Snooze(Duration),
+}
+
+impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for JobError {
+    fn from(error: E) -> Self {
+        let error: Box<dyn Error + Send + Sync> = error.into();
+        let mut next: Option<&(dyn Error + 'static)> = Some(&*error);
+        let mut causes = Vec::new();
+        while let Some(cause) = next {
+            if let Some(Snooze(time)) = cause.downcast_ref() {
+                return Self(Failure::Snooze(*time));
+            }
+            causes.push(cause.to_string());
+            if cause.is::<Reject>() {
+                return Self(Failure::Reject(causes.join(": ")));
+            }
+            next = cause.source();
+        }
+        Self(Failure::Retry(causes.join(": ")))
+    }
+}
+
+impl fmt::Display for JobError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Failure::Retry(reason) | Failure::Reject(reason) => formatter.write_str(reason),
+            Failure::Snooze(time) => fmt::Display::fmt(&Snooze(*time), formatter),
+        }
+    }
+}
+
+/// A type that a handler can take as an argument. Implement it to add a codec.
+pub trait FromJob: Sized {
+    /// Extracts the argument. After an error, the message is rejected and the handler does not run.
+    fn from_job(job: &Job) -> Result<Self, CodecError>;
+}
+
+/// A payload that is decoded as JSON.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Json<T>(pub T);
+
+/// A payload that is decoded as `MessagePack`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MsgPack<T>(pub T);
+
+/// A payload that is decoded according to its content type. See [`Message::data`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Data<T>(pub T);
+
+impl<T: DeserializeOwned> FromJob for Json<T> {
+    fn from_job(job: &Job) -> Result<Self, CodecError> {
+        job.json().map(Self)
+    }
+}
+
+impl<T: DeserializeOwned> FromJob for MsgPack<T> {
+    fn from_job(job: &Job) -> Result<Self, CodecError> {
+        job.msgpack().map(Self)
+    }
+}
+
+impl<T: DeserializeOwned> FromJob for Data<T> {
+    fn from_job(job: &Job) -> Result<Self, CodecError> {
+        job.data().map(Self)
+    }
+}
+
+impl FromJob for String {
+    fn from_job(job: &Job) -> Result<Self, CodecError> {
+        job.text().map(str::to_owned)
+    }
+}
+
+impl FromJob for Bytes {
+    fn from_job(job: &Job) -> Result<Self, CodecError> {
+        Ok(job.payload().clone())
+    }
+}
+
+impl FromJob for Job {
+    fn from_job(job: &Job) -> Result<Self, CodecError> {
+        Ok(job.clone())
+    }
+}
+
+/// Handles the messages of a [`Worker`](crate::Worker).
+///
+/// Every async function or closure is a handler if it takes one or two [`FromJob`] arguments and
+/// returns `Result<(), JobError>`. A struct can implement `Handler<()>` instead. The worker clones
+/// the handler for each message, so keep large state in an [`Arc`].
+pub trait Handler<Arguments = ()>: Clone + Send + 'static {
+    /// Handles one message.
+    fn handle(self, job: Job) -> impl Future<Output = Result<(), JobError>> + Send;
+}
+
+impl<F, Fut, A> Handler<(A,)> for F
+where
+    F: FnOnce(A) -> Fut + Clone + Send + 'static,
+    Fut: Future<Output = Result<(), JobError>> + Send,
+    A: FromJob + Send,
+{
+    async fn handle(self, job: Job) -> Result<(), JobError> {
+        let argument = extract::<A>(&job)?;
+        self(argument).await
+    }
+}
+
+impl<F, Fut, A, B> Handler<(A, B)> for F
+where
+    F: FnOnce(A, B) -> Fut + Clone + Send + 'static,
+    Fut: Future<Output = Result<(), JobError>> + Send,
+    A: FromJob + Send,
+    B: FromJob + Send,
+{
+    async fn handle(self, job: Job) -> Result<(), JobError> {
+        let (first, second) = (extract::<A>(&job)?, extract::<B>(&job)?);
+        self(first, second).await
+    }
+}
+
+fn extract<T: FromJob>(job: &Job) -> Result<T, Reject> {
+    T::from_job(job).map_err(Reject::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("cannot ship")]
+    struct Wrapped<E: Error + 'static>(#[source] E);
+
+    #[test]
+    fn the_chain_of_sources_decides_the_outcome() {
+        let minute = Duration::from_mins(1);
+        assert_eq!(JobError::from("no stock").0, Failure::Retry("no stock".to_owned()));
+        assert_eq!(JobError::from(Wrapped(Snooze(minute))).0, Failure::Snooze(minute));
+        let rejected = JobError::from(Wrapped(Reject::new("no address")));
+        assert_eq!(rejected.0, Failure::Reject("cannot ship: no address".to_owned()));
+    }
+}

@@ -1,0 +1,275 @@
+//! The worker, which runs a handler for each message and acknowledges it according to the result.
+//!
+//! This file has the options and the life cycle. `pool` runs the handlers and keeps their leases.
+
+mod handler;
+mod pool;
+
+use std::fmt;
+use std::future::{pending, poll_fn};
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+pub use self::handler::{Data, FromJob, Handler, Job, JobError, Json, MsgPack, Reject, Snooze};
+use self::pool::Pool;
+use crate::client::Client;
+use crate::destination::Destination;
+use crate::error::{EndOfSubscription, RequestError};
+use crate::limits::{LEASE_MAX, LEASE_MIN, PREFETCH_MAX, SHUTDOWN_STEP_WITHIN, milliseconds};
+use crate::message::Message;
+use crate::subscription::{Mode, Subscribe, Subscription};
+
+/// The reason that a [`Worker`] stopped before it was told to.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum WorkerError {
+    /// The worker has no queue or topic to consume from.
+    #[error("the worker has no source; give it at least one queue or topic")]
+    NoSource,
+    /// The broker did not accept a subscription.
+    #[error("cannot subscribe: {0}")]
+    Subscribe(RequestError),
+    /// A subscription ended, for example because its queue was deleted.
+    #[error("the worker stopped: {0}")]
+    Ended(EndOfSubscription),
+}
+
+/// Runs a [`Handler`] for each message of a queue or topic. See [`Client::worker`].
+///
+/// | The handler | The message is |
+/// | --- | --- |
+/// | Returns `Ok` | Acked |
+/// | Returns an error, panics or times out | Nacked with the error as the reason, and retried |
+/// | Returns [`Reject`], or its payload cannot be decoded | Rejected |
+/// | Returns [`Snooze`] | Redelivered later, without counting a failed attempt |
+///
+/// The worker extends the leases of its messages, so a handler can take as long as it needs. If a
+/// lease or the connection is lost, the broker redelivers the message and the worker cancels the
+/// handler by dropping its future. Each handler runs in its own task, and must use
+/// [`tokio::task::spawn_blocking`] for work that blocks.
+#[must_use = "a worker does nothing until it runs"]
+pub struct Worker {
+    client: Client,
+    sources: Vec<Destination>,
+    mode: Mode,
+    settings: Settings,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Settings {
+    concurrency: usize,
+    buffer: usize,
+    lease: Duration,
+    timeout: Duration,
+    grace: Duration,
+    backoff_min: Duration,
+    backoff_max: Duration,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            concurrency: 1,
+            buffer: 0,
+            lease: Duration::from_mins(1),
+            timeout: Duration::from_mins(30),
+            grace: Duration::from_secs(25),
+            backoff_min: Duration::from_secs(1),
+            backoff_max: Duration::from_mins(5),
+        }
+    }
+}
+
+impl fmt::Debug for Worker {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("Worker")
+            .field("sources", &self.sources)
+            .field("settings", &self.settings)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Worker {
+    pub(crate) fn new(client: Client, sources: Vec<Destination>) -> Self {
+        let (mode, settings) = (Mode::Session, Settings::default());
+        Self { client, sources, mode, settings, stop: Box::pin(pending()) }
+    }
+
+    /// Consumes topics as the durable subscriber with this name, which keeps collecting messages
+    /// while no worker runs. Workers with the same name share the messages.
+    pub fn subscriber(mut self, name: impl Into<String>) -> Self {
+        self.mode = Mode::Durable(name.into());
+        self
+    }
+
+    /// Sets the maximum number of handlers that run at a time. The default is 1.
+    pub fn concurrency(mut self, handlers: usize) -> Self {
+        self.settings.concurrency = handlers.max(1);
+        self
+    }
+
+    /// Sets the number of messages that wait for a free handler. The default is 0. The prefetch
+    /// limit of each source is the concurrency plus this number.
+    pub fn buffer(mut self, messages: usize) -> Self {
+        self.settings.buffer = messages;
+        self
+    }
+
+    /// Sets how long the broker waits for a worker that hangs before it redelivers its messages.
+    /// The default is 60 seconds, and the range is 100 milliseconds to 12 hours.
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.settings.lease = lease.clamp(LEASE_MIN, LEASE_MAX);
+        self
+    }
+
+    /// Sets how long a handler may run before it is canceled and fails. The default is 30 minutes.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.settings.timeout = timeout;
+        self
+    }
+
+    /// Sets how long a shutdown waits for running handlers. The default is 25 seconds.
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.settings.grace = grace;
+        self
+    }
+
+    /// Sets the retry delay for queues without a `retry_delay` setting. It starts at `min` and
+    /// doubles up to `max`, with jitter. The default is 1 second to 5 minutes.
+    pub fn backoff(mut self, min: Duration, max: Duration) -> Self {
+        (self.settings.backoff_min, self.settings.backoff_max) = (min, max);
+        self
+    }
+
+    /// Shuts the worker down when `stop` completes. See also [`shutdown_signal`].
+    ///
+    /// The worker unsubscribes, returns the messages that it has not started, and waits for the
+    /// running handlers. After the grace period, it cancels them and returns their messages too.
+    pub fn until(mut self, stop: impl Future + Send + 'static) -> Self {
+        self.stop = Box::pin(async move {
+            stop.await;
+        });
+        self
+    }
+
+    /// Runs the worker until it has shut down. It keeps running while the client reconnects.
+    ///
+    /// If you drop this future, the handlers are canceled, and their messages are redelivered when
+    /// their leases expire or the client closes.
+    pub async fn run<A: 'static>(self, handler: impl Handler<A>) -> Result<(), WorkerError> {
+        let Self { client, sources, mode, settings, mut stop } = self;
+        let mut subscriptions = tokio::select! {
+            subscribed = subscribe(&client, sources, mode, settings) => subscribed?,
+            () = &mut stop => return Ok(()),
+        };
+        let mut pool = Pool::new(client.clone(), settings);
+        let result = loop {
+            pool.start_waiting(&handler);
+            tokio::select! {
+                biased;
+                () = &mut stop => break Ok(()),
+                event = pool.next_event() => pool.apply(event).await,
+                message = next_message(&mut subscriptions) => match message {
+                    Ok(message) => pool.add(message),
+                    Err(end) => break Err(WorkerError::Ended(end)),
+                },
+            }
+        };
+        shut_down(&client, subscriptions, pool, settings.grace).await;
+        result
+    }
+}
+
+async fn subscribe(
+    client: &Client,
+    sources: Vec<Destination>,
+    mode: Mode,
+    settings: Settings,
+) -> Result<Vec<Subscription>, WorkerError> {
+    if sources.is_empty() {
+        return Err(WorkerError::NoSource);
+    }
+    let prefetch = u32::try_from(settings.concurrency.saturating_add(settings.buffer));
+    let mut subscriptions = Vec::new();
+    for source in sources {
+        let mode = if source.is_queue() { Mode::Session } else { mode.clone() };
+        let subscribe = Subscribe::new(source)
+            .mode(mode)
+            .credit(prefetch.unwrap_or(PREFETCH_MAX).min(PREFETCH_MAX))
+            .visibility_ms(milliseconds(settings.lease));
+        subscriptions.push(client.subscribe(subscribe).await.map_err(WorkerError::Subscribe)?);
+    }
+    Ok(subscriptions)
+}
+
+/// Waits for a message from any subscription. Their prefetch limits keep one from starving another.
+async fn next_message(subscriptions: &mut [Subscription]) -> Result<Message, EndOfSubscription> {
+    poll_fn(|context| {
+        let mut polls = subscriptions.iter_mut().map(|it| it.poll_message(context));
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    })
+    .await
+}
+
+async fn shut_down(
+    client: &Client,
+    mut subscriptions: Vec<Subscription>,
+    mut pool: Pool,
+    grace: Duration,
+) {
+    let mut grace = pin!(sleep(grace));
+    // A subscription also ends with its connection, so an error or a timeout changes nothing.
+    if client.current_status().is_connected {
+        let unsubscribe = async {
+            for subscription in &mut subscriptions {
+                let _ = subscription.end().await;
+            }
+        };
+        let _ = timeout(SHUTDOWN_STEP_WITHIN, unsubscribe).await;
+    }
+    drop(subscriptions);
+    pool.return_waiting().await;
+    while !pool.is_idle() {
+        tokio::select! {
+            biased;
+            event = pool.next_event() => pool.apply(event).await,
+            () = &mut grace => break,
+        }
+    }
+    pool.return_running().await;
+    // The process may exit next, so wait until the broker has received the acks.
+    if client.current_status().is_connected {
+        let _ = timeout(SHUTDOWN_STEP_WITHIN, client.ping()).await;
+    }
+}
+
+/// Returns a future for [`Worker::until`] that completes on SIGTERM or Ctrl-C.
+///
+/// From this call on, those signals no longer end the process. This function must be called within
+/// a Tokio runtime.
+#[cfg(unix)]
+pub fn shutdown_signal() -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
+    use tokio::signal::unix::{SignalKind, signal};
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
+}
+
+/// Returns a future for [`Worker::until`] that completes on Ctrl-C.
+#[cfg(windows)]
+pub fn shutdown_signal() -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
+    let mut interrupt = tokio::signal::windows::ctrl_c()?;
+    Ok(async move {
+        interrupt.recv().await;
+    })
+}

@@ -1,0 +1,127 @@
+//! The parts of the Rust client that `sdk/scenarios.json` does not cover, and lists of addresses in
+//! the CLI.
+
+use std::process::Command;
+use std::time::Duration;
+
+use courant_client::admin::{Answer, Backoff, Collection, ExchangeKind, List, Overflow, Request};
+use courant_client::testing::TestBroker;
+use courant_client::{
+    Bytes, Client, Data, Destination, Job, Json, NewMessage, QueueSettings, WorkerError,
+};
+use courant_e2e::{binary, cli};
+use tokio::sync::mpsc;
+
+fn start() -> TestBroker {
+    TestBroker::start_program(binary::path().unwrap()).unwrap()
+}
+
+fn with_client(test: impl AsyncFnOnce(Client)) {
+    let broker = start();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let test = test(broker.connect().await.unwrap());
+        tokio::time::timeout(Duration::from_secs(30), test).await.unwrap();
+    });
+}
+
+#[test]
+fn a_panic_is_a_failed_attempt_with_its_message_as_the_reason() {
+    with_client(async |client| {
+        let jobs =
+            client.declare_queue("jobs", QueueSettings::new().max_attempts(2)).await.unwrap();
+        client.publish(&jobs, NewMessage::json(&7).unwrap()).await.unwrap();
+        let soon = Duration::from_millis(1);
+        let worker = client.worker(&jobs).backoff(soon, soon);
+        let worker = tokio::spawn(worker.run(async |Json(number): Json<u32>, job: Job| {
+            panic!("cannot handle {number} in attempt {}", job.attempt());
+        }));
+        let dead = Destination::queue("jobs/dead").unwrap();
+        let mut dead = client.subscribe(courant_client::Subscribe::new(dead)).await.unwrap();
+        let letter = dead.next().await.unwrap();
+        let reason = "the handler panicked: cannot handle 7 in attempt 2";
+        assert_eq!(letter.text_header("dead-letter-error"), Some(reason));
+
+        client.delete(&jobs).await.unwrap();
+        assert!(matches!(worker.await.unwrap(), Err(WorkerError::Ended(_))));
+    });
+}
+
+#[test]
+fn one_worker_handles_several_topics_in_any_codec() {
+    with_client(async |client| {
+        let topics = ["a", "b"].map(|name| Destination::topic(name).unwrap());
+        for topic in &topics {
+            client.declare_topic(topic.name()).await.unwrap();
+            client.declare_subscriber(topic.name(), "audit", QueueSettings::new()).await.unwrap();
+        }
+        client.publish(&topics[0], NewMessage::msgpack("packed").unwrap()).await.unwrap();
+        client.publish(&topics[1], NewMessage::text("plain")).await.unwrap();
+        client.publish(&topics[1], r#""untyped""#).await.unwrap();
+        let (seen, mut received) = mpsc::channel(3);
+        let stop = async move {
+            let mut texts = Vec::new();
+            for _ in 0..3 {
+                texts.extend(received.recv().await);
+            }
+            texts.sort();
+            assert_eq!(texts, ["packed", "plain", "untyped"]);
+        };
+        let worker = client.worker_for(topics).subscriber("audit").until(stop);
+        let handler = async move |Data(text): Data<String>| Ok(seen.send(text).await?);
+        worker.run(handler).await.unwrap();
+        let queues = client.queues().await.unwrap();
+        assert!(queues.len() == 2 && queues.iter().all(|it| it.ready + it.open == 0), "{queues:?}");
+
+        let nothing = client.worker_for([]).run(async |_: Bytes| Ok(())).await;
+        assert_eq!(nothing, Err(WorkerError::NoSource));
+    });
+}
+
+#[test]
+fn the_typed_calls_reach_the_broker() {
+    with_client(async |client| {
+        let dead = client.declare_queue("", QueueSettings::new()).await.unwrap();
+        let settings = QueueSettings::new()
+            .overflow(Overflow::DropOldest)
+            .retry_delay(Duration::from_secs(2))
+            .retry_backoff(Backoff::Exponential)
+            .dead_letter(&dead);
+        let errors = client.declare_queue("errors", settings).await.unwrap();
+        client.change_queue("errors", QueueSettings::new().max_length(1)).await.unwrap();
+        let logs = client.declare_exchange("logs", ExchangeKind::Direct).await.unwrap();
+        let logs = logs.with_key(b"error").unwrap();
+        client.bind(&logs, &errors).await.unwrap();
+        assert!(client.bindings().await.unwrap().iter().any(|it| it.to == "queue:errors"));
+        assert!(client.exchanges().await.unwrap().iter().any(|it| it.name == "logs"));
+        assert_eq!(client.publish(&logs, "a").await.unwrap().queues, 1);
+        assert!(!client.explain(&logs).await.unwrap().is_empty());
+        client.unbind(&logs, &errors).await.unwrap();
+        assert_eq!(client.publish(&logs, "b").await.unwrap().queues, 0);
+        assert_eq!(client.queue("errors").await.unwrap().ready, 1);
+        assert!(client.stats().await.unwrap().get("published").is_some());
+        let list = Request::List(List { what: Collection::Namespaces, ..List::default() });
+        assert!(matches!(client.admin(list).await, Ok(Answer::Namespaces(_))));
+    });
+}
+
+#[test]
+fn the_cli_tries_each_address() {
+    let broker = start();
+    // A socket that is bound and does not listen rejects connections, and keeps its port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let (down, up) = (socket.local_addr().unwrap(), broker.address());
+    let run = |arguments: &str, url: &str| {
+        let mut command = Command::new(binary::path().unwrap());
+        command.args(arguments.split(' ')).env_remove("COURANT_ADDR").env("COURANT_URL", url);
+        cli::start_command(command).unwrap().end().unwrap()
+    };
+    run(&format!("pub q one --declare --addr {down},{up}"), "not a URL").success().unwrap();
+    let received = run("sub q -n 1", &format!("courant://{down},{up}/%2F")).success().unwrap();
+    assert_eq!(received, "one\n");
+
+    let failed = run("ls queues", &format!("{down},{down}")).stderr;
+    assert!(failed.contains(&format!("cannot connect to any of {down}, {down}: no ")), "{failed}");
+    let invalid = run("ls queues", "courant://app:secret@a,,b").stderr;
+    assert!(invalid.contains("in COURANT_URL") && !invalid.contains("secret"), "{invalid}");
+}
