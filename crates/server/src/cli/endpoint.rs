@@ -2,21 +2,28 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::builder::FalseyValueParser;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, FromArgMatches};
-use courant_client::{Login, Options, Tls, TlsError};
+use courant_client::{Login, Options, Tls, TlsError, Url, UrlError};
 use courant_wire::text;
 use rustls::ClientConfig;
 
 use crate::cli::destination::{Escaped, parse_name_of};
-use crate::cli::url::Url;
 use crate::config::Environment;
 use crate::shell;
 
 /// The heading of the connection options in help.
 pub(crate) const HEADING: &str = "Connection";
+
+/// The variable that the SDKs read. It applies if neither `--addr` nor `COURANT_ADDR` is set.
+const URL_VARIABLE: &str = "COURANT_URL";
+
+/// A node waits five seconds for a leader, and a command reports its error without trying again.
+/// Only a leader change during the login, which fails sooner, leads to another attempt.
+const LEADER_WITHIN: Duration = Duration::from_secs(4);
 
 /// Replaces an address that cannot be parsed, because it might contain a password.
 const ADDRESS_INVALID: &str = "[invalid]";
@@ -29,7 +36,7 @@ struct ConnectionFlags {
     #[arg(default_value = ADDRESS_DEFAULT)]
     #[arg(
         help = "Broker address: HOST, HOST:PORT or courant://USER:PASSWORD@HOST:PORT/NAMESPACE. \
-                  Use courants:// for TLS"
+                  Use courants:// for TLS. Separate the nodes of a cluster with commas"
     )]
     addr: String,
 
@@ -67,13 +74,16 @@ struct ConnectionFlags {
 /// A broker and the credentials for it.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
-    /// `HOST` or `HOST:PORT`. It never contains credentials, so it is safe to print.
+    /// `HOST` or `HOST:PORT`, or several of them separated by commas. It never contains
+    /// credentials, so it is safe to print.
     pub(crate) addr: String,
     /// Why the address is invalid. This is reported only when a command needs the address.
-    addr_error: Option<String>,
+    addr_error: Option<UrlError>,
     addr_source: Option<ValueSource>,
+    /// The flag or variable that the address came from.
+    addr_option: &'static str,
     namespace: String,
-    /// The namespace of a URL in `COURANT_ADDR`, which a suggested command would inherit.
+    /// The namespace of a URL in the environment, which a suggested command would inherit.
     url_namespace: Option<String>,
     user: Option<String>,
     password: Option<String>,
@@ -87,11 +97,18 @@ impl FromArgMatches for Endpoint {
     /// separate option overrides a URL from the same source.
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let flags = ConnectionFlags::from_arg_matches(matches)?;
-        let (url, addr_error) = match Url::parse(&flags.addr) {
+        let (addr, addr_source, addr_option) = match (matches.value_source("addr"), url_variable())
+        {
+            (Some(ValueSource::DefaultValue), Some(url)) => {
+                (url, Some(ValueSource::EnvVariable), URL_VARIABLE)
+            }
+            (source @ Some(ValueSource::EnvVariable), _) => (flags.addr, source, "COURANT_ADDR"),
+            (source, _) => (flags.addr, source, "--addr"),
+        };
+        let (url, addr_error) = match Url::parse(&addr) {
             Ok(url) => (url, None),
             Err(why) => (Url { address: ADDRESS_INVALID.to_owned(), ..Url::default() }, Some(why)),
         };
-        let addr_source = matches.value_source("addr");
         let overrides = |id: &str| matches.value_source(id) >= addr_source;
         let choose = |id: &str, flag: Option<String>, in_url: Option<String>| {
             if overrides(id) { flag.or(in_url) } else { in_url.or(flag) }
@@ -104,6 +121,7 @@ impl FromArgMatches for Endpoint {
             addr: url.address,
             addr_error,
             addr_source,
+            addr_option,
             namespace: namespace.unwrap_or_default(),
             url_namespace: url.namespace.filter(|_| addr_source == Some(ValueSource::EnvVariable)),
             user,
@@ -177,8 +195,8 @@ impl Endpoint {
         let environment = Environment::read();
         let inherited = |name: &str| environment.get(name).filter(|value| !value.is_empty());
         let mut flags = Vec::new();
-        let is_other =
-            inherited("COURANT_ADDR").map_or(self.addr != ADDRESS_DEFAULT, |it| *it != *self.addr);
+        let inherited_addr = inherited("COURANT_ADDR").or_else(|| inherited(URL_VARIABLE));
+        let is_other = inherited_addr.map_or(self.addr != ADDRESS_DEFAULT, |it| *it != *self.addr);
         if is_other && self.addr_source == Some(ValueSource::CommandLine) {
             flags.push(format!(" --addr {}", shell::word(&self.addr)));
         }
@@ -192,9 +210,15 @@ impl Endpoint {
         flags.concat()
     }
 
-    /// Returns the client options for connecting to `address` and logging in.
-    pub(crate) fn options(&self, address: &str, client_id: &str) -> anyhow::Result<Options> {
-        let mut options = Options::new(address).client_id(client_id).namespace(&self.namespace);
+    /// Returns the addresses as `HOST:PORT`, in the order in which they are tried.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        Options::new(&self.addr).addresses().to_vec()
+    }
+
+    /// Returns the client options for connecting and logging in.
+    pub(crate) fn options(&self, client_id: &str) -> anyhow::Result<Options> {
+        let mut options = Options::new(&self.addr).client_id(client_id).namespace(&self.namespace);
+        options = options.leader_timeout(LEADER_WITHIN);
         if self.is_tls() {
             options = options.tls(Tls { ca: self.ca.clone() });
         }
@@ -234,9 +258,7 @@ impl Endpoint {
     /// Returns the credentials. A token takes precedence over a user name and password.
     fn credentials(&self) -> anyhow::Result<Option<Login>> {
         if let Some(why) = &self.addr_error {
-            let is_inherited = self.addr_source == Some(ValueSource::EnvVariable);
-            let option = if is_inherited { "COURANT_ADDR" } else { "--addr" };
-            anyhow::bail!("invalid address in {option}: {why}");
+            anyhow::bail!("invalid address in {}: {why}", self.addr_option);
         }
         Ok(match (&self.token, &self.user, &self.password) {
             (Some(token), _, _) => Some(Login::Token(token.clone())),
@@ -256,14 +278,19 @@ impl Endpoint {
     }
 }
 
+fn url_variable() -> Option<String> {
+    let url = Environment::read().get(URL_VARIABLE)?.to_string_lossy().into_owned();
+    (!url.is_empty()).then_some(url)
+}
+
 /// Where the address of an [`Endpoint`] was set, or `None` if it is the default.
 #[derive(Debug)]
 pub(crate) struct AddressGiven(pub(crate) Option<ValueSource>);
 
 impl FromArgMatches for AddressGiven {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let source = matches.value_source("addr");
-        Ok(Self(source.filter(|source| *source != ValueSource::DefaultValue)))
+        let source = matches.value_source("addr").filter(|it| *it != ValueSource::DefaultValue);
+        Ok(Self(source.or_else(|| url_variable().map(|_| ValueSource::EnvVariable))))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -20,7 +20,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::cli::endpoint::{AddressGiven, Endpoint};
 use crate::cli::folder_report::print;
-use crate::cli::session::with_port;
 use crate::clock;
 use crate::quantity::{parse_bytes, time};
 use crate::shell;
@@ -364,7 +363,11 @@ impl Bench {
 
     /// The way to the broker, and the broker if it is one of its own.
     fn way(&self) -> anyhow::Result<(Way, Option<OwnBroker>)> {
-        let address = with_port(&self.endpoint.addr);
+        let addresses = self.endpoint.addresses();
+        let is_reachable = |address: &&String| std::net::TcpStream::connect(address).is_ok();
+        // A single address is not probed, and its error is reported later.
+        let reachable = addresses.iter().filter(|_| addresses.len() > 1).find(is_reachable);
+        let address = reachable.or(addresses.first()).cloned().unwrap_or_default();
         let is_there = || std::net::TcpStream::connect(&address).is_ok();
         if self.data.is_none() && (self.address_given.0.is_some() || is_there()) {
             return Ok((Way::of(&self.endpoint, address)?, None));

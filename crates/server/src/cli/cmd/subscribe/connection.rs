@@ -5,7 +5,7 @@ use std::future::Future;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use courant_client::{Event, Events, Retry};
+use courant_client::{Client, Event, Events, Retry};
 use tokio::time::timeout;
 
 use crate::cli::folder_report::plural;
@@ -19,10 +19,14 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) events: Events,
+    pub(super) client: Client,
+    /// The address of the latest connection that was reported.
     pub(super) address: String,
     /// What to know about messages that are published while there is no connection.
     pub(super) meanwhile: &'static str,
     pub(super) is_up: bool,
+    /// The current outage has been explained by a missing leader.
+    pub(super) has_reported_no_leader: bool,
     /// How often it was lost.
     pub(super) losses: u64,
     /// The number of acks, nacks and rejects that failed.
@@ -68,8 +72,20 @@ impl Connection {
                 print_note(&format!("lost the connection to {address} ({cause}). Reconnecting"));
             }
             Event::Connected => {
-                self.is_up = true;
-                print_note(&format!("reconnected{}", self.meanwhile));
+                (self.is_up, self.has_reported_no_leader) = (true, false);
+                let before = std::mem::replace(&mut self.address, self.client.address().to_owned());
+                let to = if before == self.address {
+                    String::new()
+                } else {
+                    format!(" to {}", self.address)
+                };
+                print_note(&format!("reconnected{to}{}", self.meanwhile));
+            }
+            Event::Refused(refusal)
+                if refusal.name == "no-leader" && !self.has_reported_no_leader =>
+            {
+                self.has_reported_no_leader = true;
+                print_note(&format!("still reconnecting: {}", refusal.sentence));
             }
             Event::Refused(refusal) if !self.is_up && refusal.retry == Retry::Later => {}
             Event::Refused(refusal) if !self.is_up => return Err(Refused::of(refusal)),

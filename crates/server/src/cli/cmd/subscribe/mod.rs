@@ -162,9 +162,11 @@ impl Subscribe {
         let session = Session::open_with(&self.endpoint, "courant sub", |options| options).await?;
         let connection = Connection {
             events: session.client.events(),
+            client: session.client.clone(),
             address: session.address.clone(),
             meanwhile: self.meanwhile(),
             is_up: true,
+            has_reported_no_leader: false,
             losses: 0,
             failures: 0,
         };
