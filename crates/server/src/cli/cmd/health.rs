@@ -7,21 +7,25 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use clap::parser::ValueSource;
-use courant_wire::text::Line;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::cli::endpoint::{AddressGiven, Endpoint};
 use crate::cli::folder_report::print;
+use crate::cli::http::{HTTP_HELP, Nodes};
 use crate::cli::refused::Refused;
-use crate::cli::session::{Session, with_port};
+use crate::cli::session::Session;
 use crate::config::{Address, Config, Origin, Sources};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// A cluster node waits five seconds for a leader before it rejects a login.
+const LOGIN_WITHIN: Duration = Duration::from_secs(8);
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// The numbers of the errors about logins and permissions.
 const ACCESS_ERRORS: std::ops::Range<u16> = 300..400;
+/// The number of the error with which a cluster node reports that there is no leader.
+const NO_LEADER: u16 = 704;
 
 const HELP: &str = "\
 By default, this command finds the HTTP listener of the local broker in the
@@ -30,6 +34,8 @@ configuration and the environment, and requests /readyz. That needs no login.
 If --addr or COURANT_ADDR names another broker, the command checks that broker
 over the native protocol. It then needs a login, except with --live. --config
 takes precedence over COURANT_ADDR.
+
+--cluster and --http always use HTTP, and need no login.
 
 Exit codes:
   0  The broker is healthy
@@ -47,6 +53,13 @@ pub(crate) struct Health {
     /// Check liveness (/livez), which fails if the broker needs a restart but not during an alarm
     #[arg(long)]
     live: bool,
+
+    /// Check that a cluster node has caught up and reaches the leader (/readyz/cluster)
+    #[arg(long, conflicts_with = "live")]
+    cluster: bool,
+
+    #[arg(long, value_name = "ADDR", help = HTTP_HELP)]
+    http: Option<String>,
 
     #[command(flatten)]
     address_given: AddressGiven,
@@ -71,7 +84,9 @@ impl Health {
             }
             _ => false,
         };
-        let problems = if is_addressed {
+        let problems = if self.http.is_some() || is_addressed && self.cluster {
+            self.check_remote()?
+        } else if is_addressed {
             self.check_native().await?
         } else {
             self.check_http(&sources).await?
@@ -85,7 +100,9 @@ impl Health {
     /// Returns true if `COURANT_ADDR` is the configured broker, which can be checked without a
     /// login. For a local address, an explicit `COURANT_HTTP_ADDRESS` also identifies the broker.
     fn is_address_of(&self, config: &Config) -> bool {
-        let Some(address) = Address::resolve(&with_port(&self.endpoint.addr)) else { return false };
+        let addresses = self.endpoint.addresses();
+        let [address] = addresses.as_slice() else { return false };
+        let Some(address) = Address::resolve(address) else { return false };
         let native = &config.settings.native_address;
         let is_same = |address: SocketAddr, own: SocketAddr| {
             let is_covered = own.ip().is_unspecified() && address.ip().is_loopback();
@@ -94,6 +111,30 @@ impl Health {
         let is_http_explicit = matches!(config.origin("http.address"), Origin::Variable(_));
         address.all().any(|address| native.all().any(|own| is_same(address, own)))
             || is_http_explicit && address.first.ip().is_loopback()
+    }
+
+    fn path(&self) -> &'static str {
+        match (self.live, self.cluster) {
+            (true, _) => "/livez",
+            (false, true) => "/readyz/cluster",
+            (false, false) => "/readyz",
+        }
+    }
+
+    /// Checks every broker that the options name, over HTTP.
+    fn check_remote(&self) -> anyhow::Result<Vec<String>> {
+        let nodes = match &self.http {
+            Some(list) => Nodes::listed(list, &self.endpoint)?,
+            None => Nodes::of_native(&self.endpoint)?,
+        };
+        let mut problems = Vec::new();
+        for node in nodes.iter() {
+            let failed = || format!("the health check of {node} failed");
+            let response = node.get(self.path(), ANSWER_WITHIN).with_context(failed)?;
+            let answer: Answer = response.json().with_context(failed)?;
+            problems.extend(answer.problems.iter().map(|problem| format!("{node}: {problem}")));
+        }
+        Ok(problems)
     }
 
     async fn check_http(&self, sources: &Sources) -> anyhow::Result<Vec<String>> {
@@ -110,20 +151,18 @@ impl Health {
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
             _ => {}
         }
-        let path = if self.live { "/livez" } else { "/readyz" };
-        let answer = in_time(ask(address, path)).await;
+        let answer = in_time(ANSWER_WITHIN, ask(address, self.path())).await;
         Ok(answer.with_context(|| format!("the health check of {address} failed"))?.problems)
     }
 
     async fn check_native(&self) -> anyhow::Result<Vec<String>> {
-        let problems = in_time(async {
+        let problems = in_time(LOGIN_WITHIN, async {
             let session = Session::open(&self.endpoint, "courant health").await?;
-            let overview = session.ask(|out| Line::new(out, b"LIST overview").end()).await?;
-            let problems = overview.items.iter().filter_map(|item| item.get("problem"));
-            Ok(problems.map(str::to_owned).collect())
+            Ok(session.overview("ready", 0).await?.problems)
         });
         let is_denied = |error: &anyhow::Error| {
-            error.downcast_ref::<Refused>().is_some_and(|it| ACCESS_ERRORS.contains(&it.number()))
+            let number = error.downcast_ref::<Refused>().map(Refused::number);
+            number.is_some_and(|number| number == NO_LEADER || ACCESS_ERRORS.contains(&number))
         };
         match problems.await {
             // A broker that needs a restart exits, so one that responds is alive.
@@ -134,10 +173,12 @@ impl Health {
     }
 }
 
-async fn in_time<T>(request: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    let response = tokio::time::timeout(ANSWER_WITHIN, request).await;
-    response
-        .unwrap_or_else(|_| Err(anyhow!("no response within {} seconds", ANSWER_WITHIN.as_secs())))
+async fn in_time<T>(
+    limit: Duration,
+    request: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let response = tokio::time::timeout(limit, request).await;
+    response.unwrap_or_else(|_| Err(anyhow!("no response within {} seconds", limit.as_secs())))
 }
 
 /// Sends an HTTP/1.0 request, so the response ends when the connection closes.
