@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 mod cli;
 mod clock;
+mod cluster_options;
 mod config;
 mod encoding;
 mod import;
@@ -22,7 +23,7 @@ pub fn run() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             serve::log::print_error(&cli::failure::sentence(&error));
-            ExitCode::FAILURE
+            cli::failure::exit_code(&error)
         }
     }
 }

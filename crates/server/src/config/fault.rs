@@ -142,6 +142,9 @@ pub(crate) enum Fault {
     /// An invalid collector URL or header.
     #[error("otel: {0}")]
     Collector(#[from] courant_protocols::otlp::CollectorError),
+    /// An invalid cluster address or secret. The message names the key or the file.
+    #[error("{}", one_line(.0))]
+    Cluster(String),
     /// Invalid users or roles.
     #[error("{}: {reason}", path.display())]
     Access {

@@ -28,6 +28,11 @@ pub(crate) enum Field {
     Address(fn(&mut Settings) -> &mut Address),
     /// A host and a port, or `off`.
     MaybeAddress(fn(&mut Settings) -> &mut Option<Address>),
+    /// An IP address and a port, or none.
+    MaybeSocket(fn(&mut Settings) -> &mut Option<SocketAddr>),
+    /// The address of a cluster node, or nothing. It is not resolved, because a node's name may not
+    /// exist until the node runs.
+    Peer(fn(&mut Settings) -> &mut String),
     /// Words with commas between them.
     List(fn(&mut Settings) -> &mut Vec<String>),
     /// A list that is never shown.
@@ -78,7 +83,11 @@ impl Field {
                 let is_off = is_off || text == "false";
                 *at(to) = if is_off { None } else { Some(Address::resolve(text).ok_or(Wrong)?) };
             }
-            Self::Url(at) => text.trim().clone_into(at(to)),
+            Self::MaybeSocket(at) => {
+                let text = Some(text.trim()).filter(|text| !text.is_empty());
+                *at(to) = text.map(str::parse::<SocketAddr>).transpose().map_err(|_| Wrong)?;
+            }
+            Self::Url(at) | Self::Peer(at) => text.trim().clone_into(at(to)),
             Self::List(at) | Self::Secrets(at) => {
                 let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
                 *at(to) = words.map(str::to_owned).collect();
@@ -109,7 +118,8 @@ impl Field {
                 at(from).as_ref().map_or_else(String::new, |path| path.display().to_string())
             }
             Self::Switch(at) => at(from).to_string(),
-            Self::Host(at) => at(from).clone(),
+            Self::Host(at) | Self::Peer(at) => at(from).clone(),
+            Self::MaybeSocket(at) => at(from).map(|it| it.to_string()).unwrap_or_default(),
             Self::Address(at) => at(from).to_string(),
             Self::MaybeAddress(at) => {
                 at(from).as_ref().map_or_else(|| OFF.to_owned(), ToString::to_string)
@@ -147,6 +157,8 @@ impl Field {
             Self::Host(_) => "an IP address or a known host name, without a port".to_owned(),
             Self::Address(_) => "HOST:PORT".to_owned(),
             Self::MaybeAddress(_) => "HOST:PORT, or off".to_owned(),
+            Self::MaybeSocket(_) => "IP:PORT, or empty".to_owned(),
+            Self::Peer(_) => "HOST or HOST:PORT, or empty".to_owned(),
             Self::Url(_) => "a URL, or empty".to_owned(),
             Self::List(_) | Self::Secrets(_) => "a comma-separated list".to_owned(),
             Self::Bytes(_, least, max) => {
@@ -170,7 +182,9 @@ impl Field {
         match self {
             Self::Path(_) | Self::MaybePath(_) => "PATH",
             Self::Switch(_) => "true|false",
-            Self::Address(_) | Self::MaybeAddress(_) => "ADDR",
+            Self::Address(_) | Self::MaybeAddress(_) | Self::MaybeSocket(_) | Self::Peer(_) => {
+                "ADDR"
+            }
             Self::Host(_) => "HOST",
             Self::Url(_) => "URL",
             Self::List(_) | Self::Secrets(_) => "LIST",

@@ -147,6 +147,14 @@ pub(crate) const OPTIONS: &[Row] = &[
                 after twice this time",
     },
     Row {
+        key: "native.auto_declare",
+        alias: None,
+        field: Field::Switch(|settings| &mut settings.native_auto_declare),
+        change: Change::Reload,
+        about: "Create a queue or topic when a client of the native protocol first uses it. The \
+                user needs the configure permission",
+    },
+    Row {
         key: "native.tls_required",
         alias: None,
         field: Field::Switch(|settings| &mut settings.native_tls_required),
@@ -426,6 +434,39 @@ pub(crate) const OPTIONS: &[Row] = &[
         change: Change::Reload,
         about: "Addresses or networks of load balancers that may send a PROXY header or \
                 `X-Forwarded-*` headers",
+    },
+    Row {
+        key: "cluster.peers",
+        alias: None,
+        field: Field::List(|settings| &mut settings.cluster_peers),
+        change: Change::Restart,
+        about: "Cluster addresses of all nodes, including this one. A cluster has at most 9 nodes. \
+                Without this option, the broker is standalone",
+    },
+    Row {
+        key: "cluster.address",
+        alias: None,
+        field: Field::Peer(|settings| &mut settings.cluster_address),
+        change: Change::Restart,
+        about: "Address at which the other nodes reach this one, as it appears in `cluster.peers`. \
+                The default port is 7533",
+    },
+    Row {
+        key: "cluster.listen",
+        alias: None,
+        field: Field::MaybeSocket(|settings| &mut settings.cluster_listen),
+        change: Change::Restart,
+        about: "Address of the listener for the other nodes. By default, it uses the port of \
+                `cluster.address` on all interfaces, or only on loopback if that address is \
+                loopback",
+    },
+    Row {
+        key: "cluster.secret_file",
+        alias: None,
+        field: Field::MaybePath(|settings| &mut settings.cluster_secret_file),
+        change: Change::Restart,
+        about: "File with the output of `courant cluster secret`, which all nodes share. The node \
+                also accepts a secret on the second line, for rotation",
     },
     Row {
         key: "otel.endpoint",

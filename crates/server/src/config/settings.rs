@@ -90,6 +90,7 @@ impl fmt::Display for Address {
 
 /// All settings of a broker.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent option")]
 pub(crate) struct Settings {
     /// The data directory.
     pub(crate) data: PathBuf,
@@ -115,6 +116,8 @@ pub(crate) struct Settings {
     pub(crate) native_handshake_within: Duration,
     /// The idle time before a connection is pinged.
     pub(crate) native_ping_every: Duration,
+    /// Whether native clients create queues and topics on first use by default.
+    pub(crate) native_auto_declare: bool,
     /// Whether plaintext clients are rejected.
     pub(crate) native_tls_required: bool,
     /// The address of the AMQP listener, unless it is off.
@@ -175,6 +178,14 @@ pub(crate) struct Settings {
     pub(crate) limits_disk_free_min_bytes: u64,
     /// How long publishers wait for a live subscriber that lags.
     pub(crate) limits_live_wait: Duration,
+    /// The cluster addresses of all nodes, or none for a standalone broker.
+    pub(crate) cluster_peers: Vec<String>,
+    /// The address at which other nodes reach this one, or empty.
+    pub(crate) cluster_address: String,
+    /// The address of the listener for other nodes, unless it is the default.
+    pub(crate) cluster_listen: Option<SocketAddr>,
+    /// The file with the secret that the nodes share.
+    pub(crate) cluster_secret_file: Option<PathBuf>,
     /// The collector of OpenTelemetry; empty if there is none.
     pub(crate) otel_endpoint: String,
     /// `NAME=VALUE` for each request to it.
@@ -205,6 +216,7 @@ impl Default for Settings {
             native_unauthenticated_per_source_max: native.per_source.unauthenticated_max as u64,
             native_handshake_within: native.handshake_within,
             native_ping_every: native.ping_every,
+            native_auto_declare: false,
             native_tls_required: native.tls_required,
             amqp_address: Some(AmqpOptions::default().address.into()),
             amqp_says_courant: false,
@@ -237,6 +249,10 @@ impl Default for Settings {
             limits_memory_max_bytes: Share::Percent(memory::SHARE_PERCENT),
             limits_disk_free_min_bytes: limits.disk_free_min_bytes,
             limits_live_wait: Duration::from_millis(courant::limits::LIVE_WAIT_MS),
+            cluster_peers: Vec::new(),
+            cluster_address: String::new(),
+            cluster_listen: None,
+            cluster_secret_file: None,
             otel_endpoint: String::new(),
             otel_headers: Vec::new(),
             otel_attributes: Vec::new(),

@@ -1,0 +1,63 @@
+//! Turns the `[cluster]` settings into the options of a cluster node.
+//!
+//! Loading a configuration does not check these settings, because commands such as `courant backup`
+//! read a node's file without the flags and variables that complete it.
+
+use courant_cluster::{ClusterOptions, ConfigError, Secret};
+
+use crate::config::{Fault, Settings};
+
+impl Settings {
+    /// Returns the options of a cluster node, or `None` for a standalone broker. It reads the
+    /// secret file.
+    pub(crate) fn cluster(&self) -> Result<Option<ClusterOptions>, Fault> {
+        let (address, peers) = (&self.cluster_address, &self.cluster_peers);
+        if peers.is_empty() {
+            let is_standalone = address.is_empty()
+                && self.cluster_listen.is_none()
+                && self.cluster_secret_file.is_none();
+            let reason = "must list the addresses of all nodes, because another cluster option is \
+                          set. For a standalone broker, remove all cluster options";
+            let fault = Fault::Conflict { key: "cluster.peers", reason };
+            return if is_standalone { Ok(None) } else { Err(fault) };
+        }
+        if address.is_empty() {
+            let reason = "must be set to this node's entry in cluster.peers";
+            return Err(Fault::Conflict { key: "cluster.address", reason });
+        }
+        let file = self.cluster_secret_file.as_deref().ok_or(Fault::Conflict {
+            key: "cluster.secret_file",
+            reason: "must be set together with cluster.peers. Create the file once with `courant \
+                     cluster secret`, and copy it to all nodes",
+        })?;
+        let fault = |error: ConfigError| Fault::Cluster(error.to_string());
+        let secret = Secret::read(file).map_err(fault)?;
+        ClusterOptions::new(address, self.cluster_listen, peers, secret).map(Some).map_err(fault)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_missing_option_is_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("secret");
+        let mut settings = Settings::default();
+        let error = |settings: &Settings| settings.cluster().unwrap_err().to_string();
+        assert!(settings.cluster().unwrap().is_none());
+
+        "a".clone_into(&mut settings.cluster_address);
+        assert!(error(&settings).starts_with("cluster.peers: "));
+        settings.cluster_peers = ["a", "b", "c:7533"].map(str::to_owned).into();
+        assert!(error(&settings).starts_with("cluster.secret_file: "));
+        settings.cluster_secret_file = Some(file.clone());
+        assert!(error(&settings).contains(file.to_str().unwrap()));
+
+        std::fs::write(&file, Secret::generate().unwrap()).unwrap();
+        assert_eq!(settings.cluster().unwrap().unwrap().address, "a:7533");
+        settings.cluster_address.clear();
+        assert!(error(&settings).starts_with("cluster.address: "));
+    }
+}
