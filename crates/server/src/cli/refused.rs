@@ -66,6 +66,10 @@ impl Refused {
                 "{wrong}. Pass --user (or set COURANT_USER) and set COURANT_PASSWORD, or set \
                  COURANT_TOKEN"
             ),
+            "no-leader" => format!(
+                "{}\nTo see which nodes are offline, run: courant cluster status",
+                refusal.sentence
+            ),
             "tls-required" => format!(
                 "{wrong}. Pass --tls, or --ca FILE if the broker's certificate is from a private CA"
             ),

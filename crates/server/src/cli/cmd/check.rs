@@ -23,7 +23,8 @@ nothing unless you pass --quarantine. That option moves the corrupt parts to
 DIR/quarantine-N, with a file that describes them, and keeps everything else.
 
 You can also check a backup file. For a directory of backups, the command checks
-the latest one.
+the latest one. The directory of a cluster node cannot be quarantined, because
+the node repairs itself from the other nodes.
 
 Examples:
   courant check /var/lib/courant
@@ -59,6 +60,13 @@ impl Check {
             bail!(
                 "--quarantine cannot modify a backup. Restore it first, and then check the \
                  restored directory"
+            );
+        }
+        if self.quarantine && courant_cluster::is_member(&self.folder) {
+            bail!(
+                "--quarantine cannot modify {}, because it belongs to a cluster node and would \
+                 then differ from the other nodes. Start the node, and it repairs itself from them",
+                self.folder.display()
             );
         }
         let (mut inspection, is_backup) = begin(&self.folder).with_context(cannot)?;
@@ -248,6 +256,13 @@ fn write_lost(text: &mut String, report: &Contents) -> std::fmt::Result {
 }
 
 fn write_remedy(text: &mut String, report: &Contents, path: &Path) -> std::fmt::Result {
+    if courant_cluster::is_member(path) {
+        return writeln!(
+            text,
+            "\nthis directory belongs to a cluster node, so the outcomes above do not apply. Start \
+             the node, and it repairs itself from the other nodes"
+        );
+    }
     let is_mended = |fault: &Fault| fault.outcome == Outcome::Mended;
     if report.unknown.is_none() && report.log.faults.iter().all(is_mended) {
         return writeln!(text, "\nthe broker can start");

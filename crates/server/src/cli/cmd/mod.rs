@@ -16,6 +16,7 @@ mod backup;
 mod bench;
 mod bind;
 mod check;
+mod cluster;
 mod config;
 mod dead_letters;
 mod declare;
@@ -111,6 +112,7 @@ enum Command {
     Stats(stats::Stats),
     Top(top::Top),
     Health(health::Health),
+    Cluster(cluster::Cluster),
     Bench(bench::Bench),
     Backup(backup::Backup),
     Restore(restore::Restore),
@@ -173,6 +175,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Stats(stats) => run_client(stats.run()),
         Command::Top(top) => run_client(top.run()),
         Command::Health(health) => run_client(health.run()),
+        Command::Cluster(cluster) => cluster.run(),
         Command::Bench(bench) => run_client(bench.run()),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
@@ -305,6 +308,12 @@ mod tests {
         "courant restore b --data d --before noonish",
         "courant check",
         "courant inspect --records",
+        "courant cluster",
+        "courant cluster lead",
+        "courant cluster recover",
+        "courant cluster recover --data d --dry-run --yes",
+        "courant cluster status --wait soon",
+        "courant health --live --cluster",
         "courant config",
         "courant config check",
         "courant config show --log loud",

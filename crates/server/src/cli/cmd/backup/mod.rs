@@ -2,7 +2,7 @@
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -10,7 +10,7 @@ use courant::backup::{self, Written};
 use serde_json::json;
 
 use crate::cli::cmd::restore;
-use crate::cli::folder_report::{plural, print, size};
+use crate::cli::folder_report::{plural, print, size, warn};
 use crate::cli::progress::Progress;
 use crate::clock;
 use crate::config::Sources;
@@ -21,10 +21,16 @@ mod output;
 
 use crate::cli::cmd::backup::output::Output;
 
+/// How long a cluster node may take to catch up before its directory is copied.
+const SYNC_WITHIN: Duration = Duration::from_secs(10);
+
 const HELP: &str = "\
 The broker can keep running. The backup contains every durable message that was
 confirmed before it began, and the configuration file. In a directory, every
 backup after the first is incremental, and `courant restore` combines them.
+
+In a cluster, back up any one node. The command first asks the node to catch up
+with the leader, and prints a warning if it cannot.
 
 Examples:
   courant backup /backups/ --config /etc/courant/courant.toml
@@ -70,6 +76,7 @@ impl Backup {
         let sources = Sources::of_file(self.config.clone());
         let (data, config) = (self.data(&sources)?, sources.file());
         descriptors::raise_limit();
+        catch_up(&data);
         let now_ms = u64::try_from(clock::now().as_millis()).unwrap_or(u64::MAX);
         let mut output = Output::open(&self.to, now_ms, self.rate)?;
         let is_incremental = self.to.is_dir() && !self.full;
@@ -162,6 +169,15 @@ impl Backup {
         let (data, bytes, seconds) =
             (data.display(), size(*bytes), started.elapsed().as_secs_f64());
         format!("backed up {data} to {to}: {copied}, {bytes}{left}, in {seconds:.1} s\n{config}\n")
+    }
+}
+
+/// Asks a cluster node to write everything that the cluster has confirmed to its directory.
+fn catch_up(data: &Path) {
+    if courant_cluster::is_member(data)
+        && let Err(error) = courant_cluster::request_sync(data, SYNC_WITHIN)
+    {
+        warn(&error.to_string());
     }
 }
 

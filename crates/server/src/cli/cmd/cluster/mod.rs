@@ -1,0 +1,152 @@
+//! `courant cluster`: shows the status of a cluster, changes its members, and recovers a node.
+
+mod api;
+mod recover;
+mod report;
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use courant::cluster::ClusterState;
+use courant_cluster::Secret;
+
+use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::folder_report::print;
+use crate::quantity::parse_ms;
+use api::{Api, Target};
+
+/// The interval between the requests of `status --wait`.
+const POLL_EVERY: Duration = Duration::from_millis(200);
+
+const HELP: &str = "\
+status, lead and remove use HTTP, which a node serves even without a leader. They
+connect to the addresses in --http, or else to port 7531 on the hosts in --addr,
+or else to the local broker in the configuration.
+
+Examples:
+  courant cluster secret > cluster.secret
+  courant cluster status --http mq-1,mq-2,mq-3
+  courant cluster lead mq-2:7533
+  courant cluster remove mq-4:7533
+";
+
+const STATUS_HELP: &str = "\
+With several addresses, the command shows the view of the first node that knows
+a leader. Lag is the number of Raft entries that a node is behind the leader.
+Clock skew and users are compared with those of the node that responds.
+
+Exit codes:
+  0  The cluster is healthy
+  1  No node responded, the request was denied, or the broker is standalone
+  2  Invalid usage
+  3  The cluster accepts clients, but it is degraded or has a problem
+  4  The cluster does not accept clients";
+
+const REMOVE_HELP: &str = "\
+A removed node exits, and cannot rejoin with its data directory. Also remove its
+address from cluster.peers on the other nodes. To replace a node, do not remove
+it: start an empty node at the same address.
+";
+
+/// Show or change a cluster
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Cluster {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Print a new secret for the nodes of a cluster
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Secret,
+    /// Show the nodes of a cluster and its problems
+    #[command(after_help = STATUS_HELP)]
+    Status(Status),
+    /// Make a node the leader. All clients have to reconnect
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Lead(Change),
+    /// Remove a node from the cluster permanently
+    #[command(after_help = format!("{REMOVE_HELP}\n{COMMON_EXIT_CODES}"))]
+    Remove(Change),
+    Recover(recover::Recover),
+}
+
+#[derive(Debug, Args)]
+struct Status {
+    /// Wait up to this long for the cluster to become healthy, such as 60s
+    #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
+    wait: Option<u64>,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Args)]
+struct Change {
+    /// The node's cluster address or ID, as `courant cluster status` shows it
+    #[arg(value_name = "NODE")]
+    node: String,
+
+    /// Print the new status as one JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Cluster {
+    /// Runs the subcommand.
+    pub(crate) fn run(self) -> anyhow::Result<()> {
+        match self.command {
+            Command::Secret => {
+                let secret = Secret::generate().context("cannot generate a secret")?;
+                print(&format!("{}\n", secret.trim_end()))
+            }
+            Command::Status(status) => status.run(),
+            Command::Lead(change) => change.run("lead", "is the leader"),
+            Command::Remove(change) => change.run(
+                "remove",
+                "was removed. Also remove its address from cluster.peers on the other nodes",
+            ),
+            Command::Recover(recover) => recover.run(),
+        }
+    }
+}
+
+impl Status {
+    fn run(&self) -> anyhow::Result<()> {
+        let api = Api::of(&self.target)?;
+        let (started, wait) = (Instant::now(), Duration::from_millis(self.wait.unwrap_or(0)));
+        let reply = loop {
+            let reply = api.status();
+            let is_final = match &reply {
+                Ok(reply) => {
+                    matches!(reply.status.state, ClusterState::Healthy | ClusterState::Standalone)
+                }
+                // Repeating a wrong password would trigger the broker's login backoff.
+                Err(error) => error.is::<api::Problem>(),
+            };
+            if is_final || started.elapsed() >= wait {
+                break reply?;
+            }
+            std::thread::sleep(POLL_EVERY);
+        };
+        print(&if self.json { reply.json_line() } else { report::text(&reply.status) })?;
+        report::verdict(&reply.status)
+    }
+}
+
+impl Change {
+    fn run(&self, action: &str, outcome: &str) -> anyhow::Result<()> {
+        let reply = Api::of(&self.target)?.change(action, &self.node)?;
+        print(&if self.json { reply.json_line() } else { format!("{} {outcome}\n", self.node) })
+    }
+}

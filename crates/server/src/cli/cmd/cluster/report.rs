@@ -1,0 +1,153 @@
+//! Formats the status of a cluster, and derives the exit code from it.
+
+use std::fmt::Write as _;
+
+use anyhow::bail;
+use courant::cluster::{ClusterState, ClusterStatus, NodeStatus};
+
+use crate::cli::failure::Coded;
+use crate::cli::folder_report::plural;
+use crate::cli::table::{Align, Table};
+use crate::visible::one_line;
+
+/// The exit code for a cluster that accepts clients but needs attention.
+const EXIT_DEGRADED: u8 = 3;
+/// The exit code for a cluster that does not accept clients.
+const EXIT_UNAVAILABLE: u8 = 4;
+
+const UNKNOWN: &str = "-";
+
+/// Returns the summary, the table of nodes and the problems.
+pub(super) fn text(status: &ClusterStatus) -> String {
+    let mut text = String::new();
+    if status.state == ClusterState::Standalone {
+        return text;
+    }
+    let online = status.nodes.iter().filter(|node| node.online).count();
+    let nodes = plural(status.nodes.len() as u64, "node", "nodes");
+    let leader = status.leader.as_deref().unwrap_or("none");
+    let summary = [
+        ("State", format!("{}, {online} of {nodes} online", status.state.as_str())),
+        ("Leader", format!("{leader} (term {})", status.term)),
+        ("Cluster ID", or_unknown(status.id.as_deref())),
+        ("Reported by", or_unknown(status.node.as_deref())),
+    ];
+    let summary = summary.map(|(label, value)| [label.to_owned(), value]);
+    Table::plain(&[Align::Left; 2]).write(&mut text, &summary);
+    text.push('\n');
+    let columns = [
+        ("Node", Align::Left),
+        ("Role", Align::Left),
+        ("Status", Align::Left),
+        ("Version", Align::Left),
+        ("Lag", Align::Right),
+        ("Clock skew", Align::Right),
+        ("ID", Align::Left),
+    ];
+    let rows: Vec<_> = status.nodes.iter().map(row).collect();
+    Table::new(columns).write(&mut text, &rows);
+    if !status.problems.is_empty() {
+        text.push_str("\nProblems:\n");
+    }
+    for problem in &status.problems {
+        let _ = writeln!(text, "- {}", one_line(problem));
+    }
+    text
+}
+
+fn row(node: &NodeStatus) -> [String; 7] {
+    let notes = [
+        (node.online, "online"),
+        (!node.online, "offline"),
+        (node.repairing, "repairing"),
+        (node.disk_low, "disk low"),
+        (node.users_differ, "users differ"),
+    ];
+    let notes: Vec<_> = notes.iter().filter(|(applies, _)| *applies).map(|it| it.1).collect();
+    [
+        node.address.clone(),
+        node.role.as_str().to_owned(),
+        notes.join(", "),
+        or_unknown(node.version.as_deref()),
+        or_unknown(node.lag),
+        or_unknown(node.clock_skew_ms.map(|ms| format!("{ms} ms"))),
+        or_unknown(node.id.as_deref()),
+    ]
+}
+
+fn or_unknown(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| UNKNOWN.to_owned(), |value| value.to_string())
+}
+
+/// Fails with the exit code of a cluster that is not healthy.
+pub(super) fn verdict(status: &ClusterStatus) -> anyhow::Result<()> {
+    let (code, message) = match status.state {
+        ClusterState::Standalone => {
+            bail!("the broker is standalone. To make it a cluster node, set cluster.peers")
+        }
+        ClusterState::Healthy if status.problems.is_empty() => return Ok(()),
+        ClusterState::Healthy => (EXIT_DEGRADED, "the cluster accepts clients, but has problems"),
+        ClusterState::Degraded => {
+            (EXIT_DEGRADED, "the cluster accepts clients, but a node is offline or catching up")
+        }
+        ClusterState::Forming => (
+            EXIT_UNAVAILABLE,
+            "the node has not joined a cluster yet. A new cluster starts once all peers run",
+        ),
+        ClusterState::NoMajority => (
+            EXIT_UNAVAILABLE,
+            "the node cannot reach a majority. Start the offline nodes, or restore the network",
+        ),
+        _ => (EXIT_UNAVAILABLE, "the cluster has no leader. An election takes a few seconds"),
+    };
+    Err(Coded { code, message: message.to_owned() }.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn status(state: &str, problems: &[&str]) -> ClusterStatus {
+        let nodes = json!([
+            {"address": "a:1", "id": "f0", "role": "leader", "online": true, "version": "1.0",
+                "lag": 0, "clock_skew_ms": -12, "users_differ": true},
+            {"address": "b:1"},
+        ]);
+        let status = json!({"state": state, "id": "c1", "node": "a:1", "leader": "a:1", "term": 7,
+            "nodes": nodes, "problems": problems});
+        serde_json::from_value(status).unwrap()
+    }
+
+    #[test]
+    fn nodes_and_problems_are_listed() {
+        let expected = "\
+State        degraded, 1 of 2 nodes online
+Leader       a:1 (term 7)
+Cluster ID   c1
+Reported by  a:1
+
+Node  Role    Status                Version  Lag  Clock skew  ID
+a:1   leader  online, users differ  1.0        0      -12 ms  f0
+b:1   peer    offline               -          -           -  -
+
+Problems:
+- b:1 is offline
+";
+        assert_eq!(text(&status("degraded", &["b:1 is offline"])), expected);
+    }
+
+    #[test]
+    fn the_exit_code_tells_whether_clients_are_served() {
+        let code = |state, problems: &[&str]| match verdict(&status(state, problems)) {
+            Ok(()) => 0,
+            Err(error) => error.downcast_ref::<Coded>().map_or(1, |coded| coded.code),
+        };
+        assert_eq!((code("healthy", &[]), code("healthy", &["clock skew"])), (0, 3));
+        assert_eq!((code("standalone", &[]), code("degraded", &[])), (1, 3));
+        for state in ["forming", "no-leader", "no-majority"] {
+            assert_eq!(code(state, &[]), 4, "{state}");
+        }
+    }
+}

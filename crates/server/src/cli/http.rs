@@ -1,0 +1,346 @@
+//! A small blocking HTTP client, for the commands that must work while a cluster has no leader.
+//! The native protocol cannot serve them, because a node forwards it to the leader.
+
+use std::fmt;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use serde::de::DeserializeOwned;
+
+use crate::cli::endpoint::Endpoint;
+use crate::cli::url::PORT_DEFAULT as NATIVE_PORT;
+
+/// The help of the `--http` flag.
+pub(crate) const HTTP_HELP: &str =
+    "HTTP addresses of brokers, separated by commas: HOST, HOST:PORT or https://HOST:PORT";
+
+const HTTP_PORT: u16 = 7531;
+const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+
+/// The HTTP listeners of one or more brokers.
+#[derive(Debug)]
+pub(crate) struct Nodes(Vec<Node>);
+
+/// The HTTP listener of a broker.
+#[derive(Clone)]
+pub(crate) struct Node {
+    location: Location,
+    tls: Option<Arc<ClientConfig>>,
+    /// The value of the `Authorization` header.
+    authorization: Option<String>,
+}
+
+/// A parsed address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Location {
+    /// A name or an IP address, without brackets.
+    host: String,
+    port: u16,
+    /// The path under which a reverse proxy serves the broker, without a final slash.
+    base_path: String,
+    is_https: bool,
+}
+
+/// Why a request has no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoResponse {
+    /// The request was not sent, so it is safe to send it to another node.
+    #[error("cannot connect: {0}")]
+    NotSent(io::Error),
+    /// The broker may have executed the request.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+/// An HTTP response.
+#[derive(Debug)]
+pub(crate) struct Response {
+    pub(crate) status: u16,
+    pub(crate) body: String,
+}
+
+impl Nodes {
+    /// Parses the value of `--http`.
+    pub(crate) fn listed(list: &str, endpoint: &Endpoint) -> anyhow::Result<Self> {
+        let locations = entries(list).map(|entry| Location::parse(entry, HTTP_PORT));
+        // The error does not quote the value, which could contain a password.
+        let locations = locations.collect::<Option<Vec<_>>>().context(
+            "invalid address in --http: it must be HOST, HOST:PORT, or an http:// or https:// URL \
+             without credentials",
+        )?;
+        Self::new(locations, endpoint)
+    }
+
+    /// Returns the default HTTP port on each host of `--addr`. If the native port is not the
+    /// default, the default HTTP port could belong to another broker, so that is an error.
+    pub(crate) fn of_native(endpoint: &Endpoint) -> anyhow::Result<Self> {
+        // This reports an invalid address.
+        endpoint.login("")?;
+        let mut locations = Vec::new();
+        for entry in entries(&endpoint.addr) {
+            let native = Location::parse(entry, NATIVE_PORT).filter(|it| it.port == NATIVE_PORT);
+            let native = native.with_context(|| {
+                format!(
+                    "this command uses HTTP, and cannot tell the HTTP port of the broker at \
+                     {entry}. Pass it with --http HOST:PORT"
+                )
+            })?;
+            locations.push(Location { port: HTTP_PORT, ..native });
+        }
+        Self::new(locations, endpoint)
+    }
+
+    /// Returns the listener of a broker on this machine.
+    pub(crate) fn local(listener: SocketAddr, endpoint: &Endpoint) -> anyhow::Result<Self> {
+        let host = match listener {
+            _ if !listener.ip().is_unspecified() => listener.ip().to_string(),
+            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.to_string(),
+            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.to_string(),
+        };
+        let location =
+            Location { host, port: listener.port(), base_path: String::new(), is_https: false };
+        Self::new(vec![location], endpoint)
+    }
+
+    fn new(locations: Vec<Location>, endpoint: &Endpoint) -> anyhow::Result<Self> {
+        ensure!(!locations.is_empty(), "the list of addresses is empty. Pass --http HOST:PORT");
+        let login = endpoint.login("")?;
+        let authorization = match (login.token, login.user.zip(login.password)) {
+            (Some(token), _) if token.contains(char::is_control) => {
+                bail!("the token contains a control character. Check COURANT_TOKEN or --token")
+            }
+            (Some(token), _) => Some(format!("Bearer {token}")),
+            (None, Some((user, password))) => {
+                Some(format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))))
+            }
+            (None, None) => None,
+        };
+        let cannot = "cannot set up TLS";
+        let requested = endpoint.tls_config().context(cannot)?;
+        let mut nodes = Vec::new();
+        for location in locations {
+            let mut tls = requested.clone();
+            if tls.is_none() && location.is_https {
+                tls = Some(courant_client::tls_config(None).context(cannot)?);
+            }
+            nodes.push(Node { location, tls, authorization: authorization.clone() });
+        }
+        Ok(Self(nodes))
+    }
+
+    /// Returns the nodes in the order in which they were given.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Node> {
+        self.0.iter()
+    }
+}
+
+fn entries(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|entry| !entry.is_empty())
+}
+
+impl Location {
+    /// Parses `HOST`, `HOST:PORT` or a URL. A URL without a port uses that of its scheme.
+    fn parse(text: &str, port_default: u16) -> Option<Self> {
+        let (port_default, is_https, rest) = match text.split_once("://") {
+            None => (port_default, false, text),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (80, false, rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (443, true, rest),
+            Some(_) => return None,
+        };
+        let (address, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let is_bare_ipv6 = address.parse::<Ipv6Addr>().is_ok();
+        let (host, port) = match address.rsplit_once(':') {
+            Some((host, port)) if !is_bare_ipv6 && !address.ends_with(']') => {
+                (host, port.parse().ok()?)
+            }
+            _ => (address, port_default),
+        };
+        let host = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host);
+        let has_only = |text: &str, signs: &str| {
+            text.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
+        };
+        let is_host = !host.is_empty() && has_only(host, "-._") || host.parse::<Ipv6Addr>().is_ok();
+        (is_host && has_only(path, "/-_.~")).then(|| Self {
+            host: host.to_owned(),
+            port,
+            base_path: path.trim_end_matches('/').to_owned(),
+            is_https,
+        })
+    }
+}
+
+impl Node {
+    /// Sends a GET request, and waits up to `limit` for the response.
+    pub(crate) fn get(&self, path: &str, limit: Duration) -> Result<Response, NoResponse> {
+        self.request("GET", path, "", limit)
+    }
+
+    /// Sends a POST request with a JSON body, and waits up to `limit` for the response.
+    pub(crate) fn post(
+        &self,
+        path: &str,
+        json: &str,
+        limit: Duration,
+    ) -> Result<Response, NoResponse> {
+        self.request("POST", path, json, limit)
+    }
+
+    /// Uses HTTP/1.0, so the response is not chunked and ends when the connection closes.
+    fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+        limit: Duration,
+    ) -> Result<Response, NoResponse> {
+        let authorization = self.authorization.as_ref();
+        let authorization = authorization.map(|value| format!("authorization: {value}\r\n"));
+        let request = format!(
+            "{method} {}{path} HTTP/1.0\r\nhost: {self}\r\n{}content-type: application/json\r\n\
+             content-length: {}\r\n\r\n{body}",
+            self.location.base_path,
+            authorization.unwrap_or_default(),
+            body.len()
+        );
+        let mut socket = self.connect(limit).map_err(NoResponse::NotSent)?;
+        let received = match &self.tls {
+            None => exchange(&mut socket, &request),
+            Some(config) => {
+                let mut stream = self.secure(config, socket).map_err(NoResponse::NotSent)?;
+                exchange(&mut stream, &request)
+            }
+        };
+        let received = received.map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => {
+                NoResponse::Unknown(format!("no response within {} seconds", limit.as_secs()))
+            }
+            _ => NoResponse::Unknown(format!("the connection failed: {error}")),
+        })?;
+        Response::parse(&received).ok_or_else(|| {
+            NoResponse::Unknown(format!(
+                "the connection ended without an HTTP response. Check that this is the broker's \
+                 HTTP port, which is {HTTP_PORT} by default"
+            ))
+        })
+    }
+
+    fn connect(&self, limit: Duration) -> io::Result<TcpStream> {
+        let mut failure = io::Error::other("the host has no address");
+        for address in (self.location.host.as_str(), self.location.port).to_socket_addrs()? {
+            match TcpStream::connect_timeout(&address, CONNECT_WITHIN) {
+                Ok(socket) => {
+                    socket.set_read_timeout(Some(limit))?;
+                    socket.set_write_timeout(Some(limit))?;
+                    return Ok(socket);
+                }
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    fn secure(
+        &self,
+        config: &Arc<ClientConfig>,
+        mut socket: TcpStream,
+    ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
+        let name = ServerName::try_from(self.location.host.clone()).map_err(io::Error::other)?;
+        let mut tls = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
+        tls.complete_io(&mut socket).map_err(|error| {
+            io::Error::other(format!(
+                "the TLS handshake failed: {error}. Pass the CA of the broker's certificate with \
+                 --ca, and a host name that the certificate lists with --http"
+            ))
+        })?;
+        Ok(StreamOwned::new(tls, socket))
+    }
+}
+
+fn exchange(stream: &mut (impl Read + Write), request: &str) -> io::Result<String> {
+    stream.write_all(request.as_bytes())?;
+    stream.flush()?;
+    let mut received = Vec::new();
+    match stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut received) {
+        // A server may close a TLS connection without an alert. A truncated body is not valid JSON.
+        Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(error),
+        _ => Ok(String::from_utf8_lossy(&received).into_owned()),
+    }
+}
+
+impl fmt::Display for Node {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Location { host, port, .. } = &self.location;
+        if host.contains(':') {
+            write!(formatter, "[{host}]:{port}")
+        } else {
+            write!(formatter, "{host}:{port}")
+        }
+    }
+}
+
+/// Omits the credentials.
+impl fmt::Debug for Node {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Node").field("location", &self.location).finish_non_exhaustive()
+    }
+}
+
+impl Response {
+    fn parse(received: &str) -> Option<Self> {
+        let (head, body) = received.split_once("\r\n\r\n")?;
+        let status = head.strip_prefix("HTTP/")?.split_whitespace().nth(1)?.parse().ok()?;
+        Some(Self { status, body: body.to_owned() })
+    }
+
+    /// Parses the body.
+    pub(crate) fn json<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
+        serde_json::from_str(&self.body).map_err(|_| {
+            anyhow!(
+                "unexpected response with HTTP status {}. Check that the address belongs to a \
+                 Courant broker with cluster support",
+                self.status
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_and_urls_are_parsed() {
+        for (text, host, port, base_path) in [
+            ("mq", "mq", 7531, ""),
+            ("10.0.0.1:80", "10.0.0.1", 80, ""),
+            ("::1", "::1", 7531, ""),
+            ("[::1]", "::1", 7531, ""),
+            ("[::1]:9", "::1", 9, ""),
+            ("HTTP://mq/", "mq", 80, ""),
+            ("https://mq.example.com/a/b/", "mq.example.com", 443, "/a/b"),
+        ] {
+            let parsed = Location::parse(text, HTTP_PORT).unwrap();
+            assert_eq!((&*parsed.host, parsed.port, &*parsed.base_path), (host, port, base_path));
+            assert_eq!(parsed.is_https, text.starts_with("https"), "{text}");
+        }
+        for text in [":1", "mq:", "mq:70000", "a b", "amqp://mq", "http://u:p@mq", "mq/a\r\nb: c"] {
+            assert_eq!(Location::parse(text, HTTP_PORT), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn other_protocols_are_not_taken_for_http() {
+        assert_eq!(Response::parse("HTTP/1.0 503 No\r\na: b\r\n\r\n{}").unwrap().status, 503);
+        for received in ["", "INFO 200\r\n\r\n", "HTTP/1.0 200 OK\r\n"] {
+            assert!(Response::parse(received).is_none(), "{received}");
+        }
+    }
+}
