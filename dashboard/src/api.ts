@@ -7,6 +7,8 @@ export class ApiError extends Error {
   constructor(
     readonly status: number,
     message: string,
+    /** The name of the broker's error, such as `no-leader`. */
+    readonly code = "",
   ) {
     super(message);
   }
@@ -108,7 +110,8 @@ export async function request<T>(
   const parsed: unknown = isJson && text ? parseJson(text) : undefined;
   if (response.ok) return parsed as T;
   const detail = `The broker returned HTTP ${response.status}.`;
-  throw new ApiError(response.status, describe({ detail, ...parsed as Partial<Failure> }));
+  const failure = { detail, ...parsed as Partial<Failure> };
+  throw new ApiError(response.status, describe(failure), failure.name);
 }
 
 /** Like `request`, but refreshes the page's data afterward. */

@@ -11,6 +11,7 @@ import { showControls } from "./controls.ts";
 import { Notes } from "./dialog.tsx";
 import { Login } from "./login.tsx";
 import { CurrentUser } from "./user.ts";
+import { ClusterPage } from "./pages/cluster.tsx";
 import { ConnectionsPage } from "./pages/connections.tsx";
 import { DeadLettersPage } from "./pages/dead-letters.tsx";
 import { ExchangePage } from "./pages/exchange.tsx";
@@ -40,7 +41,10 @@ const PAGES: { path: string; name: string; page: PageOf; one?: PageOf; needsAll?
   { path: "policies", name: "Policies", page: PoliciesPage },
   { path: "users", name: "Users", page: UsersPage, needsAll: true },
   { path: "storage", name: "Storage", page: StoragePage, needsAll: true },
+  { path: "cluster", name: "Cluster", page: ClusterPage, needsAll: true },
 ];
+
+const UNREACHABLE = "Cannot reach the broker. The data below may be out of date.";
 
 function App(): JSX.Element {
   const route = useRoute();
@@ -49,6 +53,8 @@ function App(): JSX.Element {
   const [needsLogin, setNeedsLogin] = useState(false);
   const [problem, setProblem] = useState("");
   const [isReachable, setReachable] = useState(true);
+  // Only a cluster's leader can describe the user, but every node can describe the cluster.
+  const [isLeaderless, setLeaderless] = useState(false);
   const identify = async () => {
     try {
       // Unless the URL names a namespace, the broker picks one that the user may use.
@@ -60,9 +66,16 @@ function App(): JSX.Element {
       }
       setMe(found);
       setNeedsLogin(false);
+      setLeaderless(false);
       setProblem("");
     } catch (problem) {
+      const isNoLeader = problem instanceof ApiError && problem.code === "no-leader";
+      setLeaderless(isNoLeader);
       if (problem instanceof ApiError && problem.status === 401) return;
+      if (isNoLeader) {
+        setTimeout(() => void identify(), 1000);
+        return;
+      }
       setNeedsLogin(false);
       setProblem(reason(problem));
       setTimeout(() => void identify(), 5000);
@@ -83,16 +96,12 @@ function App(): JSX.Element {
     setMe(null);
     setNeedsLogin(true);
   };
-  if (needsLogin) return <Login then={identify} />;
-  if (problem) {
-    return (
-      <main class="alone">
-        <Problem text={problem} />
-        <p><a href="#/">Go to the overview</a></p>
-        {isLoggedIn() && <p><button type="button" onClick={signOut}>Log out</button></p>}
-      </main>
-    );
+  if (needsLogin && isLeaderless) {
+    return <Login check="cluster" then={() => { setNeedsLogin(false); }} />;
   }
+  if (needsLogin) return <Login check="me?any_namespace=true" then={identify} />;
+  if (isLeaderless) return <Leaderless signOut={signOut} isReachable={isReachable} />;
+  if (problem) return <Failed problem={problem} signOut={signOut} />;
   if (me?.namespace !== namespace) return <main class="alone" aria-busy="true" />;
   return (
     <CurrentUser.Provider value={me} key={namespace}>
@@ -106,6 +115,28 @@ interface FrameProps {
   me: Me;
   signOut: () => void;
   isReachable: boolean;
+}
+
+/** Replaces the whole dashboard while a cluster has no leader. */
+function Leaderless({ signOut, isReachable }: Omit<FrameProps, "me">): JSX.Element {
+  return (
+    <main>
+      {!isReachable && <Problem text={UNREACHABLE} />}
+      <ClusterPage />
+      <p class="hint">The other pages are available once the cluster has a leader.</p>
+      {isLoggedIn() && <p><button type="button" onClick={signOut}>Log out</button></p>}
+    </main>
+  );
+}
+
+function Failed({ problem, signOut }: { problem: string; signOut: () => void }): JSX.Element {
+  return (
+    <main class="alone">
+      <Problem text={problem} />
+      <p><a href="#/">Go to the overview</a></p>
+      {isLoggedIn() && <p><button type="button" onClick={signOut}>Log out</button></p>}
+    </main>
+  );
 }
 
 function Frame({ me, signOut, isReachable }: FrameProps): JSX.Element {
@@ -146,9 +177,7 @@ function Frame({ me, signOut, isReachable }: FrameProps): JSX.Element {
         </nav>
       </header>
       <main>
-        {!isReachable && (
-          <Problem text="Cannot reach the broker. The data below may be out of date." />
-        )}
+        {!isReachable && <Problem text={UNREACHABLE} />}
         <Shown key={`${first}/${second ?? ""}`} route={route} />
       </main>
     </>

@@ -5,7 +5,13 @@ import { request, logIn, logOut, reason } from "./api.ts";
 import { Field, Problem } from "./components.tsx";
 import { sentence } from "./format.ts";
 
-export function Login({ then }: { then: () => Promise<void> }): JSX.Element {
+interface LoginProps {
+  /** The path below /v1 with which the credentials are checked. */
+  check: string;
+  then: () => Promise<void> | void;
+}
+
+export function Login({ check, then }: LoginProps): JSX.Element {
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
   const [problem, setProblem] = useState("");
@@ -13,7 +19,7 @@ export function Login({ then }: { then: () => Promise<void> }): JSX.Element {
     event.preventDefault();
     logIn(user, password);
     try {
-      await request("GET", "me?any_namespace=true");
+      await request("GET", check);
       await then();
     } catch (problem) {
       logOut();

@@ -297,3 +297,34 @@ export interface Due {
   /** The same times in the schedule's time zone, such as 2026-12-21 06:00:00+01:00. */
   local: string[];
 }
+
+export type ClusterState =
+  "standalone" | "forming" | "healthy" | "degraded" | "no-leader" | "no-majority";
+
+/** A cluster as the responding node sees it. */
+export interface Cluster {
+  state: ClusterState;
+  id: string | null;
+  /** The address of the responding node. */
+  node: string | null;
+  leader: string | null;
+  term: number;
+  nodes: ClusterNode[];
+  problems: string[];
+  leader_changes: number;
+  repairs: number;
+}
+
+/** A node of a cluster. If it is offline, the values are the last known ones. */
+export interface ClusterNode {
+  address: string;
+  id: string | null;
+  role: "leader" | "follower" | "joining" | "peer";
+  online: boolean;
+  version: string | null;
+  lag: number | null;
+  clock_skew_ms: number | null;
+  users_differ: boolean;
+  disk_low: boolean;
+  repairing: boolean;
+}
