@@ -130,3 +130,77 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The TLS certificate of {{ $labels.instance }} has expired"
+
+  # Every node reports on all nodes. The rules about a node use only the leader's view, so that one
+  # problem raises one alert, and `max by` keeps that alert active when the leader changes.
+  - name: courant-cluster
+    rules:
+      - alert: CourantClusterNoLeader
+        expr: courant_cluster_has_leader == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Node {{ $labels.instance }} reaches no leader and rejects clients"
+      - alert: CourantClusterNodeOffline
+        expr: |
+          max by (job, node) (
+            courant_cluster_node_online == 0 and on (job, instance) courant_cluster_leader == 1
+          )
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The leader cannot reach node {{ $labels.node }}"
+      - alert: CourantClusterNodeLags
+        expr: |
+          max by (job, node) (
+            courant_cluster_node_lag_entries > 1000
+            and courant_cluster_node_online == 1
+            and on (job, instance) courant_cluster_leader == 1
+          )
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Node {{ $labels.node }} is {{ $value | printf "%.0f" }} entries behind the leader'
+      - alert: CourantClusterDiskLow
+        expr: |
+          max by (job, node) (
+            courant_cluster_node_disk_low == 1 and on (job, instance) courant_cluster_leader == 1
+          )
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Node {{ $labels.node }} is low on disk space"
+      - alert: CourantClusterClockSkew
+        expr: |
+          max by (job, node) (
+            courant_cluster_node_clock_skew_seconds > 10
+            and on (job, instance) courant_cluster_leader == 1
+          )
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            The clock of node {{ $labels.node }} differs from the leader's by
+            {{ $value | humanizeDuration }}
+      # `for` leaves time to update the configuration on all nodes.
+      - alert: CourantClusterUsersDiffer
+        expr: |
+          max by (job, node) (
+            courant_cluster_node_users_differ == 1 and on (job, instance) courant_cluster_leader == 1
+          )
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The users or roles of node {{ $labels.node }} differ from the leader's"
+      # A rolling restart of five nodes stays below this threshold.
+      - alert: CourantClusterLeaderUnstable
+        expr: increase(courant_cluster_leader_changes_total[15m]) > 6
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.instance }} saw more than 6 leader changes in 15 minutes"
+      # A repair at startup precedes the first scrape, so this counter may never increase.
+      - alert: CourantClusterRepaired
+        expr: courant_cluster_repairs_total > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.instance }} repaired corrupt data from another node"

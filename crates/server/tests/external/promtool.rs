@@ -27,8 +27,9 @@ fn the_metrics_are_well_formed() {
 
 #[test]
 fn alerts_go_off_when_they_should() {
-    let tests = binary::workspace().join("monitoring/alerts_test.yml");
-    let judged = Command::new("promtool").args(["test", "rules"]).arg(tests).output();
+    let tests = ["alerts_test.yml", "cluster_alerts_test.yml"];
+    let tests = tests.map(|file| binary::workspace().join("monitoring").join(file));
+    let judged = Command::new("promtool").args(["test", "rules"]).args(tests).output();
     let judged = judged.expect("promtool (apt-get install prometheus)");
     assert!(judged.status.success(), "{}", String::from_utf8_lossy(&judged.stdout));
 }

@@ -1,6 +1,7 @@
 //! The alert rules and the Grafana dashboard in `monitoring/` use only metrics that exist.
 
 use courant_e2e::binary;
+use courant_e2e::cluster::Cluster;
 use courant_e2e::curl::Broker;
 use std::collections::BTreeSet;
 
@@ -15,7 +16,9 @@ fn alerts_and_dashboard_name_metrics_that_there_are() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/orders"]).is(204);
     let metrics = broker.curl(&["/metrics"]).body;
+    let node = Cluster::start(3)[0].call("GET /metrics", "").expect("a response").body;
     let mut there = names(&metrics);
+    there.extend(names(&node));
     // It exists only with TLS, and `certificates.rs` checks it.
     there.insert("courant_tls_certificate_expiry_timestamp_seconds");
     for file in ["alerts.yml", "grafana.json"] {
