@@ -11,7 +11,7 @@ COPY --from=build --chown=65532:65532 /image/state/ /var/lib/
 ENV PATH=/usr/bin COURANT_CONFIG=/etc/courant/courant.toml COURANT_DATA=/var/lib/courant/data
 USER 65532:65532
 VOLUME /var/lib/courant
-# Native, HTTP, AMQP, MQTT.
+# Native, HTTP, AMQP, MQTT. The nodes of a cluster also use 7533, which must not be published.
 EXPOSE 7530 7531 5672 1883
 # Use --live, because a restart does not help a broker that is short of memory or disk space. The
 # start period allows for the recovery of a large data directory.

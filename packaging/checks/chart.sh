@@ -16,6 +16,7 @@ service_ports() {
     render service "$1" | grep -oP ' (port|targetPort): \K.*' | paste -d : - - | paste -sd ' '
 }
 probes() { render statefulset "$1" | grep -A1 'Probe:$' | grep -oP '^ +\K\w+: \{.*' | uniq; }
+peers() { render configmap "$1" | grep -oP '"\Krelease-name-courant-\d[^"]*' | paste -sd ' '; }
 
 default_addresses() {
     prints '[::]:5672 [::]:7531 [::]:1883 [::]:7530' addresses '{}'
@@ -81,9 +82,49 @@ invalid_addresses() {
         render service '{serviceMonitor: {enabled: true}, config: {http: {address: off}}}'
 }
 
+standalone_by_default() {
+    local values pod
+    for values in '{}' 'cluster: null' 'cluster: {nodes: 1, existingSecret: unused}'; do
+        pod=$(render statefulset "$values")
+        [[ $pod == *'replicas: 1'* && $pod != *7533* ]] || fail "$values is not standalone"
+        # Kubernetes rejects a change of this field in an existing release.
+        grep -qx '  serviceName: release-name-courant' <<<"$pod"
+        refuses 'could not find template' render cluster "$values"
+    done
+}
+
+cluster_resources() {
+    local values='cluster: {nodes: 3, existingSecret: nodes}' line
+    local suffix=release-name-courant-nodes.default.svc:7533
+    prints "$(echo release-name-courant-{0,1,2}.$suffix)" peers "$values"
+    for line in 'replicas: 3' 'podManagementPolicy: Parallel' 'podAntiAffinity:' \
+        'serviceName: release-name-courant-nodes' "value: \$(POD_NAME).$suffix" 'secretName: "nodes"'; do
+        grep -qF "$line" <<<"$(render statefulset "$values")" || fail "the pod lacks $line"
+    done
+    for line in 'clusterIP: None' 'publishNotReadyAddresses: true' 'maxUnavailable: 1'; do
+        grep -qF "$line" <<<"$(render cluster "$values")" || fail "the cluster lacks $line"
+    done
+    prints '5672 7531 1883 7530 7533' container_ports "$values"
+    prints '5672:amqp 7531:http 1883:mqtt 7530:native' service_ports "$values"
+    prints $'httpGet: {path: /livez, port: http}\nhttpGet: {path: /readyz/cluster, port: http}' \
+        probes "$values"
+    prints $'exec: {command: [courant, health, --live]}\nexec: {command: [courant, health, --cluster]}' \
+        probes "{$values, config: {http: {address: '127.0.0.1:7531'}}}"
+}
+
+invalid_clusters() {
+    local nodes
+    for nodes in 0 10 2.5 three; do
+        refuses 'cluster.nodes' render statefulset "cluster: {nodes: $nodes, existingSecret: a}"
+    done
+    refuses 'cluster.existingSecret' render statefulset 'cluster: {nodes: 3}'
+    refuses 'HTTP listener' \
+        render statefulset '{cluster: {nodes: 3, existingSecret: a}, config: {http: {address: off}}}'
+}
+
 if (($# == 0)); then
     set -- default_addresses custom_addresses disabled_listeners loopback_listeners tls_ports \
-        tls_renewal invalid_addresses
+        tls_renewal invalid_addresses standalone_by_default cluster_resources invalid_clusters
 fi
 for name in "$@"; do
     step "$name"

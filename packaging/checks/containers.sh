@@ -1,7 +1,7 @@
 #!/bin/bash
 # containers.sh BINARY PART...: builds the last stage of the Containerfile around this binary and
-# checks the parts: image, compose, chart. Nothing is pulled. chart.sh has the chart tests that need
-# only Helm.
+# checks the parts: image, compose, compose_cluster, chart, chart_cluster. Nothing is pulled.
+# chart.sh has the chart tests that need only Helm.
 # shellcheck source=packaging/checks/assertions.sh
 . "$(dirname "$0")/assertions.sh"
 
@@ -39,7 +39,7 @@ stop() {
 as() { COURANT_ADDR=$host COURANT_USER=$1 COURANT_PASSWORD=$password timeout 60 "$binary" "${@:2}"; }
 get() { curl --silent --show-error --fail --noproxy '*' -o /dev/null "$@"; }
 finish() {
-    if (($1)); then engine logs broker || true; fi
+    if (($1)); then engine ps --all --quiet | while read -r id; do engine logs "$id"; done || true; fi
     engine rm --all --force >/dev/null || true
     rm -rf --one-file-system "$work"
 }
@@ -57,6 +57,21 @@ build() {
     engine images --format '{{.Size}}' localhost/courant
     mkdir "$work/secrets"
     echo "$password" | run --rm -i localhost/courant user hash >"$work/secrets/password-hash"
+    mkdir "$work/cluster"
+    run --rm localhost/courant cluster secret >"$work/cluster/secret"
+    # The containers share this network, so each node of a cluster listens on its own address.
+    for node in 0 1 2; do ip address add "10.0.0.1$node/32" dev lo; done
+}
+
+# Checks that the containers node-0 to node-2 form a cluster that survives the loss of one of them.
+check_cluster() {
+    local node
+    for node in 0 1 2; do soon engine exec "node-$node" courant health --cluster; done
+    host=10.0.0.10 as admin cluster status --wait 30s
+    host=10.0.0.10 as admin pub queue:orders replicated --declare
+    engine stop --time 30 node-0 >/dev/null
+    host=10.0.0.11 prints replicated as admin sub queue:orders -n 1
+    engine rm --force --time 0 --volumes node-{0,1,2} >/dev/null
 }
 
 image() {
@@ -89,6 +104,23 @@ compose() {
     docker-compose -f packaging/compose.yaml config >"$work/compose.yaml"
     prints "$(grep -c published: "$work/compose.yaml")" grep -c 'host_ip: 127.0.0.1' "$work/compose.yaml"
     grep -q 'target: /run/secrets/password-hash' "$work/compose.yaml"
+}
+
+# Starts the image with the variables and secrets of each service.
+compose_cluster() {
+    local node resolved=$work/compose.yaml hosts=()
+    for node in 0 1 2; do hosts+=(--add-host "node$((node + 1)):10.0.0.1$node"); done
+    for node in 0 1 2; do
+        docker-compose -f packaging/compose.cluster.yaml config "node$((node + 1))" >"$resolved"
+        prints 4 grep -c 'host_ip: 127.0.0.1' "$resolved"
+        prints 2 grep -cE 'target: /run/secrets/(password-hash|cluster-secret)$' "$resolved"
+        grep -oP '^ +\KCOURANT_.*' "$resolved" | sed 's/: /=/' >"$work/variables"
+        run --detach --name "node-$node" "${hosts[@]}" --env-file "$work/variables" \
+            -e "COURANT_LISTEN=10.0.0.1$node" -e "COURANT_CLUSTER_LISTEN=10.0.0.1$node:7533" \
+            -v "$work/secrets/password-hash:/run/secrets/password-hash:ro" \
+            -v "$work/cluster/secret:/run/secrets/cluster-secret:ro" localhost/courant >/dev/null
+    done
+    check_cluster
 }
 
 # Starts the image with the configuration that the chart makes of these values, and probes it.
@@ -132,6 +164,26 @@ chart() {
     prints kept as shop sub queue:orders -n 1 --ca "$work/tls/tls.crt"
     get --oauth2-bearer "$token" --cacert "$work/tls/tls.crt" "https://$host:7531/metrics"
     stop
+}
+
+# Starts the image as each pod of the StatefulSet, with the host names of the headless Service.
+chart_cluster() {
+    local chart=packaging/helm/courant node address hosts=()
+    local values=(--set 'image.repository=localhost/courant,auth.existingSecret=courant'
+        --set 'cluster.nodes=3,cluster.existingSecret=nodes')
+    helm lint --quiet --strict $chart "${values[@]}"
+    address=$(helm template courant $chart "${values[@]}" | grep -oP 'value: \$\(POD_NAME\)\K.*')
+    for node in 0 1 2; do hosts+=(--add-host "courant-$node${address%:*}:10.0.0.1$node"); done
+    for node in 0 1 2; do
+        mkdir "$work/config-$node"
+        helm template courant $chart "${values[@]}" --set "listenHost=10.0.0.1$node" \
+            -s templates/configmap.yaml | sed '1,/courant.json: |/d' >"$work/config-$node/courant.json"
+        run --detach --name "node-$node" "${hosts[@]}" -e COURANT_CONFIG=/etc/courant/courant.json \
+            -e "COURANT_CLUSTER_ADDRESS=courant-$node$address" -v "$work/config-$node:/etc/courant:ro" \
+            -v "$work/secrets:/etc/courant-secrets:ro" -v "$work/cluster:/etc/courant-cluster:ro" \
+            localhost/courant >/dev/null
+    done
+    check_cluster
 }
 
 for part in build "${@:3}"; do

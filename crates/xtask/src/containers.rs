@@ -1,5 +1,5 @@
-//! Tests the image, the Compose file and the Helm chart, as far as possible without a registry or a
-//! cluster. It installs the tools that `packaging/checks/containers.sh` needs, and runs it.
+//! Tests the image, the Compose files and the Helm chart, as far as possible without a registry or
+//! Kubernetes. It installs the tools that `packaging/checks/containers.sh` needs, and runs it.
 
 use std::path::Path;
 use std::process::Command;
@@ -37,6 +37,7 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
     };
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths([programs].into_iter().chain(std::env::split_paths(&path)))?;
-    process::run(script.args(["compose", "chart"]).env("PATH", path))?;
+    script.args(["compose", "compose_cluster", "chart", "chart_cluster"]);
+    process::run(script.env("PATH", path))?;
     Ok(Outcome::Passed)
 }

@@ -13,6 +13,14 @@ auth:
   # Each of its keys is mounted as a file in /etc/courant-secrets.
   existingSecret: ""
 
+cluster:
+  # With 1, the broker is standalone. Use 3 to tolerate the loss of one pod, or 5 for two. Read
+  # docs/operations/containers.md before you change this value in an existing release.
+  nodes: 1
+  # Required for a cluster. A Secret whose key secret contains the output of
+  # `courant cluster secret`.
+  existingSecret: ""
+
 tls:
   # A Secret of type kubernetes.io/tls. Clients can then use TLS on every port, and the Service also
   # has the ports 5671 (AMQP) and 8883 (MQTT). A renewed certificate needs no restart.
@@ -69,4 +77,5 @@ podSecurityContext:
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
+# If this is empty, the pods of a cluster prefer separate Kubernetes nodes.
 affinity: {}

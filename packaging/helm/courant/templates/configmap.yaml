@@ -12,6 +12,14 @@
   {{- $tls := dict "certificate" "/etc/courant-tls/tls.crt" "key" "/etc/courant-tls/tls.key" }}
   {{- $_ = mergeOverwrite $config (dict "tls" $tls) }}
 {{- end }}
+{{- if include "courant.isCluster" . }}
+  {{- $peers := list }}
+  {{- range until (include "courant.nodes" . | atoi) }}
+    {{- $peers = append $peers (printf "%s-%d.%s" (include "courant.name" $) . (include "courant.clusterSuffix" $)) }}
+  {{- end }}
+  {{- $listen := printf "%v:7533" (.Values.listenHost | default "[::]") }}
+  {{- $_ = set $config "cluster" (dict "peers" $peers "listen" $listen "secret_file" "/etc/courant-cluster/secret") }}
+{{- end }}
 
 {{- $all := list "#" }}
 {{- $name := required "auth.user must not be empty" .Values.auth.user | toString | replace "${" "$${" }}
