@@ -8,6 +8,7 @@
 mod binary;
 mod browser;
 mod certificates;
+mod cluster_guide;
 mod full_disk;
 mod fuse;
 mod memory_cap;

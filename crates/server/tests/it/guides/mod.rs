@@ -3,7 +3,8 @@
 //!
 //! `steps.rs` defines which parts of a page are run. Each test lists the commands that its page
 //! cannot run here, and supplies what the page leaves to the reader. The programs of
-//! `first-worker.md` need client libraries, so `cargo xtask external clients` runs them.
+//! the worker tutorials need client libraries, so `cargo xtask external clients sdk` runs them.
+//! `cluster.md` needs a network namespace, so its test is in `tests/external/cluster_guide.rs`.
 
 mod page;
 mod sandbox;
@@ -16,7 +17,8 @@ use page::{Page, STOP};
 fn every_guide_has_a_test() {
     for entry in std::fs::read_dir(binary::workspace().join("docs/guides")).unwrap() {
         let path = entry.unwrap().path();
-        if path.extension().is_some_and(|extension| extension == "md") {
+        let is_external = path.ends_with("cluster.md");
+        if path.extension().is_some_and(|extension| extension == "md") && !is_external {
             let call =
                 format!("Page::read(\"docs/guides/{}\")", path.file_name().unwrap().display());
             assert!(include_str!("mod.rs").contains(&call), "add a test that calls {call}");
