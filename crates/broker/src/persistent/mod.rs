@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use courant_engine::{Operation, Refusal, Topology, internal};
 use tokio::sync::OnceCell;
 
-use crate::embedded::EmbeddedSession;
+use crate::session::embedded::EmbeddedSession;
 use crate::shard::Shard;
 
 pub use crate::message::envelope::short_key;

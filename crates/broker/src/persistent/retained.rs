@@ -12,7 +12,7 @@ use courant_engine::internal::RETAINED;
 use courant_engine::{Header, MessageId, Properties, Refusal};
 use tokio::sync::Mutex;
 
-use crate::embedded::EmbeddedSession;
+use crate::session::embedded::EmbeddedSession;
 use crate::message::envelope;
 use crate::persistent::extension::MqttExtension;
 use crate::session::Session;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Mutex;
 
 use crate::admin::browse::BrowsedMessage;
-use crate::embedded::EmbeddedSession;
+use crate::session::embedded::EmbeddedSession;
 use crate::persistent::WRITER;
 
 const CLIENT_ID: &str = "client_id";
