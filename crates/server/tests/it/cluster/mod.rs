@@ -1,0 +1,9 @@
+//! Clusters of real nodes on the loopback interface.
+
+mod addresses;
+mod commands;
+mod failover;
+mod forming;
+mod forwarding;
+mod repair;
+mod runbooks;
