@@ -34,7 +34,7 @@ const NODE: &[&str] = &[
 /// No client, but linted with them.
 const COLLECTOR: &str = "crates/server/tests/external/collector.py";
 /// The page whose programs `first_worker.py` runs.
-const TUTORIAL: &str = "docs/getting-started/first-worker.md";
+const TUTORIAL: &str = "docs/getting-started/amqp-worker.md";
 /// How long a broker may take to listen.
 const START_WITHIN: Duration = Duration::from_secs(30);
 
@@ -85,6 +85,9 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
         place.run((name, door), command).with_context(|| format!("with {name}"))?;
     }
     place.manage(script(python(), "manage_rabbitmqadmin.py")).context("with rabbitmqadmin")?;
+    let mut failover = script(python(), "failover.py");
+    process::run(failover.arg(&place.binary).current_dir(place.target.join("work")))
+        .context("with a cluster behind HAProxy")?;
     let mut tutorial = script(python(), "first_worker.py");
     process::run(tutorial.arg(&place.binary).arg(root.join(TUTORIAL))).context(TUTORIAL)?;
     Ok(Outcome::Passed)

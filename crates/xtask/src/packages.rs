@@ -18,6 +18,7 @@ const PACKAGES: &[Package] = &[
     ("git", "git", "lists the files of the tree"),
     ("go", "golang-go", "runs the Go programs of the worker tutorial"),
     (GO_CLIENT, "golang-github-rabbitmq-amqp091-go-dev", "is the AMQP client for Go"),
+    ("/usr/sbin/haproxy", "haproxy", "balances clients over the nodes of a cluster"),
     ("ip", "iproute2", "sets up a network namespace"),
     ("/usr/sbin/mosquitto", "mosquitto", "bridges to the broker"),
     ("mosquitto_sub", "mosquitto-clients", "is an MQTT client"),
