@@ -7,8 +7,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
+	"maps"
+	"math"
 	"net"
 	"os"
+	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -23,10 +28,20 @@ type Config struct {
 	Options []Option
 	// PublisherOptions are the arguments for [Client.NewPublisher].
 	PublisherOptions []PublisherOption
+	// WorkOptions are the arguments for [Work] and [Consume].
+	WorkOptions []WorkOption
 	// Name and Topics are the arguments for [Consume].
 	Name   string
 	Topics []string
 }
+
+// String omits the URL, which can contain a password.
+func (c Config) String() string {
+	return fmt.Sprintf("courant.Config{Name: %q, Topics: %q}", c.Name, c.Topics)
+}
+
+// GoString is like [Config.String].
+func (c Config) GoString() string { return c.String() }
 
 // Connect connects with the file's settings. The options override them.
 func (c *Config) Connect(ctx context.Context, options ...Option) (*Client, error) {
@@ -36,10 +51,14 @@ func (c *Config) Connect(ctx context.Context, options ...Option) (*Client, error
 // LoadConfig reads a JSON file, which can be that of a Polestar publisher or consumer.
 //
 // The broker is specified by url, by hubAddress and hubPort, or by address and port (24353 by
-// default). The optional keys are user, password, token, namespace, declare, caFile, certFile,
-// keyFile, dialTimeout, writeTimeout, readTimeout (in milliseconds), queueSize, queueFullBehaviour,
-// maxRetries, name and topics. Case and underscores in keys do not matter, and other keys are
-// ignored. In strings, ${VAR} and ${VAR:-default} expand to environment variables.
+// default). The optional keys are tls, user, password, token, namespace, declare, caFile, certFile,
+// keyFile, timeout, dialTimeout, writeTimeout, readTimeout, queueSize, whenFull (or
+// queueFullBehaviour), rate, maxRetries, connections, concurrency, buffer, lease, grace, name and
+// topics. Case and underscores in keys do not matter. Other keys are logged to [slog.Default] and
+// ignored.
+//
+// Paths are relative to the file. Durations are milliseconds or strings such as "2s", and a timeout
+// of 0 selects the default. In strings, ${VAR} and ${VAR:-default} expand to environment variables.
 func LoadConfig(path string) (*Config, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -49,16 +68,16 @@ func LoadConfig(path string) (*Config, error) {
 	if err != nil {
 		return nil, invalid("configuration file %s: expected one JSON object: %w", path, err)
 	}
-	f := &configFile{values: map[string]any{}}
-	for key, value := range object {
-		f.values[foldKey(key)] = value
-	}
+	f := newConfigFile(filepath.Dir(path), object)
 	c := &Config{
 		URL: f.url(), Options: f.options(), PublisherOptions: f.publisherOptions(),
-		Name: f.text("name"), Topics: f.list("topics"),
+		WorkOptions: f.workOptions(), Name: f.text("name"), Topics: f.list("topics"),
 	}
 	if f.err != nil {
 		return nil, invalid("configuration file %s: %w", path, f.err)
+	}
+	for _, key := range slices.Sorted(maps.Values(f.unread)) {
+		slog.Warn("courant: ignored an unsupported key", "file", path, "key", key)
 	}
 	return c, nil
 }
@@ -69,6 +88,8 @@ var (
 	commentPattern  = regexp.MustCompile(stringPattern + `|//[^\n]*|/\*(?s:.*?)\*/`)
 	commaPattern    = regexp.MustCompile(stringPattern + `|,\s*[}\]]`)
 	variablePattern = regexp.MustCompile(`\$?\$\{[^}]*\}`)
+	durationPattern = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?(ms|s|m|h)?$`)
+	plainPattern    = regexp.MustCompile(`(?i)^\s*courant://`)
 )
 
 // stripComments removes the comments and trailing commas that Polestar's examples contain.
@@ -85,22 +106,43 @@ func stripComments(data []byte) []byte {
 }
 
 func foldKey(key string) string {
-	return strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key))
+	return strings.ToLower(strings.NewReplacer("_", "", "-", "", " ", "").Replace(key))
 }
 
 // configFile collects all errors, so that the user sees them at once.
 type configFile struct {
-	values map[string]any
+	directory string
+	values    map[string]any
+	// unread has the original spelling of each key that nothing has asked for.
+	unread map[string]string
 	err    error
+}
+
+func newConfigFile(directory string, object map[string]any) *configFile {
+	f := &configFile{directory: directory, values: map[string]any{}, unread: map[string]string{}}
+	for _, key := range slices.Sorted(maps.Keys(object)) {
+		folded := foldKey(key)
+		if earlier, ok := f.values[folded]; ok && !reflect.DeepEqual(earlier, object[key]) {
+			f.fail("%s is set twice, with different values", key)
+		}
+		f.values[folded], f.unread[folded] = object[key], key
+	}
+	return f
 }
 
 func (f *configFile) fail(format string, args ...any) {
 	f.err = errors.Join(f.err, fmt.Errorf(format, args...))
 }
 
-func (f *configFile) has(key string) bool { return f.values[foldKey(key)] != nil }
+func (f *configFile) value(key string) any {
+	key = foldKey(key)
+	delete(f.unread, key)
+	return f.values[key]
+}
 
-func (f *configFile) text(key string) string { return f.expand(key, f.values[foldKey(key)]) }
+func (f *configFile) has(key string) bool { return f.value(key) != nil }
+
+func (f *configFile) text(key string) string { return f.expand(key, f.value(key)) }
 
 func (f *configFile) expand(key string, value any) string {
 	switch value := value.(type) {
@@ -126,7 +168,7 @@ func (f *configFile) expand(key string, value any) string {
 }
 
 func (f *configFile) list(key string) (texts []string) {
-	items, ok := f.values[key].([]any)
+	items, ok := f.value(key).([]any)
 	if !ok && f.has(key) {
 		f.fail("%s must be a list of strings", key)
 	}
@@ -138,85 +180,156 @@ func (f *configFile) list(key string) (texts []string) {
 
 func (f *configFile) number(key string) int {
 	text := f.text(key)
-	n, err := strconv.ParseUint(text, 10, 31)
+	n, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimSpace(text), ".0"), 10, 31)
 	if err != nil {
 		f.fail("%s must be a whole number, not %q", key, text)
 	}
 	return int(n)
 }
 
+func (f *configFile) duration(key string) time.Duration {
+	text := f.text(key)
+	if parts := durationPattern.FindStringSubmatch(strings.TrimSpace(text)); parts != nil {
+		if d, err := time.ParseDuration(parts[1] + cmp.Or(parts[2], "ms")); err == nil {
+			return d
+		}
+	}
+	f.fail(`%s must be milliseconds or a duration such as "2s", not %q`, key, text)
+	return 0
+}
+
+func (f *configFile) boolean(key string) bool {
+	value, err := strconv.ParseBool(f.text(key))
+	if err != nil {
+		f.fail("%s must be true or false", key)
+	}
+	return value
+}
+
+func (f *configFile) path(key string) string {
+	path := f.text(key)
+	if path == "" || filepath.IsAbs(path) {
+		return path
+	}
+	return filepath.Join(f.directory, path)
+}
+
 func (f *configFile) url() string {
+	var url string
 	if f.has("url") {
-		url := f.text("url")
-		if url == "" && f.err == nil {
+		if url = f.text("url"); url == "" && f.err == nil {
 			f.fail("url is empty")
 		}
-		return url
+	} else {
+		url = "courant://" + f.address()
 	}
 	// In a consumer's file, address and port are those of the consumer itself.
+	delete(f.unread, "address")
+	delete(f.unread, "port")
+	if f.has("tls") && f.boolean("tls") {
+		return plainPattern.ReplaceAllLiteralString(url, "courants://")
+	}
+	return url
+}
+
+func (f *configFile) address() string {
 	hostKey, portKey, port := "address", "port", 24353
-	if f.has("hubAddress") || f.has("hubPort") || f.has("topics") {
+	if f.has("hubAddress") || f.has("hubPort") {
 		hostKey, portKey = "hubAddress", "hubPort"
-		if !f.has(portKey) {
-			f.fail("the required key hubPort is missing")
-		}
 	}
 	if !f.has(hostKey) {
 		f.fail("the required key %s is missing: add it, or add url", hostKey)
 	}
-	if f.has(portKey) {
-		port = f.number(portKey)
+	host := strings.TrimSpace(f.text(hostKey))
+	if _, _, err := net.SplitHostPort(host); err == nil {
+		return host
 	}
-	return "courant://" + net.JoinHostPort(strings.Trim(f.text(hostKey), "[]"), strconv.Itoa(port))
+	if f.has(portKey) {
+		if port = f.number(portKey); f.err == nil && (port < 1 || port > math.MaxUint16) {
+			f.fail("%s must be from 1 to 65535, not %d", portKey, port)
+		}
+	} else if portKey == "hubPort" {
+		f.fail("the required key hubPort is missing")
+	}
+	return net.JoinHostPort(strings.Trim(host, "[]"), strconv.Itoa(port))
+}
+
+// optional appends an option if the file has its key.
+func optional[T, O any](
+	f *configFile, options *[]O, key string, read func(string) T, option func(T) O,
+) {
+	if f.has(key) {
+		*options = append(*options, option(read(key)))
+	}
 }
 
 func (f *configFile) options() (options []Option) {
-	for key, option := range map[string]func(string) Option{
-		"token": Token, "namespace": Namespace, "caFile": CAFile, "name": ClientID,
-	} {
-		if f.has(key) {
-			options = append(options, option(f.text(key)))
-		}
-	}
+	optional(f, &options, "token", f.text, Token)
+	optional(f, &options, "namespace", f.text, Namespace)
+	optional(f, &options, "name", f.text, ClientID)
+	optional(f, &options, "caFile", f.path, CAFile)
+	optional(f, &options, "declare", f.boolean, DeclareOnUse)
+	// Either half of the login can be in the URL.
+	optional(f, &options, "user", f.text, func(user string) Option {
+		return func(s *settings) { s.user = user }
+	})
+	optional(f, &options, "password", f.text, func(password string) Option {
+		return func(s *settings) { s.password = password }
+	})
 	for key, option := range map[string]func(time.Duration) Option{
-		"dialTimeout": DialTimeout, "writeTimeout": WriteTimeout, "readTimeout": ReadTimeout,
+		"timeout": Timeout, "dialTimeout": DialTimeout,
+		"writeTimeout": WriteTimeout, "readTimeout": ReadTimeout,
 	} {
 		if f.has(key) {
-			options = append(options, option(time.Duration(f.number(key))*time.Millisecond))
+			if d := f.duration(key); d > 0 {
+				options = append(options, option(d))
+			}
 		}
-	}
-	if f.has("user") {
-		options = append(options, Password(f.text("user"), f.text("password")))
 	}
 	if f.has("certFile") || f.has("keyFile") {
-		options = append(options, ClientCertificate(f.text("certFile"), f.text("keyFile")))
-	}
-	if f.has("declare") {
-		declare, err := strconv.ParseBool(f.text("declare"))
-		if err != nil {
-			f.fail("declare must be true or false")
-		}
-		options = append(options, DeclareOnUse(declare))
+		// Without keyFile, the certificate's file also contains the key.
+		cert := f.path("certFile")
+		options = append(options, ClientCertificate(cert, cmp.Or(f.path("keyFile"), cert)))
 	}
 	return options
 }
 
 func (f *configFile) publisherOptions() (options []PublisherOption) {
-	if f.has("queueSize") {
-		options = append(options, QueueSize(f.number("queueSize")))
+	optional(f, &options, "queueSize", f.number, QueueSize)
+	optional(f, &options, "maxRetries", f.number, MaxRetries)
+	optional(f, &options, "connections", f.number, Connections)
+	optional(f, &options, "rate", f.rate, Rate)
+	for _, key := range []string{"queueFullBehaviour", "queueFullBehavior", "whenFull"} {
+		optional(f, &options, key, f.fullMode, WhenFull)
 	}
-	if f.has("maxRetries") {
-		options = append(options, MaxRetries(f.number("maxRetries")))
+	return options
+}
+
+func (f *configFile) rate(key string) float64 {
+	text := f.text(key)
+	rate, err := strconv.ParseFloat(strings.TrimSpace(text), 64)
+	if err != nil || !(rate >= 0) || math.IsInf(rate, 0) {
+		f.fail("%s must be a number of messages per second, not %q", key, text)
 	}
-	if name := cmp.Or(f.text("queueFullBehaviour"), f.text("whenFull")); name != "" {
-		mode, ok := map[string]FullMode{
-			"block": Block, "fail": Fail, "dropnew": DropNew, "dropnewest": DropNew,
-			"dropold": DropOld, "dropoldest": DropOld,
-		}[foldKey(name)]
-		if !ok {
-			f.fail("queueFullBehaviour must be block, drop_new, drop_old or fail, not %q", name)
-		}
-		options = append(options, WhenFull(mode))
+	return rate
+}
+
+func (f *configFile) fullMode(key string) FullMode {
+	name := f.text(key)
+	mode, ok := map[string]FullMode{
+		"block": Block, "fail": Fail, "dropnew": DropNew, "dropnewest": DropNew,
+		"dropold": DropOld, "dropoldest": DropOld,
+	}[foldKey(name)]
+	if !ok {
+		f.fail("%s must be block, drop_new, drop_old or fail, not %q", key, name)
 	}
+	return mode
+}
+
+func (f *configFile) workOptions() (options []WorkOption) {
+	optional(f, &options, "concurrency", f.number, Concurrency)
+	optional(f, &options, "buffer", f.number, Buffer)
+	optional(f, &options, "lease", f.duration, Lease)
+	optional(f, &options, "grace", f.duration, Grace)
 	return options
 }

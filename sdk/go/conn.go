@@ -278,7 +278,7 @@ func (c *conn) dispatch(frame byte, body []byte) error {
 		if err != nil {
 			return err
 		}
-		err = &Error{int(e.Number), e.Name, Retry(e.Retry), e.Description}
+		err = &Error{int(e.Number), e.Name, Retry(e.Retry), adviceForGo(e.Name, e.Description)}
 		if e.Closes != 0 {
 			return err
 		}

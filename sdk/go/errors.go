@@ -3,6 +3,7 @@ package courant
 import (
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // Retry tells when a failed request can succeed.
@@ -88,6 +89,21 @@ var (
 
 func invalid(format string, args ...any) error {
 	return fmt.Errorf("%w %w", ErrInvalid, fmt.Errorf(format, args...))
+}
+
+// adviceForGo replaces the text protocol command that the broker suggests for a missing object.
+func adviceForGo(name, description string) string {
+	problem, _, found := strings.Cut(description, "declare it first: DECLARE ")
+	method := map[string]string{
+		"no-such-queue":      "DeclareQueue, or connect with DeclareOnUse(true)",
+		"no-such-topic":      "DeclareTopic, or connect with DeclareOnUse(true)",
+		"no-such-exchange":   "DeclareExchange",
+		"no-such-subscriber": "DeclareSubscriber",
+	}[name]
+	if !found || method == "" {
+		return description
+	}
+	return problem + "create it with " + method
 }
 
 // isPermanent reports whether the broker rejected a request that it will keep rejecting.

@@ -103,8 +103,13 @@ func newSettings(url string, options []Option) (*settings, error) {
 	if s.log == nil {
 		s.log = slog.Default()
 	}
-	if min(s.dialTimeout, s.writeTimeout, s.readTimeout, s.timeout) <= 0 {
-		return nil, invalid("timeout: it must be greater than 0")
+	for name, d := range map[string]time.Duration{
+		"DialTimeout": s.dialTimeout, "WriteTimeout": s.writeTimeout,
+		"ReadTimeout": s.readTimeout, "Timeout": s.timeout,
+	} {
+		if d <= 0 {
+			return nil, invalid("option: %s is %v, but must be greater than 0", name, d)
+		}
 	}
 	if s.token != "" && s.user != "" {
 		return nil, invalid("credentials: specify a token or a user, but not both")

@@ -10,15 +10,18 @@ import (
 	"example.com/courant/internal/wire"
 )
 
-const defaultLease = time.Minute
+const (
+	defaultLease = time.Minute
+	snoozeMax    = 1 << 41 * time.Millisecond
+)
 
 // A Handler processes one message. Its result decides what happens to the message:
 //
 //   - nil acks it.
 //   - An error from [Reject] dead-letters it without a retry.
 //   - An error from [Snooze] redelivers it later, without counting a failed attempt.
-//   - Any other error, or a panic, nacks it. The retry delay comes from the queue's settings, or
-//     else starts at 1 second and doubles up to 5 minutes, with jitter.
+//   - Any other error, a panic or [runtime.Goexit] nacks it. The retry delay comes from the queue's
+//     settings, or else starts at 1 second and doubles up to 5 minutes, with jitter.
 //
 // The worker cancels ctx with the cause [ErrLeaseLost], [ErrHandlerTimeout] or [ErrShutdown].
 type Handler[T any] func(ctx context.Context, m *Message[T]) error
@@ -44,7 +47,7 @@ func (e *RejectError) Unwrap() error { return e.Err }
 type SnoozeError struct{ Delay time.Duration }
 
 // Snooze returns an error that has the message redelivered after delay. It does not count as a
-// failed attempt.
+// failed attempt, unless delay is negative or longer than 69 years.
 func Snooze(delay time.Duration) error { return &SnoozeError{delay} }
 
 func (e *SnoozeError) Error() string { return fmt.Sprintf("snoozed for %v", e.Delay) }
@@ -70,7 +73,8 @@ func Buffer(n int) WorkOption { return func(s *workSettings) { s.buffer = n } }
 func Lease(d time.Duration) WorkOption { return func(s *workSettings) { s.lease = d } }
 
 // HandlerTimeout sets the time after which the worker cancels a handler and stops extending its
-// lease. The default is 30 minutes.
+// lease. If the handler is still running a second later, its attempt fails and its result is
+// ignored. It counts toward [Concurrency] until it returns. The default is 30 minutes.
 func HandlerTimeout(d time.Duration) WorkOption {
 	return func(s *workSettings) { s.handlerTimeout = d }
 }
@@ -144,7 +148,7 @@ func Work[T any](
 		if tracer := c.settings.tracer; tracer != nil {
 			var end func(error)
 			ctx, end = tracer.StartHandler(ctx, from, &m.Properties)
-			err = errors.New("the handler panicked")
+			err = errors.New("the handler did not return")
 			defer func() { end(err) }()
 		}
 		return handle(ctx, m)

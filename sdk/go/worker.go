@@ -29,6 +29,8 @@ type lease struct {
 	released bool
 	// committing means that a transaction acks the message.
 	committing bool
+	// abandoned means that the worker has nacked the message without waiting for its handler.
+	abandoned bool
 }
 
 // A worker passes the deliveries of one subscription to a fixed number of goroutines.
@@ -51,6 +53,9 @@ type worker struct {
 // The worker has its own connection, so its subscription number is fixed.
 const workerSubscription = 1
 
+// patience is how long the worker waits for a handler that it has canceled.
+const patience = time.Second
+
 // giveBack returns a message to its queue without counting a failed attempt.
 var giveBack = wire.Verdict{Action: wire.Snooze}
 
@@ -71,10 +76,7 @@ func (w *worker) run(parent context.Context) error {
 	var handlers sync.WaitGroup
 	for slot := range w.concurrency {
 		handlers.Add(1)
-		go func() {
-			defer handlers.Done()
-			w.serve(context.WithoutCancel(parent), slot)
-		}()
+		go w.serve(context.WithoutCancel(parent), slot, handlers.Done)
 	}
 	idle := make(chan struct{})
 	go func() { handlers.Wait(); close(idle) }()
@@ -114,7 +116,11 @@ func (w *worker) consume(ctx context.Context, tick <-chan time.Time) (*conn, err
 		c.quit()
 		<-c.done
 		w.releaseAll(ErrLeaseLost)
-		w.log.Warn("courant: the worker is reconnecting", "error", err)
+		if lost := (*ConnectionError)(nil); errors.Is(err, ErrCanceled) && errors.As(err, &lost) {
+			w.log.Warn("courant: the worker is subscribing again", "error", lost.Err)
+		} else {
+			w.log.Warn("courant: the worker is reconnecting", "error", err)
+		}
 		if brief++; time.Since(opened) > time.Second {
 			brief = 0
 		}
@@ -174,7 +180,7 @@ func (w *worker) shutDown(c *conn, tick <-chan time.Time, idle <-chan struct{}) 
 	w.releaseAll(cause)
 	select {
 	case <-idle:
-	case <-time.After(time.Second):
+	case <-time.After(patience):
 	}
 	if c != nil {
 		c.quit()
@@ -207,30 +213,50 @@ func (w *worker) receive(c *conn, frame byte, body []byte) error {
 	})
 }
 
-// serve runs one handler after another, until the worker stops.
-func (w *worker) serve(base context.Context, slot int) {
+// serve runs one handler after another until the worker stops, and then calls done.
+func (w *worker) serve(base context.Context, slot int, done func()) {
 	// One timer for all handlers of the slot is cheaper than a context with a deadline for each.
 	timer := time.AfterFunc(w.handlerTimeout, func() { w.timeOut(slot) })
 	defer timer.Stop()
+	var l *lease
+	defer func() {
+		if l == nil {
+			done()
+			return
+		}
+		// The handler called runtime.Goexit, which cannot be stopped, so a new goroutine continues.
+		w.finish(slot, l, errors.New("the handler called runtime.Goexit"), nil)
+		go w.serve(base, slot, done)
+	}()
 	for {
 		ctx, cancel := context.WithCancelCause(base)
-		l := w.take(slot, cancel)
-		if l == nil {
+		if l = w.take(slot, cancel); l == nil {
 			cancel(nil)
 			return
 		}
 		timer.Reset(w.handlerTimeout)
-		err := w.handle(ctx, l)
-		w.mu.Lock()
-		w.running[slot], l.cancel, l.released = nil, nil, true
-		w.mu.Unlock()
-		if err == nil {
-			l.conn.settle(wire.Verdict{Action: wire.Ack}, l.Handle)
+		if err := w.handle(ctx, l); err != nil {
+			w.finish(slot, l, err, context.Cause(ctx))
 		} else {
-			l.conn.settle(w.judge(l, err, context.Cause(ctx)), l.Handle)
+			w.finish(slot, l, nil, nil)
 		}
-		cancel(nil)
 	}
+}
+
+// finish frees a slot and sends the verdict for its handler's result.
+func (w *worker) finish(slot int, l *lease, err, cause error) {
+	w.mu.Lock()
+	cancel, abandoned := l.cancel, l.abandoned
+	w.running[slot], l.cancel, l.released = nil, nil, true
+	w.mu.Unlock()
+	switch {
+	case abandoned:
+	case err == nil:
+		l.conn.settle(wire.Verdict{Action: wire.Ack}, l.Handle)
+	default:
+		l.conn.settle(w.judge(l, err, cause), l.Handle)
+	}
+	cancel(nil)
 }
 
 // take waits for a delivery. It returns nil when the worker stops.
@@ -263,33 +289,62 @@ func (w *worker) timeOut(slot int) {
 	defer w.mu.Unlock()
 	if l := w.running[slot]; l != nil && !time.Now().Before(l.giveUp) {
 		l.release(ErrHandlerTimeout)
+		time.AfterFunc(patience, func() { w.abandon(l) })
+	}
+}
+
+// abandon fails the attempt of a handler that is still running after its timeout.
+func (w *worker) abandon(l *lease) {
+	w.mu.Lock()
+	stuck := l.cancel != nil && !l.committing && !l.abandoned
+	l.abandoned = l.abandoned || stuck
+	w.mu.Unlock()
+	if stuck {
+		err := fmt.Errorf("%w and ignores its context", ErrHandlerTimeout)
+		l.conn.settle(w.judge(l, err, nil), l.Handle)
 	}
 }
 
 // judge returns the verdict for a handler's error. cause is set if the handler was canceled.
 func (w *worker) judge(l *lease, err, cause error) wire.Verdict {
+	v := classify(int(l.Attempt), err, cause)
+	if v.Action != wire.Snooze {
+		w.log.Warn("courant: the handler failed", "id", idOf(l.Handle), "attempt", l.Attempt,
+			"rejected", v.Action == wire.Reject, "error", v.Reason)
+	}
+	const reasonMax = 512
+	v.Reason = strings.ToValidUTF8(v.Reason[:min(len(v.Reason), reasonMax)], "")
+	return v
+}
+
+func classify(attempt int, err, cause error) (v wire.Verdict) {
+	nack := func(reason string) wire.Verdict {
+		delay := milliseconds(backoff(attempt, time.Second, 5*time.Minute))
+		return wire.Verdict{Action: wire.Nack, Flags: wire.Fallback, MS: delay, Reason: reason}
+	}
+	// The error's methods can panic, for example if it is a nil pointer.
+	defer func() {
+		if value := recover(); value != nil {
+			v = nack(fmt.Sprintf("the handler returned a %T that panics: %v", err, value))
+		}
+	}()
 	var snooze *SnoozeError
 	var reject *RejectError
-	v := wire.Verdict{Action: wire.Reject}
 	switch {
 	case errors.As(err, &snooze):
+		if snooze.Delay < 0 || snooze.Delay > snoozeMax {
+			return nack(fmt.Sprintf("the snooze delay is %v, but must be from 0 to 69 years",
+				snooze.Delay))
+		}
 		return wire.Verdict{Action: wire.Snooze, MS: milliseconds(snooze.Delay)}
 	case errors.As(err, &reject):
+		return wire.Verdict{Action: wire.Reject, Reason: err.Error()}
 	case errors.Is(cause, ErrShutdown) || errors.Is(cause, ErrLeaseLost):
 		return giveBack
-	default:
-		delay := backoff(int(l.Attempt), time.Second, 5*time.Minute)
-		v = wire.Verdict{Action: wire.Nack, Flags: wire.Fallback, MS: milliseconds(delay)}
-		if cause != nil && !errors.Is(err, cause) {
-			err = fmt.Errorf("%w: %w", cause, err)
-		}
+	case cause != nil && !errors.Is(err, cause):
+		return nack(cause.Error() + ": " + err.Error())
 	}
-	w.log.Warn("courant: the handler failed", "id", idOf(l.Handle), "attempt", l.Attempt,
-		"rejected", reject != nil, "error", err)
-	const reasonMax = 512
-	reason := err.Error()
-	v.Reason = strings.ToValidUTF8(reason[:min(len(reason), reasonMax)], "")
-	return v
+	return nack(err.Error())
 }
 
 // release stops extending a lease and cancels its handler. The caller holds the worker's lock.
