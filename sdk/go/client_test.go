@@ -173,6 +173,15 @@ func TestClosingTheClientFailsUnsentMessages(t *testing.T) {
 	}
 }
 
+func TestAPublisherSurvivesAPanicInOnError(t *testing.T) {
+	ctx, _, c := start(t)
+	p, err := c.NewPublisher(courant.OnError(func(*courant.PublishError) { panic("broken") }))
+	check(t, err, p.Publish(ctx, "exchange:missing", "x"))
+	if err := p.Close(ctx); !errors.Is(err, courant.ErrNoSuchExchange) {
+		t.Errorf("got %v", err)
+	}
+}
+
 type tracer chan string
 
 func (t tracer) StartPublish(_ context.Context, to string, p *courant.Properties) func(error) {

@@ -91,6 +91,17 @@ func invalid(format string, args ...any) error {
 	return fmt.Errorf("%w %w", ErrInvalid, fmt.Errorf(format, args...))
 }
 
+// canceled explains the reason in a CANCEL frame.
+func canceled(reason string) error {
+	switch reason {
+	case "queue_deleted":
+		reason += " (the queue was deleted)"
+	case "not_allowed":
+		reason += " (access was revoked; ask an administrator for permission or new credentials)"
+	}
+	return fmt.Errorf("%w: %s", ErrCanceled, reason)
+}
+
 // adviceForGo replaces the text protocol command that the broker suggests for a missing object.
 func adviceForGo(name, description string) string {
 	problem, _, found := strings.Cut(description, "declare it first: DECLARE ")

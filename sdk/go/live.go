@@ -93,7 +93,7 @@ func (s *liveSet) receive(_ *conn, frame byte, body []byte) error {
 	case wire.FrameCancel:
 		number, reason, err := wire.ParseCancel(body)
 		if e := s.find(number); e != nil {
-			e.end(fmt.Errorf("%w: %s", ErrCanceled, reason))
+			e.end(canceled(reason))
 		}
 		return err
 	}

@@ -67,7 +67,8 @@ func DeliverAt(t time.Time) PublishOption { return func(d *draft) { d.DeliverAt 
 // TTL expires the message if it is still in a queue after this time.
 func TTL(ttl time.Duration) PublishOption { return func(d *draft) { d.TTL = ttl } }
 
-// Priority sets the priority. Higher priorities are delivered first.
+// Priority sets the priority. Higher priorities are delivered first, up to the queue's
+// MaxPriority, which is 31 by default.
 func Priority(priority uint8) PublishOption { return func(d *draft) { d.Priority = priority } }
 
 // Header adds a header. See [HeaderField] for the allowed values.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"runtime/debug"
 	"sync"
 )
 
@@ -52,7 +53,8 @@ func MaxRetries(n int) PublisherOption { return func(s *publisherSettings) { s.r
 func Connections(n int) PublisherOption { return func(s *publisherSettings) { s.connections = n } }
 
 // OnError calls report for each message that fails. Dropped messages are only counted. The function
-// can be called concurrently, and must not block or call the publisher's Flush or Close.
+// can be called concurrently, and must not block or call the publisher's Flush or Close. A panic
+// in it is logged.
 func OnError(report func(*PublishError)) PublisherOption {
 	return func(s *publisherSettings) { s.onError = report }
 }
@@ -241,6 +243,13 @@ func (p *Publisher) record(m *outgoing) {
 
 func (p *Publisher) report(err error) {
 	if failure := (*PublishError)(nil); p.onError != nil && errors.As(err, &failure) {
+		// This goroutine belongs to the publisher, so the caller could not recover.
+		defer func() {
+			if value := recover(); value != nil {
+				p.client.settings.log.Error("courant: OnError panicked",
+					"panic", value, "stack", string(debug.Stack()))
+			}
+		}()
 		p.onError(failure)
 	}
 }

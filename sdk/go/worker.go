@@ -193,7 +193,7 @@ func (w *worker) receive(c *conn, frame byte, body []byte) error {
 	if frame == wire.FrameCancel {
 		// The attempt to subscribe again then returns the precise error.
 		_, reason, _ := wire.ParseCancel(body)
-		return fmt.Errorf("%w: %s", ErrCanceled, reason)
+		return canceled(reason)
 	}
 	if frame != wire.FrameDeliver {
 		return nil

@@ -78,7 +78,8 @@ func TestADeletedQueueIsReportedInTheTermsOfTheSDK(t *testing.T) {
 	if !errors.Is(err, courant.ErrNoSuchQueue) || !strings.Contains(err.Error(), "DeclareQueue") {
 		t.Errorf("got %v", err)
 	}
-	if got := log.String(); !strings.Contains(got, "canceled") || strings.Contains(got, "connection") {
+	if got := log.String(); !strings.Contains(got, "was deleted") ||
+		strings.Contains(got, "connection") {
 		t.Errorf("logged %s", got)
 	}
 }
