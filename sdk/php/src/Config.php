@@ -11,8 +11,10 @@ use Courant\Internal\ConfigFile;
 final class Config
 {
     /**
-     * @param array{queueSize?: int, maxRetries?: int, whenFull?: WhenFull} $publisher The named
-     *     arguments for `Client::publisher`.
+     * @param array{queueSize?: int, maxRetries?: int, whenFull?: WhenFull, rate?: float,
+     *     connections?: int} $publisher The named arguments for `Client::publisher`.
+     * @param array{concurrency?: int, buffer?: int, lease?: float, grace?: float} $worker The named
+     *     arguments for `Client::work`.
      * @param ?string $name The `subscriber` for `Client::work`.
      * @param list<string> $topics The sources for `Client::work`, as `topic:NAME`.
      */
@@ -20,6 +22,7 @@ final class Config
         #[\SensitiveParameter] public readonly string $url,
         public readonly Options $options,
         public readonly array $publisher,
+        public readonly array $worker,
         public readonly ?string $name,
         public readonly array $topics,
     ) {
@@ -29,11 +32,15 @@ final class Config
      * Reads a JSON file, which can be that of a Polestar publisher or consumer.
      *
      * The broker's HTTP listener is specified by `url`, by `hubAddress` and `hubPort`, or by
-     * `address` and `port` (24353 by default). The optional keys are user, password, token,
-     * namespace, declare, caFile, certFile, keyFile, dialTimeout, writeTimeout, readTimeout (in
-     * milliseconds), queueSize, queueFullBehaviour, maxRetries, name and topics. Case and
-     * underscores in keys do not matter, and other keys are ignored. In strings, `${VAR}` and
-     * `${VAR:-default}` expand to environment variables.
+     * `address` and `port` (24353 by default). The optional keys are tls, user, password, token,
+     * namespace, declare, caFile, certFile, keyFile, timeout, dialTimeout, writeTimeout,
+     * readTimeout, queueSize, whenFull (or queueFullBehaviour), rate, maxRetries, connections,
+     * concurrency, buffer, lease, grace, name and topics. Case and underscores in keys do not
+     * matter. Other keys are reported to `error_log` and ignored.
+     *
+     * Paths are relative to the file. Durations are milliseconds or strings such as "2s", and a
+     * timeout of 0 selects the default. In strings, `${VAR}` and `${VAR:-default}` expand to
+     * environment variables.
      *
      * @throws ConfigException
      */
@@ -44,59 +51,86 @@ final class Config
             'queueSize' => $file->number('queueSize'),
             'maxRetries' => $file->number('maxRetries'),
             'whenFull' => self::whenFull($file),
+            'rate' => $file->rate('rate'),
+            'connections' => $file->number('connections'),
         ];
-        return new self(
-            $file->text('url') ?? self::url($file),
+        $worker = [
+            'concurrency' => $file->number('concurrency'),
+            'buffer' => $file->number('buffer'),
+            'lease' => $file->duration('lease'),
+            'grace' => $file->duration('grace'),
+        ];
+        $isSet = static fn (mixed $value): bool => $value !== null;
+        $config = new self(
+            self::url($file),
             self::options($file),
-            array_filter($publisher, static fn (mixed $value): bool => $value !== null),
+            array_filter($publisher, $isSet),
+            array_filter($worker, $isSet),
             $file->text('name'),
             array_map(static fn (string $name): string => "topic:$name", $file->list('topics')),
         );
+        $file->logUnreadKeys();
+        return $config;
+    }
+
+    /** @return array<string, mixed> Omits the URL, which can contain a password. */
+    public function __debugInfo(): array
+    {
+        return ['url' => '(hidden)'] + get_object_vars($this);
     }
 
     private static function url(ConfigFile $file): string
     {
+        $url = $file->text('url') ?? 'courant://' . self::address($file);
+        return $file->boolean('tls')
+            ? (string) preg_replace('~^(courant|http)://~i', '$1s://', trim($url))
+            : $url;
+    }
+
+    private static function address(ConfigFile $file): string
+    {
         // In a consumer's file, address and port are those of the consumer itself.
-        $isConsumer = $file->has('hubAddress') || $file->has('hubPort') || $file->has('topics');
-        $hostKey = $isConsumer ? 'hubAddress' : 'address';
+        $isConsumer = $file->has('hubAddress') || $file->has('hubPort');
+        [$hostKey, $portKey] = $isConsumer ? ['hubAddress', 'hubPort'] : ['address', 'port'];
         $host = $file->text($hostKey)
             ?? $file->fail("the required key $hostKey is missing: add it, or add url");
-        $port = $isConsumer
-            ? $file->number('hubPort') ?? $file->fail('the required key hubPort is missing')
-            : $file->number('port') ?? 24353;
-        $host = str_contains($host, ':') ? '[' . trim($host, '[]') . ']' : $host;
-        return "courant://$host:$port";
+        if (preg_match('/^([^:]+|\[.+\]):\d+$/D', $host) === 1) {
+            return $host;
+        }
+        $port = $file->number($portKey)
+            ?? ($isConsumer ? $file->fail('the required key hubPort is missing') : 24353);
+        if ($port < 1 || $port > 65535) {
+            $file->fail("$portKey must be from 1 to 65535, not $port");
+        }
+        return (str_contains($host, ':') ? '[' . trim($host, '[]') . ']' : $host) . ":$port";
     }
 
     private static function options(ConfigFile $file): Options
     {
-        $arguments = [];
-        $texts = ['token', 'user', 'password', 'namespace', 'caFile', 'certFile', 'keyFile'];
-        $timeouts = ['dialTimeout', 'writeTimeout', 'readTimeout'];
-        foreach ($texts as $key) {
+        $arguments = ['declare' => $file->boolean('declare')];
+        foreach (['token', 'user', 'password', 'namespace'] as $key) {
             $arguments[$key] = $file->text($key);
         }
-        foreach (array_filter($timeouts, $file->has(...)) as $key) {
-            $arguments[$key] = $file->number($key) / 1000;
+        foreach (['caFile', 'certFile', 'keyFile'] as $key) {
+            $arguments[$key] = $file->path($key);
         }
-        $arguments['declare'] = match ($file->text('declare')) {
-            'true' => true,
-            'false', null => false,
-            default => $file->fail('declare must be true or false'),
-        };
+        foreach (['timeout', 'dialTimeout', 'writeTimeout', 'readTimeout'] as $key) {
+            $arguments += array_filter([$key => $file->duration($key)]);
+        }
         return new Options(...$arguments);
     }
 
     private static function whenFull(ConfigFile $file): ?WhenFull
     {
-        $name = $file->text('queueFullBehaviour') ?? $file->text('whenFull');
-        return match (ConfigFile::fold($name ?? '')) {
+        $keys = ['whenFull', 'queueFullBehavior', 'queueFullBehaviour'];
+        $key = current(array_filter($keys, $file->has(...))) ?: 'whenFull';
+        return match (ConfigFile::fold($file->text($key) ?? '')) {
             '' => null,
             'block' => WhenFull::Block,
             'dropnew', 'dropnewest' => WhenFull::DropNew,
             'dropold', 'dropoldest' => WhenFull::DropOld,
             'fail' => WhenFull::Fail,
-            default => $file->fail('queueFullBehaviour must be block, drop_new, drop_old or fail'),
+            default => $file->fail("$key must be block, drop_new, drop_old or fail"),
         };
     }
 }

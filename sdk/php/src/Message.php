@@ -45,7 +45,8 @@ final class Message extends Envelope
      * without a codec, is returned as a string.
      *
      * With a class, the payload must be a map, whose entries become the named arguments of the
-     * constructor. Unknown entries are ignored, and nested objects remain arrays.
+     * constructor. Unknown entries are ignored. Parameters that are dates, backed enums or classes
+     * are built in the same way, but the elements of an array are not.
      *
      * @template T of object
      * @param ?class-string<T> $class

@@ -11,7 +11,7 @@ use Courant\Exception\ConfigException;
 final class Options
 {
     /**
-     * @param ?string $user With `$password`, overrides the credentials in the URL.
+     * @param ?string $user Overrides the user in the URL, as `$password` does the password.
      * @param ?string $namespace Overrides the namespace in the URL.
      * @param ?string $caFile Turns on TLS, and trusts only the certificates in this PEM file.
      * @param ?string $certFile With `$keyFile`, turns on TLS and presents a client certificate.
@@ -45,8 +45,11 @@ final class Options
         public readonly ?Tracer $tracer = null,
         public readonly ?\Closure $logger = null,
     ) {
-        if (!(min($timeout, $dialTimeout, $writeTimeout, $readTimeout) > 0)) {
-            throw new ConfigException('invalid timeout: it must be greater than 0');
+        $timeouts = compact('timeout', 'dialTimeout', 'writeTimeout', 'readTimeout');
+        foreach ($timeouts as $name => $seconds) {
+            if (!($seconds > 0)) {
+                throw new ConfigException("invalid $name: it is $seconds, but must be above 0");
+            }
         }
         if ($token !== null && preg_match('/^[\x21-\x7e]+$/D', $token) !== 1) {
             throw new ConfigException('invalid token: it is empty or has spaces or line breaks');
@@ -56,5 +59,15 @@ final class Options
                 throw new ConfigException("cannot read the TLS file $file: check its path");
             }
         }
+    }
+
+    /** @return array<string, mixed> The options for `print_r` and `var_dump`, without secrets. */
+    public function __debugInfo(): array
+    {
+        $options = get_object_vars($this);
+        foreach (['token', 'password'] as $name) {
+            $options[$name] = $options[$name] === null ? null : '(hidden)';
+        }
+        return $options;
     }
 }

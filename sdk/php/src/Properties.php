@@ -9,7 +9,8 @@ final class Properties
 {
     /**
      * @param ?string $contentType Also selects the codec.
-     * @param ?int $priority From 0 to 255. Higher priorities are delivered first.
+     * @param ?int $priority From 0 to 255. Higher priorities are delivered first, up to the
+     *     queue's `maxPriority` (31 by default).
      * @param ?string $ordering Messages with the same key are handled one at a time, in order.
      * @param ?string $dedup The broker discards the message if it has recently seen this key.
      * @param ?float $ttl Expires the message if it is still in a queue after this time.

@@ -52,7 +52,7 @@ final class Publisher
     public function __destruct()
     {
         try {
-            $this->flush($this->session->options->timeout);
+            $this->flush();
         } catch (CourantException $error) {
             $this->session->warn("a publisher ended with a failure: {$error->getMessage()}");
         }
@@ -108,12 +108,13 @@ final class Publisher
     /**
      * Waits until every message has been confirmed, has failed or has been dropped.
      *
+     * @param ?float $timeout The default is the timeout of the client. `INF` sets no limit.
      * @throws TimeoutException If messages remain after `$timeout` seconds. They stay queued.
      * @throws CourantException The first failure since the previous flush, without `onError`.
      */
-    public function flush(float $timeout = INF): void
+    public function flush(?float $timeout = null): void
     {
-        $deadline = Clock::now() + $timeout;
+        $deadline = Clock::now() + ($timeout ?? $this->session->options->timeout);
         for ($this->poll(); $this->pending() > 0; $this->poll()) {
             if (Clock::now() >= $deadline) {
                 $text = "cannot flush in time (unconfirmed messages: {$this->pending()})";

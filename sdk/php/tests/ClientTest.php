@@ -13,6 +13,7 @@ use Courant\Exception\BrokerException;
 use Courant\Message;
 use Courant\Options;
 use Courant\Properties;
+use Courant\Snooze;
 use Courant\Testing\Broker;
 use Courant\Tracer;
 use Courant\Transaction;
@@ -179,6 +180,44 @@ final class ClientTest extends TestCase
         $topics = ['topic:quiet', 'topic:sensors.*'];
         $this->app->work($topics, $this->finish(...), subscriber: 'audit');
         self::assertSame(1, $this->app->admin->queue('sensors.a.done')->ready);
+    }
+
+    public function testAnInvalidSnoozeIsAFailedAttempt(): void
+    {
+        foreach ([-1, NAN, INF] as $index => $seconds) {
+            $this->app->admin->declareQueue("snooze$index", new QueueSettings(retryDelay: 3600));
+            $this->app->publish("queue:snooze$index", 'job');
+            $calls = 0;
+            $this->app->drain("queue:snooze$index", function () use ($seconds, &$calls): void {
+                if (++$calls === 1) {
+                    throw new Snooze($seconds);
+                }
+            });
+            self::assertSame([1, 1], [$calls, $this->app->admin->queue("snooze$index")->delayed]);
+        }
+    }
+
+    public function testAMissingQueueIsReportedInTheTermsOfTheSdk(): void
+    {
+        $this->expectExceptionMessage('declareQueue');
+        self::$broker->connect(new Options())->publish('queue:missing', 'a');
+    }
+
+    public function testAGeneratorIsNotAHandler(): void
+    {
+        $this->expectExceptionMessage('generator');
+        $this->app->drain('queue:lazy', fn () => yield);
+    }
+
+    public function testFlushEndsAtTheTimeoutOfTheClient(): void
+    {
+        $silent = stream_socket_server('tcp://127.0.0.1:0');
+        $options = new Options(lazy: true, timeout: 0.2, readTimeout: 5, logger: fn () => null);
+        $app = Client::connect('courant://' . stream_socket_get_name($silent, false), $options);
+        $publisher = $app->publisher(maxRetries: 0);
+        $publisher->publish('queue:q', 'a');
+        $this->expectExceptionMessage('cannot flush in time');
+        $publisher->flush();
     }
 
     /** Runs in a child. It leaves a message as evidence, and stops the worker. */

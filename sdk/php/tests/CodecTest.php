@@ -5,6 +5,8 @@ declare(strict_types=1);
 namespace Courant\Tests;
 
 use Courant\Bytes;
+use Courant\Codec\Codecs;
+use Courant\Codec\Json;
 use Courant\Codec\MessagePack;
 use Courant\Envelope;
 use Courant\Exception\DecodeException;
@@ -45,6 +47,47 @@ final class CodecTest extends TestCase
     {
         $this->expectException(DecodeException::class);
         Envelope::decode($data, $format);
+    }
+
+    public function testJsonEncodesDatesAsRfc3339(): void
+    {
+        $time = new \DateTimeImmutable('2020-01-02T03:04:05.678Z');
+        $value = [new \DateTime('2020-01-02T03:04:05+02:00'), new Shipment($time), new \stdClass()];
+        self::assertSame(
+            '["2020-01-02T03:04:05.000000+02:00",{"at":"2020-01-02T03:04:05.678000Z"},{}]',
+            (new Json())->encode($value),
+        );
+    }
+
+    public function testADateInJsonBecomesAConstructorArgument(): void
+    {
+        $codecs = new Codecs([]);
+        $shipment = $codecs->instantiate(Shipment::class, ['at' => '2020-01-02T03:04:05.678Z']);
+        self::assertEquals(new \DateTimeImmutable('@1577934245.678'), $shipment->at);
+        $this->expectException(DecodeException::class);
+        $codecs->instantiate(Shipment::class, ['at' => '2020-02-31T03:04:05Z']);
+    }
+
+    public function testNestedObjectsAndEnumsSurviveARoundTrip(): void
+    {
+        $codecs = new Codecs([]);
+        $sent = new Invoice(new Shipment(new \DateTimeImmutable('@1.5')), Format::Binary);
+        foreach ([Json::CONTENT_TYPE, MessagePack::CONTENT_TYPE] as $type) {
+            $value = $codecs->decode(...$codecs->encode($sent, $type));
+            self::assertEquals($sent, $codecs->instantiate(Invoice::class, $value));
+        }
+    }
+
+    public function testADecodeErrorHasNoSourcePath(): void
+    {
+        $this->expectExceptionMessageMatches('/^(?!.*\.php).*string given/');
+        (new Codecs([]))->instantiate(Order::class, ['id' => 'seven']);
+    }
+
+    public function testAnObjectWithOnlyPrivatePropertiesIsNotPublished(): void
+    {
+        $this->expectExceptionMessage('no public properties');
+        (new Codecs([]))->encode(new Codecs([]), null);
     }
 
     public function testMessagePackUsesTheShortestForms(): void

@@ -22,7 +22,7 @@ $publisher = $app->publisher();
 for ($index = 0; $index < $count; $index++) {
     $publisher->publish('queue:bench', $payload);
 }
-$publisher->flush();
+$publisher->flush(INF);
 
 $published = hrtime(true);
 $app->work('queue:bench', static function () use (&$count): void {

@@ -37,7 +37,12 @@ final class Codecs
             return [$value, preg_match('//u', $value) === 1 ? 'text/plain; charset=utf-8' : null];
         }
         $contentType ??= Json::CONTENT_TYPE;
-        $payload = $this->find($contentType)?->encode($value) ?? $value;
+        $codec = $this->find($contentType);
+        $payload = $codec?->encode($value) ?? $value;
+        $isEmpty = $payload === ($codec instanceof Json ? '{}' : "\x80");
+        if ($isEmpty && ($codec instanceof Json || $codec instanceof MessagePack)) {
+            self::rejectHiddenState($value);
+        }
         if (!is_string($payload)) {
             throw new ConfigException(
                 "there is no codec for $contentType: add one to codecs, or publish a string",
@@ -74,12 +79,57 @@ final class Codecs
             throw new DecodeException("cannot decode the payload as $class: it is not a map");
         }
         try {
-            $names = array_column($parameters, 'name', 'name');
-            return new $class(...array_intersect_key($value, $names));
+            $arguments = [];
+            foreach ($parameters as $parameter) {
+                $name = $parameter->name;
+                if (array_key_exists($name, $value)) {
+                    $arguments[$name] = $this->convert($parameter, $value[$name]);
+                }
+            }
+            return new $class(...$arguments);
         } catch (\TypeError | \ValueError | \InvalidArgumentException $error) {
-            $text = "cannot decode the payload as $class: {$error->getMessage()}";
-            throw new DecodeException($text, 0, $error);
+            $location = '/(, called)? in ' . preg_quote(__FILE__, '/') . ' on line \d+/';
+            $cause = preg_replace($location, '', $error->getMessage());
+            throw new DecodeException("cannot decode the payload as $class: $cause", 0, $error);
         }
+    }
+
+    private static function rejectHiddenState(mixed $value): void
+    {
+        if (is_object($value) && !$value instanceof \JsonSerializable && (array) $value !== []) {
+            throw new ConfigException(
+                'cannot encode ' . get_debug_type($value) . ': it has no public properties. '
+                . 'Make them public, or implement JsonSerializable',
+            );
+        }
+    }
+
+    /** Builds the date, enum or object that a parameter requires. */
+    private function convert(\ReflectionParameter $parameter, mixed $value): mixed
+    {
+        $type = ltrim((string) $parameter->getType(), '?');
+        $type = $type === 'self' ? $parameter->getDeclaringClass()->name : $type;
+        return match (true) {
+            $value === null, !$parameter->getType() instanceof \ReflectionNamedType,
+            $parameter->getType()->isBuiltin(), $value instanceof $type => $value,
+            is_a($type, \DateTimeInterface::class, true) => self::time($type, $value),
+            is_a($type, \BackedEnum::class, true) => $type::from($value),
+            is_array($value) && (new \ReflectionClass($type))->isInstantiable()
+                => $this->instantiate($type, $value),
+            default => $value,
+        };
+    }
+
+    private static function time(string $type, mixed $value): object
+    {
+        $value = $value instanceof \DateTimeInterface ? $value->format('Y-m-d\TH:i:s.up') : $value;
+        $pattern = '/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-]\d\d:\d\d)$/iD';
+        $isTime = is_string($value) && preg_match($pattern, $value) === 1;
+        $time = $isTime ? date_create_immutable($value) : false;
+        if ($time === false || \DateTimeImmutable::getLastErrors() !== false) {
+            throw new \ValueError("the value for a $type is not an RFC 3339 time");
+        }
+        return interface_exists($type) ? $time : $type::createFromInterface($time);
     }
 
     private function find(string $contentType): ?Codec

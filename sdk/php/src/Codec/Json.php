@@ -6,7 +6,7 @@ namespace Courant\Codec;
 
 use Courant\Exception\ConfigException;
 
-/** The codec for JSON. It decodes objects as arrays. */
+/** The codec for JSON. It encodes dates as RFC 3339 strings, and decodes objects as arrays. */
 final class Json implements Codec
 {
     public const CONTENT_TYPE = 'application/json';
@@ -17,7 +17,11 @@ final class Json implements Codec
     public function encode(mixed $value): string
     {
         try {
-            return json_encode($value, self::FLAGS);
+            $json = json_encode($value, self::FLAGS);
+            // PHP writes the fields of a date. Looking for one is cheaper than walking each value.
+            return str_contains($json, '"timezone_type":')
+                ? json_encode(self::formatDates($value), self::FLAGS)
+                : $json;
         } catch (\JsonException $error) {
             throw new ConfigException("cannot encode as JSON: {$error->getMessage()}", 0, $error);
         }
@@ -26,5 +30,24 @@ final class Json implements Codec
     public function decode(string $payload): mixed
     {
         return json_decode($payload, true, flags: JSON_THROW_ON_ERROR);
+    }
+
+    private static function formatDates(mixed $value): mixed
+    {
+        if ($value instanceof \JsonSerializable) {
+            $serialized = $value->jsonSerialize();
+            if ($serialized !== $value) {
+                return self::formatDates($serialized);
+            }
+        }
+        $isPublic = static fn (int|string $name): bool => !str_starts_with((string) $name, "\0");
+        return match (true) {
+            $value instanceof \DateTimeInterface => $value->format('Y-m-d\TH:i:s.up'),
+            is_array($value) => array_map(self::formatDates(...), $value),
+            !is_object($value), $value instanceof \UnitEnum, $value instanceof \Closure => $value,
+            default => (object) self::formatDates(
+                array_filter((array) $value, $isPublic, ARRAY_FILTER_USE_KEY),
+            ),
+        };
     }
 }

@@ -39,7 +39,19 @@ final class BrokerException extends \RuntimeException implements CourantExceptio
      */
     public static function fromProblem(array $problem): self
     {
-        return new self($problem['number'], $problem['name'] ?? '', $problem['detail'] ?? '');
+        $detail = $problem['detail'] ?? '';
+        $method = match ($problem['number']) {
+            self::NO_SUCH_QUEUE => 'declareQueue(), or set the option declare',
+            self::NO_SUCH_TOPIC => 'declareTopic(), or set the option declare',
+            self::NO_SUCH_EXCHANGE => 'declareExchange()',
+            self::NO_SUCH_SUBSCRIBER => 'declareSubscriber()',
+            default => null,
+        };
+        // The broker's advice is in the syntax of a protocol.
+        if ($method !== null && preg_match('/^(.* does not exist); /s', $detail, $parts) === 1) {
+            $detail = "$parts[1]; create it with admin->$method";
+        }
+        return new self($problem['number'], $problem['name'] ?? '', $detail);
     }
 
     /** Whether the broker as a whole cannot take requests now, so that the client waits for it. */

@@ -17,6 +17,8 @@ final class ConfigFile
 
     /** @var array<string, mixed> */
     private readonly array $values;
+    /** @var array<string, string> The spelling of each key that nothing has asked for. */
+    private array $unread = [];
 
     public function __construct(private readonly string $path)
     {
@@ -34,18 +36,23 @@ final class ConfigFile
         }
         $values = [];
         foreach (get_object_vars($object) as $key => $value) {
-            $values[self::fold((string) $key)] = $value;
+            $folded = self::fold((string) $key);
+            if (json_encode($values[$folded] ?? $value) !== json_encode($value)) {
+                $this->fail("$key is set twice, with different values");
+            }
+            [$values[$folded], $this->unread[$folded]] = [$value, (string) $key];
         }
         $this->values = $values;
     }
 
     public static function fold(string $key): string
     {
-        return strtolower(str_replace(['_', '-'], '', $key));
+        return strtolower(str_replace(['_', '-', ' '], '', $key));
     }
 
     public function has(string $key): bool
     {
+        unset($this->unread[self::fold($key)]);
         return isset($this->values[self::fold($key)]);
     }
 
@@ -57,16 +64,66 @@ final class ConfigFile
     public function number(string $key): ?int
     {
         $text = $this->text($key);
-        if ($text !== null && preg_match('/^\d{1,10}$/D', $text) !== 1) {
+        if ($text !== null && preg_match('/^\d{1,10}(\.0)?$/D', trim($text)) !== 1) {
             $this->fail("$key must be a whole number, not \"$text\"");
         }
         return $text === null ? null : (int) $text;
     }
 
+    /** Returns seconds. */
+    public function duration(string $key): ?float
+    {
+        $text = $this->text($key);
+        if ($text === null) {
+            return null;
+        }
+        if (preg_match('/^(\d+(?:\.\d+)?) ?(ms|s|m|h)?$/D', trim($text), $parts) !== 1) {
+            $this->fail("$key must be milliseconds or a duration such as \"2s\", not \"$text\"");
+        }
+        $unit = ['ms' => 1, 's' => 1000, 'm' => 60_000, 'h' => 3_600_000][$parts[2] ?? 'ms'];
+        return (float) $parts[1] * $unit / 1000;
+    }
+
+    /** Returns null for 0, which means no limit. */
+    public function rate(string $key): ?float
+    {
+        $text = $this->text($key) ?? '0';
+        if (!is_numeric($text) || $text < 0) {
+            $this->fail("$key must be a number of messages per second, not \"$text\"");
+        }
+        return (float) $text ?: null;
+    }
+
+    public function boolean(string $key): bool
+    {
+        return match (strtolower(trim($this->text($key) ?? 'false'))) {
+            'true' => true,
+            'false' => false,
+            default => $this->fail("$key must be true or false"),
+        };
+    }
+
+    /** Resolves a path against the directory of this file. */
+    public function path(string $key): ?string
+    {
+        $path = $this->text($key);
+        return $path === null || preg_match('~^([a-z]:)?[/\\\\]~i', $path) === 1
+            ? $path
+            : realpath(dirname($this->path)) . DIRECTORY_SEPARATOR . $path;
+    }
+
+    public function logUnreadKeys(): void
+    {
+        // In a consumer's file, address and port are those of the consumer itself.
+        foreach (array_diff_key($this->unread, ['address' => 0, 'port' => 0]) as $key) {
+            error_log("courant: $this->path: ignored unsupported key \"$key\"");
+        }
+    }
+
     /** @return list<string> */
     public function list(string $key): array
     {
-        $items = $this->values[self::fold($key)] ?? [];
+        $items = $this->has($key) ? $this->values[self::fold($key)] : [];
         return is_array($items)
             ? array_map(fn (mixed $item): string => $this->expand($key, $item), $items)
             : $this->fail("$key must be a list of strings");

@@ -57,17 +57,15 @@ final class Endpoint
     private function authorize(#[\SensitiveParameter] ?string $login): ?\SensitiveParameterValue
     {
         $options = $this->options;
-        if ($options->user !== null) {
-            $login = rawurlencode($options->user) . ':' . rawurlencode($options->password ?? '');
-        }
-        if ($login === null) {
+        if ($login === null && $options->user === null) {
             $token = $options->token;
             return $token === null ? null : new \SensitiveParameterValue("Bearer $token");
         }
         if ($options->token !== null) {
             throw new ConfigException('invalid credentials: specify a token or a user, not both');
         }
-        $pair = rawurldecode(str_contains($login, ':') ? $login : "$login:");
+        [$user, $password] = array_map(rawurldecode(...), explode(':', $login ?? '', 2) + ['', '']);
+        $pair = ($options->user ?? $user) . ':' . ($options->password ?? $password);
         return new \SensitiveParameterValue('Basic ' . base64_encode($pair));
     }
 

@@ -30,7 +30,7 @@ final class Leases
     private float $sentAt = 0;
 
     public function __construct(
-        Session $session,
+        private readonly Session $session,
         private readonly string $queue,
         private readonly float $lease,
     ) {
@@ -47,7 +47,9 @@ final class Leases
         $this->receive();
         $now = Clock::now();
         foreach ($this->claims as $key => $claim) {
-            $claim->lost = $claim->lost || $now >= $claim->expires;
+            if ($now >= $claim->expires) {
+                $this->lose($claim);
+            }
             if ($claim->lost && ($claim->verdict?->action ?? 'ack') !== 'ack') {
                 unset($this->claims[$key]);
             }
@@ -66,6 +68,17 @@ final class Leases
         $poll->until($isDue ? INF : $next);
         foreach ($this->claims as $claim) {
             $poll->until($claim->lost ? INF : $claim->expires);
+        }
+    }
+
+    private function lose(Claim $claim): void
+    {
+        if (!$claim->lost) {
+            $claim->lost = true;
+            $this->session->warn(
+                "lost the lease of message $claim->id in queue $this->queue, "
+                . 'so it may be delivered again',
+            );
         }
     }
 
@@ -111,7 +124,9 @@ final class Leases
         }
         $rejected = array_column($result['refused'], 'id');
         foreach ($this->extending as $claim) {
-            $claim->lost = $claim->lost || in_array($claim->id, $rejected, true);
+            if (in_array($claim->id, $rejected, true)) {
+                $this->lose($claim);
+            }
             $claim->expires = $this->sentAt + $this->lease;
         }
         foreach ($this->settling as $claim) {

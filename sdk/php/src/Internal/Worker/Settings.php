@@ -27,6 +27,8 @@ final class Settings
             $buffer < 0 || $buffer > 4000 => 'buffer must be from 0 to 4000',
             !($lease >= 0.1 && $lease <= 43200) => 'lease must be from 0.1 to 43200 seconds',
             !($timeout > 0) => 'timeout must be greater than 0',
+            (new \ReflectionFunction($handler))->isGenerator()
+                => 'the handler is a generator, so its body would never run: remove yield',
             default => null,
         };
         if ($problem !== null) {

@@ -30,6 +30,11 @@ final class Worker
     /** @var array<int, Child> */
     private array $children = [];
     private bool $stopping = false;
+    /**
+     * When the pending claim was last seen without a response. Its leases are counted from then,
+     * because a response can wait in the socket for as long as this process is paused.
+     */
+    private float $unansweredAt = 0;
 
     public function __construct(
         private readonly Session $session,
@@ -48,10 +53,13 @@ final class Worker
                 unset($this->children[$index]);
             }
         }
+        $now = Clock::now();
         $this->accept($this->channel->receive());
+        $this->unansweredAt = $now;
         $this->dispatch();
         $this->leases->advance();
         if ($this->capacity() > 0 && $this->channel->isReady()) {
+            $this->unansweredAt = Clock::now();
             $this->channel->send(new Request('POST', Request::queuePath($this->queue, 'claim'), [
                 'max' => min($this->capacity(), self::CLAIM_MAX),
                 'lease' => Clock::duration($this->settings->lease),
@@ -64,6 +72,7 @@ final class Worker
     {
         $this->channel->watch($poll, $this->capacity() > 0);
         $this->leases->watch($poll);
+        $poll->until($this->unansweredAt + $this->settings->lease / 6);
         foreach ($this->children as $child) {
             $child->watch($poll);
             if ($child->claim?->lost && $child->claim->canceled === null) {
@@ -132,9 +141,9 @@ final class Worker
     /** @param ?array<string, mixed> $response */
     private function accept(?array $response): void
     {
-        [$now, $settings] = [Clock::now(), $this->settings];
+        $expires = $this->unansweredAt + $this->settings->lease;
         foreach ($response['messages'] ?? [] as $json) {
-            $claim = new Claim($json, $now + $settings->lease, $now + $settings->timeout);
+            $claim = new Claim($json, $expires, Clock::now() + $this->settings->timeout);
             $this->leases->add($this->waiting[] = $claim);
         }
     }
