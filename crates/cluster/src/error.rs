@@ -62,13 +62,14 @@ pub enum ClusterError {
     /// A standalone directory cannot join an existing cluster.
     #[error(
         "{0} already belongs to a cluster, and joining would overwrite the standalone data in \
-         this node's directory. Start this node with an empty data directory"
+         this node's directory. To join that cluster, move this directory aside. To form a new \
+         cluster from this data, move the directories of the other nodes aside"
     )]
     HasData(String),
     /// The node is no longer a member.
     #[error(
-        "this node was removed from the cluster or replaced. To join again, start it with an \
-         empty data directory"
+        "this node was removed from the cluster or replaced. To join again, move its data \
+         directory aside and start it"
     )]
     Removed,
     /// The directory is not a member's.

@@ -50,6 +50,15 @@ pub(super) async fn resume(core: Arc<Core>) -> Result<(), ClusterError> {
         return Err(ClusterError::AddressChanged { stored, configured });
     }
     let cause = match open_log(&core).await {
+        // A node that never received anything is still free to join any cluster.
+        Ok(log) if identity.joined.is_none() && !core.has_data && log.last_id().is_none() => {
+            let path = core.paths.raft();
+            return blocking(move || {
+                log.close();
+                remove_directory(&path).map_err(ClusterError::file("remove", &path))
+            })
+            .await;
+        }
         Ok(log) if log.state().node == identity.node => return start(&core, identity, log).await,
         Ok(log) => {
             blocking(move || log.close()).await;
@@ -141,6 +150,13 @@ fn plan(options: &ClusterOptions, has_data: bool, peers: &BTreeMap<String, Peer>
                 "cannot join: {} belongs to another cluster than {}. Correct cluster.peers",
                 other.address, first.address
             )),
+            None if has_data && online.iter().all(|hello| hello.applied == 0) => {
+                Plan::Misconfigured(format!(
+                    "cannot create the cluster: {} has no data, but is waiting to join an earlier \
+                     cluster. Restart that node",
+                    first.address
+                ))
+            }
             None => Plan::Join { cluster: first.cluster, member: first.address.clone() },
         };
     }

@@ -215,7 +215,7 @@ impl Term {
                     Ok(Err(ClientWriteError::ForwardToLeader(it)))
                         if it.reason == ForwardReason::LeaseExpired =>
                     {
-                        sleep(RETRY).await
+                        sleep(RETRY).await;
                     }
                     done => return matches!(done, Ok(Ok(_))),
                 }

@@ -110,7 +110,7 @@ pub(super) fn not_leader() -> Status {
 pub(super) async fn add(core: &Core, member: &Member, join: Join) -> Result<u64, Status> {
     let Join { node, address } = join;
     if core.leading.borrow().is_none() {
-        return Err(not_leader());
+        return Err(Status::unavailable("it has no leader"));
     }
     // A new node has to receive a copy, because the log does not contain the founder's data.
     if member.metrics(|metrics| metrics.purged.is_none()) {

@@ -1,6 +1,7 @@
 //! The latest `Hello` from each of the other nodes.
 
 use crate::clock::{self, Instant};
+use crate::files::identity::show;
 use crate::net::channel::Client;
 use crate::net::messages::{Hello, Method};
 use crate::sync::lock;
@@ -129,10 +130,14 @@ fn check(hello: Hello, address: &str, cluster: u64) -> Result<Hello, Status> {
             hello.address
         )))
     } else if cluster != 0 && hello.cluster != 0 && hello.cluster != cluster {
-        Err(Status::failed_precondition(
-            "it belongs to another cluster. Correct cluster.peers, or start that node with an \
-             empty data directory",
-        ))
+        let leader = if hello.leader.is_empty() { "no leader" } else { "a leader" };
+        Err(Status::failed_precondition(format!(
+            "it belongs to another cluster ({}, which has {leader}) than this node ({}). Correct \
+             cluster.peers. If one of the two is left over from an earlier cluster, move its data \
+             directory aside",
+            show(hello.cluster),
+            show(cluster)
+        )))
     } else {
         Ok(hello)
     }

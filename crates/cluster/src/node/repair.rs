@@ -28,7 +28,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
     let (member, mut attempts) = (core.joined().await, 0);
     loop {
-        sleep(POLL).await;
+        sleep(2 * POLL).await;
         if core.corruption().is_none() || core.is_serving() {
             continue;
         }

@@ -185,6 +185,13 @@ fn problems(node: &NodeStatus, peer: Option<&Peer>) -> Vec<String> {
     if let Some(Peer { error: Some(error), is_misconfigured: true, .. }) = peer {
         return vec![format!("cannot use the node at {address}: {error}")];
     }
+    let is_replaced = node.id.is_some() && !node.online;
+    if is_replaced && peer.is_some_and(|peer| peer.online().is_some()) {
+        return vec![format!(
+            "{address} has lost its data, and gets a new copy once there is a leader; if a \
+             majority has lost its data, see `courant cluster recover --help`"
+        )];
+    }
     let skew_s = node.clock_skew_ms.map_or(0, i64::unsigned_abs) / 1000;
     let skew = format!("has a clock that differs by {skew_s} seconds; synchronize the clocks");
     let (is_member, is_online) = (node.role != NodeRole::Peer, node.online);

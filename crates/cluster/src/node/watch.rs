@@ -14,6 +14,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const TICK: Duration = Duration::from_millis(100);
+/// The longer tick while nothing is changing.
+const SETTLED_TICK: Duration = Duration::from_millis(250);
 /// The interval between greetings, and the shorter one while the node is not ready.
 const GREETING_INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(190)];
 /// The largest difference between wall clocks that count as agreeing.
@@ -38,7 +40,8 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
         let others = voters.iter().filter_map(|id| core.peers.wall_ms(*id));
         let clocks: Vec<_> = std::iter::once(core.clock.local_ms()).chain(others).collect();
         core.clock.agree(agreed_ms(&clocks, voters.len()));
-        if let Ok(Err(_)) = tokio::time::timeout(TICK, changes.changed()).await {
+        let tick = if status::is_settled(&core) { SETTLED_TICK } else { TICK };
+        if let Ok(Err(_)) = tokio::time::timeout(tick, changes.changed()).await {
             tokio::time::sleep(TICK).await;
         }
     }

@@ -5,9 +5,10 @@ use openraft::type_config::alias;
 use std::fmt;
 use std::time::Duration;
 
-const HEARTBEAT_MS: u64 = 100;
-const ELECTION_MIN_MS: u64 = 500;
-const ELECTION_MAX_MS: u64 = 1_000;
+/// This is also the timeout of a heartbeat, and it determines the CPU use of an idle node.
+const HEARTBEAT_MS: u64 = 250;
+const ELECTION_MIN_MS: u64 = 750;
+const ELECTION_MAX_MS: u64 = 1_250;
 /// How long Raft accepts entries without a response from a majority.
 pub(crate) const LEASE: Duration = Duration::from_millis(ELECTION_MAX_MS);
 /// How long a leader keeps its clients without a response from a majority. It is longer than the

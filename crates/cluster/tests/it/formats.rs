@@ -46,11 +46,11 @@ async fn assert_whole(broker: &Broker) {
 }
 
 /// Passes the broker of each term to the test.
-struct Terms(mpsc::UnboundedSender<Broker>);
+struct Terms(mpsc::Sender<Broker>);
 
 impl Frontend for Terms {
     fn start(&self, broker: Broker) -> Boxed<'_, ()> {
-        drop(self.0.send(broker));
+        drop(self.0.try_send(broker));
         Box::pin(async {})
     }
 
@@ -71,7 +71,7 @@ async fn start(data: &Path) -> Result<Node, ClusterError> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_resumes_with_all_confirmed_messages() {
-    let (data, (sender, mut terms)) = (fixture(), mpsc::unbounded_channel());
+    let (data, (sender, mut terms)) = (fixture(), mpsc::channel(8));
     let mut node = start(data.path()).await.unwrap();
     node.serve(Arc::new(Terms(sender)));
     assert_whole(&timeout(PATIENCE, terms.recv()).await.unwrap().unwrap()).await;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use courant_e2e::broker::bodies;
+use courant_e2e::broker::{bodies, until};
 use courant_e2e::client::Client;
 use courant_e2e::cluster::{Cluster, SECRET};
 use courant_e2e::server::Server;
@@ -107,6 +107,35 @@ fn a_wiped_founder_rejoins_and_creates_no_second_cluster() {
     assert_eq!(member_ids(&after)[1..], member_ids(&before)[1..]);
     cluster.lead(0);
     assert_eq!(bodies(&cluster.client(0).drain("q").unwrap()), ["kept"]);
+}
+
+#[test]
+fn empty_nodes_that_waited_for_a_lost_majority_join_the_recovered_cluster() {
+    let mut cluster = Cluster::start(3);
+    cluster.lead(0);
+    let mut client = cluster.client(0);
+    client.line("DECLARE queue:q").unwrap();
+    client.publish("queue:q", b"kept").unwrap();
+    for index in [1, 2] {
+        cluster[index].kill();
+    }
+    for index in [1, 2] {
+        cluster[index].wipe().unwrap();
+        cluster[index].start().unwrap();
+        until("the node waits", || cluster[index].data.join("raft/member.json").exists());
+    }
+    await_problem(&cluster, 0, "courant cluster recover");
+
+    cluster[0].kill();
+    let data = cluster[0].data.display().to_string();
+    cluster.done(0, &["cluster", "recover", "--yes", "--data", &data]);
+    cluster[0].start().unwrap();
+    await_problem(&cluster, 0, "Restart that node");
+    for index in [1, 2] {
+        cluster[index].kill();
+    }
+    cluster.start_all();
+    assert_eq!(bodies(&cluster.client(1).drain("q").unwrap()), ["kept"]);
 }
 
 fn copy_fixture(target: &Path) {
