@@ -38,6 +38,8 @@ use tower_service::Service as _;
 
 /// How long forwarded requests may still run after the listener has stopped.
 const STOP_GRACE: Duration = Duration::from_millis(500);
+/// The leader's routes that need neither a login nor TLS.
+const WITHOUT_LOGIN: [&str; 3] = ["/docs", "/openapi.json", "/ping"];
 
 /// The state that all connections of the listener share.
 pub(crate) struct NodeListener {
@@ -158,7 +160,12 @@ impl Client {
             return self.respond_here(request).await;
         }
         let management_method = caller::is_management_api(&uri).then(|| request.method().clone());
-        match (self.forward(request).await, management_method) {
+        let forwarded = if self.lacks_tls(&request) && !WITHOUT_LOGIN.contains(&uri.path()) {
+            Err(Refusal::TlsRequired.into())
+        } else {
+            self.forward(request).await
+        };
+        match (forwarded, management_method) {
             (Ok(response), _) if has_more_metrics && response.status() == StatusCode::OK => {
                 self.add_cluster_metrics(response).await
             }
@@ -168,6 +175,15 @@ impl Client {
             }
             (Err(problem), None) => problem.into_response(),
         }
+    }
+
+    /// Returns true if this node requires TLS and the request came without it. The leader may have
+    /// another setting.
+    fn lacks_tls(&self, request: &Request<Incoming>) -> bool {
+        let port = &self.node.port;
+        let is_proxy = port.is_trusted(self.origin.source);
+        let stated = forwarded::is_tls(request.headers()).filter(|_| is_proxy);
+        port.tls().1 && !stated.unwrap_or(self.origin.is_tls)
     }
 
     async fn respond_here(&self, mut request: Request<Incoming>) -> Response<Body> {

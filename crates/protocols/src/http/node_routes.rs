@@ -104,11 +104,23 @@ impl<S: Send + Sync> FromRequestParts<S> for User {
 }
 
 impl User {
+    fn allow_change(&self) -> Result<(), Problem> {
+        allow_change(&self.principal).inspect_err(|_| self.log_denial(Operation::Configure))
+    }
+
+    /// Logs a denial as the broker does. A follower has no broker that could count it.
+    fn log_denial(&self, operation: Operation) {
+        let (user, source) = (&*self.principal.name, tracing::field::display(self.context.source));
+        let (object, permission) = ("cluster", operation.as_str());
+        tracing::warn!(user, object, permission, protocol = "http", source, "permission denied");
+    }
+
     fn status(&self) -> Result<ClusterStatus, Problem> {
         let Self { context, principal, namespace } = self;
         if principal.may_with_all(Operation::Inspect, namespace) {
             return Ok(context.cluster.status());
         }
+        self.log_denial(Operation::Inspect);
         let detail = format!(
             "cannot inspect the cluster: user {:?} lacks the inspect permission for all names in \
              namespace {namespace:?}. Give the user the monitor role.",
@@ -126,7 +138,7 @@ async fn lead(
     user: User,
     Json(body): Json<ClusterNode>,
 ) -> Result<axum::Json<ClusterStatus>, Problem> {
-    allow_change(&user.principal)?;
+    user.allow_change()?;
     user.context.cluster.lead(&body.node).await?;
     Ok(axum::Json(user.context.cluster.status()))
 }
@@ -135,7 +147,7 @@ async fn remove(
     user: User,
     Json(body): Json<ClusterNode>,
 ) -> Result<axum::Json<ClusterStatus>, Problem> {
-    allow_change(&user.principal)?;
+    user.allow_change()?;
     user.context.cluster.remove(&body.node).await?;
     Ok(axum::Json(user.context.cluster.status()))
 }

@@ -31,7 +31,12 @@ pub(crate) fn allow_change(principal: &Principal) -> Result<(), Problem> {
 }
 
 fn standalone(caller: &Caller) -> Result<axum::Json<ClusterStatus>, Problem> {
-    allow_change(caller.principal())?;
+    if let Err(denial) = allow_change(caller.principal()) {
+        if let Some(session) = caller.any_session()? {
+            session.reporter().denied(Operation::Configure, "cluster");
+        }
+        return Err(denial);
+    }
     Err(Problem::about(Refusal::ClusterConflict, "this broker is standalone"))
 }
 
