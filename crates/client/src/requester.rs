@@ -65,7 +65,7 @@ impl PendingReplies {
     /// Passes a reply to the waiting caller, or discards it if it is too late.
     pub(crate) fn answer(&self, reply: Delivered) {
         let number = reply.properties().iter().find_map(|property| match property {
-            Property::CorrelationId(bytes) => Some(u64::from_be_bytes(bytes.try_into().ok()?)),
+            Property::CorrelationId(bytes) => str::from_utf8(bytes).ok()?.parse::<u64>().ok(),
             _ => None,
         });
         let sender = number.and_then(|number| self.lock().by_number.remove(&number));
@@ -107,8 +107,9 @@ impl Requester {
             // A broker restart also disconnects the requester, so the request need not survive it.
             message = message.transient().level(Level::Memory);
         }
-        let number = registered.number.to_be_bytes();
-        let message = message.with(Property::CorrelationId(&number));
+        // The ID is text, because a responder that uses HTTP cannot return other bytes.
+        let number = registered.number.to_string();
+        let message = message.with(Property::CorrelationId(number.as_bytes()));
         let message = message.with(Property::ReplyTo(&reply_to)).mandatory();
         let sent = client.send(to, message).await?;
         let delivered = tokio::select! {

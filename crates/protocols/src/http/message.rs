@@ -272,6 +272,12 @@ pub(crate) struct Received<'a> {
     /// A timestamp set by the publisher, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) timestamp: Option<u64>,
+    /// The priority that the publisher set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) priority: Option<u8>,
+    /// The ordering key that the publisher set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ordering_key: Option<String>,
     #[serde(skip_serializing_if = "Headers::is_empty")]
     #[schema(schema_with = schema::headers, required = false)]
     pub(crate) headers: Headers<'a>,
@@ -381,6 +387,8 @@ impl<'a> Received<'a> {
             reply_to: said.reply_to,
             app_id: said.app_id,
             timestamp: said.timestamp_ms,
+            priority: said.priority,
+            ordering_key: said.ordering_key.map(|key| String::from_utf8_lossy(key).into_owned()),
             headers: Headers(said.headers, crate::publish::trace_header(said)),
         }
     }
