@@ -15,6 +15,7 @@ mod package;
 mod packages;
 mod process;
 mod rivals;
+mod sdk;
 mod side_build;
 mod source;
 mod steps;

@@ -1,0 +1,27 @@
+//! Lints, tests and packages the SDKs, and runs their shared scenarios. `sdk/check` does the work.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::packages;
+use crate::process::{self, Outcome};
+
+/// The example of the client crate that runs the scenarios for Rust.
+const DRIVER: &str = "scenario_driver";
+
+pub(crate) fn check(root: &Path) -> Result<Outcome> {
+    packages::install()?;
+    let binary = process::dev_binary(root)?;
+    let artifacts =
+        process::artifacts(process::cargo(root).arg("build").args(process::AS_THE_TESTS))?;
+    let driver = artifacts
+        .iter()
+        .filter(|artifact| artifact["target"]["name"] == DRIVER)
+        .find_map(|artifact| artifact["executable"].as_str())
+        .with_context(|| format!("cargo did not build the example `{DRIVER}`"))?;
+    let mut check = Command::new(root.join("sdk/check"));
+    check.arg("--broker").arg(binary).env("COURANT_RUST_DRIVER", driver);
+    process::run(&mut check).map(process::passed)
+}
