@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
-from .process import DEADLINE, CheckError, clean_environment, kill, shell
+from .process import DEADLINE, CheckError, clean_environment, kill, shell, spawn
 
 Fields = dict[str, Any]
 
@@ -62,14 +62,13 @@ class Broker:
     async def start(self) -> None:
         self._write_config()
         with (self.directory / "broker.log").open("ab") as log:
-            self._process = await asyncio.create_subprocess_exec(
+            self._process = await spawn(
                 *(self._binary, "serve", "--config", "courant.toml"),
                 cwd=self.directory,
                 env=clean_environment(),
                 stdin=DEVNULL,
                 stdout=PIPE,
                 stderr=log,
-                start_new_session=True,
             )
         assert self._process.stdout
         ports: dict[str, int] = {}

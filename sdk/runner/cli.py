@@ -85,7 +85,7 @@ class Checks:
         if sdk.apt:
             await apt
         for command in sdk.commands["setup"]:
-            await shell(command, sdk.directory, sdk.env)
+            await shell(command, sdk.directory, sdk.env, nice=0)
         for spec in sdk.drivers:
             if spec.service and "scenarios" in self._stages:
                 await self._stage.start_service(spec)

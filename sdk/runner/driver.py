@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from .process import DEADLINE, CheckError, kill
+from .process import DEADLINE, CheckError, kill, spawn
 from .sdks import DriverSpec
 
 
@@ -29,7 +29,7 @@ class Driver:
     async def start(
         cls, spec: DriverSpec, env: Mapping[str, str], trace: Callable[[str], None]
     ) -> "Driver":
-        process = await asyncio.create_subprocess_exec(
+        process = await spawn(
             *("bash", "-c", spec.run),
             cwd=spec.sdk.directory,
             env={**spec.env, **env},
@@ -37,7 +37,6 @@ class Driver:
             stdout=PIPE,
             stderr=PIPE,
             limit=1 << 24,
-            start_new_session=True,
         )
         return cls(process, trace)
 

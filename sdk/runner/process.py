@@ -7,6 +7,7 @@ import signal
 from asyncio.subprocess import DEVNULL, PIPE, STDOUT, Process
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 #: The number of seconds that a scenario waits for any condition.
 DEADLINE = 30.0
@@ -23,6 +24,13 @@ def clean_environment() -> dict[str, str]:
     return {k: v for k, v in os.environ.items() if k in kept or not k.startswith("COURANT_")}
 
 
+async def spawn(*command: str | Path, **options: Any) -> Process:
+    """Starts a process group. A new session would defeat `nice`, because Linux schedules each
+    session as one unit."""
+    options["process_group"] = 0
+    return await asyncio.create_subprocess_exec(*command, **options)
+
+
 async def kill(process: Process) -> None:
     """Sends SIGKILL to a process and its children, and waits for it."""
     with contextlib.suppress(ProcessLookupError, PermissionError):
@@ -34,14 +42,13 @@ async def kill(process: Process) -> None:
 
 async def shell(command: str, directory: Path, env: Mapping[str, str], nice: int = 10) -> str:
     """Runs a Bash command and returns its output. By default, it yields the CPU to scenarios."""
-    process = await asyncio.create_subprocess_exec(
+    process = await spawn(
         *("nice", "-n", str(nice), "bash", "-euo", "pipefail", "-c", command),
         cwd=directory,
         env=env,
         stdin=DEVNULL,
         stdout=PIPE,
         stderr=STDOUT,
-        start_new_session=True,
     )
     try:
         output, _ = await asyncio.wait_for(process.communicate(), COMMAND_DEADLINE)

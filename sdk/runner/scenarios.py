@@ -14,7 +14,7 @@ from urllib.parse import quote
 from .broker import PASSWORD, Broker, find_leader, prepare_cluster, secure_broker
 from .driver import Driver
 from .patterns import substitute
-from .process import DEADLINE, CheckError, kill
+from .process import DEADLINE, CheckError, kill, spawn
 from .proxy import Proxy
 from .sdks import DriverSpec
 from .steps import Run, Step, expect
@@ -59,14 +59,13 @@ class Stage:
         await self._cleanup.aclose()
 
     async def start_service(self, spec: DriverSpec) -> None:
-        process = await asyncio.create_subprocess_exec(
+        process = await spawn(
             *("bash", "-c", spec.service),
             cwd=spec.sdk.directory,
             env=spec.env,
             stdin=PIPE,
             stdout=PIPE,
             stderr=None if self._verbose else DEVNULL,
-            start_new_session=True,
         )
 
         async def stop() -> None:

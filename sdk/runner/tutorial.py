@@ -7,7 +7,7 @@ from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Mapping
 from pathlib import Path
 
-from .process import DEADLINE, CheckError, kill, shell
+from .process import DEADLINE, CheckError, kill, shell, spawn
 from .sdks import ROOT
 from .steps import expect, poll
 
@@ -51,13 +51,12 @@ async def follow(sdk: str, project: Path, package_env: Mapping[str, str]) -> Non
 
 async def _run_worker(command: str, directory: Path, env: Mapping[str, str]) -> None:
     expected = _blocks("Check the result", "text")[0].splitlines(keepends=True)
-    worker = await asyncio.create_subprocess_exec(
+    worker = await spawn(
         *("bash", "-c", command),
         cwd=directory,
         env={**env, "GOTMPDIR": str(directory)},
         stdout=PIPE,
         stderr=DEVNULL,
-        start_new_session=True,
     )
     try:
         assert worker.stdout
