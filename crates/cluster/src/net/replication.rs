@@ -7,7 +7,7 @@ use crate::raft::machine::SnapshotFiles;
 use crate::raft::record::{self, Checkpoint};
 use crate::raft::types::{LEASE, Types, Vote};
 use futures_util::future::{self, BoxFuture};
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
@@ -109,6 +109,29 @@ impl Peer {
             .map_err(unreachable)
     }
 
+    async fn append(
+        &self,
+        requests: BoxStream<'static, Append>,
+    ) -> RpcResult<BoxStream<'static, RpcResult<StreamAppendResult<Types>>>> {
+        // hyper polls the requests in its own task, which may outlive a failed call. That task
+        // would keep openraft's state locked, so it has to end together with the responses.
+        let (guard, ended) = tokio::sync::oneshot::channel::<()>();
+        let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+        tokio::spawn(async move {
+            let mut requests = std::pin::pin!(requests.take_until(ended));
+            while let Some(request) = requests.next().await
+                && sender.send(request).await.is_ok()
+            {}
+        });
+        let requests = stream::poll_fn(move |context| receiver.poll_recv(context)).boxed();
+        let responses = self.client.stream::<Append, Appended>(Method::Append, requests);
+        let responses = responses.await.map_err(unreachable)?.map(move |response| {
+            let _guard = &guard;
+            response.map(Appended::result).map_err(unreachable)
+        });
+        Ok(responses.boxed())
+    }
+
     async fn ask(&self, method: Method, ask: VoteRequest<Types>) -> RpcResult<VoteResponse<Types>> {
         let (vote, last) = (ask.vote.into(), ask.last_log_id.map(Into::into));
         let request =
@@ -136,7 +159,7 @@ impl RaftNetworkV2<Types> for Peer {
 
     fn stream_append<S>(
         &mut self,
-        requests: S,
+        mut requests: S,
         option: RPCOption,
     ) -> BoxFuture<'_, RpcResult<BoxStream<'_, RpcResult<StreamAppendResult<Types>>>>>
     where
@@ -145,29 +168,14 @@ impl RaftNetworkV2<Types> for Peer {
         if self.is_heartbeat {
             return openraft::network::stream_append_sequential(self, requests, option);
         }
-        // A later request without entries only announces a commit. The next entry or heartbeat does
-        // that too, so omitting it halves the requests.
-        let needed = requests.enumerate().filter_map(|(nth, request)| {
-            future::ready((nth == 0 || !request.entries.is_empty()).then(|| Append::from(request)))
-        });
-        // hyper polls the requests in its own task, which may outlive a failed call. That task
-        // would keep openraft's state locked, so it has to end together with the responses.
-        let (guard, ended) = tokio::sync::oneshot::channel::<()>();
-        let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
-        tokio::spawn(async move {
-            let mut needed = std::pin::pin!(needed.take_until(ended));
-            while let Some(request) = needed.next().await
-                && sender.send(request).await.is_ok()
-            {}
-        });
-        let requests = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context));
-        let responses = self.client.stream::<Append, Appended>(Method::Append, requests.boxed());
         Box::pin(async move {
-            let responses = responses.await.map_err(unreachable)?.map(move |response| {
-                let _guard = &guard;
-                response.map(Appended::result).map_err(unreachable)
-            });
-            Ok(responses.boxed())
+            // The first request arrives after openraft's backoff. Connecting any earlier would
+            // retry an offline node in a busy loop.
+            let Some(first) = requests.next().await else { return Ok(stream::empty().boxed()) };
+            // A later request without entries only announces a commit. The next entry or heartbeat
+            // does that too, so omitting it halves the requests.
+            let later = requests.filter(|request| future::ready(!request.entries.is_empty()));
+            self.append(stream::iter([first]).chain(later).map(Append::from).boxed()).await
         })
     }
 

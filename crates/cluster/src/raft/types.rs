@@ -64,6 +64,9 @@ pub(crate) fn config() -> openraft::Config {
         // `node/upkeep.rs` decides when to write checkpoints and purge the log.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX / 2,
+        // A new leader finds each follower's position by a binary search, and every step reads this
+        // many entries from disk.
+        max_payload_entries: 16,
         broadcast_submitted_on_append: Some(true),
         state_machine_channel_size: Some(1 << 16),
         backoff: "20ms 40ms ...500ms".to_owned(),
