@@ -204,11 +204,14 @@ fn kill(
     end: fn(&mut Testbed, &[usize]) -> Result<()>,
 ) -> Result<()> {
     let (nodes, rest) = victims.split(bed, leader);
+    // After a partition, a deposed leader may not have noticed yet. Killing it is no failover.
+    bed.wait_confirms(1)?;
+    let is_failover = nodes.contains(&leader) && bed.nodes[leader].is_leader();
     let started = Instant::now();
     end(bed, &nodes)?;
     if rest.len() > nodes.len() {
         let failover = started.elapsed() + bed.wait_confirms(1)?;
-        if nodes.contains(&leader) {
+        if is_failover {
             bed.note(&format!("publishing resumed after {failover:.3?}"));
             bed.failovers.push(failover);
         }

@@ -165,6 +165,9 @@ fn run_cluster(
         bed.note("compare the state hashes");
         verify::hashes(&mut bed.nodes, &mut bed.load)
     });
+    if let Err(error) = &compared {
+        bed.note(&format!("failed: {error:#}"));
+    }
     report.fail(compared.err());
     if report.has_failed() || !bed.load.history().violations().is_empty() {
         bed.keep_disks();
