@@ -12,9 +12,9 @@ use courant_engine::internal::{STATE, is_internal};
 use courant_engine::{Name, Operation, QueueId, QueuePolicies, Refusal, Topology};
 use tokio::sync::Mutex;
 
-use crate::session::embedded::EmbeddedSession;
 use crate::persistent::session::{LENGTH_MAX, filters_in, queue_settings, short_hash};
 use crate::session::Session;
+use crate::session::embedded::EmbeddedSession;
 use crate::session::subscriber::subscriber_queue;
 
 /// How long a group without persistent members waits for a consumer, for example after a restart.

@@ -12,10 +12,10 @@ use courant_engine::internal::RETAINED;
 use courant_engine::{Header, MessageId, Properties, Refusal};
 use tokio::sync::Mutex;
 
-use crate::session::embedded::EmbeddedSession;
 use crate::message::envelope;
 use crate::persistent::extension::MqttExtension;
 use crate::session::Session;
+use crate::session::embedded::EmbeddedSession;
 use crate::session::publish::{Backpressure, Outgoing};
 
 /// The most memory that retained messages take, unless the broker has little memory.

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Mutex;
 
 use crate::admin::browse::BrowsedMessage;
-use crate::session::embedded::EmbeddedSession;
 use crate::persistent::WRITER;
+use crate::session::embedded::EmbeddedSession;
 
 const CLIENT_ID: &str = "client_id";
 const USER: &str = "user";
