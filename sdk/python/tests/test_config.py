@@ -68,6 +68,14 @@ def test_a_polestar_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encodi
     )
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_file_can_have_comments_and_trailing_commas(tmp_path: Path, encoding: str) -> None:
+    text = '// a "b\n{"url": "courant://a", /* c\n// */ "name": "\\"/*d*/\\\\", /**/ } // e'
+    (tmp_path / "c.json").write_text(text, encoding)
+    config = Config.read(tmp_path / "c.json")
+    assert (config.url, config.client) == ("courant://a", {"name": '"/*d*/\\'})
+
+
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
@@ -76,8 +84,9 @@ def test_a_polestar_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encodi
         ('{"address": "a", "port": 70000}', "port must be from 1 to 65535"),
         ('{"address": "a", "queueSize": true}', "queueSize must be a whole number"),
         ('{"hub_address": "a", "hubAddress": "b"}', "hubAddress is set twice"),
-        ('{"url": "courant://a",\n}', "invalid JSON.*line [12]"),
+        ('{"url": "courant://a",\nx}', "invalid JSON.*line [12]"),
         ('{"address": "a", "rate": NaN}', "rate must be a number"),
+        ("/* a\nb */ {x}", "invalid JSON.*line 2 column 7"),
         ("\n", "is empty"),
         ("[]", "must contain a JSON object"),
     ],

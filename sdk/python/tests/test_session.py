@@ -144,6 +144,29 @@ def test_a_lease_that_cannot_be_extended_cancels_the_handler() -> None:
         message.sleep(30)
 
 
+def test_a_buffered_message_does_not_start_after_its_lease() -> None:
+    session = Fake()
+    consumer = Consumer(session, WorkerSpec("queue:q", lambda _: None, {"lease": 3, "buffer": 1}))
+    session.log_in()
+    for handle in (b"old", b"new"):
+        session.on_data(frame(0x82, b"\0\0\0\1" + struct.pack(">B18sHI", 0, handle, 1, 0)))
+        # The process is paused, so no timer runs.
+        session.now += 2
+    message = consumer.take()
+    assert message
+    assert message._handle.startswith(b"new")
+    assert consumer.take() is None
+
+
+def test_a_revoked_subscription_names_the_cause_and_the_fix() -> None:
+    session = Fake()
+    consumer = Consumer(session, WorkerSpec("queue:q", lambda _: None, {}))
+    session.log_in()
+    session.on_data(frame(wire.Reply.CANCEL, b"\0\0\0\1not_allowed"))
+    assert "access was revoked" in str(consumer.error)
+    assert "Ask an administrator" in str(consumer.error)
+
+
 def test_a_worker_subscribes_again_after_a_temporary_error() -> None:
     session = Fake()
     consumer = Consumer(session, WorkerSpec("queue:q", lambda _: None, {}))

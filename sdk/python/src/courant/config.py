@@ -17,6 +17,9 @@ from .options import DEFAULT_PORT, ClientOptions, PublisherOptions, WorkerOption
 logger = logging.getLogger("courant")
 
 _VARIABLE = re.compile(r"\$\$\{|\$\{(\w+)(?::-([^}]*))?\}")
+_STRING = r'("(?:[^"\\]|\\.)*")'
+_STRING_OR_COMMENT = re.compile(_STRING + r"|//[^\r\n]*|/\*.*?\*/", re.DOTALL)
+_STRING_OR_TRAILING_COMMA = re.compile(_STRING + r"|,(?=\s*[}\]])")
 _UNITS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 _WHEN_FULL = {
     "block": "block",
@@ -51,8 +54,9 @@ class Config:
 
 def _load(path: Path) -> dict[str, Any]:
     try:
-        # Given bytes, the parser detects UTF-16 and a byte order mark.
-        document = json.loads(path.read_bytes(), object_pairs_hook=_unique)
+        data = path.read_bytes()
+        text = data.decode(json.detect_encoding(data))
+        document = json.loads(_to_strict_json(text), object_pairs_hook=_unique)
     except OSError as error:
         raise ConfigError(f"cannot read the file: {error.strerror}") from None
     except UnicodeDecodeError as error:
@@ -63,6 +67,13 @@ def _load(path: Path) -> dict[str, Any]:
     if not isinstance(document, dict):
         raise ConfigError('the file must contain a JSON object, such as {"url": "courant://host"}')
     return document
+
+
+def _to_strict_json(text: str) -> str:
+    """Replaces comments and trailing commas with spaces, so that errors keep their positions."""
+    for pattern in (_STRING_OR_COMMENT, _STRING_OR_TRAILING_COMMA):
+        text = pattern.sub(lambda found: found[1] or re.sub(r".", " ", found[0]), text)
+    return text
 
 
 def _normalize(key: str) -> str:

@@ -79,11 +79,19 @@ class Reject(Exception):  # noqa: N818
 
 
 class Snooze(Exception):  # noqa: N818
-    """Raise this in a handler to receive the message again later. It is not a failed attempt."""
+    """Raise this in a handler to receive the message again later. It is not a failed attempt.
+
+    A negative duration raises `ConfigError` instead, which fails the attempt.
+    """
 
     def __init__(
         self, seconds: float | timedelta = 0, *, minutes: float = 0, hours: float = 0
     ) -> None:
         delay = seconds if isinstance(seconds, timedelta) else timedelta(seconds=seconds)
-        self.delay = max(timedelta(), delay + timedelta(minutes=minutes, hours=hours))
+        self.delay = delay + timedelta(minutes=minutes, hours=hours)
+        if self.delay < timedelta():
+            raise ConfigError(
+                f"the snooze duration must not be negative, but is {self.delay.total_seconds():g} "
+                "s: snooze only until a time in the future"
+            )
         super().__init__(self.delay)

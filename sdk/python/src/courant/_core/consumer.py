@@ -12,15 +12,7 @@ from datetime import timedelta
 from typing import Any
 
 from .._time import seconds
-from ..errors import (
-    BrokerError,
-    ConfigError,
-    CourantError,
-    Reject,
-    Snooze,
-    SubscriptionEndedError,
-    TimedOutError,
-)
+from ..errors import BrokerError, ConfigError, CourantError, Reject, Snooze, TimedOutError
 from ..message import Message, received
 from ..options import WorkerOptions, check_names, integer, positive
 from . import handlers, wire
@@ -39,6 +31,22 @@ SHUT_DOWN = "the worker is shutting down"
 def retry_delay_ms(attempt: int) -> int:
     """Returns 1 s, doubled for each attempt up to 5 minutes, less up to a quarter as jitter."""
     return round(min(1000 << min(max(attempt - 1, 0), 9), 300_000) * random.uniform(0.75, 1.0))
+
+
+def _text(error: BaseException) -> str:
+    """Returns the text of a handler's exception, whose `__str__` can itself fail."""
+    try:
+        return str(error)
+    except BaseException:
+        return "(the exception's text is unavailable)"
+
+
+def _snooze_ms(error: BaseException) -> int | None:
+    """Returns the delay of a valid `Snooze`. A subclass can bypass the constructor's check."""
+    delay = getattr(error, "delay", None) if isinstance(error, Snooze) else None
+    if not isinstance(delay, timedelta) or delay < timedelta():
+        return None
+    return min(delay, timedelta(days=36_500)) // timedelta(milliseconds=1)
 
 
 class WorkerSpec:
@@ -102,11 +110,16 @@ class Consumer:
             yield from self._changed.until(lambda: not self.running)
 
     def take(self) -> Message | None:
-        if not self.waiting:
-            return None
-        message = self.waiting.popleft()
-        self.running[message] = self.session.clock()
-        return message
+        """Returns the next message to handle, and skips those whose lease has expired."""
+        while self.waiting:
+            message, now = self.waiting.popleft(), self.session.clock()
+            if now <= message._expires:
+                self.running[message] = now
+                return message
+            # After a pause of the process, a handler can get here before the lease timer runs.
+            self._held.pop(message._handle, None)
+            logger.warning("skipped message %s of %s: %s", message.id, self.spec.source, LEASE_LOST)
+        return None
 
     def holds(self, message: Message) -> bool:
         return self._held.get(message._handle) is message
@@ -139,23 +152,26 @@ class Consumer:
 
     def log_failure(self, message: Message, error: BaseException) -> None:
         if isinstance(error, Reject) or error is message._decode_error:
-            logger.warning("rejected message %s of %s: %s", message.id, self.spec.source, error)
-        elif not isinstance(error, Snooze) and not message.cancelled:
+            reason = _text(error)
+            logger.warning("rejected message %s of %s: %s", message.id, self.spec.source, reason)
+        elif _snooze_ms(error) is None and not message.cancelled:
             about = message.attempt, message.id, self.spec.source
             logger.error("attempt %d failed for message %s of %s", *about, exc_info=error)
 
     def _failure(self, message: Message, error: BaseException) -> bytes:
         handles = [message._handle]
         if isinstance(error, Reject) or error is message._decode_error:
-            return wire.settle(Verdict.REJECT, handles, reason=str(error))
-        if isinstance(error, Snooze):
-            delay = min(error.delay, timedelta(days=36_500)) // timedelta(milliseconds=1)
+            return wire.settle(Verdict.REJECT, handles, reason=_text(error))
+        if (delay := _snooze_ms(error)) is not None:
             return wire.settle(Verdict.SNOOZE, handles, delay)
         if message._cancellation == SHUT_DOWN:
             return wire.settle(Verdict.SNOOZE, handles)
-        reason = message._cancellation or f"{type(error).__name__}: {error}".removesuffix(": ")
+        reason = f"{type(error).__name__}: {_text(error)}".removesuffix(": ")
+        return self._nack(message, message._cancellation or reason)
+
+    def _nack(self, message: Message, reason: str) -> bytes:
         delay = retry_delay_ms(message.attempt)
-        return wire.settle(Verdict.NACK, handles, delay, reason, wire.SETTLE_FALLBACK)
+        return wire.settle(Verdict.NACK, [message._handle], delay, reason, wire.SETTLE_FALLBACK)
 
     # Shutdown
 
@@ -228,6 +244,9 @@ class Consumer:
             if not message.cancelled:
                 logger.error("message %s of %s: %s", message.id, self.spec.source, TIMED_OUT)
                 message._cancel(TIMED_OUT)
+                # The attempt fails now, because the handler may never return.
+                if self._held.pop(message._handle, None):
+                    self.session.send(Command.SETTLE, self._nack(message, TIMED_OUT))
         self.session.call_later(delay, self._cancel_overdue)
 
     # The session's side
@@ -254,8 +273,7 @@ class Consumer:
 
     def on_frame(self, number: int, body: bytes) -> None:
         if number == Reply.CANCEL:
-            reason = body[4:].decode(errors="replace")
-            self.stop(SubscriptionEndedError(f"the broker ended {self.spec.source}: {reason}"))
+            self.stop(wire.cancellation(self.spec.source, body))
             return
         codecs, expires = self.session.settings.codecs, self.session.clock() + self.spec.lease
         for delivery in wire.deliveries(body):

@@ -15,6 +15,11 @@ _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_O
 
 def adapt(handler: Callable[..., Any]) -> Callable[[Message], Any]:
     """Wraps `handler(data)`, `handler(data, message)` or `handler(message: Message)`."""
+    if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+        raise ConfigError(
+            f"the handler {_name(handler)} is a generator, so its body would not run: "
+            "remove its yield statements"
+        )
     try:
         signature = inspect.signature(handler)
     except ValueError:
@@ -37,6 +42,15 @@ def adapt(handler: Callable[..., Any]) -> Callable[[Message], Any]:
     if target is bytes:
         return lambda message: handler(message.payload)
     return lambda message: handler(message.data_as(target))
+
+
+def check_result(result: object) -> None:
+    """Fails the attempt if a handler returned code that has not run, instead of running it."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("the handler returned a coroutine: use courant.aio for it")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError("the handler returned a generator, which did not run: remove its yield")
 
 
 def _name(handler: object) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import unquote
 
-from ..errors import BrokerError, ClosedError, ConfigError, CourantError, SubscriptionEndedError
+from ..errors import BrokerError, ClosedError, ConfigError, CourantError
 from ..message import Message, PublishOptions, received
 from . import admin, wire
 from .calls import Call, Condition, Flow
@@ -88,8 +88,7 @@ class Live:
 
     def on_frame(self, number: int, body: bytes) -> None:
         if number == Reply.CANCEL:
-            reason = body[4:].decode(errors="replace")
-            self.on_close(SubscriptionEndedError(f"the broker ended {self._source}: {reason}"))
+            self.on_close(wire.cancellation(self._source, body))
         else:
             delivery = wire.live(body, number == Reply.LIVE_WITH_MORE)
             self.on_message(received(delivery, self._session.settings.codecs))

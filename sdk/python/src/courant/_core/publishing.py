@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import itertools
 import logging
 import zlib
@@ -249,9 +250,13 @@ class Pool:
             logger.error("could not publish to %s: %s", to, error)
             return
         try:
-            self._on_error(error, to, message)
-        except Exception:
-            logger.exception("on_error raised an exception")
+            if inspect.iscoroutine(result := self._on_error(error, to, message)):
+                result.close()
+                raise TypeError("on_error is not awaited: pass a function that is not async")
+        except KeyboardInterrupt:
+            raise
+        except BaseException:
+            logger.exception("on_error failed for a message to %s, whose error was: %s", to, error)
 
     def _release(self, count: int) -> None:
         self.pending -= count

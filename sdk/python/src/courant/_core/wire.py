@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
-from ..errors import BrokerError, ConfigError, Retry
+from ..errors import BrokerError, ConfigError, Retry, SubscriptionEndedError
 
 PAYLOAD_MAX = 16 << 20
 CLIENT_FRAME_MAX = PAYLOAD_MAX + (128 << 10)
@@ -237,9 +237,32 @@ def live(body: bytes, has_more: bool) -> Delivery:
 def refused(body: bytes) -> Refused:
     req, start, size, number, closes, retry = _REFUSED.unpack_from(body)
     name, at = read8(body, _REFUSED.size)
-    description = body[at:].decode(errors="replace")
+    description = _with_python_advice(body[at:].decode(errors="replace"))
     error = BrokerError(number, name.decode(), _RETRIES.get(retry, "never"), description)
     return Refused(req, start, size, closes != 0, error)
+
+
+def _with_python_advice(description: str) -> str:
+    """Replaces the text protocol command that the broker suggests with this package's call."""
+    problem, found, target = description.partition("; declare it first: DECLARE ")
+    if not found:
+        return description
+    if target.startswith("topic:T name:"):
+        arguments = f"'topic:NAME', subscriber={target.removeprefix('topic:T name:')!r}"
+    else:
+        arguments = repr(target)
+    return f"{problem}; declare it first with client.declare({arguments})"
+
+
+def cancellation(source: str, body: bytes) -> SubscriptionEndedError:
+    """Returns the error for a CANCEL frame."""
+    reason = body[4:].decode(errors="replace")
+    explanation = {
+        "not_allowed": "access was revoked (not_allowed). Ask an administrator to restore the "
+        "user and its permissions, or to issue new credentials.",
+        "queue_deleted": "the queue was deleted (queue_deleted). Declare it and subscribe again.",
+    }.get(reason, reason)
+    return SubscriptionEndedError(f"the broker ended the subscription to {source}: {explanation}")
 
 
 def format_id(raw: bytes, offset: int = 0) -> str:

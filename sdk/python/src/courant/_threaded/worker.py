@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import inspect
 import threading
 from collections.abc import Callable
 
 from .._core.base import CLEANUP_SECONDS
 from .._core.consumer import Consumer
+from .._core.handlers import check_result
 from .._core.publishing import handled
 from ..message import Message
 from .link import Link
@@ -99,9 +99,8 @@ class Worker:
                 else:
                     with tracer.handling(consumer.spec.source, message):
                         result = invoke(message)
-                if result is not None and inspect.iscoroutine(result):
-                    result.close()
-                    raise TypeError("the handler returned a coroutine: use courant.aio for it")
+                if result is not None:
+                    check_result(result)
             except BaseException as raised:
                 error = raised
                 consumer.log_failure(message, error)

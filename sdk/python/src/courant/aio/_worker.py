@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from .._core.base import CLEANUP_SECONDS
 from .._core.consumer import Consumer
+from .._core.handlers import check_result
 from .._core.publishing import handled
 from .._core.session import LINGER
 from ..message import Message
@@ -95,7 +96,12 @@ class Worker:
                 handled.set(message)
                 if hasattr(result := invoke(message), "__await__"):
                     await result
-            except (Exception, asyncio.CancelledError) as raised:
+                elif result is not None:
+                    check_result(result)
+            except (KeyboardInterrupt, GeneratorExit):
+                # These come from the interpreter, and are not failures of the handler.
+                raise
+            except BaseException as raised:
                 error = raised
                 consumer.log_failure(message, error)
             message._on_cancel = ()
@@ -111,3 +117,5 @@ class Worker:
         with consumer.tracer.handling(consumer.spec.source, message):
             if hasattr(result := consumer.spec.invoke(message), "__await__"):
                 await result
+            elif result is not None:
+                check_result(result)
