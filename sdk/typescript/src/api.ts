@@ -10,7 +10,7 @@ export { type Handler, type Job, Reject, Snooze } from "./consume/job.js";
 export type { ReceivedMessage } from "./consume/received.js";
 export type { RequestOptions } from "./consume/requester.js";
 export type { SubscribeOptions, Subscription } from "./consume/subscription.js";
-export type { Worker, WorkerOptions } from "./consume/worker.js";
+export type { Worker, WorkerDefaults, WorkerOptions } from "./consume/worker.js";
 export {
   BrokerError,
   CancelledError,

@@ -113,6 +113,11 @@ export class LeaseLostError extends CourantError {
   }
 }
 
+const CANCEL_REASONS = new Map([
+  ["not_allowed", "access was revoked. Ask an administrator to restore it, or for new credentials"],
+  ["queue_deleted", "its queue was deleted. Declare it again, and then subscribe again"],
+]);
+
 /** The broker ended a subscription. */
 export class CancelledError extends CourantError {
   override readonly name = "CancelledError";
@@ -120,7 +125,9 @@ export class CancelledError extends CourantError {
   readonly reason: string;
 
   constructor(source: string, reason: string) {
-    super(`the broker ended the subscription to ${source}: ${reason}`, "cancelled", "changed");
+    const advice = CANCEL_REASONS.get(reason);
+    const why = advice ? `${advice} (${reason})` : reason;
+    super(`the broker ended the subscription to ${source}: ${why}`, "cancelled", "changed");
     this.reason = reason;
   }
 }
@@ -128,7 +135,7 @@ export class CancelledError extends CourantError {
 /** Returns the message of any thrown value. */
 export function messageOf(error: unknown): string {
   try {
-    return error instanceof Error ? error.message || error.name : String(error);
+    return String(error instanceof Error ? error.message || error.name : error);
   } catch {
     return "unknown error";
   }

@@ -23,12 +23,22 @@ export function connect(url?: string | ConnectOptions, options?: ConnectOptions)
 /** Reads a JSON configuration file. The paths of TLS files are relative to it. */
 export async function loadConfig(file: string | URL): Promise<Config> {
   const path = typeof file === "string" ? file : fileURLToPath(file);
-  const readPem = (name?: string) => name && readFile(resolve(dirname(path), name), "utf8");
+  const readPem = async (key: string, name: string | undefined) => {
+    if (!name) return undefined;
+    const location = resolve(dirname(path), name);
+    const pem = await readFile(location, "utf8").catch((cause) => {
+      throw new ConfigError(`cannot read ${key}: ${messageOf(cause)}`, { cause });
+    });
+    if (pem.includes("-----BEGIN")) return pem;
+    throw new ConfigError(`${key} ${location} is not a PEM file: it has no -----BEGIN line`);
+  };
   try {
     const config = parseConfig(await readFile(path, "utf8"), process.env);
-    const files = [config.tlsFiles.ca, config.tlsFiles.cert, config.tlsFiles.key];
-    const [ca, cert, key] = await Promise.all(files.map(readPem));
-    return files.some(Boolean) ? { ...config, tls: { ca, cert, key } } : config;
+    const ca = await readPem("caFile", config.tlsFiles.ca);
+    const cert = await readPem("certFile", config.tlsFiles.cert);
+    const key = await readPem("keyFile", config.tlsFiles.key);
+    if (ca || cert || key) config.tls = { ca, cert, key };
+    return config;
   } catch (cause) {
     throw new ConfigError(`cannot load ${path}: ${messageOf(cause)}`, { cause });
   }

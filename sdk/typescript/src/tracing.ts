@@ -23,7 +23,10 @@ export function traceOf({ headers }: Properties): TraceContext | undefined {
 }
 
 /** Adds a trace context to a message that has none. */
-export function withTrace<T extends Properties>(options: T, trace: TraceContext | undefined): T {
+export function withTrace<T extends Pick<Properties, "headers">>(
+  options: T,
+  trace: TraceContext | undefined,
+): T {
   if (!trace || options.headers?.traceparent !== undefined) return options;
   return { ...options, headers: { ...options.headers, ...trace } };
 }

@@ -59,7 +59,7 @@ test("an invalid message fails alone, and the caller can reuse its buffer", asyn
     { priority: 256 },
     { ttl: 0 },
     { delay: "soon" },
-    { dedup: 17 },
+    { dedup: true },
     { key: "k" },
     { headers: { a: {} } },
     { headers: { a: "x".repeat(70_000) } },

@@ -1,3 +1,4 @@
+import { generatorError, guard, isGenerator } from "../checks.js";
 import { Deque } from "../deque.js";
 import { asError, DecodeError, LeaseLostError, messageOf, TimeoutError } from "../errors.js";
 import type { Context } from "../net/options.js";
@@ -127,11 +128,11 @@ export class Runner<T> {
       );
       if (typeof (result as PromiseLike<unknown> | undefined)?.then === "function") {
         Promise.resolve(result).then(
-          () => this.#succeed(job),
+          (value) => this.#finish(job, value),
           (error) => this.#fail(job, error),
         );
       } else {
-        this.#succeed(job);
+        this.#finish(job, result);
       }
     } catch (error) {
       this.#fail(job, error);
@@ -153,7 +154,11 @@ export class Runner<T> {
     }, undecodable);
   }
 
-  #succeed(job: Job<T>): void {
+  #finish(job: Job<T>, result: unknown): void {
+    if (isGenerator(result)) {
+      this.#fail(job, generatorError("the handler"));
+      return;
+    }
     this.#acks.add(job.lease);
     this.#release(job);
   }
@@ -180,17 +185,16 @@ export class Runner<T> {
 
   #report(error: Error, job: Job<T>): void {
     const { logger } = this.#context;
-    try {
-      if (this.#options.onError) {
-        this.#options.onError(error, job);
-      } else {
-        const isExpected = error instanceof Reject || error === job.signal.reason;
-        const what = `message ${job.id} from ${job.source} failed on attempt ${job.attempt}`;
-        logger.warn(`${what}: ${isExpected ? error : (error.stack ?? error)}`);
-      }
-    } catch (thrown) {
-      logger.warn(`the worker's onError threw: ${messageOf(thrown)}`);
-    }
+    const { onError } = this.#options;
+    const log = () => {
+      const isExpected = error instanceof Reject || error === job.signal.reason;
+      const what = `message ${job.id} from ${job.source} failed on attempt ${job.attempt}`;
+      logger.warn(`${what}: ${isExpected ? error : (error.stack ?? error)}`);
+    };
+    guard(
+      () => (onError ? onError(error, job) : log()),
+      (thrown) => logger.warn(`the worker's onError threw: ${messageOf(thrown)}`),
+    );
   }
 
   /** Arms one timer for the oldest handler. A handler that times out gives up its slot. */

@@ -1,3 +1,4 @@
+import { optionCheck } from "../checks.js";
 import { Deque } from "../deque.js";
 import { ClosedError } from "../errors.js";
 import type { Codec } from "../payload/codecs.js";
@@ -17,6 +18,13 @@ export interface SubscribeOptions {
   /** Closes the subscription. */
   signal?: AbortSignal | undefined;
 }
+
+const checkOptions = optionCheck<SubscribeOptions>("subscribe", {
+  key: true,
+  buffer: true,
+  codec: true,
+  signal: true,
+});
 
 const UNREAD_BYTES_MAX = 64 * 1024 * 1024;
 
@@ -38,7 +46,9 @@ export class Subscription<T = unknown>
   #unsubscribe: (() => void) | undefined;
 
   /** @internal */
-  constructor(origin: Origin, { buffer = 10_000, signal }: SubscribeOptions) {
+  constructor(origin: Origin, options: SubscribeOptions) {
+    checkOptions(options);
+    const { buffer = 10_000, signal } = options;
     this.#origin = origin;
     this.#buffer = toCount("buffer", buffer, 1);
     this.#signal = signal;

@@ -1,3 +1,4 @@
+import { generatorError, isGenerator, optionCheck } from "../checks.js";
 import {
   asError,
   BrokerError,
@@ -48,11 +49,28 @@ export interface WorkerOptions<T = unknown> {
   onError?: ((error: Error, job: Job) => void) | undefined;
 }
 
+export type WorkerDefaults = Pick<WorkerOptions, "concurrency" | "buffer" | "lease" | "grace">;
+
 export type Sources = Destination | readonly Destination[];
 
 const PREFETCH_MAX = 65535;
 const LEASE_MAX = 12 * 3600 * 1000;
 const IDLE_MIN = 1000;
+
+const checkOptions = optionCheck<WorkerOptions>("worker", {
+  concurrency: true,
+  buffer: true,
+  lease: true,
+  timeout: true,
+  grace: true,
+  signal: true,
+  subscriber: true,
+  key: true,
+  priority: true,
+  codec: true,
+  schema: true,
+  onError: true,
+});
 
 /**
  * Handles messages until it is stopped. It has its own connection, so that backpressure on
@@ -83,16 +101,19 @@ export class Worker implements AsyncDisposable {
     handler: Handler,
     options: WorkerOptions,
   ) {
+    checkOptions(options);
+    const setting = <Name extends keyof WorkerDefaults>(name: Name) =>
+      options[name] ?? context.worker[name];
     const { codec, schema, onError, subscriber, priority } = options;
-    const concurrency = toCount("concurrency", options.concurrency ?? 1, 1, PREFETCH_MAX);
-    const buffer = toCount("buffer", options.buffer ?? 0, 0, PREFETCH_MAX - concurrency);
-    const lease = toMs("lease", options.lease ?? "60s", 100, LEASE_MAX);
+    const concurrency = toCount("concurrency", setting("concurrency") ?? 1, 1, PREFETCH_MAX);
+    const buffer = toCount("buffer", setting("buffer") ?? 0, 0, PREFETCH_MAX - concurrency);
+    const lease = toMs("lease", setting("lease") ?? "60s", 100, LEASE_MAX);
     const timeout = toTimeout("timeout", options.timeout ?? "30m");
     this.#origins = (typeof sources === "string" ? [sources] : sources).map((source) => {
       return { target: toTarget(source, options.key), codec, codecs: context.codecs, publish };
     });
     check(this.#origins, handler, options);
-    this.#grace = toTimeout("grace", options.grace ?? "25s", 0);
+    this.#grace = toTimeout("grace", setting("grace") ?? "25s", 0);
     this.#request = { prefetch: concurrency + buffer, visibility: lease, subscriber, priority };
     this.#runner = new Runner(context, { handler, concurrency, lease, timeout, schema, onError });
     this.#signal = options.signal;
@@ -201,6 +222,7 @@ export class Worker implements AsyncDisposable {
 function check(origins: Origin[], handler: Handler, { subscriber, priority }: WorkerOptions): void {
   if (origins.length === 0) throw new ConfigError("a worker needs at least one source");
   if (typeof handler !== "function") throw new ConfigError("the handler must be a function");
+  if (isGenerator(handler)) throw generatorError("the handler");
   if (priority !== undefined) toCount("priority", priority, -(2 ** 31), 2 ** 31 - 1);
   if (subscriber === undefined) return;
   if (subscriber === "" || toUtf8(subscriber).length > 255) {

@@ -3,6 +3,7 @@ import { after, Deferred, settlesWithin, type Timer } from "../time.js";
 import { Reader, Writer } from "../wire/bytes.js";
 import { type Reply, ReplyParser } from "../wire/replies.js";
 import * as frames from "../wire/requests.js";
+import { withSdkAdvice } from "./advice.js";
 import type { Context, Endpoint } from "./options.js";
 import type { Transport } from "./platform.js";
 
@@ -158,6 +159,7 @@ export class Connection {
 
   #dispatch(reply: Reply): void {
     if (!this.isOpen) return;
+    if (reply.type === "refused") reply.error = withSdkAdvice(reply.error);
     const call = "req" in reply ? this.#calls.get(reply.req) : undefined;
     if (reply.type === "ping") {
       frames.pong(this.out);

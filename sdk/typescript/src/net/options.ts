@@ -1,3 +1,6 @@
+import { guard, optionCheck } from "../checks.js";
+import type { Config } from "../config.js";
+import type { WorkerDefaults } from "../consume/worker.js";
 import { ConfigError } from "../errors.js";
 import { type Codec, Codecs } from "../payload/codecs.js";
 import type { PublisherOptions } from "../publish/publisher.js";
@@ -54,6 +57,8 @@ export interface ConnectOptions {
   codecs?: readonly Codec[] | undefined;
   /** Defaults for `client.publisher()`. */
   publisher?: PublisherOptions | undefined;
+  /** Defaults for `client.work()` and `client.startWorker()`. */
+  worker?: WorkerDefaults | undefined;
   /** Creates spans. See `courant-client/otel`. */
   tracing?: Tracing | undefined;
   /** The default prints warnings to the console. */
@@ -86,13 +91,71 @@ export interface Context {
   maxPendingBytes: number;
   codecs: Codecs;
   publisher: PublisherOptions;
+  worker: WorkerDefaults;
   tracing: Tracing | undefined;
   logger: Logger;
 }
 
 const CONSOLE: Logger = { info() {}, warn: (message) => console.warn(`courant: ${message}`) };
 
-export function toContext(platform: Platform, fallbackUrl: string, from: ConnectOptions): Context {
+const checkOptions = optionCheck<Config>("connect", {
+  url: true,
+  user: true,
+  password: true,
+  token: true,
+  namespace: true,
+  name: true,
+  declare: true,
+  tls: true,
+  wait: true,
+  timeout: true,
+  dialTimeout: true,
+  readTimeout: true,
+  writeTimeout: true,
+  maxPendingBytes: true,
+  codecs: true,
+  publisher: true,
+  worker: true,
+  tracing: true,
+  logger: true,
+  topics: true,
+  tlsFiles: true,
+  ignoredKeys: true,
+});
+
+const checkTls = optionCheck<TlsOptions>("tls", {
+  ca: true,
+  cert: true,
+  key: true,
+  passphrase: true,
+  servername: true,
+});
+
+const checkWorker = optionCheck<WorkerDefaults>("default worker", {
+  concurrency: true,
+  buffer: true,
+  lease: true,
+  grace: true,
+});
+
+/** A failing logger must not interrupt a reconnect or a worker, so the console takes over. */
+function guarded(logger: Logger): Logger {
+  const log = (level: keyof Logger) => (message: string) =>
+    guard(
+      () => logger[level](message),
+      () => CONSOLE[level](message),
+    );
+  return { info: log("info"), warn: log("warn") };
+}
+
+export function toContext(platform: Platform, fallbackUrl: string, from: Partial<Config>): Context {
+  checkOptions(from);
+  checkTls(from.tls ?? {});
+  checkWorker(from.worker ?? {});
+  const logger = guarded(from.logger ?? CONSOLE);
+  for (const key of from.ignoredKeys ?? []) {
+    logger.warn(`ignored unsupported configuration key ${JSON.stringify(key)}`);
+  }
   const url = parseUrl(from.url ?? (platform.env("COURANT_URL") || fallbackUrl));
   const { token, tls } = from;
   const user = from.user ?? (token === undefined ? url.user : undefined);
@@ -131,7 +194,8 @@ export function toContext(platform: Platform, fallbackUrl: string, from: Connect
     maxPendingBytes: toCount("maxPendingBytes", from.maxPendingBytes ?? 256 * 2 ** 20, 1),
     codecs: new Codecs(from.codecs),
     publisher: from.publisher ?? {},
+    worker: from.worker ?? {},
     tracing: from.tracing,
-    logger: from.logger ?? CONSOLE,
+    logger,
   };
 }

@@ -2,7 +2,12 @@
 
 import { ConfigError, DecodeError, messageOf } from "../errors.js";
 import { EMPTY, fromUtf8, Reader, textOrBytes, toUtf8, Writer } from "../wire/bytes.js";
-import { type Properties, readProperties, writeProperties } from "../wire/properties.js";
+import {
+  type OutgoingProperties,
+  type Properties,
+  readProperties,
+  writeProperties,
+} from "../wire/properties.js";
 import { pack, unpack } from "./msgpack.js";
 
 export type Format = "json" | "msgpack" | "binary";
@@ -32,7 +37,7 @@ const FIELDS = [
 ] as const;
 
 /** Validates properties, and converts them to the form in which they would be received. */
-export function normalize(properties: Properties, contentType?: string): Properties {
+export function normalize(properties: OutgoingProperties, contentType?: string): Properties {
   const out = new Writer();
   writeProperties(out, properties, contentType);
   return readProperties(new Reader(out.take()));

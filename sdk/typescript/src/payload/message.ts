@@ -1,5 +1,11 @@
+import { optionCheck } from "../checks.js";
 import { toUtf8 } from "../wire/bytes.js";
-import type { HeaderValue, Properties } from "../wire/properties.js";
+import {
+  type HeaderValue,
+  type OutgoingProperties,
+  PROPERTY_NAMES,
+  type Properties,
+} from "../wire/properties.js";
 import { type Codec, Codecs, decodeWith, encodeWith } from "./codecs.js";
 import {
   decodeEnvelope,
@@ -9,6 +15,9 @@ import {
   normalize,
 } from "./envelope.js";
 
+type FromOptions = OutgoingProperties & { codec?: Codec | undefined };
+
+const checkOptions = optionCheck<FromOptions>("message", { ...PROPERTY_NAMES, codec: true });
 const BUILT_IN = new Codecs();
 const NO_HEADERS = Object.freeze({});
 const UNDECODED = Symbol("undecoded");
@@ -28,7 +37,8 @@ export class Message<T = unknown> {
   }
 
   /** Creates a message, encoding `data` as `publish` would. */
-  static from<T>(data: T, options: Properties & { codec?: Codec | undefined } = {}): Message<T> {
+  static from<T>(data: T, options: FromOptions = {}): Message<T> {
+    checkOptions(options);
     const codec = options.codec ?? BUILT_IN.forValue(data, options.contentType);
     const body = encodeWith(codec, data);
     const payload = typeof body === "string" ? toUtf8(body) : body;

@@ -81,6 +81,10 @@ function writeObject(out: Writer, value: object, depth: number): Writer {
   if ("toJSON" in value && typeof value.toJSON === "function") {
     return write(out, value.toJSON(), depth);
   }
+  if (ArrayBuffer.isView(value)) {
+    const fix = "Convert it to an array or a Uint8Array";
+    throw new TypeError(`MessagePack cannot hold the ${value.constructor.name}. ${fix}.`);
+  }
   const entries = value instanceof Map ? [...value] : Object.entries(value);
   const present = entries.filter(([, item]) => item !== undefined);
   writeCount(out, 0x80, 0xde, present.length);

@@ -1,3 +1,4 @@
+import { optionCheck } from "../checks.js";
 import { ConfigError } from "../errors.js";
 import type { Context } from "../net/options.js";
 import { bytes, type Codec, encodeWith } from "../payload/codecs.js";
@@ -5,12 +6,19 @@ import { Message } from "../payload/message.js";
 import { withTrace } from "../tracing.js";
 import { Reader, type Writer } from "../wire/bytes.js";
 import { type Target, toTarget } from "../wire/destination.js";
-import { type Properties, readProperties, writeProperties } from "../wire/properties.js";
+import {
+  type OutgoingProperties,
+  PROPERTY_NAMES,
+  type Properties,
+  readProperties,
+  writeProperties,
+} from "../wire/properties.js";
 import type { ConfirmLevel } from "../wire/replies.js";
 import { PAYLOAD_MAX, PublishFlag } from "../wire/requests.js";
+import type { PublishOptions } from "./confirmed.js";
 
 /** The properties of a message, and how to encode, route and confirm it. */
-export interface MessageOptions extends Omit<Properties, "userId"> {
+export interface MessageOptions extends Omit<OutgoingProperties, "userId"> {
   /** The routing key, for an exchange. */
   key?: string | undefined;
   /** Encodes the data. By default, bytes and strings are sent as they are, and the rest as JSON. */
@@ -36,6 +44,17 @@ export interface Outgoing {
 const PROPERTIES_MAX = 0xffff;
 const LEVELS = { committed: 0, written: PublishFlag.written, memory: PublishFlag.memory };
 
+const checkOptions = optionCheck<PublishOptions>("publish", {
+  ...PROPERTY_NAMES,
+  key: true,
+  codec: true,
+  confirm: true,
+  durable: true,
+  mandatory: true,
+  timeout: true,
+  signal: true,
+});
+
 /** Validates and encodes a message. `slab` provides the memory. */
 export function encode(
   context: Context,
@@ -44,6 +63,7 @@ export function encode(
   data: unknown,
   given: MessageOptions,
 ): Outgoing {
+  checkOptions(given);
   const target = toTarget(destination, given.key);
   const flags = flagsOf(given);
   const isMessage = data instanceof Message;
@@ -93,7 +113,7 @@ function flagsOf({ confirm, durable, mandatory }: MessageOptions): number {
 
 function writeRecord(
   out: Writer,
-  properties: Properties,
+  properties: OutgoingProperties,
   contentType: string | undefined,
   payload: Uint8Array | string,
 ): void {

@@ -1,3 +1,4 @@
+import { guard, optionCheck } from "../checks.js";
 import { Deque } from "../deque.js";
 import { ClosedError, ConfigError, messageOf, QueueFullError, TimeoutError } from "../errors.js";
 import { Link } from "../net/link.js";
@@ -6,6 +7,7 @@ import type { Message } from "../payload/message.js";
 import { Deferred, type Duration, settlesWithin, toCount, toTimeout } from "../time.js";
 import { toUtf8, Writer } from "../wire/bytes.js";
 import type { Destination } from "../wire/destination.js";
+import type { Key } from "../wire/properties.js";
 import { SLAB_BYTES } from "./confirmed.js";
 import { encode, type MessageOptions, type Outgoing, toMessage } from "./outgoing.js";
 import { RateLimit } from "./rate.js";
@@ -48,6 +50,15 @@ interface Blocked {
   reject(error: Error): void;
 }
 
+const checkOptions = optionCheck<PublisherOptions>("publisher", {
+  queueSize: true,
+  whenFull: true,
+  rate: true,
+  maxRetries: true,
+  connections: true,
+  onError: true,
+});
+
 const ACCEPTED = Promise.resolve();
 const DROPPED = new QueueFullError("the message was dropped because the publisher is full");
 
@@ -71,6 +82,7 @@ export class Publisher implements AsyncDisposable {
 
   /** @internal */
   constructor(context: Context, options: PublisherOptions, onClosed: () => void) {
+    checkOptions(options);
     const { queueSize = 1000, whenFull = "block", maxRetries = 3, connections = 1, rate } = options;
     if (!WHEN_FULL.includes(whenFull)) {
       throw new ConfigError(`whenFull must be one of ${WHEN_FULL.join(", ")}, not ${whenFull}`);
@@ -153,7 +165,7 @@ export class Publisher implements AsyncDisposable {
     return this.#queued >= this.#queueSize || this.#queuedBytes >= this.#context.maxPendingBytes;
   }
 
-  #choose(ordering: string | Uint8Array | undefined): Sender {
+  #choose(ordering: Key | undefined): Sender {
     let index = 0;
     if (this.#senders.length > 1) index = ordering === undefined ? this.#turn++ : hash(ordering);
     return this.#senders[index % this.#senders.length] as Sender;
@@ -238,19 +250,22 @@ export class Publisher implements AsyncDisposable {
     const { destination } = message.target;
     const { logger } = this.#context;
     this.#totals.failed += 1;
-    try {
-      if (this.#onError) this.#onError(error, toMessage(this.#context, message), destination);
-      else logger.warn(`a message to ${destination} failed: ${error.message}`);
-    } catch (thrown) {
-      logger.warn(`the publisher's onError threw: ${messageOf(thrown)}`);
+    const onError = this.#onError;
+    if (!onError) {
+      logger.warn(`a message to ${destination} failed: ${error.message}`);
+      return;
     }
+    guard(
+      () => onError(error, toMessage(this.#context, message), destination),
+      (thrown) => logger.warn(`the publisher's onError threw: ${messageOf(thrown)}`),
+    );
   }
 }
 
 /** FNV-1a. A string and its UTF-8 bytes are the same key. */
-function hash(key: string | Uint8Array): number {
+function hash(key: Key): number {
   let value = 0x811c9dc5;
-  for (const byte of typeof key === "string" ? toUtf8(key) : key) {
+  for (const byte of key instanceof Uint8Array ? key : toUtf8(String(key))) {
     value = Math.imul(value ^ byte, 0x01000193);
   }
   return value >>> 8;

@@ -1,3 +1,4 @@
+import { generatorError, isGenerator } from "../checks.js";
 import type { Job } from "../consume/job.js";
 import { asError, ClosedError, ConfigError, LeaseLostError, TimeoutError } from "../errors.js";
 import type { Connection, Encode } from "../net/connection.js";
@@ -40,6 +41,7 @@ export async function transact<T>(
       },
     });
     isOpen = false;
+    if (isGenerator(result)) throw generatorError("a transaction's function");
     if (messages.length + jobs.size > 0) await commit(link, messages, [...jobs]);
     return result;
   } catch (error) {

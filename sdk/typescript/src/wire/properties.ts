@@ -19,7 +19,7 @@ export interface Properties {
   userId?: string | undefined;
   /** The message expires after this time. */
   ttl?: Duration | undefined;
-  /** From 0 (the default) to 255. Higher priorities are delivered first. */
+  /** From 0 (the default) to 255. Higher is first, up to the queue's `maxPriority` (31). */
   priority?: number | undefined;
   /** Messages with the same ordering key are handled one at a time, in order. */
   ordering?: string | Uint8Array | undefined;
@@ -30,6 +30,34 @@ export interface Properties {
   /** The broker discards the message if it has recently seen this key, so a resend is safe. */
   dedup?: string | Uint8Array | undefined;
 }
+
+/** A dedup or ordering key. A number is sent as its decimal string. */
+export type Key = string | number | bigint | Uint8Array;
+
+/** The properties of a message to send, whose keys can also be numbers. */
+export interface OutgoingProperties extends Omit<Properties, "ordering" | "dedup"> {
+  /** Messages with the same ordering key are handled one at a time, in order. */
+  ordering?: Key | undefined;
+  /** The broker discards the message if it has recently seen this key, so a resend is safe. */
+  dedup?: Key | undefined;
+}
+
+export const PROPERTY_NAMES: Record<keyof Properties, true> = {
+  contentType: true,
+  contentEncoding: true,
+  headers: true,
+  correlationId: true,
+  replyTo: true,
+  timestamp: true,
+  appId: true,
+  userId: true,
+  ttl: true,
+  priority: true,
+  ordering: true,
+  delay: true,
+  deliverAt: true,
+  dedup: true,
+};
 
 const Tag = {
   contentType: 1,
@@ -58,7 +86,11 @@ const DURATION_MAX = 2 ** 42;
  * Writes the headers and then the other properties in tag order. Values are checked here, because
  * one invalid message makes the broker reject its whole frame.
  */
-export function writeProperties(out: Writer, from: Properties, type = from.contentType): void {
+export function writeProperties(
+  out: Writer,
+  from: OutgoingProperties,
+  type = from.contentType,
+): void {
   if (from.headers !== undefined) writeHeaders(out, from.headers);
   writeText(out, "contentType", type);
   writeText(out, "contentEncoding", from.contentEncoding);
@@ -72,10 +104,10 @@ export function writeProperties(out: Writer, from: Properties, type = from.conte
     out.u8(Tag.priority).u32(1);
     out.u8(toCount("priority", from.priority, 0, 255));
   }
-  writeBytes(out, "ordering", from.ordering);
+  writeKey(out, "ordering", from.ordering);
   if (from.delay !== undefined) write64(out, Tag.delay, toMs("delay", from.delay, 0, DURATION_MAX));
   if (from.deliverAt !== undefined) write64(out, Tag.deliverAt, epoch("deliverAt", from.deliverAt));
-  writeBytes(out, "dedup", from.dedup);
+  writeKey(out, "dedup", from.dedup);
 }
 
 function writeText(out: Writer, name: keyof typeof Tag, value: string | undefined): void {
@@ -90,6 +122,18 @@ function writeBytes(out: Writer, name: keyof typeof Tag, value: unknown): void {
     throw new ConfigError(`${name} must be a string or a Uint8Array`);
   }
   out.u8(Tag[name]).sized(4, value);
+}
+
+function writeKey(out: Writer, name: "ordering" | "dedup", key: Key | undefined): void {
+  if (key === undefined) return;
+  if (typeof key === "string" || key instanceof Uint8Array) {
+    out.u8(Tag[name]).sized(4, key);
+  } else if (typeof key === "bigint" || Number.isSafeInteger(key)) {
+    out.u8(Tag[name]).sized(4, String(key));
+  } else {
+    // Different IDs can round to the same large number, and dedup would then discard a message.
+    throw new ConfigError(`${name} must be a string, a safe integer, a bigint or a Uint8Array`);
+  }
 }
 
 function write64(out: Writer, tag: number, value: number): void {
