@@ -72,13 +72,15 @@ impl From<UrlError> for ConfigError {
 /// | `hub_address` and `hub_port`, or `address` and `port` | Polestar's alternatives to `url` |
 /// | `user` and `password`, or `token` | The credentials |
 /// | `namespace`, `name` | The namespace, and the name of the client or subscriber |
-/// | `ca_file`, `cert_file`, `key_file` | PEM files for TLS |
-/// | `dial_timeout`, `write_timeout`, `read_timeout` | Milliseconds |
+/// | `tls` | `true` enables TLS, as do `courants://` and the following keys |
+/// | `ca_file`, `cert_file`, `key_file` | PEM files for TLS, relative to this file |
+/// | `dial_timeout`, `write_timeout`, `read_timeout` | Milliseconds, or a string such as `"2s"` |
 /// | `queue_size`, `queue_full_behaviour`, `max_retries`, `rate`, `connections` | For a publisher |
 /// | `topics` | The topics of a consumer |
 ///
 /// Letter case and underscores in keys are ignored, so `hubAddress` works too. Other keys are
-/// ignored. A string can contain `${VAR}` or `${VAR:-default}`, and can stand for a number.
+/// ignored. A string can contain `${VAR}` or `${VAR:-default}`, and can stand for a number. `$${`
+/// is a literal `${`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -114,7 +116,7 @@ impl Config {
         })?;
         let keys = Keys { object, variable };
         Ok(Self {
-            options: keys.options()?,
+            options: keys.options(file.parent().unwrap_or(file))?,
             publisher: keys.publisher()?,
             name: keys.text("name")?,
             topics: keys.topics()?,
@@ -128,7 +130,7 @@ struct Keys {
 }
 
 impl Keys {
-    fn options(&self) -> Result<Options, ConfigError> {
+    fn options(&self, directory: &Path) -> Result<Options, ConfigError> {
         let mut options = match self.text("url")? {
             Some(url) => Options::from_url(&url)?,
             // Polestar's clients never declare their topics.
@@ -140,11 +142,14 @@ impl Keys {
         if let Some(token) = self.text("token")? {
             options = options.login(Login::Token(token));
         }
+        if self.parsed("tls", "true or false")? == Some(true) {
+            options.tls.get_or_insert_default();
+        }
         if let Some(ca) = self.text("ca_file")? {
-            options = options.tls(Tls { ca: Some(ca.into()) });
+            options = options.tls(Tls { ca: Some(directory.join(ca)) });
         }
         if let Some((certificate, key)) = self.pair("cert_file", "key_file")? {
-            options = options.client_certificate(certificate, key);
+            options = options.client_certificate(directory.join(certificate), directory.join(key));
         }
         options.namespace = self.text("namespace")?.or(options.namespace);
         options.client_id = self.text("name")?;
@@ -228,6 +233,7 @@ impl Keys {
             None => Ok(None),
             Some(Value::String(text)) => self.expand(key, text).map(Some),
             Some(Value::Number(number)) => Ok(Some(number.to_string())),
+            Some(Value::Bool(is_so)) if key == "tls" => Ok(Some(is_so.to_string())),
             Some(_) => Err(ConfigError::Value { key, expected: "a string or a number" }),
         }
     }
@@ -254,10 +260,16 @@ impl Keys {
         parsed.transpose().map_err(|_| ConfigError::Value { key, expected })
     }
 
-    /// Returns a number of milliseconds. Zero selects the default.
+    /// Returns a duration, which is in milliseconds unless it has a unit. Zero selects the default.
     fn duration(&self, key: &'static str) -> Result<Option<Duration>, ConfigError> {
-        let milliseconds: Option<u64> = self.parsed(key, "a number of milliseconds")?;
-        Ok(milliseconds.filter(|milliseconds| *milliseconds > 0).map(Duration::from_millis))
+        let Some(text) = self.text(key)? else { return Ok(None) };
+        let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("", 1)];
+        let milliseconds = units.into_iter().find_map(|(unit, factor)| {
+            text.trim().strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(factor)
+        });
+        let expected = "a number of milliseconds, or a duration such as \"2s\"";
+        let milliseconds = milliseconds.ok_or(ConfigError::Value { key, expected })?;
+        Ok((milliseconds > 0).then(|| Duration::from_millis(milliseconds)))
     }
 
     /// Replaces `${VAR}` and `${VAR:-default}`.
@@ -266,6 +278,11 @@ impl Keys {
         while let Some((before, rest)) = text.split_once("${")
             && let Some((inside, after)) = rest.split_once('}')
         {
+            if before.ends_with('$') {
+                expanded.extend([before, "{"]);
+                text = rest;
+                continue;
+            }
             let value = match inside.split_once(":-") {
                 Some((name, default)) => (self.variable)(name)
                     .filter(|value| !value.is_empty())
@@ -354,6 +371,16 @@ mod tests {
         assert_eq!(config.options.addresses(), ["[::1]:24353"]);
         assert_eq!(config.publisher.queue_size, 5);
         assert_eq!(config.publisher.when_full, WhenFull::DropOld);
+    }
+
+    #[test]
+    fn tls_paths_durations_and_escapes_are_read_as_in_the_other_sdks() {
+        assert!(parse(r#"{"url": "h", "tls": true}"#).unwrap().options.tls.is_some());
+        let text = r#"{"url": "h", "caFile": "ca.pem", "dialTimeout": "2s", "name": "$${X}"}"#;
+        let config = Config::parse(Path::new("etc/client.json"), text, |_| None).unwrap();
+        assert_eq!(config.options.timeouts.dial, Duration::from_secs(2));
+        assert_eq!(config.options.tls.unwrap().ca, Some("etc/ca.pem".into()));
+        assert_eq!(config.name.as_deref(), Some("${X}"));
     }
 
     #[test]
