@@ -95,3 +95,8 @@ def test_an_error_names_the_file_and_the_cause(tmp_path: Path, text: str, proble
     (tmp_path / "c.json").write_text(text)
     with pytest.raises(ConfigError, match=f"c.json: .*{problem}"):
         Config.read(tmp_path / "c.json")
+
+
+def test_a_publisher_has_the_default_port_of_polestar(tmp_path: Path) -> None:
+    (tmp_path / "publisher.json").write_text('{"address": "hub"}')
+    assert Config.read(tmp_path / "publisher.json").url == "courant://hub:24353"

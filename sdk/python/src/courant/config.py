@@ -16,6 +16,9 @@ from .options import DEFAULT_PORT, ClientOptions, PublisherOptions, WorkerOption
 
 logger = logging.getLogger("courant")
 
+# The default port in the file of a Polestar publisher.
+_POLESTAR_PORT = 24353
+
 _VARIABLE = re.compile(r"\$\$\{|\$\{(\w+)(?::-([^}]*))?\}")
 _STRING = r'("(?:[^"\\]|\\.)*")'
 _STRING_OR_COMMENT = re.compile(_STRING + r"|//[^\r\n]*|/\*.*?\*/", re.DOTALL)
@@ -185,7 +188,7 @@ def _url(keys: _Keys) -> str:
         if not host:
             wanted = "hubAddress (or hub_address)" if prefix else "url, address or hubAddress"
             raise ConfigError(f"the key {wanted} is missing: set it to the broker's address")
-        port = keys.take(f"{prefix}port", _port) or DEFAULT_PORT
+        port = keys.take(f"{prefix}port", _port) or (DEFAULT_PORT if prefix else _POLESTAR_PORT)
         if host.count(":") > 1 and not host.startswith("["):
             host = f"[{host}]"
         url = f"{scheme}://{host}" + ("" if re.search(r":\d+$", host) else f":{port}")
