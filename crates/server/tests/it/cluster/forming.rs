@@ -119,6 +119,8 @@ fn empty_nodes_that_waited_for_a_lost_majority_join_the_recovered_cluster() {
     for index in [1, 2] {
         cluster[index].kill();
     }
+    // Until then, the leader would still send a copy of the data to the empty nodes.
+    cluster.wait_status(0, "no majority", |status| status["state"] == "no-majority");
     for index in [1, 2] {
         cluster[index].wipe().unwrap();
         cluster[index].start().unwrap();
