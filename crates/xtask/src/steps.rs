@@ -49,7 +49,7 @@ pub(crate) fn run(steps: &[Step], selection: &Selection) -> Result<()> {
     }
     if selection.list {
         for step in steps {
-            eprintln!("{:<12}{}", step.name, step.about);
+            eprintln!("{:<14}{}", step.name, step.about);
         }
         return Ok(());
     }
