@@ -76,6 +76,8 @@ pub(crate) struct Upkeep {
     appended: u64,
     freeing: Option<u64>,
     since_snapshot: Stopwatch,
+    /// Whether the disk was full at the last attempt to write a snapshot.
+    was_full: bool,
     /// The count of freeing records when space was last reclaimed. `None` forces a new attempt.
     reclaimed_at: Option<u64>,
     since_reclaim: Stopwatch,
@@ -103,6 +105,7 @@ impl Upkeep {
             appended: 0_u64.wrapping_sub(replayed.bytes),
             freeing: None,
             since_snapshot: now,
+            was_full: false,
             reclaimed_at: None,
             since_reclaim: now,
             reclaim_pause_ms: PAUSE_MS,
@@ -173,7 +176,8 @@ impl Upkeep {
             return false;
         }
         let passed_ms = self.since_snapshot.passed_ms();
-        if usage.is_full && passed_ms < PAUSE_MS {
+        // The first snapshot on a full disk cannot wait, because acks are using up the reserve.
+        if usage.is_full && self.was_full && passed_ms < PAUSE_MS {
             return false;
         }
         // On a small volume, segments are smaller than configured.
@@ -208,7 +212,7 @@ impl Upkeep {
         let mut writing = Writing::new((shard.number, term, stamp_ms), made, &mut self.next_page);
         let is_done = self.write(&mut writing).and_then(|()| self.raise(&writing)).is_ok();
         shard.lock().engine.snapshot_done(is_done);
-        self.since_snapshot = Stopwatch::start();
+        (self.since_snapshot, self.was_full) = (Stopwatch::start(), usage.is_full);
         if !is_done {
             shard.is_mended.fetch_or(is_mended, Ordering::AcqRel);
             return Err(GivenUp);
