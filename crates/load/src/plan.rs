@@ -34,7 +34,8 @@ pub fn settings(kind: Kind, size_bytes: usize, seconds: f64) -> Settings {
     let messages = (WINDOW_BYTES / size_bytes.max(1)).max(1) as u64;
     let window = match kind {
         Kind::Live | Kind::Latency => None,
-        Kind::Queue => Some(messages.min(16_000)),
+        // The ready and the unacked messages must both fit into the memory of a transient queue.
+        Kind::Queue => Some((messages / 4).clamp(1, 16_000)),
         Kind::Durable => Some(messages.min(1000)),
         Kind::Request => Some(1),
     };
