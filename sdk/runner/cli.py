@@ -53,7 +53,11 @@ class Checks:
             for sdk in self._sdks:
                 setup = self._report(f"{sdk.name}: setup", self._set_up(sdk, apt))
                 self._setups[sdk.name] = asyncio.create_task(setup)
-            await asyncio.gather(*map(self._check, self._sdks))
+            # The scenarios use short leases, so installs and linters must not run beside them.
+            ready = [sdk for sdk in self._sdks if await self._setups[sdk.name]]
+            if "scenarios" in self._stages:
+                await asyncio.gather(*map(self._run_scenarios, ready))
+            await asyncio.gather(*map(self._run_commands, ready))
             if "bench" in self._stages:
                 await self._bench()
         finally:
@@ -93,17 +97,17 @@ class Checks:
     async def _ready_drivers(self) -> list[DriverSpec]:
         return [spec for sdk in self._sdks if await self._setups[sdk.name] for spec in sdk.drivers]
 
-    async def _check(self, sdk: Sdk) -> None:
-        if not await self._setups[sdk.name]:
-            return
+    async def _run_scenarios(self, sdk: Sdk) -> None:
+        jobs = [self._scenario(each, spec) for each in self._scenarios for spec in sdk.drivers]
+        await asyncio.gather(*jobs)
+
+    async def _run_commands(self, sdk: Sdk) -> None:
         jobs = [
             self._command(sdk, stage, command)
             for stage in ("lint", "test", "package")
             if stage in self._stages
             for command in sdk.commands[stage]
         ]
-        if "scenarios" in self._stages:
-            jobs += [self._scenario(each, spec) for each in self._scenarios for spec in sdk.drivers]
         await asyncio.gather(*jobs)
 
     async def _command(self, sdk: Sdk, stage: str, command: str) -> None:
@@ -147,8 +151,6 @@ class Checks:
             print(f"skipped     {title}: {reason}")
             self._counts[spec.name, "skipped"] += 1
             return
-        if any("everyone" in step for step in scenario["steps"]):
-            await self._ready_drivers()
         is_cluster = scenario.get("broker") == "cluster"
         async with spec.slots, self._cluster_slots if is_cluster else self._scenario_slots:
             passed = await self._report(title, self._stage.run(scenario, spec), quiet=True)
