@@ -12,7 +12,7 @@
 //! - Batches reach the sink in append order.
 //! - `committed` only increases, and only after the sink has synced.
 //! - Once the WAL is poisoned, nothing more is committed and every append fails.
-//! - There is disk space for every admitted append ([`Room`]).
+//! - There is disk space for every admitted append (`room.rs`).
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
