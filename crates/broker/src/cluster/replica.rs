@@ -30,7 +30,7 @@ use std::time::Duration;
 
 /// The difference from the leader's time above which a follower sets its clock.
 const CLOCK_TOLERANCE_MS: u64 = 20;
-/// How long a leader that hands over waits for its pending confirms, and then for its sessions.
+/// How long a leadership transfer waits for pending confirms, and then for sessions to end.
 const HANDOVER_STEP: Duration = Duration::from_millis(300);
 
 /// The reason why an entry was not applied.
