@@ -14,7 +14,6 @@
 
 pub mod access;
 mod admin;
-mod alarm;
 pub mod backup;
 mod broker;
 mod clock;
@@ -53,7 +52,6 @@ pub use admin::route_preview::Trace;
 pub use admin::{
     AdminAnswer, AdminRequest, BindingRule, Collection, Item, ListRequest, Page, Resource,
 };
-pub use alarm::Alarm;
 pub use broker::{Broker, Opened, UserReport};
 pub use courant_engine::Since;
 pub use courant_engine::Topology;
@@ -100,6 +98,7 @@ pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};
 pub use session::subscribe::Subscribed;
 pub use session::subscriber::subscriber_queue;
 pub use session::transaction::{Targets, TransactionError};
+pub use stats::alarm::Alarm;
 pub use stats::histogram::Histogram;
 pub use stats::losses::Reporter;
 pub use stats::{Stats, StatsSnapshot};

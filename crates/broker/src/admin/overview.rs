@@ -4,12 +4,12 @@
 //! session may inspect.
 
 use crate::admin::explain::Finding;
-use crate::alarm::Alarm;
 use crate::jobs::history::Point;
 use crate::jobs::sample::{self, Rates, Row, Sample};
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::stats::Stats;
+use crate::stats::alarm::Alarm;
 use courant_engine::{Denial, LastDenial};
 use courant_engine::{Name, NamespaceId, Operation, Operations, Principal, QueueCounts, Refusal};
 use std::cmp::Reverse;

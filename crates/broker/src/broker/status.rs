@@ -2,13 +2,13 @@
 
 use super::Broker;
 use crate::admin::metrics::Metrics;
-use crate::alarm::{Alarm, AlarmSet};
 use crate::jobs::report::WorkerReport;
 use crate::limits::SHARD;
 use crate::log::snapshot;
 use crate::shard::tracer::Tracer;
 use crate::span::Span;
 use crate::stats::StatsSnapshot;
+use crate::stats::alarm::{Alarm, AlarmSet};
 use courant_engine::internal::is_internal;
 use courant_engine::{Name, QueueCounts};
 

@@ -1,9 +1,9 @@
 //! The encoding side of an outbox: the adapter's outlet and the deliveries that await a disk read.
 
-use crate::alarm::Alarm;
 use crate::delivery::body::{Placed, Source};
 use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::delivery::pending::{Item, Queue};
+use crate::stats::alarm::Alarm;
 use courant_engine::{Cause, Delivery, Refusal};
 use courant_storage::Batch;
 use std::pin::Pin;

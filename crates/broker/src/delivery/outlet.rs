@@ -1,8 +1,8 @@
 //! The interface that a protocol adapter implements to encode and send data to its client.
 
-use crate::alarm::Alarm;
 use crate::delivery::client_info::Client;
 use crate::message::envelope;
+use crate::stats::alarm::Alarm;
 use courant_engine::{Cause, Delivery, Header, Lease, MessageId, Properties, Refusal};
 use courant_storage::Ticket;
 use std::future::Future;

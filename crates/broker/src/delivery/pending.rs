@@ -3,10 +3,10 @@
 //! Replies that wait for a commit are kept in spans, in request order. When the first span is
 //! released, it moves to the items together with all following spans that are ready too.
 
-use crate::alarm::{Alarm, AlarmSet};
 use crate::delivery::body::{Placed, Source};
 use crate::delivery::outlet::Tag;
 use crate::message::confirm::ConfirmLevel;
+use crate::stats::alarm::{Alarm, AlarmSet};
 use courant_engine::{Cause, Refusal};
 use courant_storage::Ticket;
 use std::collections::VecDeque;

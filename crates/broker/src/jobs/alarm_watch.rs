@@ -1,11 +1,11 @@
 //! Turns the memory and disk alarms on and off. `alarm.rs` describes the thresholds.
 
-use crate::alarm::{Alarm, AlarmSet};
 use crate::memory;
 use crate::memory::budget::Budget;
 use crate::shard::state::State;
 use crate::shard::{Shard, flush};
 use crate::stats::Stats;
+use crate::stats::alarm::{Alarm, AlarmSet};
 use courant_engine::Name;
 use courant_storage::Space;
 use std::collections::BTreeSet;

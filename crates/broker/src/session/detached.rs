@@ -1,12 +1,12 @@
 //! Sessions for background work that outlives the connection that requested it.
 
-use crate::alarm::Alarm;
 use crate::delivery::client_info::Client;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::limits::SHARD;
 use crate::session::Session;
 use crate::shard::Shard;
+use crate::stats::alarm::Alarm;
 use crate::stats::losses::Reporter;
 use courant_engine::{Cause, Presence, Refusal};
 use std::pin::Pin;

@@ -1,6 +1,5 @@
 //! In-process sessions, which use the broker's queues directly instead of through a protocol.
 
-use crate::alarm::Alarm;
 use crate::delivery::client_info::Client;
 use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::limits::{OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
@@ -9,6 +8,7 @@ use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::session::publish::Outgoing;
 use crate::session::subscribe::Subscribed;
+use crate::stats::alarm::Alarm;
 use courant_engine::{
     Cause, Handle, MessageId, Properties, QueueOptions, Refusal, Selector, SubscribeOptions,
     Verdict,

@@ -20,7 +20,6 @@ pub(crate) mod state;
 pub(crate) mod tracer;
 pub(crate) mod transient;
 
-use crate::alarm::Alarms;
 use crate::clock::Clock;
 use crate::delivery::live_router::Router;
 use crate::delivery::outbox::{LiveWait, Outbox, Owner};
@@ -32,6 +31,7 @@ use crate::message::confirm::ConfirmLevel;
 use crate::options::quota::Limits;
 use crate::shard::state::State;
 use crate::stats::Stats;
+use crate::stats::alarm::Alarms;
 use crate::stats::losses::Losses;
 use crate::threads::Wakeup;
 use courant_engine::limits::SEQ_BLOCK;

@@ -1,5 +1,6 @@
 //! Counters, histograms, and the reports of dropped messages and denied requests.
 
+pub(crate) mod alarm;
 pub(crate) mod histogram;
 pub(crate) mod losses;
 pub(crate) mod timeline;

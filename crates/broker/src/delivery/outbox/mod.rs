@@ -23,8 +23,6 @@
 
 mod flush;
 
-use crate::alarm::Alarm;
-use crate::alarm::Alarms;
 use crate::clock::Clock;
 use crate::delivery::body::{Placed, Source};
 use crate::delivery::client_info::Client;
@@ -34,6 +32,8 @@ use crate::delivery::pending::{Inbox, Item, Span};
 use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX};
 use crate::memory::budget::Share;
 use crate::message::confirm::ConfirmLevel;
+use crate::stats::alarm::Alarm;
+use crate::stats::alarm::Alarms;
 use crate::stats::losses::Reporter;
 use courant_engine::{Cause, Refusal, SessionId};
 use courant_storage::Ticket;
