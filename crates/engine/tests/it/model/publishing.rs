@@ -214,10 +214,12 @@ impl Rig {
         Err(NoRoom::Held)
     }
 
-    /// Who was held is told when there is room again.
+    /// A blocked publisher is woken when its queue has capacity, or no longer blocks.
     pub(crate) fn check_held(&mut self) {
         let has_room = |(id, size): &&(QueueId, u32)| {
-            self.oracle.queues.get(id).is_none_or(|queue| !self.is_full(queue, *size))
+            self.oracle.queues.get(id).is_none_or(|queue| {
+                queue.policies.overflow != Overflow::Block || !self.is_full(queue, *size)
+            })
         };
         let roomy: Vec<_> = self.oracle.held.iter().filter(has_room).copied().collect();
         let late = self.oracle.held_perhaps.iter().filter(has_room).copied().collect::<Vec<_>>();
