@@ -1,0 +1,57 @@
+//! The fix that is suggested for each cause of an error.
+
+use crate::dialect::Dialect;
+use crate::error::{Error, ErrorKind};
+
+/// Appends the fix for the error's cause, if there is one.
+pub(crate) fn with_advice(dialect: Dialect, error: Error) -> Error {
+    match advice(dialect, error.kind()) {
+        Some(fix) => error.with_fix(fix),
+        None => error,
+    }
+}
+
+fn advice(dialect: Dialect, kind: ErrorKind) -> Option<&'static str> {
+    use Dialect::{MySql, Postgres, Sqlite, Turso};
+    Some(match (kind, dialect) {
+        (ErrorKind::Connection | ErrorKind::Timeout, Sqlite) => {
+            "Check the disk, and that no other program keeps a transaction open"
+        }
+        (ErrorKind::Connection | ErrorKind::Timeout, _) => {
+            "Check that the server is running and reachable at the URL's host and port"
+        }
+        (ErrorKind::Busy, _) => "If this continues, look for a long transaction in the database",
+        (ErrorKind::Full, _) => "Free or add space for the database",
+        (ErrorKind::ReadOnly, _) => "Point the URL at the primary server",
+        (ErrorKind::Tls, MySql) => {
+            "Check ssl-mode, that ssl-ca names the server's CA, and that the certificate lists the \
+             host name"
+        }
+        (ErrorKind::Tls, Postgres) => {
+            "Check sslmode, that sslrootcert names the server's CA, and that the certificate lists \
+             the host name"
+        }
+        (ErrorKind::Tls, _) => {
+            "For a private CA, add sslrootcert=FILE. For a server without TLS, use http://"
+        }
+        (ErrorKind::Authentication, Turso) => "Check the URL's authToken, which may have expired",
+        (ErrorKind::Authentication, _) => {
+            "Check the user and the password in the URL, and percent-encode special characters"
+        }
+        (ErrorKind::Permission, Sqlite) => {
+            "Give this process write access to the file and to its directory"
+        }
+        (ErrorKind::Permission, Turso) => "Use a token with write access",
+        (ErrorKind::Permission, MySql) => {
+            "Check that the database exists, and GRANT the missing privilege to the user"
+        }
+        (ErrorKind::Permission, Postgres) => "GRANT the missing privilege to the user",
+        (ErrorKind::MissingDatabase, Sqlite) => "Check the path, or restore the file",
+        (ErrorKind::MissingDatabase, Turso) => "Check the URL, and that the database exists",
+        (ErrorKind::MissingDatabase, _) => {
+            "Check the name in the URL, or create the database with CREATE DATABASE"
+        }
+        (ErrorKind::Corrupt, _) => "Check the URL, or restore the database from a backup",
+        _ => return None,
+    })
+}

@@ -1,0 +1,125 @@
+//! The supported databases, and the differences in their placeholders and identifiers.
+
+use std::fmt::{self, Write};
+
+use crate::error::{Error, ErrorKind};
+
+/// The longest identifier, in bytes. PostgreSQL silently truncates longer ones.
+const IDENTIFIER_MAX: usize = 63;
+
+/// A database and its variant of SQL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Dialect {
+    /// SQLite, in a local file.
+    Sqlite,
+    /// PostgreSQL.
+    Postgres,
+    /// MySQL or MariaDB.
+    MySql,
+    /// Turso or libSQL, over HTTP. Its SQL is that of SQLite.
+    Turso,
+}
+
+impl Dialect {
+    /// All dialects.
+    pub const ALL: [Self; 4] = [Self::Sqlite, Self::Postgres, Self::MySql, Self::Turso];
+
+    /// Returns the product name, such as `PostgreSQL`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Sqlite => "SQLite",
+            Self::Postgres => "PostgreSQL",
+            Self::MySql => "MySQL",
+            Self::Turso => "Turso",
+        }
+    }
+
+    /// Returns the most parameters that one statement may have.
+    pub const fn max_parameters(self) -> usize {
+        match self {
+            Self::Sqlite | Self::Turso => 32_766,
+            Self::Postgres => 32_767,
+            Self::MySql => 65_535,
+        }
+    }
+
+    /// Returns the placeholder of the parameter with this number, starting at 1. Only PostgreSQL
+    /// numbers its placeholders, so use each number once and in ascending order.
+    pub fn placeholder(self, number: usize) -> String {
+        match self {
+            Self::Postgres => format!("${number}"),
+            Self::Sqlite | Self::MySql | Self::Turso => "?".to_owned(),
+        }
+    }
+
+    /// Replaces each `?` outside quotes with this dialect's placeholder.
+    pub fn bind(self, sql: &str) -> String {
+        if self != Self::Postgres {
+            return sql.to_owned();
+        }
+        let mut bound = String::with_capacity(sql.len() + 16);
+        let mut open_quote = None;
+        let mut number = 0_usize;
+        for character in sql.chars() {
+            match (open_quote, character) {
+                (None, '?') => {
+                    number += 1;
+                    let _ = write!(bound, "${number}");
+                    continue;
+                }
+                (None, '\'' | '"') => open_quote = Some(character),
+                (Some(quote), _) if quote == character => open_quote = None,
+                _ => {}
+            }
+            bound.push(character);
+        }
+        bound
+    }
+
+    /// Validates and quotes an identifier, such as `outbox` or `app.outbox`. Each part consists of
+    /// ASCII letters, digits and underscores, and does not start with a digit.
+    pub fn quote(self, name: &str) -> Result<String, Error> {
+        let is_valid = |part: &str| {
+            part.len() <= IDENTIFIER_MAX
+                && part.bytes().next().is_some_and(|first| !first.is_ascii_digit())
+                && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        };
+        if name.split('.').count() > 2 || !name.split('.').all(is_valid) {
+            let message = format!(
+                "{name:?} is not a valid table name. Use TABLE or SCHEMA.TABLE, each with up to \
+                 {IDENTIFIER_MAX} ASCII letters, digits and underscores and no leading digit"
+            );
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        let quote = if self == Self::MySql { '`' } else { '"' };
+        let parts: Vec<_> = name.split('.').map(|part| format!("{quote}{part}{quote}")).collect();
+        Ok(parts.join("."))
+    }
+}
+
+impl fmt::Display for Dialect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn placeholders_are_numbered_outside_quotes() {
+        let sql = r#"SELECT ?, 'it''s ?', "a?" WHERE b = ?"#;
+        assert_eq!(Dialect::Postgres.bind(sql), r#"SELECT $1, 'it''s ?', "a?" WHERE b = $2"#);
+        assert_eq!(Dialect::MySql.bind(sql), sql);
+    }
+
+    #[test]
+    fn only_plain_identifiers_are_quoted() {
+        assert_eq!(Dialect::Postgres.quote("app.Outbox_1").unwrap(), r#""app"."Outbox_1""#);
+        assert_eq!(Dialect::MySql.quote("outbox").unwrap(), "`outbox`");
+        for name in ["", "1a", "a.b.c", "a.", "a b", "a\"", "a`", "a;", "é", &"a".repeat(64)] {
+            assert_eq!(Dialect::Sqlite.quote(name).unwrap_err().kind(), ErrorKind::Invalid);
+        }
+    }
+}

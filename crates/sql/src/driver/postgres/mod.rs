@@ -1,0 +1,270 @@
+//! The PostgreSQL driver.
+
+mod codec;
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::TryStreamExt;
+use futures_util::future::BoxFuture;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+use tokio_postgres::config::{ChannelBinding, SslMode, TargetSessionAttrs};
+use tokio_postgres::error::{DbError, Severity};
+use tokio_postgres::{AsyncMessage, Client, Config};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use self::codec::{Column, Param};
+use super::{
+    BATCH_IDLE_SECONDS, Driver, KEEPALIVE, Request, STATEMENTS_MAX, checked, tls, with_causes,
+};
+use crate::error::{Error, ErrorKind};
+use crate::options::ConnectOptions;
+use crate::statement::{Outcome, Statement};
+use crate::url::{Host, Server, TlsMode};
+use crate::value::{Row, Value};
+
+pub(super) struct Postgres {
+    client: Client,
+    prepared: HashMap<String, tokio_postgres::Statement>,
+    notifications: Arc<Notify>,
+    socket: SocketTask,
+}
+
+/// The task that owns the socket. It would otherwise wait forever for a silent server.
+struct SocketTask(JoinHandle<()>);
+
+impl Drop for SocketTask {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Postgres {
+    /// Tries each host in turn, and returns the last error if none works.
+    pub(super) async fn connect(server: &Server, options: ConnectOptions) -> Result<Self, Error> {
+        let limit = server.connect_timeout.unwrap_or(options.connect_timeout);
+        let mut result = Err(Error::timed_out(limit));
+        for host in &server.hosts {
+            let attempt = tokio::time::timeout(limit, Self::connect_host(server, host)).await;
+            result = attempt.unwrap_or_else(|_| Err(Error::timed_out(limit)));
+            if !result.as_ref().is_err_and(Error::is_temporary) {
+                break;
+            }
+        }
+        let mut this = result?;
+        let milliseconds = options.lock_timeout.as_millis().clamp(1, 1 << 30);
+        this.script(&format!("SET lock_timeout = {milliseconds}")).await?;
+        if let Some(path) = &server.search_path {
+            this.one("SELECT set_config('search_path', $1, false)", &[path.into()]).await?;
+        }
+        Ok(this)
+    }
+
+    async fn connect_host(server: &Server, host: &Host) -> Result<Self, Error> {
+        let mode = match server.tls.mode {
+            _ if host.is_socket() => SslMode::Disable,
+            TlsMode::Disable => SslMode::Disable,
+            TlsMode::Prefer => SslMode::Prefer,
+            TlsMode::Require | TlsMode::VerifyCa | TlsMode::VerifyFull => SslMode::Require,
+        };
+        match Self::log_in(server, host, mode).await {
+            Err(error) if mode == SslMode::Prefer && error.kind() == ErrorKind::Tls => {
+                Self::log_in(server, host, SslMode::Disable).await
+            }
+            result => result,
+        }
+    }
+
+    async fn log_in(server: &Server, host: &Host, mode: SslMode) -> Result<Self, Error> {
+        let connector = MakeRustlsConnect::new(tls::config(&server.tls)?);
+        let config = config(server, host, mode);
+        let (client, mut connection) =
+            config.connect(connector).await.map_err(|error| translate_login(&error))?;
+        let notifications = Arc::new(Notify::new());
+        let signal = Arc::clone(&notifications);
+        let socket = SocketTask(tokio::spawn(async move {
+            while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
+                if matches!(message, AsyncMessage::Notification(_)) {
+                    signal.notify_one();
+                }
+            }
+            drop(connection);
+            signal.notify_one();
+        }));
+        Ok(Self { client, prepared: HashMap::new(), notifications, socket })
+    }
+
+    async fn script(&self, sql: &str) -> Result<Vec<Outcome>, Error> {
+        self.client.batch_execute(sql).await.map_err(|error| translate(&error))?;
+        Ok(Vec::new())
+    }
+
+    async fn one(&mut self, sql: &str, params: &[Value]) -> Result<Outcome, Error> {
+        let result = self.try_one(sql, params).await;
+        if result.is_err() {
+            // A prepared statement keeps failing after the type of one of its columns has changed.
+            self.prepared.remove(sql);
+        }
+        result.map_err(|error| translate(&error))
+    }
+
+    async fn try_one(
+        &mut self,
+        sql: &str,
+        params: &[Value],
+    ) -> Result<Outcome, tokio_postgres::Error> {
+        let statement = if let Some(statement) = self.prepared.get(sql) {
+            statement.clone()
+        } else {
+            if self.prepared.len() >= STATEMENTS_MAX {
+                self.prepared.clear();
+            }
+            let statement = self.client.prepare(sql).await?;
+            self.prepared.insert(sql.to_owned(), statement.clone());
+            statement
+        };
+        let params: Vec<Param<'_>> = params.iter().map(Param).collect();
+        let mut stream = pin!(self.client.query_raw(&statement, params).await?);
+        let mut rows = Vec::new();
+        while let Some(row) = stream.try_next().await? {
+            let mut values = Vec::with_capacity(row.len());
+            for index in 0..row.len() {
+                values.push(row.try_get::<_, Column>(index)?.0);
+            }
+            rows.push(Row(values));
+        }
+        Ok(Outcome { rows, affected: stream.rows_affected().unwrap_or(0) })
+    }
+
+    async fn batch(&mut self, statements: &[Statement]) -> Result<Vec<Outcome>, Error> {
+        let limit = format!("idle_in_transaction_session_timeout = '{BATCH_IDLE_SECONDS}s'");
+        self.script(&format!("BEGIN; SET LOCAL {limit}")).await?;
+        let mut outcomes = Vec::with_capacity(statements.len());
+        for statement in statements {
+            let result = self.one(&statement.sql, &statement.params).await;
+            match result.and_then(|outcome| checked(statement, outcome)) {
+                Ok(outcome) => outcomes.push(outcome),
+                Err(error) if error.is_connection_lost() => return Err(error),
+                Err(error) => return self.script("ROLLBACK").await.and(Err(error)),
+            }
+        }
+        self.script("COMMIT").await?;
+        Ok(outcomes)
+    }
+}
+
+impl Driver for Postgres {
+    fn call<'a>(&'a mut self, request: Request<'a>) -> BoxFuture<'a, Result<Vec<Outcome>, Error>> {
+        Box::pin(async move {
+            match request {
+                Request::One(sql, params) => Ok(vec![self.one(sql, params).await?]),
+                Request::Script(sql) => self.script(sql).await,
+                Request::Batch(statements) => self.batch(statements).await,
+                Request::Begin => self.script("BEGIN").await,
+                Request::Rollback => self.script("ROLLBACK").await,
+            }
+        })
+    }
+
+    fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
+        let Self { client, prepared, mut socket, .. } = *self;
+        drop((client, prepared));
+        Box::pin(async move {
+            let _ = (&mut socket.0).await;
+            drop(socket);
+        })
+    }
+
+    fn is_closed(&self) -> bool {
+        self.client.is_closed()
+    }
+
+    fn notifications(&self) -> Option<&Notify> {
+        Some(&self.notifications)
+    }
+}
+
+fn config(server: &Server, host: &Host, mode: SslMode) -> Config {
+    let mut config = Config::new();
+    config.host(&host.name).port(host.port).ssl_mode(mode).keepalives_idle(KEEPALIVE);
+    config.application_name(server.application_name.as_deref().unwrap_or("courant"));
+    if let Some(user) = &server.user {
+        config.user(user);
+    }
+    if let Some(password) = &server.secret {
+        config.password(password);
+    }
+    if !server.database.is_empty() {
+        config.dbname(&server.database);
+    }
+    if let Some(options) = &server.options {
+        config.options(options);
+    }
+    if server.needs_primary {
+        config.target_session_attrs(TargetSessionAttrs::ReadWrite);
+    }
+    config.channel_binding(match server.channel_binding {
+        None => ChannelBinding::Prefer,
+        Some(true) => ChannelBinding::Require,
+        Some(false) => ChannelBinding::Disable,
+    });
+    config
+}
+
+/// The client library exposes the type of its own errors only in their text.
+fn translate_login(error: &tokio_postgres::Error) -> Error {
+    let message = with_causes(error);
+    let kind = if error.as_db_error().is_some() {
+        return translate(error);
+    } else if tls::cause(error).is_some() || message.contains("does not support TLS") {
+        ErrorKind::Tls
+    } else if message.contains("password missing") {
+        let message = "the server requires a password, but the URL has none";
+        return Error::new(ErrorKind::Authentication, message);
+    } else if message.starts_with("authentication error") {
+        ErrorKind::Authentication
+    } else if message.contains("does not allow writes") {
+        ErrorKind::ReadOnly
+    } else {
+        ErrorKind::Connection
+    };
+    Error::new(kind, message.trim_start_matches("error connecting to server: "))
+}
+
+fn translate(error: &tokio_postgres::Error) -> Error {
+    // The detail of a server error is left out, because it can quote a whole row.
+    if let Some(error) = error.as_db_error() {
+        return Error::new(kind_of(error), error.message());
+    }
+    let message = with_causes(error);
+    let is_value = ["error serializing", "error deserializing", "error encoding", "expected "]
+        .iter()
+        .any(|start| message.starts_with(start));
+    Error::new(if is_value { ErrorKind::Invalid } else { ErrorKind::Connection }, message)
+}
+
+fn kind_of(error: &DbError) -> ErrorKind {
+    let code = error.code().code();
+    let ends_session = matches!(error.parsed_severity(), Some(Severity::Fatal | Severity::Panic));
+    match (code.get(..2).unwrap_or_default(), code) {
+        ("28", _) => ErrorKind::Authentication,
+        (_, "3D000") => ErrorKind::MissingDatabase,
+        (_, "42501" | "3F000") => ErrorKind::Permission,
+        (_, "42P01") => ErrorKind::MissingTable,
+        (_, "42703") => ErrorKind::MissingColumn,
+        ("23", _) | (_, "42P07" | "42710") => ErrorKind::Constraint,
+        ("22" | "42", _) if ends_session => ErrorKind::Url,
+        ("08" | "58", _) => ErrorKind::Connection,
+        _ if ends_session => ErrorKind::Connection,
+        ("40", _) | (_, "55P03" | "57014") => ErrorKind::Busy,
+        ("53", _) => ErrorKind::Full,
+        (_, "25006") => ErrorKind::ReadOnly,
+        ("54", _) => ErrorKind::TooLarge,
+        (_, "XX001" | "XX002") => ErrorKind::Corrupt,
+        ("22", _) => ErrorKind::Invalid,
+        _ => ErrorKind::Other,
+    }
+}

@@ -1,0 +1,66 @@
+//! Verifies that a database syncs a commit to disk before it reports success.
+
+use crate::connection::Connection;
+use crate::dialect::Dialect;
+use crate::error::{Error, ErrorKind};
+
+impl Connection {
+    /// Fails with [`ErrorKind::UnsafeSetting`] unless the database syncs the commits of this
+    /// connection to disk. A Turso server fails only if it reports `synchronous = OFF`, because a
+    /// hosted service has its own means of durability, which a client cannot see.
+    pub async fn check_sync(&mut self) -> Result<(), Error> {
+        let problem = match self.dialect() {
+            Dialect::Postgres => self.postgres_problem().await?,
+            Dialect::MySql => self.mysql_problem().await?,
+            Dialect::Sqlite => self.synchronous_problem(2).await?,
+            Dialect::Turso => match self.synchronous_problem(1).await {
+                Err(error) if !error.is_connection_lost() => None,
+                result => result?,
+            },
+        };
+        let Some((setting, fix)) = problem else { return Ok(()) };
+        let url = self.url();
+        let message = format!("{url} has {setting}, so a crash could lose committed data. {fix}");
+        Err(Error::new(ErrorKind::UnsafeSetting, message))
+    }
+
+    async fn postgres_problem(&mut self) -> Result<Problem, Error> {
+        let sql = "SELECT current_setting('fsync'), current_setting('synchronous_commit')";
+        let row = self.query_one(sql, &[]).await?;
+        Ok(if row.text(0)? == "off" {
+            let fix = "Set fsync = on in the server's configuration";
+            Some(("fsync = off".to_owned(), fix))
+        } else if row.text(1)? == "off" {
+            let fix =
+                "Turn it on for this user: ALTER ROLE CURRENT_USER SET synchronous_commit = on";
+            Some(("synchronous_commit = off".to_owned(), fix))
+        } else {
+            None
+        })
+    }
+
+    async fn mysql_problem(&mut self) -> Result<Problem, Error> {
+        let sql = "SELECT @@innodb_flush_log_at_trx_commit, @@log_bin + 0, @@sync_binlog";
+        let row = self.query_one(sql, &[]).await?;
+        let (flush, has_binlog, sync_binlog) = (row.int(0)?, row.int(1)? != 0, row.int(2)?);
+        // MariaDB also has the value 3, which syncs more often than 1.
+        Ok(if !matches!(flush, 1 | 3) {
+            let fix = "Set innodb_flush_log_at_trx_commit = 1 in the server's configuration";
+            Some((format!("innodb_flush_log_at_trx_commit = {flush}"), fix))
+        } else if has_binlog && sync_binlog != 1 {
+            let fix = "Set sync_binlog = 1 in the server's configuration";
+            Some((format!("sync_binlog = {sync_binlog}"), fix))
+        } else {
+            None
+        })
+    }
+
+    async fn synchronous_problem(&mut self, level_min: i64) -> Result<Problem, Error> {
+        let level = self.query_one("PRAGMA synchronous", &[]).await?.int(0)?;
+        let fix = "Set PRAGMA synchronous = FULL";
+        Ok((level < level_min).then(|| (format!("synchronous = {level}"), fix)))
+    }
+}
+
+/// An unsafe setting with its value, and the fix.
+type Problem = Option<(String, &'static str)>;

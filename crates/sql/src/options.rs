@@ -1,0 +1,31 @@
+//! The options of a connection.
+
+use std::time::Duration;
+
+/// The options of a [`Connection`](crate::Connection).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConnectOptions {
+    /// The time limit for connecting to each host. The default is 10 s. The URL's
+    /// `connect_timeout` parameter overrides it.
+    pub connect_timeout: Duration,
+    /// The time limit for each call. The default is 30 s.
+    pub timeout: Duration,
+    /// How long a statement waits for a lock before it fails with
+    /// [`ErrorKind::Busy`](crate::ErrorKind::Busy). The default is 20 s. MySQL rounds it up to
+    /// whole seconds.
+    pub lock_timeout: Duration,
+    /// Whether to create a missing SQLite file. The default is `true`.
+    pub create: bool,
+}
+
+impl Default for ConnectOptions {
+    fn default() -> Self {
+        Self {
+            connect_timeout: Duration::from_secs(10),
+            timeout: Duration::from_secs(30),
+            lock_timeout: Duration::from_secs(20),
+            create: true,
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! [`SqlTables`], which stores the WAL's rows in any of the four databases.
+//!
+//! This file only connects the blocking [`Tables`] trait to the asynchronous code in `owner.rs`,
+//! `segment.rs` and `schema.rs`. Nothing here repeats a call, because only the caller can find out
+//! whether an interrupted write has happened.
+
+mod owner;
+mod pool;
+mod presence;
+mod schema;
+mod segment;
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use courant_storage::tables::{Owner, Row, Tables, TablesError};
+use tokio::runtime::{Builder, Handle, Runtime};
+
+use self::pool::Pool;
+use self::presence::Presence;
+pub use self::schema::{SCHEMA_VERSION, schema};
+use crate::error::{Error, ErrorKind};
+use crate::url::Url;
+
+/// How long a drop waits for the connections to close in an orderly way.
+const CLOSE_WITHIN: Duration = Duration::from_secs(2);
+
+/// The tables that hold a broker's write-ahead log.
+///
+/// Its methods block. It has its own runtime and up to five connections, and it can be created,
+/// used and dropped on any thread.
+pub struct SqlTables {
+    pool: Pool,
+    migrate: bool,
+    presence: Option<Presence>,
+    handle: Handle,
+    /// `None` only during the drop.
+    runtime: Option<Runtime>,
+}
+
+impl SqlTables {
+    /// Creates a client. It connects in [`Tables::prepare`], which creates missing tables only if
+    /// `migrate` is true both here and there.
+    pub fn open(url: &Url, migrate: bool) -> Result<Self, Error> {
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads(1).thread_name("courant-sql").enable_all();
+        let runtime = builder.build().map_err(|error| no_thread(&error))?;
+        Ok(Self {
+            pool: Pool::new(url.clone()),
+            migrate,
+            presence: url.sqlite_path().map(Presence::new),
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+        })
+    }
+
+    fn block<T: Send>(
+        &self,
+        future: impl Future<Output = Result<T, Error>> + Send,
+    ) -> Result<T, Error> {
+        let run = || self.handle.block_on(future);
+        if Handle::try_current().is_err() {
+            return run();
+        }
+        // Tokio does not allow `block_on` on a thread that another runtime drives.
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name("courant-sql".to_owned());
+            let thread = thread.spawn_scoped(scope, run).map_err(|error| no_thread(&error))?;
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+
+    /// Runs an operation on tables that `prepare` has seen.
+    fn run<T: Send>(
+        &self,
+        future: impl Future<Output = Result<T, Error>> + Send,
+    ) -> Result<T, TablesError> {
+        self.block(future).map_err(|error| {
+            if !error.is_missing_table() {
+                return translate(&error);
+            }
+            translate(&error.with_fix(
+                "The table or its database was dropped while in use. Restore it from a backup",
+            ))
+        })
+    }
+}
+
+impl Tables for SqlTables {
+    fn name(&self) -> String {
+        self.pool.url().to_string()
+    }
+
+    fn prepare(&self, migrate: bool) -> Result<(), TablesError> {
+        let prepared = self.block(schema::prepare(&self.pool, migrate && self.migrate));
+        prepared.map_err(|error| translate(&error))
+    }
+
+    fn owner(&self) -> Result<Owner, TablesError> {
+        self.run(owner::read(&self.pool))
+    }
+
+    fn owner_is_gone(&self) -> bool {
+        self.presence.as_ref().is_some_and(Presence::is_vacant)
+    }
+
+    fn take(&self, owner: u64, seen: Option<(u64, u64)>) -> Result<Owner, TablesError> {
+        if let Some(presence) = &self.presence {
+            presence.enter().map_err(|error| translate(&error))?;
+        }
+        let taken = self.run(owner::take(&self.pool, owner, seen));
+        if let (Err(TablesError::Fenced), Some(presence)) = (&taken, &self.presence) {
+            presence.leave();
+        }
+        taken
+    }
+
+    fn renew(&self, owner: u64) -> Result<(), TablesError> {
+        self.run(owner::renew(&self.pool, owner))
+    }
+
+    fn release(&self, owner: u64) -> Result<(), TablesError> {
+        let released = self.run(owner::release(&self.pool, owner));
+        if let Some(presence) = &self.presence {
+            presence.leave();
+        }
+        released
+    }
+
+    fn keep(&self, epoch: u64, version: u32, state: &[u8]) -> Result<(), TablesError> {
+        self.run(owner::keep(&self.pool, epoch, version, state))
+    }
+
+    fn create(&self, segment: u32) -> Result<(), TablesError> {
+        self.run(segment::create(&self.pool, segment))
+    }
+
+    fn commit(&self, epoch: u64, segment: u32, rows: &[Row]) -> Result<(), TablesError> {
+        self.run(segment::commit(&self.pool, epoch, segment, rows))
+    }
+
+    fn read(&self, segment: u32, numbers: RangeInclusive<u32>) -> Result<Vec<Row>, TablesError> {
+        self.run(segment::read(&self.pool, segment, numbers, "heads, bodies"))
+    }
+
+    fn heads(&self, segment: u32, numbers: RangeInclusive<u32>) -> Result<Vec<Row>, TablesError> {
+        self.run(segment::read(&self.pool, segment, numbers, "heads"))
+    }
+
+    fn remove(&self, segment: u32) -> Result<(), TablesError> {
+        self.run(segment::remove(&self.pool, segment))
+    }
+}
+
+impl Drop for SqlTables {
+    fn drop(&mut self) {
+        let _ = self.block(async {
+            let closed = tokio::time::timeout(CLOSE_WITHIN, self.pool.close()).await;
+            closed.map_err(|_| Error::timed_out(CLOSE_WITHIN))
+        });
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl fmt::Debug for SqlTables {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SqlTables").field("url", self.pool.url()).finish_non_exhaustive()
+    }
+}
+
+fn no_thread(error: &std::io::Error) -> Error {
+    Error::new(ErrorKind::Full, format!("cannot start a thread for the database: {error}"))
+}
+
+fn translate(error: &Error) -> TablesError {
+    match error.kind() {
+        ErrorKind::Guard => TablesError::Fenced,
+        _ if error.is_temporary() => TablesError::Unavailable(error.to_string()),
+        _ => TablesError::Failed(error.to_string()),
+    }
+}

@@ -1,0 +1,358 @@
+//! The parser of database URLs.
+//!
+//! These URLs are not those of the web: libpq allows several hosts, an empty host, and `#` in a
+//! password. A password with an unescaped `/`, `?` or `&` spills into other parts of the URL, so
+//! errors quote no part of the text, except for a parameter name that cannot be such a remainder.
+
+use std::net::Ipv6Addr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use percent_encoding::percent_decode_str;
+
+use super::Target;
+use super::server::{Host, Server, TlsMode};
+use crate::dialect::Dialect;
+use crate::error::{Error, ErrorKind};
+
+const FORMS: &str = "Use sqlite:FILE, postgres://USER:PASSWORD@HOST/DATABASE, \
+                     mysql://USER:PASSWORD@HOST/DATABASE or libsql://HOST?authToken=TOKEN";
+const ESCAPES: &str = "In a password, write / as %2F, ? as %3F, & as %26, @ as %40 and % as %25";
+const CONNECT_TIMEOUT_SECONDS_MAX: u64 = 3600;
+
+/// Parameters of other SQLite drivers, for settings that Courant chooses itself.
+const SQLITE_IGNORED: [&str; 11] = [
+    "busytimeout",
+    "cache",
+    "fk",
+    "foreignkeys",
+    "journal",
+    "journalmode",
+    "pragma",
+    "sync",
+    "synchronous",
+    "timeout",
+    "txlock",
+];
+
+fn invalid(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Url, message)
+}
+
+fn dialect_of(scheme: &str) -> Option<Dialect> {
+    match scheme {
+        "sqlite" | "sqlite3" => Some(Dialect::Sqlite),
+        "postgres" | "postgresql" => Some(Dialect::Postgres),
+        "mysql" | "mariadb" => Some(Dialect::MySql),
+        "libsql" | "turso" | "https" | "http" => Some(Dialect::Turso),
+        _ => None,
+    }
+}
+
+/// Returns the scheme in lowercase and the text after its colon, if the text is meant as a URL.
+pub(super) fn scheme(text: &str) -> Option<(String, &str)> {
+    let (scheme, rest) = text.split_once(':')?;
+    let scheme = scheme.to_ascii_lowercase();
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte);
+    let has_form = !scheme.is_empty() && scheme.bytes().all(is_plain) && rest.starts_with("//");
+    (has_form || dialect_of(&scheme).is_some()).then_some((scheme, rest))
+}
+
+pub(super) fn target(text: &str) -> Result<Target, Error> {
+    let (scheme, rest) = scheme(text).ok_or_else(|| invalid("it has no scheme").with_fix(FORMS))?;
+    let Some(dialect) = dialect_of(&scheme) else {
+        return Err(invalid(format!("the scheme {scheme:?} is not supported")).with_fix(FORMS));
+    };
+    if text.contains(char::is_control) {
+        return Err(invalid("it contains a control character, such as a line break"));
+    }
+    let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+    match dialect {
+        Dialect::Sqlite => sqlite(location, query),
+        Dialect::Postgres => server(dialect, scheme, location, query).map(Target::Postgres),
+        Dialect::MySql => server(dialect, scheme, location, query).map(Target::MySql),
+        Dialect::Turso => server(dialect, scheme, location, query).map(Target::Turso),
+    }
+}
+
+fn decode(text: &str) -> Result<String, Error> {
+    match percent_decode_str(text).decode_utf8() {
+        Ok(decoded) if !decoded.contains('\0') => Ok(decoded.into_owned()),
+        _ => Err(invalid("a percent-encoded part is not valid text").with_fix(ESCAPES)),
+    }
+}
+
+/// Passes each parameter to `set`, which returns whether it knows the name. Names are compared in
+/// lowercase and without hyphens and underscores.
+fn parameters(
+    query: &str,
+    supported: &str,
+    mut set: impl FnMut(&str, String) -> Result<bool, Error>,
+) -> Result<(), Error> {
+    let mut may_be_secret = query.contains('@');
+    for (index, pair) in query.split('&').filter(|pair| !pair.is_empty()).enumerate() {
+        let (name, value) = pair.split_once('=').unwrap_or(("", pair));
+        let key = name.to_ascii_lowercase().replace(['-', '_'], "");
+        if !set(&key, decode(value)?)? {
+            let is_word =
+                (1..=32).contains(&key.len()) && key.bytes().all(|b| b.is_ascii_lowercase());
+            let error = if is_word && !may_be_secret {
+                invalid(format!("the parameter {name:?} is not supported"))
+            } else {
+                invalid(format!("parameter {} is not supported", index + 1)).with_fix(ESCAPES)
+            };
+            return Err(error.with_fix(format!("The supported parameters are {supported}")));
+        }
+        may_be_secret |= matches!(key.as_str(), "password" | "authtoken");
+    }
+    Ok(())
+}
+
+fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
+    let path = location.strip_prefix("//").unwrap_or(location);
+    if !path.starts_with(['/', '.']) && path.contains(':') && format!("{path}{query}").contains('@')
+    {
+        return Err(invalid("SQLite has no user or host. Use sqlite:FILE"));
+    }
+    let path = decode(path)?;
+    let in_memory =
+        || invalid("an in-memory SQLite database would lose all data at exit. Use sqlite:FILE");
+    if path.is_empty() || path.ends_with('/') {
+        return Err(invalid("it names no file. Use sqlite:FILE, for example sqlite:courant.db"));
+    }
+    if path.trim_start_matches('/') == ":memory:" {
+        return Err(in_memory());
+    }
+    let mut may_create = true;
+    parameters(query, "mode=rw and mode=rwc", |key, value| match (key, value.as_str()) {
+        ("mode", "rw" | "rwc") => {
+            may_create = value == "rwc";
+            Ok(true)
+        }
+        ("mode", "memory") => Err(in_memory()),
+        ("mode", _) => Err(invalid("mode must be rw or rwc")),
+        _ => Ok(SQLITE_IGNORED.contains(&key)),
+    })?;
+    Ok(Target::Sqlite { path: PathBuf::from(path), may_create })
+}
+
+/// A server whose parameters are still being read.
+#[derive(Default)]
+struct Draft {
+    server: Server,
+    hosts: Vec<(String, Option<u16>)>,
+    port: Option<u16>,
+    tls_mode: Option<TlsMode>,
+    trusts_system: bool,
+}
+
+fn server(dialect: Dialect, scheme: String, location: &str, query: &str) -> Result<Server, Error> {
+    let Some(location) = location.strip_prefix("//") else {
+        return Err(invalid("the scheme must be followed by ://").with_fix(FORMS));
+    };
+    let (authority, path) = location.split_once('/').unwrap_or((location, ""));
+    if path.contains('@') {
+        return Err(invalid("it has an @ after the host").with_fix(ESCAPES));
+    }
+    let mut draft = Draft::default();
+    draft.server.scheme = scheme;
+    let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+    if dialect == Dialect::Turso {
+        if !login.is_empty() {
+            return Err(invalid("Turso has no user or password. Use ?authToken=TOKEN"));
+        }
+        let path = path.trim_end_matches('/');
+        let path = path.strip_suffix("v2/pipeline").unwrap_or(path);
+        path.trim_end_matches('/').clone_into(&mut draft.server.database);
+    } else {
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        draft.server.user = Some(decode(user)?).filter(|user| !user.is_empty());
+        draft.server.secret = Some(decode(password)?).filter(|password| !password.is_empty());
+        draft.server.database = decode(path)?;
+    }
+    draft.hosts = hosts.split(',').map(host).collect::<Result<_, _>>()?;
+    let supported = match dialect {
+        Dialect::Postgres => {
+            "host, port, user, password, dbname, sslmode, sslrootcert, sslcert, sslkey, \
+             channel_binding, connect_timeout, application_name, options, search_path and \
+             target_session_attrs"
+        }
+        Dialect::MySql => {
+            "socket, user, password, ssl-mode, ssl-ca, ssl-cert, ssl-key and connect_timeout"
+        }
+        Dialect::Sqlite | Dialect::Turso => "authToken, tls, sslrootcert and connect_timeout",
+    };
+    parameters(query, supported, |key, value| draft.set(dialect, key, value))?;
+    draft.finish(dialect)
+}
+
+fn host(text: &str) -> Result<(String, Option<u16>), Error> {
+    let (name, number) = match text.strip_prefix('[').map(|rest| rest.split_once(']')) {
+        Some(Some((name, rest))) if name.parse::<Ipv6Addr>().is_ok() => {
+            (name, rest.strip_prefix(':').unwrap_or(rest))
+        }
+        Some(_) => return Err(invalid("the host is not a valid IPv6 address in brackets")),
+        None => text.split_once(':').unwrap_or((text, "")),
+    };
+    Ok((decode(name)?, (!number.is_empty()).then(|| port(number)).transpose()?))
+}
+
+fn port(text: &str) -> Result<u16, Error> {
+    text.parse().map_err(|_| invalid("the port is not a number up to 65535").with_fix(ESCAPES))
+}
+
+fn tls_mode(dialect: Dialect, value: &str) -> Result<TlsMode, Error> {
+    match value.to_ascii_lowercase().replace('_', "-").as_str() {
+        "disable" | "disabled" => Ok(TlsMode::Disable),
+        "allow" | "prefer" | "preferred" => Ok(TlsMode::Prefer),
+        "require" | "required" => Ok(TlsMode::Require),
+        "verify-ca" => Ok(TlsMode::VerifyCa),
+        "verify-full" | "verify-identity" => Ok(TlsMode::VerifyFull),
+        _ if dialect == Dialect::MySql => Err(invalid(
+            "ssl-mode must be DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY",
+        )),
+        _ => Err(invalid("sslmode must be disable, prefer, require, verify-ca or verify-full")),
+    }
+}
+
+fn connect_timeout(value: &str) -> Result<Option<Duration>, Error> {
+    match value.parse() {
+        Ok(0) => Ok(None),
+        Ok(seconds @ 1..=CONNECT_TIMEOUT_SECONDS_MAX) => Ok(Some(Duration::from_secs(seconds))),
+        _ => Err(invalid(format!(
+            "connect_timeout must be a number of seconds up to {CONNECT_TIMEOUT_SECONDS_MAX}"
+        ))),
+    }
+}
+
+impl Draft {
+    fn set(&mut self, dialect: Dialect, key: &str, value: String) -> Result<bool, Error> {
+        use Dialect::{MySql, Postgres, Turso};
+        let server = &mut self.server;
+        match (dialect, key) {
+            (_, "connecttimeout") => server.connect_timeout = connect_timeout(&value)?,
+            (_, "sslrootcert" | "sslca") if value == "system" => self.trusts_system = true,
+            (_, "sslrootcert" | "sslca") => server.tls.ca_file = Some(value.into()),
+            (Postgres | MySql, "sslcert") => server.tls.certificate_file = Some(value.into()),
+            (Postgres | MySql, "sslkey") => server.tls.key_file = Some(value.into()),
+            (Postgres | MySql, "sslmode") => self.tls_mode = Some(tls_mode(dialect, &value)?),
+            (Postgres | MySql, "user") => server.user = Some(value),
+            (Postgres | MySql, "password") | (Turso, "authtoken") => {
+                server.secret = Some(value).filter(|secret| !secret.is_empty());
+            }
+            (Postgres, "host") => {
+                self.port = self.port.or(self.hosts.first().and_then(|host| host.1));
+                self.hosts = value.split(',').map(|name| (name.to_owned(), None)).collect();
+            }
+            (Postgres, "port") => {
+                self.port = Some(port(&value)?);
+                for host in &mut self.hosts {
+                    host.1 = None;
+                }
+            }
+            (Postgres, "dbname") => server.database = value,
+            (Postgres, "applicationname") => server.application_name = Some(value),
+            (Postgres, "options") => server.options = Some(value),
+            (Postgres, "searchpath") => server.search_path = Some(value),
+            (Postgres, "targetsessionattrs") => match value.as_str() {
+                "any" | "read-write" | "primary" => server.needs_primary = value != "any",
+                _ => {
+                    return Err(invalid("target_session_attrs must be any, read-write or primary"));
+                }
+            },
+            (Postgres, "channelbinding") => match value.as_str() {
+                "prefer" => server.channel_binding = None,
+                "disable" | "require" => server.channel_binding = Some(value == "require"),
+                _ => return Err(invalid("channel_binding must be disable, prefer or require")),
+            },
+            (MySql, "socket" | "unixsocket") if value.starts_with('/') => {
+                self.hosts = vec![(value, None)];
+            }
+            (MySql, "socket" | "unixsocket") => {
+                return Err(invalid("socket must be an absolute path"));
+            }
+            // Other MySQL drivers need these. This one always uses utf8mb4 and UTC.
+            (MySql, "charset" | "collation" | "parsetime" | "loc") => {}
+            (Turso, "tls") => match value.as_str() {
+                "0" | "false" => self.tls_mode = Some(TlsMode::Disable),
+                "1" | "true" => self.tls_mode = Some(TlsMode::VerifyFull),
+                _ => return Err(invalid("tls must be 0 or 1")),
+            },
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn finish(mut self, dialect: Dialect) -> Result<Server, Error> {
+        self.server.tls.mode = self.effective_tls_mode(dialect)?;
+        let mut server = self.server;
+        if server.tls.certificate_file.is_some() != server.tls.key_file.is_some() {
+            return Err(invalid("a client certificate needs both sslcert and sslkey"));
+        }
+        let default_port = self.port.unwrap_or(match dialect {
+            Dialect::Postgres => 5432,
+            Dialect::MySql => 3306,
+            _ if server.tls.mode == TlsMode::Disable => 80,
+            _ => 443,
+        });
+        for (name, port) in self.hosts {
+            server.hosts.push(checked_host(dialect, &name, port.unwrap_or(default_port))?);
+        }
+        if server.hosts.len() > 1 && dialect != Dialect::Postgres {
+            return Err(invalid(format!("a {dialect} URL has only one host")));
+        }
+        if dialect == Dialect::MySql && server.database.is_empty() {
+            return Err(invalid("it names no database. Use mysql://USER:PASSWORD@HOST/DATABASE"));
+        }
+        // Without a question mark, the parameters and their secrets would end up in the name.
+        if server.database.contains(['=', '&', ';']) {
+            return Err(invalid("the parameters must start with a question mark"));
+        }
+        let is_header = |token: &String| token.bytes().all(|byte| byte.is_ascii_graphic());
+        if dialect == Dialect::Turso && !server.secret.as_ref().is_none_or(is_header) {
+            return Err(invalid("authToken contains a space or a character that is not ASCII"));
+        }
+        Ok(server)
+    }
+
+    fn effective_tls_mode(&self, dialect: Dialect) -> Result<TlsMode, Error> {
+        let has_ca_file = self.server.tls.ca_file.is_some();
+        if dialect == Dialect::Turso {
+            return match (self.server.scheme.as_str(), self.tls_mode) {
+                ("http", Some(TlsMode::VerifyFull)) | ("https", Some(TlsMode::Disable)) => {
+                    Err(invalid("the parameter tls contradicts the scheme. Remove it"))
+                }
+                ("http", _) => Ok(TlsMode::Disable),
+                (_, mode) => Ok(mode.unwrap_or(TlsMode::VerifyFull)),
+            };
+        }
+        match self.tls_mode {
+            None | Some(TlsMode::VerifyFull) if self.trusts_system => Ok(TlsMode::VerifyFull),
+            // Anybody can get a certificate from a public CA, so the chain alone proves nothing.
+            Some(_) if self.trusts_system => {
+                Err(invalid("the system's CAs require sslmode=verify-full"))
+            }
+            None | Some(TlsMode::Require) if has_ca_file => Ok(TlsMode::VerifyCa),
+            Some(TlsMode::VerifyCa) if !has_ca_file => Err(invalid(if dialect == Dialect::MySql {
+                "VERIFY_CA needs ssl-ca=FILE. To trust the system's CAs, use VERIFY_IDENTITY"
+            } else {
+                "verify-ca needs sslrootcert=FILE. To trust the system's CAs, use verify-full"
+            })),
+            mode => Ok(mode.unwrap_or_default()),
+        }
+    }
+}
+
+fn checked_host(dialect: Dialect, name: &str, port: u16) -> Result<Host, Error> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let name = match name {
+        "" if dialect == Dialect::Postgres => "/var/run/postgresql".to_owned(),
+        "" => return Err(invalid("it names no host").with_fix(FORMS)),
+        _ if name.starts_with('/') && dialect != Dialect::Turso => name.to_owned(),
+        _ if name.bytes().all(is_plain) || name.parse::<Ipv6Addr>().is_ok() => {
+            name.to_ascii_lowercase()
+        }
+        _ => return Err(invalid("the host is not a valid name or IP address").with_fix(ESCAPES)),
+    };
+    Ok(Host { name, port })
+}

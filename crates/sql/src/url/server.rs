@@ -1,0 +1,100 @@
+//! The address, credentials and options of a database server.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// A host name, an IP address without brackets, or the absolute path of a Unix socket.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Host {
+    pub(crate) name: String,
+    pub(crate) port: u16,
+}
+
+impl Host {
+    pub(crate) fn is_socket(&self) -> bool {
+        self.name.starts_with('/')
+    }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, port } = self;
+        if self.is_socket() {
+            write!(f, "{}:{port}", name.replace('/', "%2F"))
+        } else if name.contains(':') {
+            write!(f, "[{name}]:{port}")
+        } else {
+            write!(f, "{name}:{port}")
+        }
+    }
+}
+
+/// Whether TLS is used, and what is verified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum TlsMode {
+    Disable,
+    /// Uses TLS if the server offers it, and verifies nothing.
+    #[default]
+    Prefer,
+    /// Requires TLS, and verifies nothing.
+    Require,
+    /// Verifies the certificate chain.
+    VerifyCa,
+    /// Verifies the certificate chain and the host name.
+    VerifyFull,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Tls {
+    pub(crate) mode: TlsMode,
+    /// The trusted CAs. `None` selects those of the system.
+    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) certificate_file: Option<PathBuf>,
+    pub(crate) key_file: Option<PathBuf>,
+}
+
+/// It has no `Debug`, because it holds a secret.
+#[derive(PartialEq, Eq, Default)]
+pub(crate) struct Server {
+    pub(crate) scheme: String,
+    /// At least one. Only PostgreSQL has several.
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) user: Option<String>,
+    /// The password or the token.
+    pub(crate) secret: Option<String>,
+    /// For Turso, the path before `/v2/pipeline`, still percent-encoded.
+    pub(crate) database: String,
+    pub(crate) tls: Tls,
+    pub(crate) connect_timeout: Option<Duration>,
+    // The remaining fields apply only to PostgreSQL.
+    pub(crate) application_name: Option<String>,
+    pub(crate) options: Option<String>,
+    pub(crate) search_path: Option<String>,
+    pub(crate) needs_primary: bool,
+    /// `None` uses channel binding if the server offers it.
+    pub(crate) channel_binding: Option<bool>,
+}
+
+impl Server {
+    pub(super) fn has_same_tables(&self, other: &Self) -> bool {
+        (&self.hosts, &self.database) == (&other.hosts, &other.database)
+            && (&self.options, &self.search_path) == (&other.options, &other.search_path)
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://", self.scheme)?;
+        if let Some(user) = &self.user {
+            write!(f, "{}@", user.escape_debug())?;
+        }
+        for (index, host) in self.hosts.iter().enumerate() {
+            write!(f, "{}{host}", if index == 0 { "" } else { "," })?;
+        }
+        if !self.database.is_empty() {
+            write!(f, "/{}", self.database.escape_debug())?;
+        }
+        Ok(())
+    }
+}

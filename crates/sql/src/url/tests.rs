@@ -1,0 +1,174 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::error::ErrorKind;
+
+const SECRET: &str = "hunter2secret";
+
+fn with_server<T>(text: &str, look: impl FnOnce(&Server) -> T) -> T {
+    match Url::parse(text).unwrap().target() {
+        Target::Postgres(server) | Target::MySql(server) | Target::Turso(server) => look(server),
+        Target::Sqlite { .. } => panic!("{text} is not a server"),
+    }
+}
+
+/// Returns everything that the crate would show of a text.
+fn shown(text: &str) -> String {
+    let parsed = Url::parse(text);
+    let displayed = parsed.as_ref().map_or_else(ToString::to_string, ToString::to_string);
+    format!("{displayed} {parsed:?} {}", Url::redact(text))
+}
+
+#[test]
+fn sqlite_spellings_name_their_file() {
+    for (text, path) in [
+        ("sqlite:a.db", "a.db"),
+        ("sqlite://a.db", "a.db"),
+        ("sqlite://./data/a.db?mode=rwc&_busy_timeout=5000", "./data/a.db"),
+        ("sqlite:/var/a.db", "/var/a.db"),
+        ("SQLite3:///var/a%20b.db", "/var/a b.db"),
+        ("sqlite:////var/a.db", "/var/a.db"),
+    ] {
+        assert_eq!(Url::parse(text).unwrap().sqlite_path(), Some(Path::new(path)), "{text}");
+    }
+}
+
+#[test]
+fn servers_are_displayed_without_secrets() {
+    for (text, displayed) in [
+        ("postgres://app:pw@DB.example/orders", "postgres://app@db.example:5432/orders"),
+        ("postgresql://[::1]:6432?user=a&password=pw&dbname=b", "postgresql://a@[::1]:6432/b"),
+        ("postgres://a,b:5433/c?target_session_attrs=primary", "postgres://a:5432,b:5433/c"),
+        ("postgres:///a?host=/run/pg&port=1", "postgres://%2Frun%2Fpg:1/a"),
+        ("postgres://a@%2Frun%2Fpg/b", "postgres://a@%2Frun%2Fpg:5432/b"),
+        ("mariadb://a:pw@b/c?parseTime=true", "mariadb://a@b:3306/c"),
+        ("mysql://a@/c?socket=/run/m.sock", "mysql://a@%2Frun%2Fm.sock:3306/c"),
+        ("libsql://a.turso.io?authToken=pw", "libsql://a.turso.io:443"),
+        ("libsql://a:8080?tls=0", "libsql://a:8080"),
+        ("http://a/db/v2/pipeline?auth_token=pw", "http://a:80/db"),
+    ] {
+        assert_eq!(Url::redact(text), displayed);
+        assert!(Url::parse(text).unwrap().is_same_database(&Url::parse(displayed).unwrap()));
+    }
+}
+
+#[test]
+fn tls_modes_follow_each_database_s_client() {
+    for (text, mode) in [
+        ("postgres://a/b", TlsMode::Prefer),
+        ("postgres://a/b?sslmode=require", TlsMode::Require),
+        ("postgres://a/b?sslmode=require&sslrootcert=ca.pem", TlsMode::VerifyCa),
+        ("postgres://a/b?sslrootcert=system", TlsMode::VerifyFull),
+        ("mysql://a/b?ssl-mode=DISABLED", TlsMode::Disable),
+        ("mysql://a/b?ssl-ca=ca.pem", TlsMode::VerifyCa),
+        ("mysql://a/b?ssl-mode=VERIFY_IDENTITY", TlsMode::VerifyFull),
+        ("libsql://a", TlsMode::VerifyFull),
+        ("https://a?sslrootcert=ca.pem", TlsMode::VerifyFull),
+        ("http://a", TlsMode::Disable),
+    ] {
+        assert_eq!(with_server(text, |server| server.tls.mode), mode, "{text}");
+    }
+}
+
+#[test]
+fn errors_name_the_cause() {
+    for (text, cause) in [
+        ("data/courant", "no scheme"),
+        ("redis://a", "\"redis\" is not supported"),
+        ("postgres:a", "followed by ://"),
+        ("postgres://a:65536/b", "port"),
+        ("postgres://u:p/w@a/b", "%2F"),
+        ("postgres://[a]/b", "IPv6"),
+        ("postgres://a/b?sslmod=require", "\"sslmod\" is not supported"),
+        ("postgres://a/b?sslmode=yes", "verify-full"),
+        ("postgres://a/b?sslmode=verify-ca", "sslrootcert=FILE"),
+        ("postgres://a/b?sslmode=require&sslrootcert=system", "verify-full"),
+        ("postgres://a/b?sslcert=c.pem", "sslkey"),
+        ("postgres://a/b?connect_timeout=soon", "seconds"),
+        ("mysql://a", "no database"),
+        ("mysql://a,b/c", "one host"),
+        ("mysql://u:p@tcp(a:3306)/b", "port"),
+        ("libsql://u:p@a", "authToken"),
+        ("libsql://", "no host"),
+        ("https://a?tls=0", "contradicts"),
+        ("sqlite:", "no file"),
+        ("sqlite::memory:", "in-memory"),
+        ("sqlite:a.db?mode=ro", "rw or rwc"),
+    ] {
+        let error = Url::parse(text).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Url);
+        assert!(error.to_string().contains(cause), "{text}: {error}");
+    }
+}
+
+#[test]
+fn paths_are_not_urls() {
+    for path in ["data", "./sqlite:a", "/var/lib/courant", "backup:1", "a/b://c"] {
+        assert!(!Url::is_url(path), "{path}");
+    }
+    for url in ["sqlite:a", "postgres:a", "redis://a"] {
+        assert!(Url::is_url(url), "{url}");
+    }
+}
+
+#[test]
+fn common_mistakes_reveal_no_secret() {
+    for text in [
+        "host=a password=SECRET",
+        "app:SECRET@tcp(a:3306)/b",
+        "jdbc:postgresql://a/b?password=SECRET",
+        "postgres:/app:SECRET@a/b",
+        "postgres://app:SECRET/b",
+        "postgres://a/b&password=SECRET",
+        "postgres://a/b?password=a&SECRET=b",
+        "postgres://a/b?pasword=SECRET",
+        "sqlite://app:SECRET@a/b",
+        "libsql://a/authToken=SECRET",
+        "libsql://a?SECRET",
+        "libsql://SECRET@a",
+        "libsql://a#authToken=SECRET",
+    ] {
+        let shown = shown(&text.replace("SECRET", "huntersecret"));
+        assert!(!shown.contains("huntersecret"), "{text}: {shown}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn encoded_passwords_are_decoded(password in "[^\\x00]{1,20}") {
+        let encoded =
+            percent_encoding::utf8_percent_encode(&password, percent_encoding::NON_ALPHANUMERIC);
+        for text in [
+            format!("postgres://app:{encoded}@db/orders"),
+            format!("mysql://db/orders?password={encoded}"),
+        ] {
+            prop_assert_eq!(with_server(&text, |it| it.secret.clone()), Some(password.clone()));
+        }
+    }
+
+    #[test]
+    fn unescaped_secrets_are_never_shown(
+        before in "[a1:/?#@&=%,\\[\\] ]{0,6}",
+        after in "[a1:/?#@&=%,\\[\\] ]{0,6}",
+    ) {
+        let secret = format!("{before}{SECRET}{after}");
+        for text in [
+            format!("postgres://app:{secret}@db/orders?sslmode=require"),
+            format!("mysql://app:{secret}@db:3306/orders"),
+            format!("postgres://db/orders?password={secret}"),
+            format!("libsql://db?authToken={secret}"),
+            format!("amqp://app:{secret}@db"),
+        ] {
+            prop_assert!(!shown(&text).contains(SECRET), "{}", text);
+        }
+    }
+
+    #[test]
+    fn no_text_panics(
+        text in "(sqlite:|postgres://|mysql://|http://)?[a1é:/?#@&=%,\\[\\]]{0,24}",
+    ) {
+        prop_assert!(!shown(&text).is_empty());
+    }
+}
