@@ -1,0 +1,167 @@
+//! Opens the outgoing connections of push subscriptions. It never uses a proxy.
+
+use super::allowlist::{Allowlist, DialError, Resolver};
+use super::target::{Denied, Target};
+use crate::clock;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+/// The longest time for resolving a name, connecting and the TLS handshake.
+pub(super) const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+/// The longest time for resolving a name when a subscription is set.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The resolver and the network interfaces of the operating system.
+struct System;
+
+impl Resolver for System {
+    async fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>> {
+        Ok(tokio::net::lookup_host((name, 0)).await?.map(|address| address.ip()).collect())
+    }
+
+    fn is_local(&self, address: IpAddr) -> bool {
+        // Only a local address can be bound. Any other error counts as local, which is safer.
+        let bound = UdpSocket::bind((address, 0));
+        !bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+    }
+}
+
+/// The CAs that sign the certificates of endpoints.
+pub(super) struct Trust {
+    configured: RootCertStore,
+    /// The system's CAs are read for the first HTTPS connection, not at every start.
+    connector: OnceCell<TlsConnector>,
+}
+
+impl Trust {
+    /// Reads the CAs that are trusted in addition to the system's.
+    pub(super) fn load(ca_file: Option<&Path>) -> io::Result<Self> {
+        let mut configured = RootCertStore::empty();
+        if let Some(file) = ca_file {
+            let invalid = |cause: &dyn std::fmt::Display| {
+                let text = format!("cannot use {} as push.ca_file: {cause}", file.display());
+                io::Error::new(ErrorKind::InvalidInput, text)
+            };
+            for certificate in CertificateDer::pem_file_iter(file).map_err(|it| invalid(&it))? {
+                configured
+                    .add(certificate.map_err(|it| invalid(&it))?)
+                    .map_err(|it| invalid(&it))?;
+            }
+            if configured.is_empty() {
+                return Err(invalid(&"it contains no PEM certificate"));
+            }
+        }
+        Ok(Self { configured, connector: OnceCell::new() })
+    }
+
+    async fn connector(&self) -> io::Result<&TlsConnector> {
+        let build = || async {
+            let system =
+                tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?;
+            let mut roots = self.configured.clone();
+            roots.add_parsable_certificates(system.certs);
+            let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+            let builder = ClientConfig::builder_with_provider(provider);
+            let builder =
+                builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+            let config = builder.with_root_certificates(roots).with_no_client_auth();
+            Ok::<_, io::Error>(TlsConnector::from(Arc::new(config)))
+        };
+        self.connector.get_or_try_init(build).await
+    }
+}
+
+/// Connects to targets under one version of the allowlist.
+pub(super) struct Dialer {
+    pub(super) allow: Allowlist,
+    /// The addresses of the broker's listeners.
+    pub(super) own: Vec<SocketAddr>,
+    pub(super) trust: Arc<Trust>,
+}
+
+impl Dialer {
+    /// Checks a target without connecting. A name that does not resolve passes, since it may exist
+    /// later and is checked again for every connection.
+    pub(super) async fn check(&self, target: &Target) -> Result<(), Denied> {
+        match timeout(CHECK_TIME_MAX, self.allow.addresses(target, &self.own, &System)).await {
+            Ok(Err(DialError::Denied(denied))) => Err(denied),
+            _ => Ok(()),
+        }
+    }
+
+    /// Connects to the first permitted address of a target that accepts the connection.
+    pub(super) async fn connect(
+        &self,
+        target: &Target,
+        deadline: Instant,
+    ) -> Result<(TcpStream, SocketAddr), DialError> {
+        let failed = |cause: &dyn std::fmt::Display| {
+            DialError::Unreachable(format!("cannot connect to {target}: {cause}"))
+        };
+        let addresses = timeout_at(deadline, self.allow.addresses(target, &self.own, &System));
+        let addresses = addresses.await.map_err(|_| failed(&"the DNS query timed out"))??;
+        let mut error = io::Error::from(ErrorKind::TimedOut);
+        for (index, address) in addresses.iter().enumerate() {
+            // An address that drops packets must leave time for the others.
+            let left = u32::try_from(addresses.len() - index).unwrap_or(u32::MAX);
+            let share = deadline.saturating_duration_since(clock::now()) / left;
+            match timeout(share, open(*address)).await {
+                Ok(Ok(stream)) => return Ok((stream, *address)),
+                Ok(Err(cause)) => error = cause,
+                Err(_) => error = ErrorKind::TimedOut.into(),
+            }
+        }
+        Err(failed(&error))
+    }
+
+    /// Performs the TLS handshake, which verifies the certificate for the target's host.
+    pub(super) async fn secure(
+        &self,
+        target: &Target,
+        stream: TcpStream,
+        deadline: Instant,
+    ) -> Result<TlsStream<TcpStream>, DialError> {
+        let handshake = async {
+            let name = match target.address() {
+                Some(address) => ServerName::from(address),
+                None => ServerName::try_from(target.name().unwrap_or_default().to_owned())
+                    .map_err(io::Error::other)?,
+            };
+            self.trust.connector().await?.connect(name, stream).await
+        };
+        let secured = timeout_at(deadline, handshake).await;
+        secured.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())).map_err(|error| {
+            let cause = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>());
+            let unknown = rustls::Error::from(rustls::CertificateError::UnknownIssuer);
+            DialError::Unreachable(if cause == Some(&unknown) {
+                format!(
+                    "the certificate of {target} is not signed by a trusted CA. Add its CA to \
+                     push.ca_file"
+                )
+            } else {
+                format!("the TLS handshake with {target} failed: {error}")
+            })
+        })
+    }
+}
+
+async fn open(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    // A socket connects to itself if it is given the port of a local listener that is down.
+    if stream.local_addr()? == address {
+        return Err(ErrorKind::ConnectionRefused.into());
+    }
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}

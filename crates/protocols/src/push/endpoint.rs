@@ -1,0 +1,138 @@
+//! Signs and sends one request, for one version of a webhook's definition.
+
+use super::allowlist::DialError;
+use super::connection::{Connection, Head, ResponseError};
+use super::dialer::{CONNECT_TIME_MAX, Dialer};
+use super::outcome::{Outcome, Reply};
+use super::request::Content;
+use super::signature::{self, Key, WebhookId};
+use super::target::{Scheme, Target};
+use crate::clock;
+use courant::push::PushDefinition;
+use std::borrow::Borrow;
+use std::io::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{timeout, timeout_at};
+
+/// The longest wait for the body of a response. The outcome does not depend on the body.
+const BODY_TIME_MAX: Duration = Duration::from_secs(1);
+/// The capacity for the three `webhook-` headers.
+const SIGNATURE_BYTES: usize = 256;
+/// Masking a shorter header value would garble the text of a response.
+const SECRET_BYTES_MIN: usize = 6;
+
+pub(super) struct Endpoint {
+    pub(super) push: PushDefinition,
+    pub(super) dialer: Arc<Dialer>,
+    target: Target,
+    /// The request line and the headers that all requests share.
+    head: Vec<u8>,
+    id_prefix: String,
+    /// The current secret, and the previous one if there was a rotation.
+    keys: Vec<Key>,
+}
+
+impl Endpoint {
+    pub(super) fn new(push: &PushDefinition, target: &Target, dialer: &Arc<Dialer>) -> Self {
+        let (mut head, version) = (Vec::new(), env!("CARGO_PKG_VERSION"));
+        let Target { path, authority, .. } = target;
+        let _ = write!(head, "POST {path} HTTP/1.1\r\nhost: {authority}\r\n");
+        let _ = write!(head, "user-agent: courant/{version}\r\n");
+        for (name, value) in &push.headers {
+            let _ = write!(head, "{name}: {value}\r\n");
+        }
+        let secrets = push.secret.iter().chain(&push.previous_secret);
+        Self {
+            push: push.clone(),
+            dialer: Arc::clone(dialer),
+            target: target.clone(),
+            head,
+            id_prefix: format!("msg_{}_", push.id),
+            keys: secrets.map(|secret| Key::new(secret.key())).collect(),
+        }
+    }
+
+    /// Returns an endpoint whose IDs cannot equal those of messages.
+    pub(super) fn for_tests(self) -> Self {
+        Self { id_prefix: format!("test_{}_", self.push.id), ..self }
+    }
+
+    /// Sends a request over `pooled` or a new connection. `number` completes its ID.
+    ///
+    /// `content` is dropped as soon as it has been written, so that a slow endpoint holds no
+    /// memory. The connection is returned if it can carry another request.
+    pub(super) async fn post(
+        &self,
+        pooled: Option<Connection>,
+        content: impl Borrow<Content>,
+        number: u64,
+        now_ms: u64,
+    ) -> (Reply, Option<Connection>) {
+        let is_reused = pooled.is_some();
+        let mut connection = match pooled {
+            Some(connection) => connection,
+            None => match Box::pin(self.connect()).await {
+                Ok(connection) => connection,
+                Err(error) => return (error.into(), None),
+            },
+        };
+        let head = self.signed_head(content.borrow(), number, now_ms).await;
+        let deadline = clock::ahead(self.push.timeout);
+        let exchange = async {
+            let is_sent = connection.send(&head, &content.borrow().bytes).await;
+            drop((head, content));
+            connection.head().await.map(|head| (head, is_sent))
+        };
+        let failure = match timeout_at(deadline, exchange).await {
+            Ok(Ok((head, is_sent))) => {
+                let (reply, is_done) = self.read_reply(&mut connection, head).await;
+                return (reply, (is_sent && is_done).then_some(connection));
+            }
+            Ok(Err(ResponseError::Dropped)) if is_reused => (Outcome::Stale, String::new()),
+            Ok(Err(error @ ResponseError::Dropped)) => (Outcome::Dropped, error.to_string()),
+            Ok(Err(error)) => (Outcome::Failed, error.to_string()),
+            Err(_) => (Outcome::Failed, format!("no response within {:?}", self.push.timeout)),
+        };
+        (Reply::without_status(failure.0, failure.1), None)
+    }
+
+    async fn connect(&self) -> Result<Connection, DialError> {
+        let deadline = clock::ahead(self.push.timeout.min(CONNECT_TIME_MAX));
+        let (stream, _) = self.dialer.connect(&self.target, deadline).await?;
+        if self.target.scheme == Scheme::Https {
+            let stream = self.dialer.secure(&self.target, stream, deadline).await?;
+            return Ok(Connection::new(Box::new(stream)));
+        }
+        Ok(Connection::new(Box::new(stream)))
+    }
+
+    async fn signed_head(&self, content: &Content, number: u64, now_ms: u64) -> Vec<u8> {
+        let mut head = Vec::with_capacity(self.head.len() + SIGNATURE_BYTES);
+        head.extend_from_slice(&self.head);
+        let keys = &self.keys[..self.push.secrets(now_ms).count().min(self.keys.len())];
+        let id = WebhookId { prefix: &self.id_prefix, number };
+        signature::write_headers(&mut head, keys, id, now_ms / 1000, content.body()).await;
+        head
+    }
+
+    /// Reads the body of a response. Returns true as well if the connection can be reused.
+    async fn read_reply(&self, connection: &mut Connection, head: Head) -> (Reply, bool) {
+        let (outcome, mut excerpt) = (Outcome::of(&head), Vec::new());
+        let wants_text = !matches!(outcome, Outcome::Delivered | Outcome::Rejected);
+        let mut is_done = false;
+        if wants_text || head.keeps_alive {
+            let body = connection.body(head.framing, wants_text.then_some(&mut excerpt));
+            is_done = timeout(BODY_TIME_MAX.min(self.push.timeout), body).await == Ok(Some(()));
+        }
+        let mut text = head.reject.unwrap_or_else(|| String::from_utf8_lossy(&excerpt).into());
+        if !text.is_empty() {
+            // Error pages may repeat the request. The last word of `Bearer TOKEN` is the secret.
+            let secrets = self.push.headers.iter().filter_map(|it| it.1.split(' ').next_back());
+            for secret in secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN) {
+                text = text.replace(secret, "(hidden)");
+            }
+        }
+        (Reply { outcome, status: Some(head.status), text }, is_done && head.keeps_alive)
+    }
+}

@@ -1,0 +1,27 @@
+//! Runs push subscriptions: sends webhooks, and dials consumers that cannot connect themselves.
+//!
+//! [`Pusher`] keeps one task per stored subscription (`task.rs`). Every connection is made by
+//! `dialer.rs`, and only to an address that the [`Allowlist`] permits.
+//!
+//! A webhook is an ordinary consumer (`webhook.rs`). `inbox.rs` receives its deliveries, which
+//! `request.rs` encodes, and `pace.rs` decides when they are sent. `endpoint.rs` signs and sends
+//! a request, `connection.rs` reads the response, and `outcome.rs` decides what it means.
+//! `dial_back.rs` passes its socket to the native adapter.
+
+mod allowlist;
+mod connection;
+mod dial_back;
+mod dialer;
+mod endpoint;
+mod inbox;
+mod outcome;
+mod pace;
+mod pusher;
+mod request;
+mod signature;
+mod target;
+mod task;
+mod webhook;
+
+pub use allowlist::{Allowlist, InvalidEntry};
+pub use pusher::{PushOptions, Pusher};

@@ -1,0 +1,215 @@
+//! Decides how many requests a webhook may start, and how long retries wait.
+
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The delays of a failed message, for queues without retry settings.
+const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(5));
+/// The delays between attempts to connect.
+const PROBE_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+/// The unused time that the rate limit carries over, because timers fire late.
+const RATE_SLACK: Duration = Duration::from_millis(10);
+/// A fast webhook prefetches the messages that it sends in this time.
+const PREFETCH_TIME: Duration = Duration::from_millis(10);
+const PREFETCH_MAX: u32 = 512;
+/// The shortest period over which the speed is measured.
+const SAMPLE_TIME: Duration = Duration::from_millis(50);
+
+/// Returns the delay of a message after a failed attempt, as the workers of the SDKs compute it.
+pub(super) fn retry_delay(attempt: u16) -> Duration {
+    backoff(RETRY_DELAYS, attempt.into())
+}
+
+/// Returns the delay after a number of failed connections in a row.
+pub(super) fn probe_delay(failures: u32) -> Duration {
+    backoff(PROBE_DELAYS, failures)
+}
+
+/// Doubles a delay for each failure after the first, and picks a time in its second half.
+fn backoff((min, max): (Duration, Duration), failures: u32) -> Duration {
+    let full = min.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(max);
+    let random = f64::from(getrandom::u32().unwrap_or(u32::MAX)) / f64::from(u32::MAX);
+    full.mul_f64(0.5 + random / 2.0)
+}
+
+/// The limits of one webhook.
+#[derive(Debug)]
+pub(super) struct Pace {
+    /// The adaptive limit on concurrent requests, from 1 to `window_max`.
+    window: u32,
+    window_max: u32,
+    /// The time between two requests, if there is a rate limit.
+    interval: Option<Duration>,
+    /// The time from which the rate limit permits the next request.
+    next_at: Instant,
+    /// No request starts before this time.
+    blocked_until: Instant,
+    /// The number of probes that have failed in a row.
+    outages: u32,
+    /// The start of the current sample, and the successes in it.
+    sample: (Instant, u32),
+    prefetch: u32,
+}
+
+impl Pace {
+    pub(super) fn new(concurrency: u32, rate: Option<u32>, now: Instant) -> Self {
+        Self {
+            window: concurrency,
+            window_max: concurrency,
+            interval: rate.map(|rate| Duration::from_secs(1) / rate.max(1)),
+            next_at: now,
+            blocked_until: now,
+            outages: 0,
+            sample: (now, 0),
+            prefetch: 0,
+        }
+    }
+
+    pub(super) fn window(&self) -> u32 {
+        self.window
+    }
+
+    pub(super) fn is_blocked(&self, now: Instant) -> bool {
+        now < self.blocked_until
+    }
+
+    /// Returns the number of requests that may start now.
+    pub(super) fn slots(&self, running: u32, now: Instant) -> u32 {
+        if self.wake_at(now).is_some() {
+            return 0;
+        }
+        let free = self.window.saturating_sub(running);
+        let Some(interval) = self.interval else { return free };
+        let saved = (now - self.next_at).min(RATE_SLACK).as_nanos() / interval.as_nanos().max(1);
+        free.min(u32::try_from(saved + 1).unwrap_or(u32::MAX))
+    }
+
+    /// Returns the time at which a wait for the rate limit or the endpoint ends.
+    pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
+        Some(self.blocked_until.max(self.next_at)).filter(|at| *at > now)
+    }
+
+    /// Returns how many messages may wait in addition to the requests. Only a webhook that sends
+    /// them within milliseconds has any, so that a slow one withholds nothing from other consumers.
+    pub(super) fn prefetch(&mut self, now: Instant) -> u32 {
+        let (start, successes) = self.sample;
+        if now - start >= SAMPLE_TIME {
+            let count = (PREFETCH_TIME * successes).as_nanos() / (now - start).as_nanos();
+            self.prefetch = u32::try_from(count).unwrap_or(u32::MAX).min(PREFETCH_MAX);
+            self.sample = (now, 0);
+        }
+        if self.interval.is_some() || self.is_blocked(now) { 0 } else { self.prefetch }
+    }
+
+    pub(super) fn started(&mut self, now: Instant) {
+        if let Some(interval) = self.interval {
+            self.next_at = self.next_at.max(now.checked_sub(RATE_SLACK).unwrap_or(now)) + interval;
+        }
+    }
+
+    pub(super) fn succeeded(&mut self) {
+        (self.window, self.outages) = (self.window_max.min(self.window + 1), 0);
+        self.sample.1 = self.sample.1.saturating_add(1);
+    }
+
+    pub(super) fn failed(&mut self) {
+        (self.window, self.outages) = ((self.window / 2).max(1), 0);
+    }
+
+    pub(super) fn throttled(&mut self, until: Instant) {
+        self.failed();
+        self.blocked_until = self.blocked_until.max(until);
+    }
+
+    /// Allows one probe at a time from now on. Returns the time until the next one.
+    pub(super) fn unreachable(&mut self, now: Instant) -> Duration {
+        // Concurrent requests fail together, which counts once.
+        if !self.is_blocked(now) {
+            self.outages = self.outages.saturating_add(1);
+            self.blocked_until = now + probe_delay(self.outages);
+        }
+        self.window = 1;
+        self.blocked_until - now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn a_failure_halves_the_window_and_a_success_adds_one() {
+        let mut pace = Pace::new(8, None, clock::now());
+        let windows = "sffffsssssssss".chars().map(|event| {
+            if event == 's' {
+                pace.succeeded();
+            } else {
+                pace.failed();
+            }
+            pace.window()
+        });
+        assert_eq!(windows.collect::<Vec<_>>(), [8, 4, 2, 1, 1, 2, 3, 4, 5, 6, 7, 8, 8, 8]);
+    }
+
+    #[test]
+    fn an_outage_allows_one_probe_at_a_time_with_backoff() {
+        let mut now = clock::now();
+        let mut pace = Pace::new(8, None, now);
+        for full_ms in [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000] {
+            let wait = pace.unreachable(now);
+            assert!((MS * full_ms / 2..=MS * full_ms).contains(&wait), "{wait:?}");
+            assert_eq!((pace.unreachable(now), pace.slots(0, now)), (wait, 0));
+            now += wait;
+            assert_eq!((pace.slots(0, now), pace.slots(1, now)), (1, 0));
+        }
+        pace.succeeded();
+        assert!(pace.unreachable(now) <= MS * 100);
+    }
+
+    #[test]
+    fn a_success_does_not_shorten_a_wait_that_the_endpoint_requested() {
+        let now = clock::now();
+        let mut pace = Pace::new(8, None, now);
+        pace.throttled(now + MS * 5000);
+        pace.throttled(now + MS * 1000);
+        pace.succeeded();
+        assert_eq!([4999, 5000].map(|ms| pace.slots(0, now + MS * ms)), [0, 3]);
+    }
+
+    #[test]
+    fn the_rate_holds_with_a_coarse_timer_and_after_an_idle_hour() {
+        for rate in [1, 7, 1000, 50_000] {
+            let start = clock::now();
+            let (mut pace, mut sent) = (Pace::new(1024, Some(rate), start), 0);
+            for ms in (0..9990).step_by(3) {
+                let now = start + Duration::from_hours(1) + MS * ms;
+                for _ in 0..pace.slots(0, now) {
+                    pace.started(now);
+                    sent += 1;
+                }
+            }
+            assert!((rate * 99 / 10..=rate * 10).contains(&sent), "{sent} at {rate}");
+        }
+    }
+
+    #[test]
+    fn only_a_fast_webhook_prefetches() {
+        let start = clock::now();
+        let mut pace = Pace::new(8, None, start);
+        (0..1000).for_each(|_| pace.succeeded());
+        assert_eq!(pace.prefetch(start + MS * 100), 100);
+        (0..9).for_each(|_| pace.succeeded());
+        assert_eq!(pace.prefetch(start + MS * 200), 0);
+    }
+
+    #[test]
+    fn the_retry_delay_doubles_up_to_five_minutes() {
+        for (attempt, full_s) in [(1, 1), (2, 2), (9, 256), (10, 300), (u16::MAX, 300)] {
+            let full = Duration::from_secs(full_s);
+            assert!((full / 2..=full).contains(&retry_delay(attempt)));
+        }
+    }
+}

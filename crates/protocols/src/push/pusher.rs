@@ -1,0 +1,211 @@
+//! Keeps one task per push subscription, and serves the broker's requests to check and test one.
+
+use super::allowlist::{Allowlist, DialError};
+use super::dialer::{Dialer, Trust};
+use super::endpoint::Endpoint;
+use super::outcome::{Outcome, Reply};
+use super::request::Content;
+use super::target::Target;
+use super::task::{Plan, Settings, Task};
+use super::{dial_back, webhook};
+use crate::clock;
+use crate::net::options::NativeOptions;
+use crate::net::tls::Certificate;
+use courant::Broker;
+use courant::push::{PushDefinition, PushResponse, PushSender, SenderFuture};
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+use tokio::task::{JoinHandle, JoinSet};
+
+/// The pause per subscription after a change. Every change wakes every task, so a burst of changes
+/// is applied in batches.
+const PAUSE_PER_PUSH: Duration = Duration::from_micros(100);
+
+/// The options of a [`Pusher`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct PushOptions {
+    /// The targets that subscriptions may connect to.
+    pub allow: Allowlist,
+    /// A PEM file with CAs that are trusted for HTTPS, in addition to those of the system.
+    pub ca_file: Option<PathBuf>,
+    /// The addresses of the broker's listeners, which are never dialed.
+    pub own_addresses: Vec<SocketAddr>,
+    /// The timeouts and TLS settings of dial-back connections. Its address is ignored.
+    pub native: NativeOptions,
+}
+
+impl PushOptions {
+    /// Returns the default options with this allowlist.
+    pub fn new(allow: Allowlist) -> Self {
+        Self { allow, ca_file: None, own_addresses: Vec::new(), native: NativeOptions::default() }
+    }
+
+    /// Checks that [`Pusher::start`] can use `ca_file`.
+    pub fn check(&self) -> io::Result<()> {
+        Trust::load(self.ca_file.as_deref()).map(drop)
+    }
+}
+
+/// Runs the push subscriptions of a broker. Dropping it cancels their requests.
+pub struct Pusher {
+    shared: Arc<Shared>,
+    stop: oneshot::Sender<Duration>,
+    supervisor: JoinHandle<()>,
+}
+
+impl std::fmt::Debug for Pusher {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Pusher").finish_non_exhaustive()
+    }
+}
+
+impl Pusher {
+    /// Starts all stored subscriptions on the current tokio runtime, and follows their changes.
+    ///
+    /// # Errors
+    /// Fails if the CA file cannot be read or contains no valid certificate.
+    pub fn start(broker: &Broker, options: PushOptions) -> io::Result<Self> {
+        let PushOptions { allow, ca_file, own_addresses, native } = options;
+        let trust = Arc::new(Trust::load(ca_file.as_deref())?);
+        let dialer = Arc::new(Dialer { allow, own: own_addresses, trust });
+        let settings = watch::Sender::new(Settings { dialer, native: Arc::new(native) });
+        let shared = Arc::new(Shared { broker: broker.clone(), settings });
+        broker.set_push_sender(&(Arc::clone(&shared) as Arc<dyn PushSender>));
+        let (stop, stopped) = oneshot::channel();
+        let supervisor = tokio::spawn(supervise(Arc::clone(&shared), stopped));
+        Ok(Self { shared, stop, supervisor })
+    }
+
+    /// Replaces the allowlist. No request starts on a connection that the new list would not
+    /// permit, and dial-back connections that it does not permit are closed.
+    pub fn set_allowlist(&self, allow: Allowlist) {
+        self.shared.settings.send_if_modified(|settings| {
+            let old = Arc::clone(&settings.dialer);
+            let is_new = old.allow != allow;
+            if is_new {
+                let (own, trust) = (old.own.clone(), Arc::clone(&old.trust));
+                settings.dialer = Arc::new(Dialer { allow, own, trust });
+            }
+            is_new
+        });
+    }
+
+    /// Replaces the TLS settings for new dial-back connections, as [`crate::Listening::set_tls`]
+    /// does for a listener.
+    pub fn set_tls(&self, certificate: Option<Certificate>, is_required: bool) {
+        self.shared.settings.send_modify(|settings| {
+            let native = Arc::make_mut(&mut settings.native);
+            (native.certificate, native.tls_required) = (certificate, is_required);
+        });
+    }
+
+    /// Starts no more requests, and waits at most `grace` for the running ones. The messages of the
+    /// others are requeued without a failed attempt. Dial-back connections are closed at once.
+    pub async fn stop(self, grace: Duration) {
+        let _ = self.stop.send(grace);
+        let _ = self.supervisor.await;
+    }
+}
+
+struct Shared {
+    broker: Broker,
+    settings: watch::Sender<Settings>,
+}
+
+impl Shared {
+    fn dialer(&self) -> Arc<Dialer> {
+        Arc::clone(&self.settings.borrow().dialer)
+    }
+}
+
+impl PushSender for Shared {
+    fn check<'a>(&'a self, url: &'a str) -> SenderFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let target = Target::parse(url).map_err(|denied| denied.0)?;
+            self.dialer().check(&target).await.map_err(|denied| denied.0)
+        })
+    }
+
+    fn test<'a>(
+        &'a self,
+        push: &'a PushDefinition,
+    ) -> SenderFuture<'a, Result<PushResponse, String>> {
+        Box::pin(async move {
+            let target = Target::parse(&push.url).map_err(|denied| denied.0)?;
+            let (dialer, start) = (self.dialer(), clock::now());
+            let reply = if push.is_dial_back() {
+                let dialed = dial_back::dial(&dialer, &target, push).await;
+                let connected = |_| Reply::without_status(Outcome::Delivered, String::new());
+                dialed.map_or_else(Reply::from, connected)
+            } else {
+                let endpoint = Endpoint::new(push, &target, &dialer).for_tests();
+                let now_ms = self.broker.wall_clock_ms();
+                let number = getrandom::u64().unwrap_or(now_ms);
+                endpoint.post(None, Content::test(), number, now_ms).await.0
+            };
+            match reply.outcome {
+                Outcome::NotConnected(DialError::Denied(denied)) => Err(denied.0),
+                _ => Ok(reply.into_response(self.broker.wall_clock_ms(), clock::since(start))),
+            }
+        })
+    }
+}
+
+/// Starts, updates and stops the tasks until `stop` fires or is dropped.
+async fn supervise(shared: Arc<Shared>, mut stop: oneshot::Receiver<Duration>) {
+    let (mut changes, mut settings) = (shared.broker.push_changes(), shared.settings.subscribe());
+    let (mut plans, mut tasks) = (HashMap::<String, watch::Sender<Plan>>::new(), JoinSet::new());
+    let grace = loop {
+        let current = settings.borrow_and_update().clone();
+        let mut previous = std::mem::take(&mut plans);
+        for push in shared.broker.push_definitions() {
+            let (id, plan) = (push.id.clone(), Plan { push, settings: current.clone() });
+            // Only a panic ends a task whose sender exists.
+            let sender = if let Some(sender) = previous.remove(&id).filter(|it| !it.is_closed()) {
+                sender.send_replace(plan);
+                sender
+            } else {
+                spawn(&shared.broker, plan, &mut tasks)
+            };
+            plans.insert(id, sender);
+        }
+        drop(previous);
+        let pause = PAUSE_PER_PUSH * u32::try_from(plans.len()).unwrap_or(u32::MAX);
+        let next = async {
+            tokio::time::sleep(pause).await;
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                _ = settings.changed() => {}
+                Some(ended) = tasks.join_next() => if ended.is_err() {
+                    tokio::time::sleep(super::task::RETRY_EVERY).await;
+                },
+            }
+        };
+        tokio::select! {
+            grace = &mut stop => break grace.unwrap_or_default(),
+            () = next => {}
+        }
+    };
+    drop(plans);
+    let _ = tokio::time::timeout(grace, async { while tasks.join_next().await.is_some() {} }).await;
+    tasks.shutdown().await;
+}
+
+/// Starts the task of a subscription, which runs until the returned sender is dropped.
+fn spawn(broker: &Broker, plan: Plan, tasks: &mut JoinSet<()>) -> watch::Sender<Plan> {
+    let is_dial_back = plan.push.is_dial_back();
+    let (sender, plans) = watch::channel(plan);
+    let task = Task::new(broker.clone(), plans);
+    if is_dial_back {
+        tasks.spawn(dial_back::run(task));
+    } else {
+        tasks.spawn(webhook::run(task));
+    }
+    sender
+}

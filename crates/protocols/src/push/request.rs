@@ -1,0 +1,198 @@
+//! Encodes a message as the headers and the body of an HTTP request.
+//!
+//! Everything that a publisher controls is percent-encoded, and a message header only ever appears
+//! under `courant-header-` or as trace context. A message therefore cannot add a header or a
+//! request, or replace a header of the broker or the subscription.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use courant::span::{TRACEPARENT, TRACESTATE};
+use courant::{Header, Message, Properties, Value};
+use std::io::Write as _;
+
+/// The content type of a message that has none.
+const CONTENT_TYPE_DEFAULT: &str = "application/octet-stream";
+/// The capacity for the headers of a message without properties.
+const HEADERS_BYTES: usize = 256;
+
+/// The part of a request that depends only on the message: its headers, an empty line and its body.
+#[derive(Debug, Default)]
+pub(super) struct Content {
+    pub(super) bytes: Vec<u8>,
+    body_at: usize,
+}
+
+impl Content {
+    pub(super) fn of(message: &Message<'_>) -> Self {
+        let mut out = Vec::with_capacity(HEADERS_BYTES + message.payload.len());
+        let id = courant_wire::MessageId { shard: message.id.shard, seq: message.id.seq };
+        let _ = write!(out, "courant-message-id: {id}\r\ncourant-attempt: {}\r\n", message.attempt);
+        if message.attempt > 1 {
+            line(&mut out, "courant-redelivered", b"yes");
+        } else if message.is_suspect {
+            line(&mut out, "courant-redelivered", b"maybe");
+        }
+        if !message.exchange.is_empty() {
+            line(&mut out, "courant-exchange", message.exchange);
+            if !message.key.is_empty() {
+                line(&mut out, "courant-routing-key", message.key);
+            }
+        }
+        let (message, mut room) = (*message, Vec::new());
+        write_properties(&mut out, &message.properties(&mut room));
+        Self::with_body(out, message.payload)
+    }
+
+    /// Returns the content of a test request.
+    pub(super) fn test() -> Self {
+        let headers = b"courant-test: yes\r\ncontent-type: application/json\r\n";
+        Self::with_body(headers.to_vec(), br#"{"type":"courant.test"}"#)
+    }
+
+    fn with_body(mut bytes: Vec<u8>, body: &[u8]) -> Self {
+        let _ = write!(bytes, "content-length: {}\r\n\r\n", body.len());
+        let body_at = bytes.len();
+        bytes.reserve_exact(body.len());
+        bytes.extend_from_slice(body);
+        Self { bytes, body_at }
+    }
+
+    pub(super) fn body(&self) -> &[u8] {
+        &self.bytes[self.body_at..]
+    }
+}
+
+fn write_properties(out: &mut Vec<u8>, properties: &Properties<'_>) {
+    let content_type = properties.content_type.filter(|it| !it.is_empty());
+    let texts = [
+        ("content-type", Some(content_type.unwrap_or(CONTENT_TYPE_DEFAULT).as_bytes())),
+        ("content-encoding", properties.content_encoding.map(str::as_bytes)),
+        ("courant-correlation-id", properties.correlation_id),
+        ("courant-reply-to", properties.reply_to.map(str::as_bytes)),
+        ("courant-app-id", properties.app_id.map(str::as_bytes)),
+        ("courant-ordering-key", properties.ordering_key),
+    ];
+    for (name, value) in texts {
+        if let Some(value) = value {
+            line(out, name, value);
+        }
+    }
+    if let Some(timestamp_ms) = properties.timestamp_ms {
+        let _ = write!(out, "courant-timestamp: {timestamp_ms}\r\n");
+    }
+    if let Some(priority) = properties.priority {
+        let _ = write!(out, "courant-priority: {priority}\r\n");
+    }
+    let trace = crate::publish::trace_header(properties);
+    let mut unsent = [Some(TRACEPARENT), Some(TRACESTATE)];
+    for Header { name, value } in trace.iter().chain(properties.headers) {
+        let is_it = |it: &mut &str| name.eq_ignore_ascii_case(it);
+        if let Some(standard) = unsent.iter_mut().find_map(|it| it.take_if(is_it)) {
+            out.extend_from_slice(standard.as_bytes());
+        } else {
+            out.extend_from_slice(b"courant-header-");
+            let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+            name.bytes().for_each(|byte| encode(out, byte, is_token(byte)));
+        }
+        out.extend_from_slice(b": ");
+        write_value(out, *value);
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
+fn write_value(out: &mut Vec<u8>, value: Value<'_>) {
+    // Writing to a vector does not fail.
+    let _ = match value {
+        Value::Null => Ok(()),
+        Value::Bool(value) => write!(out, "{value}"),
+        Value::Int(value) => write!(out, "{value}"),
+        Value::Float(value) => write!(out, "{value:?}"),
+        Value::Time(ms) => write!(out, "{ms}"),
+        Value::Bytes(bytes) => out.write_all(STANDARD.encode(bytes).as_bytes()),
+        Value::Text(text) => return write_text(out, text.as_bytes()),
+    };
+}
+
+fn line(out: &mut Vec<u8>, name: &str, value: &[u8]) {
+    out.extend_from_slice(name.as_bytes());
+    out.extend_from_slice(b": ");
+    write_text(out, value);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Appends a value. Spaces at its ends are encoded too, because HTTP would remove them.
+fn write_text(out: &mut Vec<u8>, text: &[u8]) {
+    for (at, &byte) in text.iter().enumerate() {
+        let is_inner_space = byte == b' ' && at > 0 && at + 1 < text.len();
+        encode(out, byte, is_inner_space || byte.is_ascii_graphic() && byte != b'%');
+    }
+}
+
+fn encode(out: &mut Vec<u8>, byte: u8, is_plain: bool) {
+    if is_plain {
+        out.push(byte);
+    } else {
+        let _ = write!(out, "%{byte:02X}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn encoded(properties: &Properties<'_>) -> String {
+        let mut out = Vec::new();
+        write_properties(&mut out, properties);
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn typed_headers_become_text() {
+        let headers = [
+            ("TraceParent", Value::Text("00-a")),
+            ("traceparent", Value::Text("00-b")),
+            ("a b", Value::Text(" 5% é\r\n")),
+            ("n", Value::Null),
+            ("b", Value::Bool(true)),
+            ("f", Value::Float(1e300)),
+            ("x", Value::Bytes(b"\r\n")),
+        ];
+        let headers = headers.map(|(name, value)| Header { name, value });
+        let expected = "content-type: application/octet-stream\r\ntraceparent: 00-a\r\n\
+            courant-header-traceparent: 00-b\r\ncourant-header-a%20b: %205%25 %C3%A9%0D%0A\r\n\
+            courant-header-n: \r\ncourant-header-b: true\r\ncourant-header-f: 1e300\r\n\
+            courant-header-x: DQo=\r\n";
+        assert_eq!(encoded(&Properties { headers: &headers, ..Properties::NONE }), expected);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+        #[test]
+        fn a_message_controls_only_its_own_headers(
+            name in "(host|webhook-signature|[\r\n\\x00: aé]){0,4}",
+            text in "(\r\n|authorization: x|[\r\n\\x00\t\\x7f\\x85 %a]){0,8}",
+            bytes: Vec<u8>,
+        ) {
+            let headers = [Header { name: &name, value: Value::Text(&text) }];
+            let properties = Properties {
+                headers: &headers,
+                content_type: Some(&text),
+                content_encoding: Some(&text),
+                correlation_id: Some(&bytes),
+                reply_to: Some(&text),
+                app_id: Some(&text),
+                ordering_key: Some(&bytes),
+                trace: Some(&text),
+                ..Properties::NONE
+            };
+            let head = encoded(&properties) + "\r\n";
+            let mut parsed = [httparse::EMPTY_HEADER; 16];
+            let (length, parsed) =
+                httparse::parse_headers(head.as_bytes(), &mut parsed).unwrap().unwrap();
+            prop_assert_eq!((length, parsed.len()), (head.len(), 8));
+            prop_assert!(head.is_ascii() && parsed[7].name.starts_with("courant-header-"));
+        }
+    }
+}

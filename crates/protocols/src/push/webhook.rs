@@ -1,0 +1,370 @@
+//! Consumes a queue and sends its messages to an endpoint.
+//!
+//! One task drives the session and all requests of a webhook, so the responses that arrive together
+//! are acknowledged together. The session's prefetch limit follows the number of requests that may
+//! run. A message that cannot be sent therefore stays in the queue, and not in this task.
+
+use super::connection::Connection;
+use super::endpoint::Endpoint;
+use super::inbox::{Attempt, Delivery, Inbox};
+use super::outcome::{Outcome, Reply};
+use super::pace::{Pace, retry_delay};
+use super::target::Target;
+use super::task::{Plan, Problem, RETRY_EVERY, Task};
+use crate::clock;
+use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
+use courant::push::{PushState, TIMEOUT_MS_MAX};
+use courant::{Broker, Refusal, Selector, Session, SubscribeOptions, Subscribed, Tag, Verdict};
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use std::collections::{HashMap, VecDeque};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+const TAG: Tag = 0;
+/// Every request has a timeout, and the session ends with its task, so a lease never has to expire.
+const LEASE_MS: u64 = VISIBILITY_MS_MAX;
+const _: () = assert!(LEASE_MS >= 10 * TIMEOUT_MS_MAX);
+/// How often a webhook with messages or connections checks them, if nothing else happens.
+const TICK: Duration = Duration::from_millis(100);
+/// The time after which an unused connection is closed.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
+/// The time that running requests get when their subscription restarts with another definition.
+const HANDOVER_TIME_MAX: Duration = Duration::from_secs(1);
+/// The wait after a 410 response if the subscription could not be paused.
+const GONE_WAIT: Duration = Duration::from_secs(10);
+const GONE: &str = "the endpoint responded with 410 Gone";
+/// The maximum number of messages whose dropped connections are remembered.
+const SUSPECTS_MAX: usize = 4096;
+
+/// Delivers the messages of a webhook until the task is stopped.
+pub(super) async fn run(mut task: Task) {
+    while let Some(target) = task.ready().await {
+        let mut webhook = match Webhook::subscribe(&task.broker, &task.plan, &target).await {
+            Ok(webhook) => webhook,
+            Err(refusal) => {
+                task.reporter.problem(Problem::of(refusal, &task.plan.push));
+                task.sleep(RETRY_EVERY).await;
+                continue;
+            }
+        };
+        task.reporter.active();
+        webhook.deliver(&mut task, &target).await;
+        webhook.unsubscribe();
+        let mut wait = TICK;
+        if webhook.is_gone {
+            // The pause arrives as a new plan, which ends the wait.
+            wait = RETRY_EVERY;
+            if let Err(refusal) = task.broker.pause_push(&webhook.endpoint.push, GONE).await {
+                wait = GONE_WAIT;
+                let text = format!("{GONE}, but pausing failed: {}", refusal.summary());
+                task.reporter.problem(Problem(PushState::Unreachable, text));
+            }
+        }
+        let plan = task.plan.clone();
+        webhook.finish(&mut task).await;
+        let is_unchanged = plan.push == webhook.endpoint.push && task.plan.is_like(&plan);
+        drop(webhook);
+        task.reporter.status.set_load(0, 0);
+        if is_unchanged {
+            task.sleep(wait).await;
+        }
+    }
+}
+
+/// A request that has ended.
+struct Finished {
+    attempt: Attempt,
+    started: Instant,
+    /// The version of the definition under which it was sent.
+    endpoint: Arc<Endpoint>,
+    reply: Reply,
+    connection: Option<Connection>,
+}
+
+/// A subscription to the queue, with its requests.
+struct Webhook {
+    /// This is dropped before the session, so that no request outlives its lease.
+    running: FuturesUnordered<BoxFuture<'static, Finished>>,
+    session: Session,
+    inbox: Inbox,
+    endpoint: Arc<Endpoint>,
+    pace: Pace,
+    /// The prefetch limit that the session has.
+    credit: u32,
+    waiting: VecDeque<Delivery>,
+    /// Idle connections with the time of their last use. The most recent one is last.
+    pool: Vec<(Connection, Instant)>,
+    acks: Vec<(Selector, Verdict)>,
+    /// All other verdicts, with their reasons.
+    returns: Vec<(Selector, Verdict, String)>,
+    results: Vec<Result<u32, Refusal>>,
+    /// The number of responses so far.
+    responses: u64,
+    /// The messages whose connection was closed without a response, by sequence number. Each has
+    /// the value of `responses` at that time, unless the connection was a reused one.
+    suspects: HashMap<u64, Option<u64>>,
+    is_gone: bool,
+}
+
+impl Webhook {
+    async fn subscribe(broker: &Broker, plan: &Plan, target: &Target) -> Result<Self, Refusal> {
+        let (push, inbox) = (&plan.push, Inbox::default());
+        let mut session = broker.attach_push(push, inbox.outlet(Broker::push_client(push)))?;
+        session.set_credit(Some(0), None);
+        let options = SubscribeOptions {
+            credit: CREDIT_MAX,
+            visibility_ms: Some(LEASE_MS),
+            ..SubscribeOptions::default()
+        };
+        // Unlike `Queue`, this lets an auto-delete queue survive a pause or a new definition.
+        let queue = Subscribed::Claim(push.queue.as_deref().unwrap_or_default());
+        session.subscribe(queue, TAG, options).await?;
+        Ok(Self {
+            running: FuturesUnordered::new(),
+            session,
+            inbox,
+            endpoint: Arc::new(Endpoint::new(push, target, &plan.settings.dialer)),
+            pace: Pace::new(push.concurrency, push.rate, clock::now()),
+            credit: 0,
+            waiting: VecDeque::new(),
+            pool: Vec::new(),
+            acks: Vec::new(),
+            returns: Vec::new(),
+            results: Vec::new(),
+            responses: 0,
+            suspects: HashMap::new(),
+            is_gone: false,
+        })
+    }
+
+    /// Sends messages until the subscription ends, or a change requires another session.
+    async fn deliver(&mut self, task: &mut Task, target: &Target) {
+        let mut tick_at = clock::ahead(TICK);
+        let mut timer = pin!(sleep_until(tick_at));
+        while self.inbox.take(&mut self.waiting) && !self.is_gone {
+            let now = clock::now();
+            if now >= tick_at {
+                tick_at = now + TICK;
+                self.pool.retain_mut(|(it, used)| now - *used < IDLE_TIME_MAX && it.is_idle());
+            }
+            self.advance(task, now);
+            let is_busy = !self.running.is_empty()
+                || !self.pool.is_empty()
+                || self.session.outbox().pressure() > 0;
+            let wake_at =
+                is_busy.then_some(tick_at).into_iter().chain(self.pace.wake_at(now)).min();
+            if let Some(wake_at) = wake_at.filter(|at| *at != timer.deadline()) {
+                timer.as_mut().reset(wake_at);
+            }
+            tokio::select! {
+                biased;
+                () = task.changed() => if !self.update(task, target) { return },
+                Some(finished) = self.running.next() => self.collect(task, finished),
+                () = self.inbox.news() => {}
+                () = timer.as_mut(), if wake_at.is_some() => {}
+            }
+        }
+    }
+
+    /// Applies a new plan. Returns false if this session cannot continue under it.
+    fn update(&mut self, task: &mut Task, target: &Target) -> bool {
+        let (old, Plan { push, settings }) = (&self.endpoint.push, &task.plan);
+        let is_same = (&old.queue, &old.url, &old.owner, &old.client_id)
+            == (&push.queue, &push.url, &push.owner, &push.client_id);
+        if !is_same || !task.is_wanted() || task.check().is_err() {
+            return false;
+        }
+        if old != push || !Arc::ptr_eq(&self.endpoint.dialer, &settings.dialer) {
+            self.endpoint = Arc::new(Endpoint::new(push, target, &settings.dialer));
+            self.pace = Pace::new(push.concurrency, push.rate, clock::now());
+            // New connections are checked against the new allowlist.
+            self.pool.clear();
+            task.reporter.active();
+        }
+        true
+    }
+
+    /// Starts the permitted requests, and passes verdicts and the prefetch limit to the broker.
+    fn advance(&mut self, task: &Task, now: Instant) {
+        let slots = self.pace.slots(self.running_count(), now) as usize;
+        if slots > 0 && !self.waiting.is_empty() {
+            let now_ms = task.broker.wall_clock_ms();
+            for _ in 0..slots {
+                let Some(delivery) = self.waiting.pop_front() else { break };
+                self.start(delivery, now, now_ms);
+            }
+        }
+        let (running, prefetch) = (self.running_count(), self.pace.prefetch(now));
+        if prefetch == 0 {
+            self.return_waiting();
+        }
+        let credit = running + self.pace.slots(running, now) + prefetch;
+        // A lower limit must be in place before verdicts free their slots.
+        if std::mem::replace(&mut self.credit, credit) != credit {
+            self.session.set_credit(Some(credit), None);
+        }
+        // While enough messages wait, acks accumulate, so that the next ones are read in one batch.
+        if self.waiting.len() <= prefetch as usize / 2 || !self.returns.is_empty() {
+            self.settle();
+        }
+        let outbox = self.session.outbox();
+        if outbox.pressure() > 0 {
+            // This updates the outbox's count of buffered bytes, which may resume deliveries.
+            outbox.flush();
+        }
+        task.reporter.status.set_load(running, self.pace.window());
+    }
+
+    fn running_count(&self) -> u32 {
+        u32::try_from(self.running.len()).unwrap_or(u32::MAX)
+    }
+
+    fn start(&mut self, delivery: Delivery, started: Instant, now_ms: u64) {
+        let (attempt, endpoint) = (delivery.attempt, Arc::clone(&self.endpoint));
+        // On a new connection, a second loss cannot be blamed on an idle timeout.
+        let is_suspect = self.suspects.contains_key(&attempt.handle.seq);
+        let pooled = std::iter::from_fn(|| self.pool.pop())
+            .find_map(|(mut connection, _)| connection.is_idle().then_some(connection))
+            .filter(|_| !is_suspect);
+        self.pace.started(started);
+        self.running.push(Box::pin(async move {
+            let posted = endpoint.post(pooled, delivery, attempt.handle.seq, now_ms);
+            let (reply, connection) = posted.await;
+            Finished { attempt, started, endpoint, reply, connection }
+        }));
+    }
+
+    /// Handles a request that has ended, and all others that have.
+    fn collect(&mut self, task: &mut Task, first: Finished) {
+        let (now, now_ms) = (clock::now(), task.broker.wall_clock_ms());
+        let mut next = Some(first);
+        while let Some(Finished { attempt, started, endpoint, reply, connection }) = next {
+            let mut delay = Duration::ZERO;
+            if Arc::ptr_eq(&endpoint, &self.endpoint) {
+                self.pool.extend(connection.map(|connection| (connection, now)));
+                delay = self.adapt(task, &reply, now);
+            }
+            self.decide(attempt, &reply, delay);
+            if reply.outcome != Outcome::Stale {
+                task.reporter.status.record(reply.into_response(now_ms, now - started));
+            }
+            next = self.running.next().now_or_never().flatten();
+        }
+    }
+
+    /// Adjusts the pace and the state to a reply. Returns the time until the next probe, if any.
+    fn adapt(&mut self, task: &mut Task, reply: &Reply, now: Instant) -> Duration {
+        match &reply.outcome {
+            Outcome::Delivered | Outcome::Rejected => self.pace.succeeded(),
+            Outcome::Failed => self.pace.failed(),
+            Outcome::Throttled(wait) => {
+                self.pace.throttled(now + *wait);
+                let text =
+                    format!("the endpoint asked the broker to wait for {} s", wait.as_secs());
+                task.reporter.problem(Problem(PushState::Throttled, text));
+            }
+            Outcome::Gone => self.is_gone = true,
+            Outcome::NotConnected(error) => {
+                task.reporter.problem(error.clone().into());
+                return self.pace.unreachable(now);
+            }
+            Outcome::Dropped => {
+                task.reporter.problem(Problem(PushState::Unreachable, reply.text.clone()));
+                return self.pace.unreachable(now);
+            }
+            Outcome::Stale => return Duration::ZERO,
+        }
+        if !self.pace.is_blocked(now) {
+            task.reporter.active();
+        }
+        Duration::ZERO
+    }
+
+    /// Chooses the verdict for a message. A snooze returns it without counting an attempt.
+    fn decide(&mut self, attempt: Attempt, reply: &Reply, probe_delay: Duration) {
+        let (selector, seq) = (Selector::One(attempt.handle), attempt.handle.seq);
+        let nack = || Verdict::NackFor(millis(retry_delay(attempt.number)));
+        if reply.status.is_some() {
+            self.responses += 1;
+            if !self.suspects.is_empty() {
+                self.suspects.remove(&seq);
+            }
+        } else if self.suspects.len() >= SUSPECTS_MAX {
+            self.suspects.clear();
+        }
+        let verdict = match reply.outcome {
+            Outcome::Delivered => return self.acks.push((selector, Verdict::Ack)),
+            Outcome::Rejected => Verdict::Reject,
+            Outcome::Failed => nack(),
+            Outcome::Throttled(_) | Outcome::Gone | Outcome::NotConnected(_) => Verdict::Snooze(0),
+            Outcome::Stale => {
+                self.suspects.insert(seq, None);
+                Verdict::Snooze(0)
+            }
+            // A proxy in front of a stopped server drops every connection, which is an outage. The
+            // message is at fault only if other requests got responses between two of its drops.
+            // It skips the next probe to give them that chance.
+            Outcome::Dropped => match self.suspects.insert(seq, Some(self.responses)) {
+                Some(Some(before)) if before < self.responses => nack(),
+                _ => Verdict::Snooze(millis(probe_delay * 2)),
+            },
+        };
+        let mut verdicts = [(selector, verdict)];
+        self.session.prefer_retry_delay(&mut verdicts);
+        let is_snooze = matches!(verdict, Verdict::Snooze(_));
+        let reason = if is_snooze { String::new() } else { reply.reason() };
+        self.returns.push((selector, verdicts[0].1, reason));
+    }
+
+    /// Returns the messages that have not been sent to the queue.
+    fn return_waiting(&mut self) {
+        let handles = self.waiting.drain(..).map(|it| Selector::One(it.attempt.handle));
+        self.returns.extend(handles.map(|it| (it, Verdict::Snooze(0), String::new())));
+    }
+
+    /// Passes the verdicts to the broker. One fails only if its message is gone or requeued.
+    fn settle(&mut self) {
+        if !self.acks.is_empty() {
+            self.session.settle(&self.acks, &mut self.results);
+            self.acks.clear();
+        }
+        if !self.returns.is_empty() {
+            let returns: Vec<_> = self.returns.iter().map(|(a, b, c)| (*a, *b, &c[..])).collect();
+            self.session.settle_with_reason(&returns, &mut self.results);
+            self.returns.clear();
+        }
+        self.results.clear();
+    }
+
+    fn unsubscribe(&mut self) {
+        // The broker may have ended the subscription already.
+        let _ = self.session.unsubscribe(TAG);
+        self.inbox.take(&mut self.waiting);
+        self.return_waiting();
+        self.settle();
+    }
+
+    /// Waits for the running requests. If the subscription is to continue in a new session, this
+    /// waits only briefly, and the messages of the remaining requests are redelivered.
+    async fn finish(&mut self, task: &mut Task) {
+        let deadline = clock::ahead(HANDOVER_TIME_MAX);
+        while !self.running.is_empty() {
+            task.reporter.status.set_load(self.running_count(), 0);
+            let is_wanted = task.is_wanted();
+            tokio::select! {
+                Some(finished) = self.running.next() => self.collect(task, finished),
+                () = task.changed() => {}
+                () = sleep_until(deadline), if is_wanted => break,
+            }
+            self.unsubscribe();
+        }
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
