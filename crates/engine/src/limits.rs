@@ -71,6 +71,10 @@ pub const PRIORITY_MAX: u8 = u8::MAX;
 pub const PRIORITY_DEFAULT_MAX: u8 = 31;
 /// The most policies of one namespace.
 pub const POLICIES_MAX: usize = 1000;
+/// The most push subscriptions of one namespace.
+pub const PUSHES_PER_NAMESPACE_MAX: usize = 1000;
+/// The most push subscriptions of all namespaces together.
+pub const PUSHES_MAX: usize = 10_000;
 /// The longest pattern of a policy, in bytes.
 pub const POLICY_PATTERN_BYTES_MAX: usize = 4096;
 /// The most labels of one binding.

@@ -35,6 +35,7 @@ pub(crate) fn set(authenticator: &Authenticator, shard: &Shard, access: Access) 
         let unseen = sessions.into_iter().filter(|(session, _)| seen.insert(*session));
         update(shard, &access, unseen, &mut revoked);
         if revoked == before {
+            shard.pushes.notify();
             return revoked;
         }
     }

@@ -163,7 +163,7 @@ impl Session {
 
     /// Appends the records that `admit` returns, and waits until they have been applied. Returns
     /// true if there were any.
-    async fn write<'r>(
+    pub(super) async fn write<'r>(
         &mut self,
         admit: impl Fn(&mut Engine, &mut Effects) -> Result<Vec<Record<'r>>, Refusal>,
     ) -> Result<bool, Refusal> {

@@ -9,10 +9,12 @@ pub(crate) mod connections;
 mod declare;
 mod definition;
 pub(crate) mod explain;
+mod explain_push;
 mod list;
 pub(crate) mod metrics;
 pub(crate) mod overview;
 pub(crate) mod purge;
+mod push;
 pub(crate) mod redrive;
 mod request;
 pub(crate) mod rewind;
@@ -32,6 +34,7 @@ impl Session {
     /// Runs an administrative request and waits until its changes are committed.
     pub async fn admin(&mut self, request: AdminRequest<'_>) -> Result<AdminAnswer, Refused> {
         let internal = self.internal_name(&request);
+        let names_its_quota = matches!(request, AdminRequest::SetPush(..));
         let done = self
             .carry_out(match (request, &internal) {
                 (AdminRequest::Show(_), Some(name)) => AdminRequest::Show(Resource::Queue(name)),
@@ -45,7 +48,10 @@ impl Session {
                 (request, _) => request,
             })
             .await;
-        done.map_err(|refused| self.with_details(refused))
+        done.map_err(|refused| match refused.refusal {
+            Refusal::NamespaceQuota if names_its_quota => refused,
+            _ => self.with_details(refused),
+        })
     }
 
     /// Names the quota or the permission that an error is about. This also reports a denial.
@@ -133,6 +139,12 @@ impl Session {
             | AdminRequest::SetSchedule(..)
             | AdminRequest::RunSchedule(_)
             | AdminRequest::EndSchedule(_)) => return self.carry_out_of_memory(request).await,
+            request @ (AdminRequest::SetPush(..)
+            | AdminRequest::ShowPush(_)
+            | AdminRequest::ListPushes(..)
+            | AdminRequest::TestPush(_)
+            | AdminRequest::RotatePush(_)
+            | AdminRequest::DeletePush(_)) => return Box::pin(self.carry_out_push(request)).await,
             declaration => return self.declare(declaration).await,
         }
         Ok(AdminAnswer::Done)

@@ -6,6 +6,7 @@ use super::overview::{FoundQueue, Overview, SortBy};
 use super::redrive::{Chosen, RedriveRequest};
 use crate::error::Refused;
 use crate::message::destination::Destination;
+use crate::push::{PushChange, PushReport, PushResponse};
 use crate::schedule::ScheduleChange;
 use crate::session::subscriber::subscriber_queue;
 use crate::stats::StatsSnapshot;
@@ -96,6 +97,20 @@ pub enum AdminRequest<'a> {
     PreviewRewind(Resource<'a>, Since),
     /// Moves dead letters back to the queues that dead-lettered them.
     Redrive(RedriveRequest<'a>),
+    /// Creates or changes a push subscription. This requires the configure permission for its name.
+    /// Unless it only pauses or resumes, it also requires the consume permission for the queue, and
+    /// makes the user the owner.
+    SetPush(&'a str, PushChange<'a>),
+    /// Returns the settings and state of a push subscription.
+    ShowPush(&'a str),
+    /// Lists up to the given number of push subscriptions whose names follow the given one.
+    ListPushes(Option<&'a str>, usize),
+    /// Sends a test request to the endpoint of a push subscription.
+    TestPush(&'a str),
+    /// Replaces the secret of a push subscription, and makes the user its owner.
+    RotatePush(&'a str),
+    /// Deletes a push subscription. Its queue keeps its messages.
+    DeletePush(&'a str),
 }
 
 /// Selects the messages of an exchange that a binding routes.
@@ -138,6 +153,12 @@ pub enum AdminAnswer {
     Messages(u64),
     /// The dead letters that a redrive selected, and the ID of its worker if one was started.
     Redriven(Chosen, Option<u32>),
+    /// A push subscription, and whether this request has created it.
+    Push(Box<PushReport>, bool),
+    /// One page of push subscriptions, and the name after which the next page starts.
+    Pushes(Vec<PushReport>, Option<String>),
+    /// The endpoint's response to a test request.
+    PushResponse(PushResponse),
 }
 
 impl Refused {

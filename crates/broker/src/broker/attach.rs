@@ -49,7 +49,7 @@ impl Broker {
         })
     }
 
-    fn attach_as(
+    pub(super) fn attach_as(
         &self,
         namespace: &str,
         principal: &Arc<Principal>,

@@ -73,6 +73,7 @@ pub struct ReplicaHandle {
 /// A broker that is ready to start.
 pub struct Promotion {
     store: Arc<dyn Store>,
+    peers: Arc<dyn Peers>,
     resumed: Resumed,
     options: Options,
 }
@@ -191,7 +192,8 @@ impl Replica {
         let clock = shard.clock.for_leader(clock);
         let store = ReplicatedStore::leader(Arc::clone(shared), proposer, &self.options);
         let resumed = Resumed { engine, replayed, clock, was_clean, log: None, watch };
-        Some(Promotion { store: Arc::new(store), resumed, options: self.options.clone() })
+        let peers = Arc::clone(&shared.peers);
+        Some(Promotion { store: Arc::new(store), peers, resumed, options: self.options.clone() })
     }
 
     /// Returns the hash of a follower's durable state, as [`Broker::ledger_hash`] does.
@@ -280,8 +282,12 @@ impl Promotion {
     /// Starts the broker. Requires a tokio runtime, and blocks until its first records have been
     /// committed, so the replica must be able to apply entries meanwhile.
     pub fn start(self) -> Result<Broker, OpenError> {
-        let Self { store, resumed, options } = self;
-        Broker::resume(&store, resumed, options).inspect_err(|_| drop(store.close()))
+        let Self { store, peers, resumed, options } = self;
+        let broker =
+            Broker::resume(&store, resumed, options).inspect_err(|_| drop(store.close()))?;
+        let check = move |format: u32| peers.check_format(format);
+        let _ = broker.shard().pushes.format_check.set(Box::new(check));
+        Ok(broker)
     }
 }
 

@@ -53,6 +53,12 @@ pub trait Peers: Send + Sync {
 
     /// Returns true if this node or a majority lacks the disk space for more messages.
     fn is_disk_low(&self) -> bool;
+
+    /// Checks that every member can read a storage format. The error names one that cannot, or that
+    /// has not reported its version.
+    fn check_format(&self, _format: u32) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// Replicates the entries of one leadership term.

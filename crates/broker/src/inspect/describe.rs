@@ -168,6 +168,18 @@ fn describe_definition(
             field("namespace", &namespace.0);
             field("deleted-policy", name);
         }
+        // The settings are omitted, because they contain secrets.
+        Definition::Push(namespace, name, push) => {
+            field("namespace", &namespace.0);
+            field("push", name);
+            if let Some(queue) = &push.queue {
+                field("from", queue);
+            }
+        }
+        Definition::PushDeleted(namespace, name) => {
+            field("namespace", &namespace.0);
+            field("deleted-push", name);
+        }
         Definition::Exchange(id, _) => field("exchange", &id.0),
         Definition::Label { binding: (_, exchange, key), .. } => {
             field("exchange", &exchange.0);

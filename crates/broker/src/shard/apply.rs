@@ -99,6 +99,7 @@ impl Shard {
             | Record::ScheduleEnded { namespace, name } => {
                 schedules.extend(Name::new(name.as_bytes()).map(|name| (namespace, name)));
             }
+            Record::Defined(ref definition) if definition.is_push() => self.pushes.notify(),
             _ => {}
         }
     }

@@ -36,7 +36,7 @@ fn allow_policies(who: &Session, is_operator: bool) -> Result<(), Refusal> {
 }
 
 impl Engine {
-    fn session(&self, session: SessionId) -> Result<&Session, Refusal> {
+    pub(super) fn session(&self, session: SessionId) -> Result<&Session, Refusal> {
         self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)
     }
 
@@ -213,7 +213,7 @@ impl Engine {
                 self.apply_policies(*namespace);
             }
             Definition::Exchange(id, _) => self.exchange_changed(*id),
-            Definition::Label { .. } => {}
+            Definition::Label { .. } | Definition::Push(..) | Definition::PushDeleted(..) => {}
         }
     }
 

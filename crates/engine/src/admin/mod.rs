@@ -5,6 +5,7 @@ pub(crate) mod browse;
 pub(crate) mod connections;
 mod definition;
 pub(crate) mod list;
+pub(crate) mod push;
 pub(crate) mod quota;
 #[cfg(test)]
 mod quota_tests;

@@ -1,4 +1,5 @@
-//! Policies, the AMQP options of exchanges, and the labels of bindings, in their stored form.
+//! The stored form of policies, the AMQP options of exchanges, the labels of bindings, and push
+//! subscriptions.
 //!
 //! Records and snapshots use the same encoding, which `docs/internals/storage-format.md` describes.
 
@@ -8,12 +9,15 @@ use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::exchange::{ExchangeExtras, Key, Target};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::setting::policy::{Policy, PolicyValue};
+use crate::setting::push::Push;
 use crate::setting::rule::{ApplyTo, PolicyRule};
 
 const POLICY: u8 = 1;
 const POLICY_DELETED: u8 = 2;
 const EXCHANGE: u8 = 3;
 const LABEL: u8 = 4;
+const PUSH: u8 = 5;
+const PUSH_DELETED: u8 = 6;
 
 /// A change to one of these definitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,9 +37,18 @@ pub enum Definition {
         /// Whether it was added.
         is_added: bool,
     },
+    /// The push subscription with this name was created or replaced.
+    Push(NamespaceId, Name, Push),
+    /// The push subscription with this name was deleted.
+    PushDeleted(NamespaceId, Name),
 }
 
 impl Definition {
+    /// Returns true if it is about a push subscription.
+    pub fn is_push(&self) -> bool {
+        matches!(self, Self::Push(..) | Self::PushDeleted(..))
+    }
+
     /// Appends the stored form.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
@@ -68,6 +81,18 @@ impl Definition {
                 put_bytes(out, key);
                 put_bytes(out, label);
                 out.push((*is_added).into());
+            }
+            Self::Push(namespace, name, push) => {
+                out.push(PUSH);
+                put_u32(out, namespace.0);
+                put_bytes(out, name.as_str().as_bytes());
+                put_optional(out, push.queue.as_ref().map(Name::as_str));
+                put_bytes(out, push.settings.as_bytes());
+            }
+            Self::PushDeleted(namespace, name) => {
+                out.push(PUSH_DELETED);
+                put_u32(out, namespace.0);
+                put_bytes(out, name.as_str().as_bytes());
             }
         }
     }
@@ -108,6 +133,12 @@ impl Definition {
                     is_added: take_flag(input)?,
                 }
             }
+            PUSH => {
+                let (namespace, name) = (NamespaceId(input.u32()?), take_name(input)?);
+                let queue = take_flag(input)?.then(|| take_name(input)).transpose()?;
+                Self::Push(namespace, name, Push { queue, settings: take_text(input)?.into() })
+            }
+            PUSH_DELETED => Self::PushDeleted(NamespaceId(input.u32()?), take_name(input)?),
             _ => return Err(input.bad("unknown definition type")),
         })
     }
@@ -180,6 +211,10 @@ fn take_bytes<'a>(input: &mut Input<'a>) -> Result<&'a [u8], Bad> {
 fn take_text(input: &mut Input<'_>) -> Result<String, Bad> {
     let text = std::str::from_utf8(take_bytes(input)?);
     text.map(str::to_owned).map_err(|_| input.bad("invalid string"))
+}
+
+fn take_name(input: &mut Input<'_>) -> Result<Name, Bad> {
+    Name::new(take_bytes(input)?).map_err(|_| input.bad("invalid name"))
 }
 
 fn take_optional(input: &mut Input<'_>) -> Result<Option<String>, Bad> {

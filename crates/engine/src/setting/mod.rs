@@ -4,6 +4,7 @@ pub(crate) mod definition;
 pub mod options;
 pub mod policies;
 pub mod policy;
+pub(crate) mod push;
 pub(crate) mod rule;
 
 pub(crate) use options::QueueOptions;

@@ -31,6 +31,16 @@ impl DurableState {
             Definition::Label { binding, label, is_added } => {
                 self.bindings.label(binding, label, *is_added)
             }
+            Definition::Push(namespace, name, push) => {
+                let exists = self.namespaces.contains_key(namespace);
+                if exists {
+                    self.pushes.insert((*namespace, name.clone()), push.clone());
+                }
+                exists
+            }
+            Definition::PushDeleted(namespace, name) => {
+                self.pushes.remove(&(*namespace, name.clone())).is_some()
+            }
         }
     }
 
@@ -66,6 +76,9 @@ impl DurableState {
                 is_added: true,
             })
         });
-        policies.chain(exchanges).chain(labels)
+        let pushes = self.pushes.iter().map(|((namespace, name), push)| {
+            Definition::Push(*namespace, name.clone(), push.clone())
+        });
+        policies.chain(exchanges).chain(labels).chain(pushes)
     }
 }

@@ -13,6 +13,7 @@ use crate::exchange::{Exchange, Target, bindable};
 use crate::id::WorkerId;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::record::Record;
+use crate::setting::push::Push;
 use crate::setting::rule::PolicyRules;
 use crate::state::dedup::UsedKeys;
 use crate::state::schedule::Schedule;
@@ -55,6 +56,7 @@ pub(crate) struct DurableState {
     /// Deduplication keys.
     pub(crate) used_keys: UsedKeys,
     pub(crate) schedules: BTreeMap<(NamespaceId, Name), Schedule>,
+    pub(crate) pushes: BTreeMap<(NamespaceId, Name), Push>,
     pub(crate) last_seq: u64,
 }
 
@@ -84,6 +86,7 @@ impl Default for DurableState {
             workers: BTreeMap::new(),
             used_keys: UsedKeys::default(),
             schedules: BTreeMap::new(),
+            pushes: BTreeMap::new(),
             last_seq: 0,
         }
     }

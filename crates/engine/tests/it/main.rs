@@ -13,6 +13,7 @@ mod limits;
 mod log;
 mod looking;
 mod model;
+mod pushes;
 mod roots;
 mod routing;
 mod snapshot;

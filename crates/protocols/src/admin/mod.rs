@@ -7,6 +7,7 @@
 pub(crate) mod input;
 mod list;
 pub(crate) mod object;
+pub(crate) mod push;
 pub(crate) mod settings;
 
 use crate::refusal::Refused;
@@ -121,6 +122,12 @@ fn to_broker(request: &Request) -> Result<AdminRequest<'_>, Refused> {
         }
         Request::RunSchedule { name } => AdminRequest::RunSchedule(name),
         Request::DeleteSchedule { name } => AdminRequest::EndSchedule(name),
+        Request::SetPush(new) => push::set(new)?,
+        Request::ShowPush { name } => AdminRequest::ShowPush(name),
+        Request::ListPushes { after, count } => push::list(after.as_deref(), *count)?,
+        Request::TestPush { name } => AdminRequest::TestPush(name),
+        Request::RotatePush { name } => AdminRequest::RotatePush(name),
+        Request::DeletePush { name } => AdminRequest::DeletePush(name),
         _ => return Err(Refused::about(Refusal::NotSupported, "this admin request")),
     })
 }
@@ -192,6 +199,12 @@ fn answer(session: &Session, answer: AdminAnswer) -> Result<Answer, Refused> {
                 |courant::Finding { sentence, command }| model::Finding { sentence, command };
             Answer::Findings { findings: found.into_iter().map(finding).collect() }
         }
+        AdminAnswer::Push(report, _) => Answer::Push(Box::new(push::object(*report))),
+        AdminAnswer::Pushes(reports, next) => {
+            let items = reports.into_iter().map(push::object).collect();
+            Answer::Pushes(model::Page { items, next })
+        }
+        AdminAnswer::PushResponse(response) => Answer::PushResponse(push::response(response)),
         _ => Answer::Done,
     })
 }

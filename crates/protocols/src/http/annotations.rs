@@ -119,6 +119,12 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "The MIME type of the payload. It requires a payload in the same request.",
     ),
     ("NewSchedule.headers", "The message headers. They require a payload in the same request."),
+    ("NewPush.from", "The queue to consume, as `queue:NAME`. It is omitted for dial-back."),
+    (
+        "NewPush.timeout",
+        "The timeout of a request, from `100ms` to `30m`. A number means seconds. The default is \
+         `30s`.",
+    ),
     ("Moves.messages", "The IDs of the messages to move."),
     (
         "Moves.to",
@@ -177,6 +183,7 @@ fn add_exclusions(schemas: &mut Value) {
     };
     schemas["Said"]["not"] = both("delay", "deliver_at");
     schemas["Verdicts"]["not"] = both("delay", "fallback_delay");
+    schemas["NewPush"]["not"] = both("timeout", "timeout_ms");
     schemas["Start"]["not"] = both("since", "message");
     schemas["NewFork"]["not"] = both("since", "message");
     let message = &mut schemas["NewMessage"];
@@ -208,6 +215,7 @@ fn examples() -> Vec<(&'static str, Value)> {
         ("Redrive", json!({"queue": "orders/dead", "rate": 100, "dry_run": true})),
         ("NewPolicy", json!({"pattern": "^orders", "settings": {"max_length": 1000}})),
         ("NewSchedule", schedule),
+        ("NewPush", json!({"from": "queue:orders", "url": "https://shop.example/hook"})),
         ("Confirmed", json!({"id": ID, "confirm": "committed", "queues": 1})),
         ("Received", received),
         ("Settled", json!({"settled": 1, "refused": []})),

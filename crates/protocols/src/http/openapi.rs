@@ -5,8 +5,8 @@ use super::problem::Problem;
 use super::{annotations, schema};
 use crate::http::problem::Refusals;
 use crate::http::v1::{
-    browse, claim, commit, dead_letters, overview, policies, publish, resources, rewind, schedules,
-    search, sse, websocket,
+    browse, claim, commit, dead_letters, overview, policies, publish, pushes, resources, rewind,
+    schedules, search, sse, websocket,
 };
 use axum::Router;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
@@ -39,6 +39,7 @@ use utoipa_axum::routes;
         (name = "dead letters", description = "Inspect and redrive messages that failed."),
         (name = "policies", description = "Apply settings to queues and exchanges by name."),
         (name = "schedules", description = "Publish messages at recurring times."),
+        (name = "pushes", description = "Deliver the messages of a queue to a webhook."),
         (name = "namespaces", description = "Isolate applications, like AMQP virtual hosts."),
         (name = "overview", description = "Monitor the broker, its clients and its users."),
     ),
@@ -144,6 +145,17 @@ fn replay_and_schedule_routes() -> OpenApiRouter {
         .routes(routes!(commit::commit))
 }
 
+/// Returns the routes for push subscriptions.
+fn push_routes() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(pushes::list_pushes))
+        .routes(routes!(pushes::show_push, pushes::set_push, pushes::delete_push))
+        .routes(routes!(pushes::test_push))
+        .routes(routes!(pushes::rotate_push))
+        .routes(routes!(pushes::pause_push))
+        .routes(routes!(pushes::resume_push))
+}
+
 pub(crate) fn routes() -> Router {
     let (router, mut api) = OpenApiRouter::with_openapi(Api::openapi())
         .routes(routes!(publish::many))
@@ -186,6 +198,7 @@ pub(crate) fn routes() -> Router {
         )
         .merge(monitoring_routes())
         .merge(replay_and_schedule_routes())
+        .merge(push_routes())
         .split_for_parts();
     complete(&mut api);
     let mut json = serde_json::to_value(&api).unwrap_or_default();

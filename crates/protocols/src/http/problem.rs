@@ -178,6 +178,7 @@ fn status(refusal: Refusal) -> StatusCode {
         | Refusal::NoSuchSubscription
         | Refusal::NoSuchNode
         | Refusal::NoSuchSchedule
+        | Refusal::NoSuchPush
         | Refusal::NothingWaiting => StatusCode::NOT_FOUND,
         Refusal::HandshakeTimeout | Refusal::IdleTimeout | Refusal::CommandTimeout => {
             StatusCode::REQUEST_TIMEOUT
@@ -190,9 +191,10 @@ fn status(refusal: Refusal) -> StatusCode {
         Refusal::BadCredentials | Refusal::CredentialsRequired | Refusal::AccessRevoked => {
             StatusCode::UNAUTHORIZED
         }
-        Refusal::NotAllowed | Refusal::ReservedName | Refusal::OriginNotAllowed => {
-            StatusCode::FORBIDDEN
-        }
+        Refusal::NotAllowed
+        | Refusal::ReservedName
+        | Refusal::OriginNotAllowed
+        | Refusal::TargetNotAllowed => StatusCode::FORBIDDEN,
         Refusal::HostNotAllowed => StatusCode::MISDIRECTED_REQUEST,
         Refusal::TlsRequired => StatusCode::UPGRADE_REQUIRED,
         Refusal::LockedOut

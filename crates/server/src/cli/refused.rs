@@ -15,7 +15,7 @@ use crate::shell;
 
 /// The commands that need an object to exist, and for which creating it is a likely fix.
 const DECLARE_HELPS: &[&str] =
-    &["pub", "sub", "get", "bind", "declare", "schedule", "mv", "apply", "import"];
+    &["pub", "sub", "get", "bind", "declare", "schedule", "push", "mv", "apply", "import"];
 
 /// The texts that follow an unquoted name in the broker's messages.
 const AFTER_NAME: &[&str] = &[

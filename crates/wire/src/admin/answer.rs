@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Binding, Consumer, Exchange, Message, Namespace, Ordered, Overview, Policy, Queue, Schedule,
-    Session, Worker, is_default,
+    Binding, Consumer, Exchange, Message, Namespace, Ordered, Overview, Policy, Push, PushResponse,
+    Queue, Schedule, Session, Worker, is_default,
 };
 
 /// The answer to a successful request. More variants may be added in later releases.
@@ -64,6 +64,12 @@ pub enum Answer {
     Policies(Page<Policy>),
     /// A page of messages.
     Messages(Page<Message>),
+    /// A push subscription.
+    Push(Box<Push>),
+    /// A page of push subscriptions.
+    Pushes(Page<Push>),
+    /// An endpoint's response to a test request.
+    PushResponse(PushResponse),
     /// An answer from a newer broker.
     #[serde(other)]
     Unknown,

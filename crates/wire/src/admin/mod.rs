@@ -15,6 +15,7 @@ mod answer;
 mod message;
 mod object;
 mod overview;
+mod push;
 mod request;
 
 pub use crate::ordered::Ordered;
@@ -25,6 +26,7 @@ pub use object::{
     Session, Worker,
 };
 pub use overview::{Disk, Memory, Oldest, Overview, QueueSample, Stuck};
+pub use push::{NewPush, Push, PushResponse};
 pub use request::{
     Collection, ExchangeKind, List, NewExchange, NewPolicy, NewSchedule, Redrive, Request,
 };

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Rule, Settings, is_default};
+use super::{NewPush, Rule, Settings, is_default};
 use crate::envelope::Envelope;
 
 /// An administrative request. More variants may be added in later releases.
@@ -196,6 +196,37 @@ pub enum Request {
         /// Selects the operator policy with this name.
         #[serde(default, skip_serializing_if = "is_default")]
         operator: bool,
+    },
+    /// Creates or changes a push subscription.
+    SetPush(Box<NewPush>),
+    /// Returns the settings and state of a push subscription.
+    ShowPush {
+        /// The name of the subscription.
+        name: String,
+    },
+    /// Returns one page of push subscriptions.
+    ListPushes {
+        /// The `next` value of the previous page.
+        #[serde(default, skip_serializing_if = "is_default")]
+        after: Option<String>,
+        /// The maximum number of items. A page has at most 100.
+        #[serde(default, skip_serializing_if = "is_default")]
+        count: Option<usize>,
+    },
+    /// Sends a test request to the endpoint of a push subscription.
+    TestPush {
+        /// The name of the subscription.
+        name: String,
+    },
+    /// Replaces the signing secret of a push subscription.
+    RotatePush {
+        /// The name of the subscription.
+        name: String,
+    },
+    /// Deletes a push subscription.
+    DeletePush {
+        /// The name of the subscription.
+        name: String,
     },
 }
 

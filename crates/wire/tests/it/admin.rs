@@ -16,6 +16,9 @@ fn requests_are_written_as_they_are_read() {
         r#"{"op":"stats"}"#,
         r#"{"op":"list","what":"messages","of":"queue:q","offset":0}"#,
         r#"{"op":"set_schedule","name":"s","cron":"* * * * *","message":{"payload":"hi"}}"#,
+        r#"{"op":"set_push","name":"p","from":"queue:q","url":"https://a/","headers":{"a":"1"}}"#,
+        r#"{"op":"list_pushes"}"#,
+        r#"{"op":"rotate_push","name":"p"}"#,
     ] {
         let request: Request = serde_json::from_str(json).unwrap();
         assert_eq!(serde_json::to_string(&request).unwrap(), json);

@@ -142,6 +142,7 @@ impl Form {
             Record::QueueDeclared { name, policies, .. } if is_internal(name.as_str()) => {
                 (if policies.is_old() { 2 } else { 3 }, 7)
             }
+            Record::Defined(definition) if definition.is_push() => (VERSION, 9),
             Record::QueueRenamed { .. } | Record::KeyUsed { .. } | Record::Defined(_) => {
                 (VERSION, 7)
             }

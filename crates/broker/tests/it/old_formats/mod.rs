@@ -6,6 +6,7 @@
 mod definitions;
 mod memory;
 mod policies;
+mod pushes;
 
 use crate::client::{Client, Got, texts, until};
 use courant::inspect::Inspection;
@@ -29,7 +30,9 @@ const BULK: usize = 4_200;
 const LEFT: usize = 10;
 
 /// What is in some fixture, beside every kind: a kind with a field, or with a field of this value.
-const FACTS: [&str; 30] = [
+const FACTS: [&str; 32] = [
+    "defined push",
+    "defined deleted-push",
     "settled cause=retained",
     "settled cause=forgotten",
     "queue-declared max_priority",
@@ -277,6 +280,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     policies::write(&broker, "early").await;
     memory::write(&broker, "early").await;
     definitions::write(&broker, "early").await;
+    pushes::write(&broker, "early").await;
     for _ in 0..2 {
         assert!(tokio::task::block_in_place(|| keep_up(&broker)));
     }
@@ -289,6 +293,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     policies::write(&broker, "late").await;
     memory::write(&broker, "late").await;
     definitions::write(&broker, "late").await;
+    pushes::write(&broker, "late").await;
     // Without a close: the next opening says so in a record.
     disk.kill();
     drop(broker);
@@ -354,6 +359,10 @@ async fn check(files: BTreeMap<String, Vec<u8>>) -> BTreeSet<String> {
     if facts.contains("defined") {
         definitions::check(&broker, "early").await;
         definitions::check(&broker, "late").await;
+    }
+    if facts.contains("defined push") {
+        pushes::check(&broker, "early");
+        pushes::check(&broker, "late");
     }
     if facts.contains("rewound") {
         memory::check(&broker, "early").await;

@@ -10,6 +10,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod overview;
 pub(crate) mod policies;
 pub(crate) mod publish;
+pub(crate) mod pushes;
 pub(crate) mod resources;
 pub(crate) mod rewind;
 pub(crate) mod schedules;

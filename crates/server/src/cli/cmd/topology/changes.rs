@@ -1,22 +1,26 @@
 //! Computes the changes that make a broker match a topology file. Exchanges come first, then
-//! queues, bindings and schedules, and deletions last.
+//! queues, bindings, schedules and push subscriptions, and deletions last.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use courant::{POLICIES, Policy, QueuePolicies};
+use courant_wire::admin::Request;
 use courant_wire::limits::LINE_BYTES_MAX;
 use courant_wire::text::{DestinationKind, Line, request};
 use serde_json::{Value, json};
 
 use crate::cli::cmd::policy::{self, PolicyOptions};
+use crate::cli::cmd::push;
 use crate::cli::cmd::topology::file::{Binding, Exchange, Topology};
+use crate::cli::cmd::topology::pushes;
 use crate::cli::cmd::topology::schedules::Change;
 use crate::cli::cmd::topology::there::There;
 use crate::cli::destination::{Escaped, parse_name};
 use crate::cli::folder_report::plural;
+use crate::cli::session::Session;
 use crate::visible::percent_encoded;
 
 /// The value that resets a setting to its default.
@@ -47,6 +51,8 @@ pub(super) enum Step {
     DeleteExchange(String),
     SetSchedule(String, Change),
     DeleteSchedule(String),
+    SetPush(Box<pushes::Change>),
+    DeletePush(String),
 }
 
 impl Plan {
@@ -77,8 +83,22 @@ impl Plan {
         let bindings = wanted.bindings.difference(&there.topology.bindings);
         plan.steps.extend(bindings.cloned().map(Step::Bind));
         plan.set_schedules(&there.topology, wanted)?;
+        plan.set_pushes(&there.topology, wanted)?;
         plan.end(there, wanted, deletes);
         Ok(plan)
+    }
+
+    fn set_pushes(&mut self, there: &Topology, wanted: &Topology) -> anyhow::Result<()> {
+        for (name, push) in wanted.pushes.iter().flatten() {
+            if let Err(why) = parse_name(&Escaped(name).to_string()) {
+                bail!("invalid push subscription name \"{name}\": {why}");
+            }
+            let now = there.pushes.as_ref().and_then(|pushes| pushes.get(name));
+            let change = push.change_from(name, now);
+            let change = change.with_context(|| format!("push subscription {name}"))?;
+            self.steps.extend(change.map(Box::new).map(Step::SetPush));
+        }
+        Ok(())
     }
 
     fn set_schedules(&mut self, there: &Topology, wanted: &Topology) -> anyhow::Result<()> {
@@ -164,8 +184,12 @@ impl Plan {
         let is_unwanted =
             |name: &&String| wanted.schedules.as_ref().is_some_and(|it| !it.contains_key(*name));
         let schedules = now.schedules.iter().flatten().map(|(name, _)| name).filter(is_unwanted);
-        // A schedule is deleted before its destination.
+        let is_omitted =
+            |name: &&String| wanted.pushes.as_ref().is_some_and(|it| !it.contains_key(*name));
+        let pushes = now.pushes.iter().flatten().map(|(name, _)| name).filter(is_omitted);
+        // A schedule or a push subscription is deleted before its queue.
         let steps = schedules.cloned().map(Step::DeleteSchedule);
+        let steps = steps.chain(pushes.cloned().map(Step::DeletePush));
         let steps = steps.chain(bindings.cloned().map(Step::Unbind)).chain(queues).chain(exchanges);
         let policies = now.policies.keys().filter(|key| !wanted.policies.contains_key(key));
         let steps = steps.chain(policies.cloned().map(Step::DeletePolicy));
@@ -214,8 +238,18 @@ fn changes(now: &QueuePolicies, wanted: &QueuePolicies) -> Vec<(&'static str, St
 }
 
 impl Step {
-    /// Writes the command that does it.
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    /// Makes the change.
+    pub(super) async fn run(&self, session: &Session) -> anyhow::Result<()> {
+        let request = match self {
+            Self::SetPush(change) => Request::SetPush(Box::new(change.new.clone())),
+            Self::DeletePush(name) => Request::DeletePush { name: name.clone() },
+            _ => return session.ask(|out| self.write(out)).await,
+        };
+        session.admin(request).await.map(drop)
+    }
+
+    /// Writes the command that does it. The text protocol has none for push subscriptions.
+    fn write(&self, out: &mut Vec<u8>) {
         let queue = DestinationKind::Queue;
         match self {
             Self::SetPolicy((is_operator, name), options) => {
@@ -265,6 +299,7 @@ impl Step {
             Self::DeleteSchedule(name) => {
                 request::delete_line(out, DestinationKind::Schedule, name.as_bytes()).end();
             }
+            Self::SetPush(_) | Self::DeletePush(_) => {}
             Self::Bind(binding) => binding.write(out, b"BIND"),
             Self::Unbind(binding) => binding.write(out, b"UNBIND"),
             Self::DeleteQueue(name, _) => {
@@ -316,6 +351,8 @@ impl fmt::Display for Step {
                 })
             }
             Self::DeleteSchedule(name) => write!(f, "- schedule:{}", Escaped(name)),
+            Self::SetPush(change) => write!(f, "{change}"),
+            Self::DeletePush(name) => write!(f, "- {}", push::word(name)),
             Self::Bind(binding) => write!(f, "+ {binding}"),
             Self::Unbind(binding) => write!(f, "- {binding}"),
             Self::DeleteQueue(name, messages) => {

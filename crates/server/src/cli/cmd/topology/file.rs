@@ -13,13 +13,14 @@ use toml::Value;
 use crate::cli::cmd::policy::PolicyOptions;
 use crate::cli::cmd::set::value_of;
 use crate::cli::cmd::topology::policies;
+use crate::cli::cmd::topology::pushes::{FiledPush, Pushes};
 use crate::cli::cmd::topology::schedules::{FiledSchedule, Schedules};
 use crate::cli::cmd::topology::values::{filed, word};
 use crate::cli::destination::{Destination, Escaped};
 use crate::encoding::with_hint;
 use crate::visible;
 
-/// Queues, exchanges, bindings, policies and schedules.
+/// Queues, exchanges, bindings, policies, schedules and push subscriptions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Topology {
     pub(super) queues: BTreeMap<String, QueuePolicies>,
@@ -29,6 +30,8 @@ pub(super) struct Topology {
     pub(super) policies: BTreeMap<(bool, String), PolicyOptions>,
     /// `None` if the topology does not manage schedules.
     pub(super) schedules: Option<Schedules>,
+    /// `None` if the topology does not manage push subscriptions.
+    pub(super) pushes: Option<Pushes>,
 }
 
 /// How an exchange routes.
@@ -90,6 +93,8 @@ struct File {
     bindings: Vec<FiledBinding>,
     #[serde(skip_serializing_if = "Option::is_none")]
     schedules: Option<BTreeMap<String, FiledSchedule>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pushes: Option<BTreeMap<String, FiledPush>>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -140,6 +145,13 @@ impl Topology {
                 schedules.insert(name, schedule);
             }
         }
+        if let Some(tables) = file.pushes {
+            let pushes = read.pushes.insert(Pushes::new());
+            for (name, table) in tables {
+                let push = table.read().with_context(|| format!("push subscription {name}"))?;
+                pushes.insert(name, push);
+            }
+        }
         Ok(read)
     }
 
@@ -150,6 +162,7 @@ impl Topology {
             && self.bindings.is_empty()
             && self.policies.is_empty()
             && self.schedules.as_ref().is_none_or(Schedules::is_empty)
+            && self.pushes.as_ref().is_none_or(Pushes::is_empty)
     }
 
     /// Returns the text of a file.
@@ -172,6 +185,9 @@ impl Topology {
             bindings: self.bindings.iter().map(Binding::filed).collect(),
             schedules: self.schedules.as_ref().map(|schedules| {
                 schedules.iter().map(|(name, schedule)| (name.clone(), schedule.filed())).collect()
+            }),
+            pushes: self.pushes.as_ref().map(|pushes| {
+                pushes.iter().map(|(name, push)| (name.clone(), push.filed())).collect()
             }),
         };
         let text = toml::to_string(&file).unwrap_or_default();

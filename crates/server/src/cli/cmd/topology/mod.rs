@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::cmd::{COMMON_EXIT_CODES, push};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::failure::sentence;
 use crate::cli::folder_report::{plural, print, print_verbatim, warn};
@@ -18,24 +18,27 @@ use crate::encoding;
 mod changes;
 mod file;
 mod policies;
+mod pushes;
 mod references;
 mod schedules;
 mod there;
 mod values;
 
-use crate::cli::cmd::topology::changes::Plan;
+use crate::cli::cmd::topology::changes::{Plan, Step};
 use crate::cli::cmd::topology::file::Topology;
 use crate::cli::cmd::topology::there::There;
 use crate::shell;
 
 const HELP: &str = "\
-A topology file lists the queues, exchanges, bindings, policies and schedules that
-should exist. A setting that the file omits is reset to its default.
+A topology file lists the queues, exchanges, bindings, policies, schedules and push
+subscriptions that should exist. A setting that the file omits is reset to its
+default, except for the headers of a push subscription.
 
-Objects that are missing from the file are deleted only with --delete, and schedules
-only if the file has a [schedules] table. Auto-delete queues and the dead-letter
-queues that the broker created are changed only if the file names them. Exclusive
-queues, MQTT session queues and exchanges named amq.* are never changed.
+Objects that are missing from the file are deleted only with --delete. Schedules and
+push subscriptions are deleted only if the file has a [schedules] or [pushes] table.
+Auto-delete queues and the dead-letter queues that the broker created are changed
+only if the file names them. Exclusive queues, MQTT session queues and exchanges
+named amq.* are never changed.
 
   [queues.orders]
   max_length = 100000
@@ -58,13 +61,17 @@ queues, MQTT session queues and exchanges named amq.* are never changed.
   to = \"orders\"
   body = \"reconcile\"
 
+  [pushes.billing]
+  from = \"orders\"
+  url = \"https://pay.example/hook\"
+
 Examples:
   courant export > topology.toml
   courant plan topology.toml
   courant apply topology.toml
 ";
 
-/// Print the queues, exchanges, bindings, policies and schedules as a topology file
+/// Print the queues, exchanges, bindings and other definitions as a topology file
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Export {
@@ -135,6 +142,14 @@ impl Export {
             }
             Err(error) => return Err(error),
         }
+        let pushes = pushes::read_all(&session).await?;
+        for (name, _) in pushes.iter().filter(|(_, push)| !push.header_names().is_empty()) {
+            warn(&format!(
+                "the headers of push subscription \"{name}\" are not exported, because the broker \
+                 never reveals their values"
+            ));
+        }
+        topology.pushes = Some(pushes).filter(|pushes| !pushes.is_empty());
         print_verbatim(&topology.toml())
     }
 }
@@ -176,7 +191,7 @@ impl Apply {
             );
         }
         for (done, step) in plan.steps.iter().enumerate() {
-            if let Err(error) = session.ask(|out| step.write(out)).await {
+            if let Err(error) = step.run(&session).await {
                 bail!(
                     "this change failed: {step}\n{}\n\
                      Changes made: {done}. Not made: {}. Nothing was rolled back",
@@ -186,6 +201,18 @@ impl Apply {
             }
             if !self.wanted.json {
                 print(&format!("{step}\n"))?;
+            }
+            if let Step::SetPush(change) = step
+                && change.is_new
+                && change.new.from.is_some()
+            {
+                // The output of this command often ends up in the log of a deployment.
+                warn(&format!(
+                    "the secret of the new webhook is not printed. To get one, run: courant push \
+                     rotate {}{}",
+                    shell::word(&push::word(&change.new.name)),
+                    session.flags
+                ));
             }
         }
         if self.wanted.json {
@@ -226,6 +253,10 @@ impl Wanted {
         if wanted.schedules.is_some() {
             let read = schedules::read_all(session).await.context("cannot read the schedules")?;
             there.topology.schedules = Some(read.0);
+        }
+        if wanted.pushes.is_some() {
+            let read = pushes::read_all(session).await;
+            there.topology.pushes = Some(read.context("cannot read the push subscriptions")?);
         }
         let plan = Plan::new(&there, &wanted, self.delete)?;
         references::check(session, &there.topology, &wanted, &plan).await?;

@@ -1,4 +1,5 @@
-//! Checks that the objects that bindings, schedules and exchanges refer to exist after a plan.
+//! Checks that the objects that bindings, schedules, push subscriptions and exchanges refer to
+//! exist after a plan.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +9,7 @@ use courant_wire::text::DestinationKind;
 
 use crate::cli::cmd::topology::changes::{Plan, Step};
 use crate::cli::cmd::topology::file::Topology;
+use crate::cli::cmd::topology::pushes::{self, Push};
 use crate::cli::cmd::topology::there::{all, is_own};
 use crate::cli::folder_report::warn;
 use crate::cli::refused::Refused;
@@ -29,6 +31,11 @@ impl Reference {
         Some(Self { from, is_queue: kind == "queue", name: name.to_owned() })
     }
 
+    fn of_push((name, push): (&String, &Push)) -> Option<Self> {
+        let queue = push.from.as_deref()?.strip_prefix("queue:")?.to_owned();
+        Some(Self { from: format!("push subscription \"{name}\""), is_queue: true, name: queue })
+    }
+
     fn all_in(topology: &Topology) -> BTreeSet<Self> {
         let mut all = BTreeSet::new();
         let mut add = |from: &str, is_queue, name: &str| {
@@ -46,6 +53,7 @@ impl Reference {
         }
         let schedules = topology.schedules.iter().flatten();
         all.extend(schedules.filter_map(|(name, schedule)| Self::of_schedule(name, &schedule.to)));
+        all.extend(topology.pushes.iter().flatten().filter_map(Self::of_push));
         all
     }
 
@@ -91,6 +99,11 @@ pub(super) async fn check(
             needed.extend(reference());
             existing.extend(reference());
         }
+    }
+    if wanted.pushes.is_none() && !deleted.is_empty() {
+        let kept = pushes::read_all(session).await?;
+        needed.extend(kept.iter().filter_map(Reference::of_push));
+        existing.extend(kept.iter().filter_map(Reference::of_push));
     }
     for reference in needed.iter().filter(|it| !it.is_in(wanted)) {
         let (name, needs) = (reference.name.as_str(), reference.describe());

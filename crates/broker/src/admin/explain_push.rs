@@ -1,0 +1,92 @@
+//! The findings of `explain` about the push subscriptions of a queue.
+
+use std::fmt::Write as _;
+
+use courant_engine::ListedPush;
+
+use crate::admin::explain::Finding;
+use crate::push::{PushOutcome, PushReport, PushResponse, PushState};
+use crate::session::Session;
+
+/// The most subscriptions that one explanation describes.
+const EXPLAINED_MAX: usize = 10;
+
+impl Session {
+    /// Describes the push subscriptions of a queue that this session may see.
+    pub(super) fn explain_pushes(&self, queue: &str) -> Vec<Finding> {
+        let is_of_queue =
+            |it: &ListedPush| it.push.queue.as_ref().is_some_and(|name| name.as_str() == queue);
+        let listed = self.listed_pushes(None, EXPLAINED_MAX, is_of_queue).unwrap_or_default();
+        let now_ms = self.shard.clock.wall_ms();
+        let mut findings = Vec::new();
+        for push in listed.iter().filter_map(|it| self.push_report(it)) {
+            let place = self.typed("push", &push.name);
+            findings.push(of_state(&push, &place));
+            findings.extend(of_responses(&push, &place, now_ms));
+        }
+        findings
+    }
+}
+
+fn of_state(push: &PushReport, place: &str) -> Finding {
+    let owner = push.owner.as_deref().unwrap_or_default();
+    let (state, verb) = match push.state {
+        PushState::Active => {
+            let (used, limit) = (push.in_flight, push.current_concurrency);
+            (format!("is active, and uses {used} of {limit} concurrent requests"), "")
+        }
+        PushState::Starting => ("is starting".to_owned(), ""),
+        PushState::Paused => ("is paused".to_owned(), "resume"),
+        PushState::Throttled => ("is waiting, as its endpoint asked it to".to_owned(), "show"),
+        PushState::Unreachable => ("cannot connect to its endpoint".to_owned(), "test"),
+        PushState::Denied => ("has a URL that push.allow does not permit".to_owned(), "show"),
+        PushState::Unauthorized => (format!("is stopped, because {owner:?} lost access"), "set"),
+        PushState::NoQueue => ("is waiting for its queue".to_owned(), "show"),
+        PushState::Stopped => ("is stopped, because this broker runs no sender".to_owned(), ""),
+    };
+    let mut sentence = format!("The push subscription {:?} {state}.", push.name);
+    if let Some(problem) = &push.problem {
+        let _ = write!(sentence, " Detail: {}.", problem.trim_end_matches('.'));
+    }
+    let command =
+        if verb.is_empty() { String::new() } else { format!("courant push {verb} {place}") };
+    Finding { sentence, command }
+}
+
+/// Summarizes the latest responses, and quotes the latest failure among them.
+fn of_responses(push: &PushReport, place: &str, now_ms: u64) -> Option<Finding> {
+    let latest = push.responses.first()?;
+    let is_failure = |it: &&PushResponse| it.outcome != PushOutcome::Delivered;
+    let (name, count) = (&push.name, push.responses.len());
+    let Some(failure) = push.responses.iter().find(is_failure) else {
+        let sentence = format!("The latest request of {name:?} {}", describe(latest, now_ms));
+        return Some(Finding { sentence, command: String::new() });
+    };
+    let failures = push.responses.iter().filter(is_failure).count();
+    let subject = if count == 1 {
+        format!("The only request of {name:?} so far")
+    } else {
+        format!("Of the latest {count} requests of {name:?}, {failures} failed. The last failure")
+    };
+    let sentence = format!("{subject} {}", describe(failure, now_ms));
+    Some(Finding { sentence, command: format!("courant push show {place}") })
+}
+
+/// Completes a sentence about a request. The text is quoted, because it is the endpoint's.
+fn describe(response: &PushResponse, now_ms: u64) -> String {
+    let result = match response.status {
+        Some(status) => format!("got the status {status}"),
+        None => "got no response".to_owned(),
+    };
+    let seconds = now_ms.saturating_sub(response.at_ms) / 1000;
+    let ago = match seconds {
+        0..=1 => "just now".to_owned(),
+        2..=119 => format!("{seconds} seconds ago"),
+        120..=7199 => format!("{} minutes ago", seconds / 60),
+        _ => format!("{} hours ago", seconds / 3600),
+    };
+    match response.text.as_str() {
+        "" => format!("{result} {ago}."),
+        text => format!("{result} {ago}, with the text {text:?}."),
+    }
+}

@@ -1,0 +1,148 @@
+//! Admits and lists push subscriptions.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::access::Operation;
+use crate::admin::topology::valid;
+use crate::engine::Engine;
+use crate::id::SessionId;
+use crate::limits::{PUSHES_MAX, PUSHES_PER_NAMESPACE_MAX};
+use crate::name::{Name, NamespaceId};
+use crate::record::Record;
+use crate::refusal::Refusal;
+use crate::setting::definition::Definition;
+use crate::setting::push::Push;
+use crate::state::session::check_name;
+
+/// A push subscription that a session may see.
+#[derive(Debug, Clone)]
+pub struct ListedPush {
+    /// The name of its namespace.
+    pub namespace: Name,
+    /// Its name.
+    pub name: Name,
+    /// Its stored definition.
+    pub push: Push,
+    /// Whether the session may see the endpoint's responses, which can quote messages.
+    pub may_read_responses: bool,
+}
+
+impl Engine {
+    /// Checks the permissions to configure a push subscription and, if `queue` is given, to consume
+    /// that queue. Returns the session's namespace.
+    pub fn may_set_push(
+        &self,
+        session: SessionId,
+        name: &str,
+        queue: Option<&str>,
+    ) -> Result<NamespaceId, Refusal> {
+        let who = self.session(session)?;
+        who.allow(Operation::Configure, name)?;
+        check_name(name)?;
+        match queue {
+            Some(queue) if !who.may(Operation::Consume, queue) => {
+                Err(who.deny(Operation::Consume, "queue", Some(queue)))
+            }
+            _ => Ok(who.namespace),
+        }
+    }
+
+    /// Checks that a queue exists and is not exclusive, so that a push subscription can consume it.
+    pub fn check_push_queue(&self, namespace: NamespaceId, name: &str) -> Result<(), Refusal> {
+        let queue = self.find_queue(namespace, name).and_then(|id| self.queues.get(id));
+        match queue.ok_or(Refusal::NoSuchQueue)?.owner {
+            Some(_) => Err(Refusal::QueueExclusive),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the record that creates or replaces a push subscription. A session that `keeps` the
+    /// owner and the target of an existing one needs no permission for its queue.
+    pub fn admit_push(
+        &self,
+        session: SessionId,
+        (name, push): (&str, &Push),
+        keeps: bool,
+    ) -> Result<Record<'static>, Refusal> {
+        let queue = push.queue.as_ref().filter(|_| !keeps).map(Name::as_str);
+        let key = (self.may_set_push(session, name, queue)?, valid(name)?);
+        match self.durable.pushes.get(&key) {
+            Some(there) if !keeps || there.queue == push.queue => {}
+            None if !keeps => {
+                if self.durable.pushes.len() >= PUSHES_MAX
+                    || self.pushes_in(key.0, None).count() >= PUSHES_PER_NAMESPACE_MAX
+                {
+                    return Err(Refusal::NamespaceQuota);
+                }
+            }
+            _ => return Err(Refusal::NoSuchPush),
+        }
+        Ok(Record::Defined(Arc::new(Definition::Push(key.0, key.1, push.clone()))))
+    }
+
+    /// Returns the record that deletes a push subscription.
+    pub fn admit_push_deletion(
+        &self,
+        session: SessionId,
+        name: &str,
+    ) -> Result<Record<'static>, Refusal> {
+        let key = (self.may_set_push(session, name, None)?, valid(name)?);
+        self.durable.pushes.get(&key).ok_or(Refusal::NoSuchPush)?;
+        Ok(Record::Defined(Arc::new(Definition::PushDeleted(key.0, key.1))))
+    }
+
+    /// Returns a push subscription that the session may inspect or configure.
+    pub fn push(&self, session: SessionId, name: &str) -> Result<ListedPush, Refusal> {
+        let who = self.session(session)?;
+        who.allow_one([Operation::Inspect, Operation::Configure], name)?;
+        let key = (who.namespace, valid(name)?);
+        let push = self.durable.pushes.get(&key).ok_or(Refusal::NoSuchPush)?;
+        self.listed_push(session, &key.1, push).ok_or(Refusal::NoSuchPush)
+    }
+
+    /// Lists, by name, the push subscriptions after `after` that the session may inspect or
+    /// configure.
+    pub fn list_pushes(
+        &self,
+        session: SessionId,
+        after: Option<&str>,
+    ) -> Result<impl Iterator<Item = ListedPush> + use<'_>, Refusal> {
+        let after = after.and_then(|name| valid(name).ok());
+        let all = self.pushes_in(self.session(session)?.namespace, after);
+        Ok(all.filter_map(move |(name, push)| self.listed_push(session, name, push)))
+    }
+
+    /// Returns the push subscriptions of all namespaces, each with the name of its namespace and
+    /// its own. This checks no permission.
+    pub fn pushes(&self) -> impl Iterator<Item = (Name, Name, Push)> {
+        self.durable.pushes.iter().filter_map(|((namespace, name), push)| {
+            Some((self.namespace_name(*namespace)?, name.clone(), push.clone()))
+        })
+    }
+
+    fn pushes_in(
+        &self,
+        namespace: NamespaceId,
+        after: Option<Name>,
+    ) -> impl Iterator<Item = (&Name, &Push)> {
+        // A space is the lowest name.
+        let first = match after {
+            Some(after) => Bound::Excluded((namespace, after)),
+            None => valid(" ").map_or(Bound::Unbounded, |it| Bound::Included((namespace, it))),
+        };
+        let all = self.durable.pushes.range((first, Bound::Unbounded));
+        all.take_while(move |((of, _), _)| *of == namespace).map(|((_, name), push)| (name, push))
+    }
+
+    fn listed_push(&self, session: SessionId, name: &Name, push: &Push) -> Option<ListedPush> {
+        let who = self.session(session).ok()?;
+        let may = |operation, name: &Name| who.may(operation, name.as_str());
+        (may(Operation::Inspect, name) || may(Operation::Configure, name)).then(|| ListedPush {
+            namespace: who.namespace_name.clone(),
+            name: name.clone(),
+            push: push.clone(),
+            may_read_responses: push.queue.as_ref().is_none_or(|it| may(Operation::Consume, it)),
+        })
+    }
+}

@@ -1,0 +1,105 @@
+//! Formats push subscriptions for people.
+
+use std::time::Duration;
+
+use courant_wire::admin::{Push, PushResponse};
+
+use crate::cli::destination::Escaped;
+use crate::cli::moment::moment_text;
+use crate::cli::table::{Align, Table, terminal_width};
+use crate::quantity::time_text;
+
+/// Returns a table with a row for each subscription.
+pub(super) fn list(pushes: &[Push]) -> String {
+    if pushes.is_empty() {
+        return "no push subscriptions\n".to_owned();
+    }
+    let columns = [
+        ("Push", Align::Left),
+        ("State", Align::Left),
+        ("From", Align::Left),
+        ("Delivered", Align::Right),
+        ("Failed", Align::Right),
+        ("Latest response", Align::Left),
+        ("Owner", Align::Left),
+        ("URL", Align::Left),
+    ];
+    let row = |push: &Push| {
+        let delivered = push.counts.get("delivered").copied().unwrap_or(0);
+        let requests: u64 = push.counts.iter().map(|(_, count)| count).sum();
+        [
+            Escaped(&push.name).to_string(),
+            push.state.clone(),
+            source(push),
+            delivered.to_string(),
+            requests.saturating_sub(delivered).to_string(),
+            push.responses.first().map(result).unwrap_or_default(),
+            push.owner.clone().unwrap_or_default(),
+            push.url.clone(),
+        ]
+    };
+    let (mut table, mut text) = (Table::new(columns).fitted(terminal_width()), String::new());
+    table.write(&mut text, &pushes.iter().map(row).collect::<Vec<_>>());
+    text + &table.footer()
+}
+
+/// Returns the options, the state and the latest responses of a subscription.
+pub(super) fn details(push: &Push) -> String {
+    let counts = push.counts.iter().filter(|(_, count)| **count > 0);
+    let counts: Vec<_> = counts.map(|(outcome, count)| format!("{count} {outcome}")).collect();
+    let load = format!("{}, with a current limit of {}", push.in_flight, push.current_concurrency);
+    let of_webhook = |text: String| push.from.as_ref().map(|_| text);
+    let failure = |it: &PushResponse| format!("{} {}", moment_text(it.at), response(it));
+    let fields = [
+        ("Push", Some(Escaped(&push.name).to_string())),
+        ("From", Some(source(push))),
+        ("URL", Some(push.url.clone())),
+        ("State", Some(push.state.clone())),
+        ("Problem", push.problem.clone()),
+        ("Owner", push.owner.clone()),
+        ("Concurrency", of_webhook(push.concurrency.to_string())),
+        ("In flight", of_webhook(load)),
+        ("Timeout", Some(time_text(Duration::from_millis(push.timeout_ms)))),
+        ("Rate", push.rate.map(|rate| format!("{rate} per second"))),
+        ("Headers", Some(push.headers.join(", "))),
+        ("Secret rotated", push.rotated.map(moment_text)),
+        ("Requests", Some(counts.join(", "))),
+        ("Last failure", push.last_failure.as_ref().map(failure)),
+    ];
+    let rows = fields.into_iter().filter_map(|(title, value)| {
+        Some([title.to_owned(), value.filter(|value| !value.is_empty())?])
+    });
+    let mut text = String::new();
+    Table::plain(&[Align::Left; 2]).write(&mut text, &rows.collect::<Vec<_>>());
+    if !push.responses.is_empty() {
+        let columns = [
+            ("Time", Align::Left),
+            ("Response", Align::Left),
+            ("Duration", Align::Right),
+            ("Text", Align::Left),
+        ];
+        let rows = push.responses.iter().map(|it| {
+            [moment_text(it.at), result(it), format!("{} ms", it.duration_ms), it.text.clone()]
+        });
+        text.push('\n');
+        Table::new(columns).write(&mut text, &rows.collect::<Vec<_>>());
+    }
+    text
+}
+
+/// Describes a response on one line. The text is quoted, because it is the endpoint's.
+pub(super) fn response(response: &PushResponse) -> String {
+    let line = format!("{} after {} ms", result(response), response.duration_ms);
+    if response.text.is_empty() { line } else { format!("{line}: {:?}", response.text) }
+}
+
+fn result(response: &PushResponse) -> String {
+    match response.status {
+        Some(status) => format!("{} ({status})", response.outcome),
+        None => response.outcome.clone(),
+    }
+}
+
+fn source(push: &Push) -> String {
+    push.from.as_deref().map_or_else(|| "dial-back".to_owned(), |from| Escaped(from).to_string())
+}

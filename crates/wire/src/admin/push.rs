@@ -1,0 +1,136 @@
+//! Push subscriptions. No `Debug` output here contains a secret or the value of a header.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Ordered, is_default};
+
+/// The definition of a push subscription. Omitted fields keep their values. A new subscription
+/// requires `url`, and a new webhook also `from`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewPush {
+    /// The name of the subscription.
+    pub name: String,
+    /// The queue to consume, as `queue:NAME`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub from: Option<String>,
+    /// The `https://` or `http://` URL of a webhook, or `tcp://HOST:PORT` for dial-back.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub url: Option<String>,
+    /// The maximum number of concurrent requests.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub concurrency: Option<u32>,
+    /// The timeout of a request, in milliseconds.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub timeout_ms: Option<u64>,
+    /// The maximum number of requests per second, or 0 for no limit.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rate: Option<u32>,
+    /// Replaces all custom headers.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub headers: Option<BTreeMap<String, String>>,
+    /// A paused subscription sends nothing.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub paused: Option<bool>,
+}
+
+impl NewPush {
+    /// Returns a definition that has only a name.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..Self::default() }
+    }
+}
+
+impl fmt::Debug for NewPush {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NewPush")
+            .field("name", &self.name)
+            .field("from", &self.from)
+            .field("paused", &self.paused)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A push subscription, with its state.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Push {
+    /// The name of the subscription.
+    pub name: String,
+    /// The queue that it consumes, as `queue:NAME`. It is absent for dial-back.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub from: Option<String>,
+    /// The URL of the endpoint.
+    pub url: String,
+    /// The maximum number of concurrent requests.
+    pub concurrency: u32,
+    /// The timeout of a request, in milliseconds.
+    pub timeout_ms: u64,
+    /// The maximum number of requests per second.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rate: Option<u32>,
+    /// The names of the custom headers, in lowercase. Their values are never returned.
+    pub headers: Vec<String>,
+    /// Whether the subscription is paused.
+    pub paused: bool,
+    /// The user whose permissions it runs with. It is absent if the subscription runs unrestricted.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub owner: Option<String>,
+    /// `starting`, `active`, `paused`, `throttled`, `unreachable`, `denied`, `unauthorized`,
+    /// `no_queue` or `stopped`.
+    pub state: String,
+    /// The cause of that state, and its fix.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub problem: Option<String>,
+    /// The number of requests that are waiting for a response.
+    pub in_flight: u32,
+    /// The current adaptive limit on the requests in flight.
+    pub current_concurrency: u32,
+    /// The number of requests by outcome, since the broker started.
+    pub counts: Ordered<u64>,
+    /// The latest responses, newest first.
+    pub responses: Vec<PushResponse>,
+    /// The latest response that was not a success.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub last_failure: Option<PushResponse>,
+    /// The time at which the secret was last rotated, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rotated: Option<u64>,
+    /// The signing secret. Only the request that creates a webhook or rotates its secret gets it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub secret: Option<String>,
+}
+
+impl fmt::Debug for Push {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Push")
+            .field("name", &self.name)
+            .field("from", &self.from)
+            .field("owner", &self.owner)
+            .field("state", &self.state)
+            .field("problem", &self.problem)
+            .field("counts", &self.counts)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A response of an endpoint, or the failure to get one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PushResponse {
+    /// The time of the response, in Unix milliseconds.
+    pub at: u64,
+    /// `delivered`, `failed`, `rejected`, `throttled`, `gone` or `unreachable`.
+    pub outcome: String,
+    /// The HTTP status, if a response arrived.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub status: Option<u16>,
+    /// The duration of the request, in milliseconds.
+    pub duration_ms: u64,
+    /// The start of the body, or a description of the failure. This is untrusted text.
+    pub text: String,
+}
