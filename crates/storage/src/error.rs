@@ -69,6 +69,14 @@ pub enum Poison {
     /// A replicated store can no longer reach a majority, or another node has become the leader.
     #[error("this node is no longer the cluster's leader")]
     Deposed,
+    /// The database was taken over, was unavailable for too long, or rejected a write.
+    #[error("cannot use the database {name}: {reason}")]
+    Database {
+        /// The database's URL without its secrets.
+        name: Arc<str>,
+        /// The cause, and a fix if one is known.
+        reason: Arc<str>,
+    },
 }
 
 impl Poison {
@@ -222,6 +230,18 @@ pub enum OpenError {
          directory"
     )]
     Locked,
+    /// A running broker owns the database.
+    #[error(
+        "the database is in use by another broker. Stop that broker first. To run a second broker \
+         as a standby, set storage.standby = true"
+    )]
+    DatabaseInUse,
+    /// The database is unreachable, misconfigured or corrupt, or a newer version wrote it.
+    #[error("{reason}")]
+    Database {
+        /// The cause, and a fix if one is known.
+        reason: String,
+    },
     /// A newer version wrote it.
     #[error(
         "the data directory has format {found}, but this version supports formats up to {known}. \

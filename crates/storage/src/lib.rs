@@ -8,7 +8,7 @@
 //!
 //! To read the source, start with [`store`] (the contract), `frame`, [`batch`], [`kind`],
 //! [`limits`] and [`disk`]. Then read [`wal`], beginning with `wal/segment.rs`. The on-disk format
-//! is specified in `docs/internals/storage-format.md`.
+//! is specified in `docs/internals/storage-format.md`. [`tables`] keeps the WAL in a database.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation)]
 #![cfg_attr(test, allow(clippy::indexing_slicing, clippy::cast_possible_truncation))]
@@ -35,6 +35,7 @@ pub mod store;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::cast_possible_truncation, reason = "test machinery: small numbers from dice")]
 pub mod suite;
+pub mod tables;
 mod tail;
 pub mod wal;
 

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::batch::{Batch, OpenBatch};
+use crate::clock_file::ClockReading;
 use crate::disk::Space;
 use crate::error::{AppendError, CloseError, KeepError, Poison, ReadError, ScanError, StartError};
 use crate::frame::{Frame, LaneId, Offset, Seq};
@@ -58,6 +59,8 @@ pub struct Reclaimed {
     pub used_bytes: u64,
     /// There is more to be given back: call again.
     pub more: bool,
+    /// The database could not remove a segment yet, for example during a dump. Call again later.
+    pub is_postponed: bool,
 }
 
 /// What [`Store::scrub`] read.
@@ -200,6 +203,10 @@ pub trait Store: Send + Sync {
     /// refused. Calling it again does nothing.
     fn close(&self) -> Result<(), CloseError>;
 
+    /// Announces that [`Store::close`] follows. Calls that are waiting for an unavailable database
+    /// then give up early, so that the caller can join its threads.
+    fn begin_close(&self) {}
+
     /// Stops the log without sealing it, because the caller has panicked. Later appends fail, and
     /// the next recovery reports an unclean shutdown.
     fn abandon(&self) {}
@@ -249,5 +256,26 @@ pub trait Store: Send + Sync {
     /// How much room the volume below has; `None` if nobody knows. A system call.
     fn space(&self) -> Option<Space> {
         None
+    }
+
+    /// Returns the name of the database, without secrets, if the store is in one.
+    fn database(&self) -> Option<&str> {
+        None
+    }
+
+    /// Describes the current outage of the database, or the failure that has stopped the store.
+    fn problem(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns the last reading that was passed to [`Store::keep_clock`]. A data directory has its
+    /// own file for this, which [`ClockReading::read`] reads.
+    fn clock(&self) -> Option<ClockReading> {
+        None
+    }
+
+    /// Stores a reading of the clocks durably. Blocks on I/O.
+    fn keep_clock(&self, _reading: &ClockReading) -> Result<(), KeepError> {
+        Ok(())
     }
 }

@@ -245,6 +245,11 @@ impl Check {
         self.layout.segments.iter().map(|listed| listed.file_bytes).sum()
     }
 
+    /// Returns the storage format of the directory.
+    pub fn version(&self) -> u32 {
+        self.layout.manifest.version
+    }
+
     /// Reads everything and passes the frames to `witness`.
     pub fn run(&mut self, witness: &mut dyn Witness) -> Result<Checked, CheckError> {
         let (checked, indexes) = Walk::new(&self.layout, witness).run_from(0)?;

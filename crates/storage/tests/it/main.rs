@@ -12,3 +12,4 @@ mod power;
 mod reclaim;
 mod rot;
 mod suite;
+mod tables;

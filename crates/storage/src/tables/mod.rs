@@ -1,0 +1,130 @@
+//! The write-ahead log (WAL) in a database: [`TableStore`] on any implementation of [`Tables`].
+//!
+//! - [`contract`] defines what a database has to provide.
+//! - Formats: `block` (frames in rows), `index` (the position of frames in a segment) and `state`
+//!   (the list of segments, the origins, the clock and the flags).
+//! - Ownership: `claim` (waiting for the lease) and `link` (renewal, retries and fencing).
+//! - Work: `catalog` (the segments), `writer`, `reader` and `reclaim`.
+//!
+//! The format is specified in `docs/internals/storage-format.md`.
+
+mod block;
+mod catalog;
+mod claim;
+pub mod contract;
+#[cfg(any(test, feature = "testing"))]
+pub mod double;
+mod index;
+mod link;
+mod reader;
+mod reclaim;
+mod state;
+mod store;
+#[cfg(any(test, feature = "testing"))]
+pub mod suite;
+mod writer;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::limits;
+
+pub use claim::Waiting;
+pub use contract::{BLOB_BYTES_MAX, NUMBER_MAX, Owner, Row, Tables, TablesError};
+pub use store::TableStore;
+
+/// The default of [`TableOptions::outage_max`].
+pub const OUTAGE_MAX: Duration = Duration::from_secs(30);
+
+/// The default of [`TableOptions::lease`].
+const LEASE: Duration = Duration::from_secs(10);
+
+/// The options of a [`TableStore`].
+#[derive(Debug, Clone)]
+pub struct TableOptions {
+    /// Whether missing tables are created.
+    pub migrate: bool,
+    /// Whether to wait for a running owner to stop, instead of failing.
+    pub standby: bool,
+    /// How long a failed call is retried before the store stops.
+    pub outage_max: Duration,
+    /// The time without a renewal after which an owner is replaced. The owner renews ten times in
+    /// this period. All users of a database must agree on it, so only tests change it.
+    pub lease: Duration,
+    /// The size of a segment in a large store. A small store uses an eighth of it.
+    pub segment_bytes: u64,
+    /// The limit on uncommitted bytes, above which appends are rejected.
+    pub in_flight_bytes_max: usize,
+    /// The memory for the most recent batches. Rows that were read take up to half as much again.
+    pub cache_bytes_max: usize,
+}
+
+impl Default for TableOptions {
+    fn default() -> TableOptions {
+        TableOptions {
+            migrate: true,
+            standby: false,
+            outage_max: OUTAGE_MAX,
+            lease: LEASE,
+            segment_bytes: limits::SEGMENT_BYTES,
+            in_flight_bytes_max: limits::IN_FLIGHT_BYTES_MAX,
+            cache_bytes_max: limits::CACHE_BYTES_MAX,
+        }
+    }
+}
+
+impl TableOptions {
+    /// Returns the interval between renewals of the lease.
+    fn renewal(&self) -> Duration {
+        self.lease / 10
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Reads little-endian integers from the front of a slice.
+struct Fields<'a>(&'a [u8]);
+
+impl<'a> Fields<'a> {
+    fn bytes(&mut self, len: usize) -> Option<&'a [u8]> {
+        let (taken, rest) = self.0.split_at_checked(len)?;
+        self.0 = rest;
+        Some(taken)
+    }
+
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.bytes(N)?.try_into().ok()
+    }
+
+    fn u8(&mut self) -> Option<u8> {
+        self.array().map(u8::from_le_bytes)
+    }
+
+    fn u16(&mut self) -> Option<u16> {
+        self.array().map(u16::from_le_bytes)
+    }
+
+    fn u32(&mut self) -> Option<u32> {
+        self.array().map(u32::from_le_bytes)
+    }
+
+    fn u64(&mut self) -> Option<u64> {
+        self.array().map(u64::from_le_bytes)
+    }
+
+    /// Reads a count and then that many items.
+    fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        let mut items = Vec::new();
+        for _ in 0..self.u32()? {
+            items.push(item(self)?);
+        }
+        Some(items)
+    }
+}
+
+/// Converts a length that the limits of this crate keep far below 4 GiB.
+fn count(len: usize) -> u32 {
+    u32::try_from(len).unwrap_or(u32::MAX)
+}
