@@ -9,10 +9,10 @@
 //! - Otherwise, by the wall clock. If that went backward, or forward by more than a year, it is
 //!   assumed to have been set. No time is counted then, so that no message expires early.
 //!
-//! The data directory stores a simultaneous reading of all three clocks ([`ClockReading`]), which
-//! is written at startup and whenever the wall clock has been set.
+//! The store keeps a simultaneous reading of all three clocks ([`ClockReading`]), which is
+//! written at startup and whenever the wall clock has been set.
 
-use courant_storage::{ClockReading, Disk};
+use courant_storage::{ClockReading, Disk, Store};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -93,8 +93,32 @@ impl ClusterClock {
     }
 }
 
-/// The disk that stores the clock reading, and the last reading that this run wrote.
-type Kept = (Arc<dyn Disk>, Mutex<Option<ClockReading>>);
+/// The place in which the clock reading is stored.
+#[derive(Clone)]
+enum Keeper {
+    Disk(Arc<dyn Disk>),
+    Store(Arc<dyn Store>),
+}
+
+impl Keeper {
+    fn read(&self) -> Option<ClockReading> {
+        match self {
+            Self::Disk(disk) => ClockReading::read(&**disk),
+            Self::Store(store) => store.clock(),
+        }
+    }
+
+    /// Returns true if the reading was stored.
+    fn write(&self, reading: &ClockReading) -> bool {
+        match self {
+            Self::Disk(disk) => reading.write(&**disk).is_ok(),
+            Self::Store(store) => store.keep_clock(reading).is_ok(),
+        }
+    }
+}
+
+/// The place of the clock reading, and the last reading that this run wrote.
+type Kept = (Keeper, Mutex<Option<ClockReading>>);
 
 /// The engine's time.
 pub(crate) struct Clock {
@@ -108,10 +132,19 @@ pub(crate) struct Clock {
 impl Clock {
     /// Resumes from the stored reading, but never before `last_ms`, the last timestamp in the WAL.
     pub(crate) fn start(clocks: Clocks, disk: Option<Arc<dyn Disk>>, last_ms: u64) -> Self {
+        Self::resume(clocks, disk.map(Keeper::Disk), last_ms)
+    }
+
+    /// Like [`Self::start`], for a store that has no data directory.
+    pub(crate) fn start_in(clocks: Clocks, store: Arc<dyn Store>, last_ms: u64) -> Self {
+        Self::resume(clocks, Some(Keeper::Store(store)), last_ms)
+    }
+
+    fn resume(clocks: Clocks, keeper: Option<Keeper>, last_ms: u64) -> Self {
         let now = clocks.read();
-        let kept = disk.as_ref().and_then(|disk| ClockReading::read(&**disk));
+        let kept = keeper.as_ref().and_then(Keeper::read);
         let offset_ms = go_on(kept, last_ms, &now).wrapping_sub(now.boot_ms).into();
-        let kept = disk.map(|disk| (disk, Mutex::default()));
+        let kept = keeper.map(|keeper| (keeper, Mutex::default()));
         let clock = Self { clocks, offset_ms, kept, cluster: None };
         clock.keep();
         clock
@@ -127,7 +160,7 @@ impl Clock {
         Self {
             clocks: self.clocks,
             offset_ms: self.offset_ms.load(Ordering::Relaxed).into(),
-            kept: self.kept.as_ref().map(|(disk, _)| (Arc::clone(disk), Mutex::default())),
+            kept: self.kept.as_ref().map(|(keeper, _)| (keeper.clone(), Mutex::default())),
             cluster: Some(cluster),
         }
     }
@@ -153,7 +186,7 @@ impl Clock {
 
     /// Stores a new reading if the wall clock has been set since the last one. Blocks on disk I/O.
     pub(crate) fn keep(&self) {
-        let Some((disk, kept)) = &self.kept else { return };
+        let Some((keeper, kept)) = &self.kept else { return };
         let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.clocks.read();
         let now = ClockReading { caller_ms: self.at(now.boot_ms), ..now };
@@ -164,7 +197,7 @@ impl Clock {
             follows(now.wall_ms, kept.wall_ms) && follows(now.caller_ms, kept.caller_ms)
         });
         // On a full disk, the next call retries the write.
-        if !is_as_kept && now.write(&**disk).is_ok() {
+        if !is_as_kept && keeper.write(&now) {
             *kept = Some(now);
         }
     }

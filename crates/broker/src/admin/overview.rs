@@ -166,6 +166,11 @@ impl Shard {
                 "the write-ahead log has failed: check the server's log for the cause, then \
                  restart the server",
             );
+        } else if self.store.problem().is_some() {
+            problems.push(
+                "the database is unavailable, so publishers wait: check the server's log for the \
+                 cause",
+            );
         }
         let on = self.alarms.on();
         problems.extend(Alarm::ALL.into_iter().filter(|alarm| on.has(*alarm)).map(|alarm| {

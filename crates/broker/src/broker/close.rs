@@ -54,8 +54,8 @@ impl Broker {
     }
 
     /// Waits until the broker has stopped by itself: its disk failed, its data directory was
-    /// removed, or a thread panicked while changing its state. Then call [`Self::close`], which
-    /// returns the reason.
+    /// removed, it lost its database, or a thread panicked while changing its state. Then call
+    /// [`Self::close`], which returns the reason.
     pub async fn failed(&self) {
         loop {
             let mut told = pin!(self.inner.shard.room.notified());

@@ -85,7 +85,7 @@ impl Broker {
         }
         let (wal, recovered) = open_wal(&disk, options.wal())?;
         let store: Arc<dyn Store> = Arc::new(wal);
-        Self::begin(&store, Some((disk, recovered)), options)
+        Self::begin(&store, Some(disk), Some(recovered), options)
     }
 
     /// Creates a broker that keeps all data in memory until it is closed. Requires a tokio runtime.
@@ -95,19 +95,23 @@ impl Broker {
             ..MemoryOptions::default()
         };
         let store: Arc<dyn Store> = Arc::new(Memory::bounded(bounds));
-        Self::begin(&store, None, options)
+        Self::begin(&store, None, None, options)
     }
 
-    fn begin(
+    /// Recovers a store that has been opened. Without a `disk`, the store keeps the clock itself.
+    pub(super) fn begin(
         store: &Arc<dyn Store>,
-        on_disk: Option<(Arc<dyn Disk>, Recovered)>,
+        disk: Option<Arc<dyn Disk>>,
+        log: Option<Recovered>,
         options: Options,
     ) -> Result<Self, OpenError> {
         Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
         let watch = Stopwatch::start();
-        let (disk, log) = on_disk.unzip();
         let (engine, replayed) = recovery::replay(&**store, SHARD, options.chunk_bytes_max)?;
-        let clock = Clock::start(options.clocks(), disk, replayed.last_stamp_ms);
+        let clock = match disk {
+            Some(_) => Clock::start(options.clocks(), disk, replayed.last_stamp_ms),
+            None => Clock::start_in(options.clocks(), Arc::clone(store), replayed.last_stamp_ms),
+        };
         let was_clean = log.as_ref().is_none_or(|log| log.clean);
         Self::resume(store, Resumed { engine, replayed, clock, was_clean, log, watch }, options)
     }

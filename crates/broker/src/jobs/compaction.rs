@@ -6,7 +6,8 @@
 //!    one, if less has been appended and some time has passed, if messages were acknowledged and
 //!    the broker is idle, if the disk is full, or if part of the last snapshot is corrupt.
 //! 2. Reclaim space if there has been an ack or a snapshot since the last attempt. This takes at
-//!    most 2% of the time, except that the pause between attempts never exceeds 20 s.
+//!    most 2% of the time, except that the pause between attempts never exceeds 20 s. In a
+//!    database, where space is scarcer, it takes at most 10%.
 //! 3. Evict chunks of long queues from memory.
 //! 4. If the broker is idle, check part of the WAL for corruption.
 //! 5. If the wall clock has been set, store a new clock reading.
@@ -41,6 +42,11 @@ const DUE_SLOW_MS: u64 = 20_000;
 /// The pause after reclaiming space, as a multiple of the time that it took.
 const PAUSE_FACTOR: u64 = 50;
 const PAUSE_MS: u64 = 1_000;
+/// The same factor for a database, whose minimum pause is one pass.
+const DATABASE_PAUSE_FACTOR: u64 = 10;
+/// In a database, a snapshot is not due by size until this multiple of the last one's size has
+/// been appended. Segments are small there, and a large snapshot would otherwise trigger the next.
+const DATABASE_DUE_SNAPSHOTS: u64 = 4;
 /// The longest pause. Without it, a pass that rewrote gigabytes or ran on a busy machine would
 /// delay the next one for minutes.
 const PAUSE_MS_MAX: u64 = 20_000;
@@ -76,6 +82,8 @@ pub(crate) struct Upkeep {
     appended: u64,
     freeing: Option<u64>,
     since_snapshot: Stopwatch,
+    /// The fewest appended bytes after which a snapshot is due by size.
+    due_bytes_min: u64,
     /// Whether the disk was full at the last attempt to write a snapshot.
     was_full: bool,
     /// The count of freeing records when space was last reclaimed. `None` forces a new attempt.
@@ -105,6 +113,7 @@ impl Upkeep {
             appended: 0_u64.wrapping_sub(replayed.bytes),
             freeing: None,
             since_snapshot: now,
+            due_bytes_min: 0,
             was_full: false,
             reclaimed_at: None,
             since_reclaim: now,
@@ -190,7 +199,8 @@ impl Upkeep {
         let free_bytes =
             Some(Stats::get(&self.shard.stats.disk_free_bytes)).filter(|bytes| *bytes > 0);
         let half_free = free_bytes.map_or(u64::MAX, |bytes| (bytes / 2).max(DUE_SLOW_BYTES));
-        appended >= DUE_BYTES.min(DUE_SEGMENTS * segment_bytes).min(half_free)
+        appended
+            >= DUE_BYTES.min(DUE_SEGMENTS * segment_bytes).min(half_free).max(self.due_bytes_min)
             || appended >= DUE_SLOW_BYTES && passed_ms >= DUE_SLOW_MS
             || usage.is_full && self.would_free()
             || usage.disk_bytes > 2 * segment_bytes && passed_ms >= DUE_SLOW_MS && self.would_free()
@@ -210,6 +220,9 @@ impl Upkeep {
         let term = shard.term.load(Ordering::Relaxed);
         let stamp_ms = shard.clock.now_ms();
         let mut writing = Writing::new((shard.number, term, stamp_ms), made, &mut self.next_page);
+        if shard.store.database().is_some() {
+            self.due_bytes_min = (DATABASE_DUE_SNAPSHOTS * writing.left_bytes()).min(DUE_BYTES);
+        }
         let is_done = self.write(&mut writing).and_then(|()| self.raise(&writing)).is_ok();
         shard.lock().engine.snapshot_done(is_done);
         (self.since_snapshot, self.was_full) = (Stopwatch::start(), usage.is_full);
@@ -309,11 +322,18 @@ impl Upkeep {
                 break Ok(part);
             }
         };
-        self.reclaim_pause_ms = (watch.passed_ms() * PAUSE_FACTOR).clamp(PAUSE_MS, PAUSE_MS_MAX);
+        let (factor, least_ms) = match self.shard.store.database() {
+            Some(_) => (DATABASE_PAUSE_FACTOR, 0),
+            None => (PAUSE_FACTOR, PAUSE_MS),
+        };
+        self.reclaim_pause_ms = (watch.passed_ms() * factor).clamp(least_ms, PAUSE_MS_MAX);
         self.since_reclaim = Stopwatch::start();
         match done {
-            Ok(_) => self.reclaimed_at = Some(freeing),
+            Ok(last) => self.reclaimed_at = (!last.is_postponed).then_some(freeing),
             Err(error) => tracing::error!(%error, "cannot reclaim space in the write-ahead log"),
+        }
+        if self.reclaimed_at != Some(freeing) {
+            self.reclaim_pause_ms = self.reclaim_pause_ms.max(PAUSE_MS);
         }
         let Reclaimed { removed_segments, rewritten_segments, freed_bytes, .. } = total;
         let Reclaimed { live_bytes, used_bytes, .. } = total;

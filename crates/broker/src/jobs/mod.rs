@@ -5,7 +5,7 @@
 //! | `courant-reader` | Reads bodies and pages from disk (`shard/reader.rs`) |
 //! | `courant-upkeep` | Writes snapshots, reclaims space and scrubs (`compaction.rs`) |
 //! | `courant-alarms` | Checks memory and disk space (`alarm_watch.rs`) |
-//! | `courant-folder` | Checks that the data directory still exists |
+//! | `courant-folder` | Checks that the data directory or the database is still there |
 //! | `courant-sampler` | Samples all queues for the dashboard (`sample.rs`) |
 //! | `courant-ticks` | Checks deadlines and purges queues (`ticks.rs`) |
 //! | `courant-mover` | Moves dead letters (`mover.rs`) |
@@ -90,7 +90,10 @@ impl Jobs {
         let mut watch = Watch::new(Arc::clone(shard), Arc::clone(budget));
         watch.look();
         jobs.repeat("courant-alarms", alarm_watch::LOOK, move |_| watch.look())?;
-        jobs.repeat("courant-folder", DIRECTORY_CHECK, |shard| shard.store.look_for_loss())?;
+        let mut is_down = false;
+        jobs.repeat("courant-folder", DIRECTORY_CHECK, move |shard| {
+            check_store(shard, &mut is_down);
+        })?;
         let sampler = Arc::clone(&jobs.sampler);
         jobs.spawn("courant-sampler", move |_, shutdown| {
             lock(&sampler).round();
@@ -156,6 +159,7 @@ impl Jobs {
 
     fn request_stop(&self) {
         self.shutdown.request();
+        self.shard.store.begin_close();
         for handle in lock(&self.threads).iter() {
             handle.thread().unpark();
         }
@@ -166,6 +170,22 @@ impl Jobs {
 impl Drop for Jobs {
     fn drop(&mut self) {
         self.request_stop();
+    }
+}
+
+/// Stops the broker if its store is lost, and logs the start and the end of a database outage.
+fn check_store(shard: &Shard, is_down: &mut bool) {
+    shard.store.look_for_loss();
+    if shard.is_poisoned.load(std::sync::atomic::Ordering::Acquire) {
+        return;
+    }
+    let problem = shard.store.problem();
+    match (std::mem::replace(is_down, problem.is_some()), problem) {
+        (false, Some(cause)) => {
+            tracing::warn!(cause, "cannot use the database, so no messages are confirmed");
+        }
+        (true, None) => tracing::info!("the database is available again"),
+        _ => {}
     }
 }
 

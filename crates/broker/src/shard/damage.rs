@@ -52,11 +52,15 @@ impl Shard {
         let after = Stats::get(&self.stats.corrupt);
         if after > before || !queues.is_empty() {
             let queues = queues.join(", ");
+            let fix = match self.store.database() {
+                Some(_) => "check the database for corruption",
+                None => "stop the broker and run `courant check`",
+            };
             tracing::error!(
                 seq,
                 queues,
                 location = place,
-                "removed a corrupt message from its queues; stop the broker and run `courant check`"
+                "removed a corrupt message from its queues; {fix}"
             );
         } else {
             tracing::warn!(

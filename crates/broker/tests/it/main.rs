@@ -25,5 +25,6 @@ mod routing;
 mod runtime;
 mod slow_disk;
 mod storm;
+mod tables;
 mod time;
 mod upkeep;

@@ -1,0 +1,147 @@
+//! Copies the store of a stopped broker between data directories and databases.
+//!
+//! The copy has the same records, snapshot, clock and storage format as its source. Every checksum
+//! is verified on the way, and both stores are recovered afterward to compare their states. Only
+//! then does the target become a store that a broker opens.
+
+mod source;
+mod target;
+
+use crate::error::OpenError;
+use crate::limits::{CHUNK_BYTES_MAX, SHARD};
+use crate::log::{recovery, snapshot};
+use courant_storage::Store;
+use courant_storage::tables::Tables;
+use source::Source;
+use std::path::PathBuf;
+use std::sync::Arc;
+use target::Target;
+
+/// The place of a store.
+#[derive(Clone)]
+#[non_exhaustive]
+pub enum Location {
+    /// A data directory.
+    Directory(PathBuf),
+    /// A database.
+    Tables(Arc<dyn Tables>),
+}
+
+impl Location {
+    /// Returns the database at a URL, as in [`Broker::open_url`](crate::Broker::open_url).
+    #[cfg(feature = "sql")]
+    pub fn url(url: &str) -> Result<Self, OpenError> {
+        super::database::driver(url).map(Self::Tables)
+    }
+
+    /// Returns the path, or the name of the database without secrets.
+    pub fn name(&self) -> String {
+        match self {
+            Self::Directory(path) => path.display().to_string(),
+            Self::Tables(tables) => tables.name(),
+        }
+    }
+}
+
+impl std::fmt::Debug for Location {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Location").field(&self.name()).finish()
+    }
+}
+
+/// The result of a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Copied {
+    /// The number of records, including the parts of snapshots.
+    pub records: u64,
+    /// The size of the records.
+    pub bytes: u64,
+    /// The hash of the durable state, which is the same in both stores.
+    pub state_hash: u64,
+}
+
+/// The reason why a store was not copied. The data in the source is unchanged.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CopyError {
+    /// The source is missing, in use, corrupt or part of a cluster.
+    #[error("cannot read {name}: {reason}")]
+    Source {
+        /// The name of the source.
+        name: String,
+        /// The cause, and a fix if one is known.
+        reason: String,
+    },
+    /// The target is not empty, or could not be written or verified.
+    #[error("cannot write to {name}: {reason}")]
+    Target {
+        /// The name of the target.
+        name: String,
+        /// The cause, and a fix if one is known.
+        reason: String,
+    },
+}
+
+/// Copies a store to an empty directory or database. This blocks, and locks both while it runs.
+///
+/// `progress` receives the bytes that have been read and an estimate of the total. An interrupted
+/// copy leaves a target that no broker opens, and that the next copy replaces.
+pub fn copy(
+    from: &Location,
+    to: &Location,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Copied, CopyError> {
+    let reading = |reason| CopyError::Source { name: from.name(), reason };
+    let writing = |reason| CopyError::Target { name: to.name(), reason };
+    let mut source = Source::open(from).map_err(reading)?;
+    let mut target = Target::open(to, source.version()).map_err(writing)?;
+    let (total, mut records, mut bytes, mut written) = (source.bytes(), 0, 0, Ok(()));
+    let read = source.read(&mut |frame| {
+        records += 1;
+        bytes += (FRAME_BYTES + frame.head.len() + frame.body.len()) as u64;
+        written = target.push(frame).map(|is_flushed| {
+            if is_flushed {
+                progress(bytes, total.max(bytes));
+            }
+        });
+        written.is_ok()
+    });
+    written.map_err(writing)?;
+    let facts = read.map_err(reading)?;
+    let state_hash = hash_of(source.store()).map_err(reading)?;
+    target.finish(&facts, state_hash).map_err(writing)?;
+    Ok(Copied { records, bytes, state_hash })
+}
+
+/// The approximate size of a frame without its head and its body.
+const FRAME_BYTES: usize = 40;
+
+/// Recovers the state of a store, and returns its hash.
+fn hash_of(store: &dyn Store) -> Result<u64, String> {
+    let (engine, _) =
+        recovery::replay(store, SHARD, CHUNK_BYTES_MAX).map_err(|error| {
+            match store.database() {
+                Some(_) => super::database::in_database(store, error).to_string(),
+                None => error.to_string(),
+            }
+        })?;
+    match snapshot::hash(&engine, store, SHARD) {
+        0 => Err("a part of the snapshot is unreadable. Start a broker on it to repair it".into()),
+        hash => Ok(hash),
+    }
+}
+
+fn text<T>(result: Result<T, impl ToString>) -> Result<T, String> {
+    result.map_err(|error| error.to_string())
+}
+
+/// Describes why a database could not be opened. Only a broker can wait as a standby.
+fn not_opened(error: courant_storage::OpenError) -> String {
+    match error {
+        courant_storage::OpenError::DatabaseInUse => {
+            "the database is in use. Stop the broker first".to_owned()
+        }
+        error => error.to_string(),
+    }
+}
