@@ -21,14 +21,14 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "broker",
         "limits threads clock stats error span backup message memory log options inspect \
-         delivery shard access jobs session schedule admin persistent broker cluster \
+         push delivery shard access jobs session schedule admin persistent broker cluster \
          testing lib",
     ),
     ("cluster", "error clock sync bugs secret options files raft net node offline lib"),
     (
         "protocols",
         "clock refusal subscriptions consumer net publish admin telemetry amqp native mqtt http \
-         cluster lib",
+         push udp cluster lib",
     ),
 ];
 
