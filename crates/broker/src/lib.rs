@@ -1,6 +1,8 @@
 //! Courant as a library: a message broker that runs inside your program.
 //!
 //! [`Broker::open`] opens a data directory, and [`Broker::in_memory`] runs without one.
+//! [`Broker::open_tables`] keeps the data in a database, as does `Broker::open_url` with the `sql`
+//! feature.
 //! [`Broker::session`] starts a session in this process. [`Broker::attach`] starts one for a
 //! protocol adapter, which supplies its own [`Outlet`]. Sessions run on the caller's tokio runtime,
 //! and the broker starts a few threads for disk I/O and background work.
@@ -28,6 +30,7 @@ pub mod memory;
 mod message;
 mod options;
 pub mod persistent;
+pub mod push;
 mod schedule;
 mod session;
 mod shard;
@@ -52,7 +55,8 @@ pub use admin::route_preview::Trace;
 pub use admin::{
     AdminAnswer, AdminRequest, BindingRule, Collection, Item, ListRequest, Page, Resource,
 };
-pub use broker::{Broker, Opened, UserReport};
+pub use broker::database::SqlOptions;
+pub use broker::{Broker, Opened, UserReport, copy};
 pub use courant_engine::Since;
 pub use courant_engine::Topology;
 pub use courant_engine::access::Pattern;
@@ -99,11 +103,14 @@ pub use session::subscribe::Subscribed;
 pub use session::subscriber::subscriber_queue;
 pub use session::transaction::{Targets, TransactionError};
 pub use stats::alarm::Alarm;
+pub use stats::components::{Component, Components, Note, Reading};
 pub use stats::histogram::Histogram;
 pub use stats::losses::Reporter;
 pub use stats::{Stats, StatsSnapshot};
 
 pub use courant_storage::Ticket;
+#[doc(inline)]
+pub use courant_storage::tables::contract as tables;
 
 // The former names of types, kept so that existing programs compile.
 #[doc(hidden)]

@@ -121,6 +121,8 @@ catalog! {
     220 BadSchedule "bad-schedule" Nothing Changed "invalid schedule: {}" "see the manual's page on schedules for the syntax" | "invalid schedule";
     221 NothingRetained "nothing-retained" Nothing Changed "queue {} does not retain acknowledged messages" "set retain on the queue, which applies to messages that arrive afterward" | "the queue does not retain acknowledged messages";
     222 QueueExists "queue-exists" Nothing Changed "queue {} already exists" "choose another name" | "the queue already exists";
+    223 NoSuchPush "no-such-push" Nothing Changed "push subscription {} does not exist" "list the push subscriptions to find the right name" | "the push subscription does not exist";
+    224 BadPush "bad-push" Nothing Changed "invalid push subscription: {}" "see the push subscriptions reference for the options" | "invalid push subscription";
     300 NotAllowed "not-allowed" Nothing Never "permission denied for {}" "give the user a role that grants the permission" | "permission denied";
     301 BadCredentials "bad-credentials" Connection Changed "invalid user name, password, token or certificate" "check the credentials";
     302 LockedOut "locked-out" Connection Later "too many failed logins" "wait, then log in with the correct password or token";
@@ -130,6 +132,7 @@ catalog! {
     306 HostNotAllowed "host-not-allowed" Nothing Changed "the host name {} is not allowed" "use the broker's IP address, or add the name to http.hosts" | "the host name is not allowed";
     307 OriginNotAllowed "origin-not-allowed" Nothing Changed "requests from the origin {} are not allowed" "add the origin to http.origins" | "requests from this origin are not allowed";
     308 TakenOver "taken-over" Connection Changed "another client connected with the same client ID" "give each client a unique ID";
+    309 TargetNotAllowed "target-not-allowed" Nothing Changed "push subscriptions may not connect to {}" "use another URL, or add its host to push.allow in the configuration" | "push subscriptions may not connect to this URL";
     400 MessageTooLarge "message-too-large" Nothing Changed "the message is too large" "send at most 16 MiB";
     401 TooManyTargets "too-many-targets" Nothing Changed "the message would be routed to too many queues" "spread the bindings across several exchanges";
     402 NothingWaiting "nothing-waiting" Nothing Later "queue {} has no ready messages" "try again later, or subscribe" | "the queue has no ready messages";

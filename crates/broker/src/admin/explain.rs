@@ -66,7 +66,7 @@ fn until(then_ms: u64, now_ms: u64) -> String {
 
 impl Session {
     /// Returns the arguments that name a resource of this session's namespace in a command.
-    fn typed(&self, kind: &str, name: &str) -> String {
+    pub(super) fn typed(&self, kind: &str, name: &str) -> String {
         let owner = self.shard.lock().engine.owner_of(self.id);
         typed(kind, name, owner.as_ref().map_or("/", |(_, namespace)| namespace.as_str()))
     }
@@ -114,7 +114,13 @@ impl Session {
     /// Describes the state of a queue and anything that blocks its messages, consumers or
     /// publishers.
     pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
-        let queue = self.effective_queue(name)?;
+        let queue = match self.effective_queue(name) {
+            Err(Refusal::NoSuchQueue) => {
+                let notes = self.explain_components(name);
+                return if notes.is_empty() { Err(Refusal::NoSuchQueue) } else { Ok(notes) };
+            }
+            found => found?,
+        };
         let QueueCounts { ready, delayed, leased, subscriptions, .. } = queue.counts;
         let messages = plural(ready, "ready message", "ready messages");
         let consumers = plural(subscriptions.into(), "consumer", "consumers");
@@ -122,6 +128,7 @@ impl Session {
             "The queue has {messages}, {delayed} delayed, {leased} unacked, and {consumers}."
         );
         let mut findings = vec![Finding::new(sentence, "")];
+        findings.extend(self.explain_pushes(name));
         if ready == 0 && leased > 0 {
             findings.extend(self.explain_unacked(name, leased));
         }
@@ -129,7 +136,18 @@ impl Session {
         findings.extend(self.explain_alarms());
         findings.extend(self.explain_full(name, &queue));
         findings.extend(explain_retained(&queue.counts));
+        findings.extend(self.explain_components(name));
         Ok(findings)
+    }
+
+    /// Returns the notes of a component with this name, and those about such a destination. The
+    /// caller has checked the permission for the name.
+    fn explain_components(&self, name: &str) -> Vec<Finding> {
+        let Some((_, namespace)) = self.shard.lock().engine.owner_of(self.id) else {
+            return Vec::new();
+        };
+        let notes = self.shard.components.notes(namespace.as_str(), name);
+        notes.into_iter().map(|sentence| Finding::new(sentence, "")).collect()
     }
 
     /// Names the consumers that hold a queue's unacked messages.
@@ -228,6 +246,11 @@ impl Session {
     }
 
     fn explain_alarms(&self) -> Option<Finding> {
+        if let Some(problem) = self.shard.store.problem() {
+            let problem = problem.trim_end_matches('.');
+            let sentence = format!("No messages are confirmed, and publishers wait: {problem}.");
+            return Some(Finding::new(sentence, "courant health"));
+        }
         let refusal = self.shard.alarms.refusal()?;
         Some(Finding::new(format!("An alarm is raised: {}.", refusal.summary()), "courant stats"))
     }
@@ -320,6 +343,7 @@ impl Session {
             (visible.map(|(name, _)| name.to_string()).collect::<Vec<_>>(), route.reach())
         };
         let mut findings: Vec<_> = self.explain_alarms().into_iter().collect();
+        findings.extend(self.explain_components(name));
         if reach == 0 {
             let reason = match to {
                 Destination::Exchange(..) => format!(

@@ -5,7 +5,10 @@
 
 mod attach;
 mod close;
+pub mod copy;
+pub(crate) mod database;
 pub(crate) mod open;
+mod push;
 mod status;
 
 use crate::access::{self, Access, Authenticator, Credentials, Revoked};

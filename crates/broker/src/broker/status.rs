@@ -9,6 +9,7 @@ use crate::shard::tracer::Tracer;
 use crate::span::Span;
 use crate::stats::StatsSnapshot;
 use crate::stats::alarm::{Alarm, AlarmSet};
+use crate::stats::components::Components;
 use courant_engine::internal::is_internal;
 use courant_engine::{Name, QueueCounts};
 
@@ -42,6 +43,11 @@ impl Broker {
     /// thread that serves connections.
     pub fn metrics(&self) -> Metrics {
         Metrics::gather(&self.inner.shard, &self.inner.jobs.samples.last())
+    }
+
+    /// Returns the background tasks that report to the metrics and to `explain`.
+    pub fn components(&self) -> &Components {
+        &self.inner.shard.components
     }
 
     /// Records when the certificate of the listeners expires, in seconds since 1970, for the

@@ -29,9 +29,11 @@ use crate::log::codec::{self, Form};
 use crate::memory::account::MemoryBounds;
 use crate::message::confirm::ConfirmLevel;
 use crate::options::quota::Limits;
+use crate::push::registry::Registry;
 use crate::shard::state::State;
 use crate::stats::Stats;
 use crate::stats::alarm::Alarms;
+use crate::stats::components::Components;
 use crate::stats::losses::Losses;
 use crate::threads::Wakeup;
 use courant_engine::limits::SEQ_BLOCK;
@@ -62,6 +64,8 @@ pub(crate) struct Shard {
     pub(crate) stats: Arc<Stats>,
     pub(crate) losses: Arc<Losses>,
     pub(crate) alarms: Arc<Alarms>,
+    pub(crate) components: Components,
+    pub(crate) pushes: Registry,
     pub(crate) memory_bounds: MemoryBounds,
     /// How long publishers wait for a live subscriber that lags.
     pub(crate) live_wait_ms: AtomicU64,
@@ -124,6 +128,8 @@ impl Shard {
             losses: Arc::new(Losses::new(&stats)),
             stats,
             alarms: Arc::default(),
+            components: Components::default(),
+            pushes: Registry::default(),
             memory_bounds: MemoryBounds::default(),
             live_wait_ms: AtomicU64::new(LIVE_WAIT_MS),
             auto_declare: AtomicBool::new(false),

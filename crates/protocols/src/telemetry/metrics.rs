@@ -5,14 +5,17 @@
 
 use courant::cluster::{ClusterStatus, NodeRole, NodeStatus};
 use courant::{Alarm, Broker};
-use courant::{Histogram, QueueMetrics};
+use courant::{Histogram, QueueMetrics, Reading};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The most queues that get their own samples.
 const QUEUES_MAX: usize = 10_000;
 
 /// The protocols whose connections are reported even if there are none.
-const PROTOCOLS: [&str; 5] = ["amqp", "binary", "http", "mqtt", "text"];
+const PROTOCOLS: [&str; 6] = ["amqp", "binary", "grpc", "http", "mqtt", "text"];
+
+const BUILD_INFO: &str = "Always 1. The label is the version of Courant.";
 
 /// Label names and values. All metrics of a queue share one list.
 pub(crate) type Labels = Rc<[(&'static str, String)]>;
@@ -101,8 +104,7 @@ pub(crate) fn of_cluster(status: &ClusterStatus) -> Vec<Metric> {
 pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<Metric> {
     let label = |name, value: &str| Labels::from([(name, value.to_owned())]);
     let version = label("version", env!("CARGO_PKG_VERSION"));
-    let help = "Always 1. The label is the version of Courant.";
-    let mut all = vec![Metric::new("build_info", help, [(version, 1)])];
+    let mut all = vec![Metric::new("build_info", BUILD_INFO, [(version, 1)])];
     let stats = broker.stats();
     all.extend(stats.explained().map(counter));
     let is_on = |alarm| u64::from(broker.alarms().any(|on| on == alarm));
@@ -166,7 +168,28 @@ pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<
     ]);
     metrics.queues.retain(|queue| is_visible(queue.namespace.as_str()));
     queues(&mut all, metrics.queues);
+    all.extend(of_components(broker, &is_visible));
     all
+}
+
+/// Returns the metrics of push subscriptions and of the components beside the broker.
+fn of_components(broker: &Broker, is_visible: &impl Fn(&str) -> bool) -> Vec<Metric> {
+    let components = broker.components().all();
+    let visible = components.iter().filter(|it| is_visible(it.namespace()));
+    let pushes = broker.push_readings(is_visible);
+    of_readings(pushes.into_iter().chain(visible.flat_map(|it| it.readings())))
+}
+
+/// Groups the samples of components by metric.
+fn of_readings(readings: impl IntoIterator<Item = Reading>) -> Vec<Metric> {
+    let mut all = BTreeMap::new();
+    for Reading { name, help, labels, value, .. } in readings {
+        let scale = if name.ends_with("_seconds") { 1000 } else { 1 };
+        let metric =
+            all.entry(name).or_insert_with(|| Metric { scale, ..Metric::new(name, help, []) });
+        metric.samples.push((labels.into(), value));
+    }
+    all.into_values().collect()
 }
 
 /// Converts one of the broker's counters to a metric. Times become seconds.

@@ -18,7 +18,8 @@ const HELP: &str = "\
 For a queue, the command explains what its messages, consumers and publishers are
 waiting for. With MSG_ID, it explains the state of that message. For a topic or
 exchange, it shows where a message with the routing key would go. Each finding can
-be followed by a suggested command.
+be followed by a suggested command. The names `udp` and `outbox/NAME` select the UDP
+listener and an outbox.
 
 Examples:
   courant explain orders
