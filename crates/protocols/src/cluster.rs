@@ -23,6 +23,7 @@ use crate::net::relay::{self, Current};
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
+use crate::udp::{self, UdpListener, UdpOptions};
 use crate::{amqp, mqtt, native};
 use courant::cluster::{Cluster, Logins, Origin, Route, Tunnel};
 use courant::{Broker, Refusal};
@@ -42,6 +43,7 @@ pub struct Listeners {
     /// The listeners other than HTTP, each with its port number.
     streams: Mutex<Vec<(Arc<StreamListener>, u16)>>,
     http: OnceLock<Arc<NodeListener>>,
+    udp: OnceLock<Arc<UdpListener>>,
     /// Stops the adapters of the current term.
     ended: Mutex<watch::Sender<bool>>,
 }
@@ -49,8 +51,8 @@ pub struct Listeners {
 impl Listeners {
     /// Creates a node's listeners, of which none is open yet.
     pub fn new(cluster: Arc<dyn Cluster>, logins: Arc<Logins>) -> Self {
-        let (streams, http, ended) = Default::default();
-        Self { cluster, logins, streams, http, ended }
+        let (streams, http, udp, ended) = Default::default();
+        Self { cluster, logins, streams, http, udp, ended }
     }
 
     /// Opens the native listener.
@@ -82,6 +84,13 @@ impl Listeners {
         Ok(listening)
     }
 
+    /// Opens the UDP listener.
+    pub fn udp(&self, options: UdpOptions) -> io::Result<Arc<UdpListener>> {
+        let listener = Arc::new(UdpListener::bind(options, Some(Arc::clone(&self.cluster)))?);
+        let _ = self.udp.set(Arc::clone(&listener));
+        Ok(listener)
+    }
+
     async fn listen(&self, protocol: Protocol, options: NativeOptions) -> io::Result<Listening> {
         let port = Port::new(&(&options).into(), self.logins.has_credentials())?;
         let (address, cluster, current) =
@@ -108,6 +117,7 @@ impl Listeners {
             listener.current.set(Some(Arc::clone(&adapter)));
             adapters.push((Listener { protocol: listener.protocol.name(), port }, adapter));
         }
+        self.udp.get().inspect(|udp| udp.set_broker(Some(broker.clone())));
         if let Some(http) = self.http.get() {
             http.start(broker, &ended, adapters);
         }
@@ -117,6 +127,7 @@ impl Listeners {
     pub fn stop(&self) {
         lock(&self.streams).iter().for_each(|(listener, _)| listener.current.set(None));
         self.http.get().inspect(|http| http.stop());
+        self.udp.get().inspect(|udp| udp.set_broker(None));
         lock(&self.ended).send_replace(true);
     }
 
@@ -124,6 +135,9 @@ impl Listeners {
     pub fn accept(&self, origin: Origin) -> Option<Tunnel> {
         if origin.protocol == "http" {
             return self.http.get()?.accept(&origin);
+        }
+        if origin.protocol == udp::PROTOCOL {
+            return self.udp.get()?.accept();
         }
         let is_it = |(it, _): &&(Arc<StreamListener>, u16)| it.protocol.name() == origin.protocol;
         let adapter = lock(&self.streams).iter().find(is_it)?.0.current.get()?;

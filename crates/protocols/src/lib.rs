@@ -2,7 +2,8 @@
 //!
 //! Each module has a `listen` function that serves a [`courant::Broker`] on one port. An adapter
 //! only translates between its protocol and a [`courant::Session`]. [`tls`] loads certificates, and
-//! [`otlp`] exports spans and metrics to an OpenTelemetry collector.
+//! [`otlp`] exports spans and metrics to an OpenTelemetry collector. [`udp`] publishes datagrams,
+//! and [`push`] sends messages to webhooks.
 
 mod admin;
 pub mod amqp;
@@ -15,9 +16,11 @@ pub mod mqtt;
 pub mod native;
 mod net;
 mod publish;
+pub mod push;
 mod refusal;
 mod subscriptions;
 mod telemetry;
+pub mod udp;
 
 pub use net::tls;
 pub use telemetry::otlp;

@@ -5,6 +5,7 @@
 //! whenever a queue with blocked publishers gains capacity, and a publisher retries when it sees
 //! that the counter has changed.
 
+use crate::session::Session;
 use crate::session::publish::PublishBuffers;
 use crate::shard::Shard;
 use std::sync::atomic::Ordering;
@@ -55,6 +56,14 @@ impl Hold {
 
     fn count(shard: &Shard) -> u64 {
         shard.rooms.load(Ordering::Acquire)
+    }
+}
+
+impl Session {
+    /// Makes a full queue reject this session's messages instead of blocking it. This suits a
+    /// session that publishes for many clients.
+    pub fn reject_when_queue_is_full(&mut self) {
+        self.buffers.never_holds = true;
     }
 }
 

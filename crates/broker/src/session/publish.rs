@@ -88,9 +88,11 @@ pub(crate) struct PublishBuffers {
     /// An upper bound on the bytes of the batch that stay in memory.
     kept_bytes_max: usize,
     /// Whether the namespace has exhausted its memory quota.
-    is_used_up: bool,
+    pub(crate) is_used_up: bool,
     /// Whether a message may wait for capacity in a queue.
     may_hold: bool,
+    /// Whether a full queue rejects messages even if it would block their publisher.
+    pub(crate) never_holds: bool,
     /// Whether the first message without an outcome is waiting for capacity in a queue.
     pub(crate) is_held: bool,
     /// The operations that are written to the WAL atomically with the batch.
@@ -276,9 +278,10 @@ impl Session {
         }
         let (stamp, mut transient) = (shard.clock.now_ms(), None);
         (buffers.copies, buffers.is_used_up) = (0, shard.memory_bounds.is_used_up(&self.account));
-        buffers.may_hold = self.hold.as_ref().is_none_or(|hold| !hold.is_over(stamp));
+        buffers.may_hold =
+            !buffers.never_holds && self.hold.as_ref().is_none_or(|hold| !hold.is_over(stamp));
         let is_together = buffers.with.is_some();
-        let bytes = bytes.or(is_together.then_some(0));
+        let bytes = buffers.with.as_ref().map(|with| with.bytes() + bytes.unwrap_or(0)).or(bytes);
         if is_together && !self.may_go_together(state, stamp, batch, buffers) {
             return Ok(());
         }

@@ -4,7 +4,7 @@
 use crate::native::first_use::{Batched, Cut};
 use crate::native::text::command::SettleBatch;
 use crate::native::text::handler::Handler;
-use crate::native::text::publish::PublishBatch;
+use crate::native::text::publish::{PublishBatch, is_plain};
 use crate::native::text::refusal;
 use crate::native::text::transaction::Transaction;
 use crate::net::connection::{Next, Protocol, Stop};
@@ -14,7 +14,7 @@ use crate::net::log::End;
 use crate::refusal::Refused;
 use courant::{Outbox, Refusal, Session};
 use courant_wire::Limits;
-use courant_wire::text::{Command, Decoded, Key, Verb, decode, reply};
+use courant_wire::text::{Command, Decoded, Verb, decode, reply};
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -323,10 +323,4 @@ fn pong(outbox: &Outbox, req: Option<&[u8]>) {
     let mut pong = Vec::new();
     reply::pong(&mut pong, req);
     outbox.notice(&pong);
-}
-
-/// Returns true if a PUB says nothing that travels with the message, so that it can go with others.
-fn is_plain(publish: &courant_wire::text::Publish<'_>) -> bool {
-    let stays = |key| matches!(key, Key::Req | Key::RoutingKey | Key::Durable | Key::Confirm);
-    publish.options.is_empty() || publish.options.iter().all(|(key, _)| stays(key))
 }

@@ -6,7 +6,7 @@ mod intake;
 mod live;
 pub(crate) mod message;
 mod outlet;
-mod publish;
+pub(crate) mod publish;
 mod refusal;
 mod transaction;
 

@@ -7,7 +7,7 @@ use crate::net::connection::Batch;
 use crate::refusal::Refused;
 use courant::{
     Backpressure, ConfirmLevel, DestinationId, Header, Outgoing, Properties, Published, Refusal,
-    Ticket,
+    Session, Ticket,
 };
 use courant_wire::Text;
 use courant_wire::text::reply::{self, Returned};
@@ -184,29 +184,6 @@ impl Handler {
         }
     }
 
-    /// The number of a message's destination, and what else it says.
-    pub(super) fn prepare(
-        &mut self,
-        publish: &Publish<'_>,
-    ) -> Result<(DestinationId, OwnedProperties), Refused> {
-        let options = &publish.options;
-        let mut buffer = Vec::new();
-        let name = publish.destination.name(&mut buffer)?;
-        let key = text(options, Key::RoutingKey)?.unwrap_or_default();
-        let kind = kind_with_key(publish.destination.kind, key.as_bytes());
-        let mut carried = OwnedProperties::read(options)?;
-        let ttl_ms = options.number(Key::Ttl);
-        carried.deadline_ms = ttl_ms.map(|ms| self.session.now_ms().saturating_add(ms));
-        let delay_ms = options.number(Key::DelayMs);
-        let deliver_at_ms = options.number(Key::DeliverAt);
-        if delay_ms.is_some() && deliver_at_ms.is_some() {
-            return Err(Refused::bad_option("delay: cannot be combined with deliver_at:"));
-        }
-        let after_ms = delay_ms.map(|ms| self.session.now_ms().saturating_add(ms));
-        carried.deliver_at_ms = deliver_at_ms.or(after_ms);
-        Ok((self.session.destination(to(kind, name, key.as_bytes())), carried))
-    }
-
     /// Publishes a message with options of any kind, alone.
     pub(crate) fn publish_with_options(
         &mut self,
@@ -217,7 +194,7 @@ impl Handler {
         let mut buffer = Vec::new();
         let name = publish.destination.name(&mut buffer)?;
         let key = text(options, Key::RoutingKey)?.unwrap_or_default();
-        let (id, carried) = self.prepare(publish)?;
+        let (id, carried) = prepare(&mut self.session, publish)?;
         let headers = carried.headers();
         let properties = carried.properties(&headers);
         let is_durable = options.yes_no(Key::Durable).unwrap_or(true);
@@ -240,6 +217,44 @@ impl Handler {
         };
         Ok(self.publish(&mut batch))
     }
+}
+
+/// Returns true if a PUB has no properties.
+pub(crate) fn is_plain(publish: &Publish<'_>) -> bool {
+    let stays = |key| matches!(key, Key::Req | Key::RoutingKey | Key::Durable | Key::Confirm);
+    publish.options.is_empty() || publish.options.iter().all(|(key, _)| stays(key))
+}
+
+/// Returns a message's destination.
+pub(crate) fn destination_of(
+    session: &mut Session,
+    publish: &Publish<'_>,
+) -> Result<DestinationId, Refused> {
+    let mut buffer = Vec::new();
+    let name = publish.destination.name(&mut buffer)?;
+    let key = text(&publish.options, Key::RoutingKey)?.unwrap_or_default();
+    let kind = kind_with_key(publish.destination.kind, key.as_bytes());
+    Ok(session.destination(to(kind, name, key.as_bytes())))
+}
+
+/// Returns a message's destination and its properties.
+pub(crate) fn prepare(
+    session: &mut Session,
+    publish: &Publish<'_>,
+) -> Result<(DestinationId, OwnedProperties), Refused> {
+    let options = &publish.options;
+    let to = destination_of(session, publish)?;
+    let mut carried = OwnedProperties::read(options)?;
+    let ttl_ms = options.number(Key::Ttl);
+    carried.deadline_ms = ttl_ms.map(|ms| session.now_ms().saturating_add(ms));
+    let delay_ms = options.number(Key::DelayMs);
+    let deliver_at_ms = options.number(Key::DeliverAt);
+    if delay_ms.is_some() && deliver_at_ms.is_some() {
+        return Err(Refused::bad_option("delay: cannot be combined with deliver_at:"));
+    }
+    let after_ms = delay_ms.map(|ms| session.now_ms().saturating_add(ms));
+    carried.deliver_at_ms = deliver_at_ms.or(after_ms);
+    Ok((to, carried))
 }
 
 /// A topic with a key is the exchange that it is a name for.
@@ -296,7 +311,7 @@ fn write_published(out: &mut Vec<u8>, req: Option<&[u8]>, published: &Published)
 
 /// The options that travel with a message, unescaped.
 #[derive(Debug, Default)]
-pub(super) struct OwnedProperties {
+pub(crate) struct OwnedProperties {
     headers: Vec<OwnedHeader>,
     content_type: Option<String>,
     content_encoding: Option<String>,
@@ -340,11 +355,11 @@ impl OwnedProperties {
         })
     }
 
-    pub(super) fn headers(&self) -> Vec<Header<'_>> {
+    pub(crate) fn headers(&self) -> Vec<Header<'_>> {
         self.headers.iter().map(OwnedHeader::header).collect()
     }
 
-    pub(super) fn properties<'a>(&'a self, headers: &'a [Header<'a>]) -> Properties<'a> {
+    pub(crate) fn properties<'a>(&'a self, headers: &'a [Header<'a>]) -> Properties<'a> {
         Properties {
             headers,
             content_type: self.content_type.as_deref(),

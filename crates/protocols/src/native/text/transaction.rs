@@ -4,6 +4,7 @@
 
 use crate::native::text::command::SettleBatch;
 use crate::native::text::handler::Handler;
+use crate::native::text::publish::prepare;
 use crate::native::transaction::{self, BYTES_MAX, OPERATIONS_MAX};
 use crate::refusal::Refused;
 use courant::{ConfirmLevel, Operation, Outgoing, Refusal};
@@ -53,7 +54,7 @@ impl Handler {
                     let mut buffer = Vec::new();
                     let to = (publish.destination.kind, publish.destination.name(&mut buffer)?);
                     self.first_use.provide(&mut self.session, to, Operation::Publish).await?;
-                    let (to, said) = self.prepare(publish)?;
+                    let (to, said) = prepare(&mut self.session, publish)?;
                     publishes.push((to, said, *publish));
                 }
                 Command::Ack(settle) | Command::Nack(settle) | Command::Reject(settle) => {

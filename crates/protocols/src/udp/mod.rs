@@ -1,0 +1,185 @@
+//! Publishing over UDP, as specified in `docs/reference/protocols/udp.md`.
+//!
+//! One task reads the socket and never waits for the broker (`receive.rs`). It passes batches of
+//! valid commands to a second task, which publishes them (`publish.rs`) or, on a follower, forwards
+//! them to the leader (`forward.rs`). The listener never sends a datagram.
+
+mod counters;
+mod forward;
+mod publish;
+mod receive;
+
+use crate::net::proxy::TrustedProxies;
+use counters::{Cause, Counters};
+use courant::Broker;
+use courant::cluster::{Cluster, Tunnel};
+use forward::Forwarder;
+use publish::Publisher;
+use receive::Batch;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+
+/// The most batches that wait to be published.
+const BATCHES_MAX: usize = 256;
+/// How long the waiting batches may still be published at shutdown.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+
+/// The protocol's name in metrics and logs, and between the nodes of a cluster.
+pub const PROTOCOL: &str = "udp";
+
+/// IP addresses and networks, parsed from text such as `10.0.0.0/8, ::1`.
+pub type Networks = TrustedProxies;
+
+/// The options of the UDP listener.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct UdpOptions {
+    /// The address to listen on.
+    pub address: SocketAddr,
+    /// The user whose permissions apply. It is required if the broker has users.
+    pub user: Option<String>,
+    /// The namespace in which messages are published.
+    pub namespace: String,
+    /// The sources from which datagrams are accepted. The default is loopback.
+    pub from: Networks,
+    /// The most datagrams per second, or 0 for no limit.
+    pub rate: u64,
+}
+
+impl UdpOptions {
+    /// The default value of [`Self::from`].
+    pub const LOOPBACK: [&str; 2] = ["127.0.0.0/8", "::1"];
+
+    /// Returns the defaults for a listener on `address`.
+    pub fn new(address: SocketAddr) -> Self {
+        let from = Self::LOOPBACK.join(",").parse().unwrap_or_default();
+        Self { address, user: None, namespace: "/".to_owned(), from, rate: 0 }
+    }
+}
+
+/// A running UDP listener.
+#[derive(Debug)]
+pub struct UdpListener {
+    shared: Arc<Shared>,
+    receiving: JoinHandle<()>,
+    publishing: JoinHandle<()>,
+    /// Closed when the publishing task has ended.
+    running: watch::Sender<()>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    options: UdpOptions,
+    counters: Arc<Counters>,
+    /// A cluster node has a broker only while it is the leader.
+    broker: watch::Sender<Option<Broker>>,
+}
+
+/// Publishes the datagrams that arrive on a port. Requires a tokio runtime.
+pub fn listen(broker: Broker, options: UdpOptions) -> io::Result<UdpListener> {
+    let listener = UdpListener::bind(options, None)?;
+    listener.set_broker(Some(broker));
+    Ok(listener)
+}
+
+impl UdpListener {
+    /// Opens the socket without a broker. Until it has one, it forwards to the cluster's leader.
+    pub(crate) fn bind(
+        mut options: UdpOptions,
+        cluster: Option<Arc<dyn Cluster>>,
+    ) -> io::Result<Self> {
+        let socket = receive::bind(options.address)?;
+        options.address = socket.local_addr()?;
+        let counters = Arc::new(Counters::new(&options, &socket));
+        let shared = Arc::new(Shared { options, counters, broker: watch::Sender::new(None) });
+        let (batches, waiting) = mpsc::channel(BATCHES_MAX);
+        let receiving = tokio::spawn(receive::run(socket, Arc::clone(&shared), batches));
+        let (running, is_running) = watch::channel(());
+        let delivering = deliver(waiting, Arc::clone(&shared), cluster);
+        let publishing = tokio::spawn(async move {
+            delivering.await;
+            drop(is_running);
+        });
+        Ok(Self { shared, receiving, publishing, running })
+    }
+
+    pub(crate) fn set_broker(&self, broker: Option<Broker>) {
+        if let Some(broker) = &broker {
+            broker.components().register(&self.shared.counters);
+        }
+        self.shared.broker.send_replace(broker);
+    }
+
+    /// Publishes what another node has received. Returns `None` without a broker.
+    pub(crate) fn accept(&self) -> Option<Tunnel> {
+        forward::accept(&self.shared)
+    }
+
+    /// Returns the address of the socket.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.shared.options.address
+    }
+
+    /// Closes the socket, and publishes what has been read from it.
+    pub async fn stop(&self) {
+        self.receiving.abort();
+        let _ = tokio::time::timeout(STOP_GRACE, self.running.closed()).await;
+        self.publishing.abort();
+        self.shared.broker.send_replace(None);
+        self.shared.counters.log();
+    }
+}
+
+impl Drop for UdpListener {
+    fn drop(&mut self) {
+        self.receiving.abort();
+        self.publishing.abort();
+    }
+}
+
+/// Publishes or forwards each batch, in order.
+async fn deliver(
+    mut batches: mpsc::Receiver<Batch>,
+    shared: Arc<Shared>,
+    cluster: Option<Arc<dyn Cluster>>,
+) {
+    let mut brokers = shared.broker.subscribe();
+    let mut forwarder = cluster.map(|cluster| Forwarder::new(cluster, &shared));
+    let mut publisher = None;
+    brokers.mark_changed();
+    loop {
+        let following = forwarder.as_mut().filter(|_| publisher.is_none());
+        let batch = tokio::select! {
+            biased;
+            _ = brokers.changed() => {
+                publisher = Publisher::current(&shared);
+                forwarder.iter_mut().for_each(Forwarder::disconnect);
+                continue;
+            }
+            is_due = Forwarder::is_report_due(following) => {
+                if let Some(forwarder) = forwarder.as_mut().filter(|_| is_due) {
+                    forwarder.report().await;
+                }
+                continue;
+            }
+            batch = batches.recv() => batch,
+        };
+        let Some(batch) = batch else { return };
+        if publisher.is_none()
+            && let Some(forwarder) = &mut forwarder
+            && forwarder.send(&batch).await
+        {
+            continue;
+        }
+        // This node may have become the leader while the batch waited for one.
+        publisher = publisher.or_else(|| Publisher::current(&shared));
+        match &mut publisher {
+            Some(publisher) => publisher.publish(&batch.commands).await,
+            None => shared.counters.dropped(Cause::NoLeader, batch.messages, String::new),
+        }
+    }
+}
