@@ -1,7 +1,7 @@
 //! The `courant` program: the broker and its command line. This library has no stable API.
 //!
-//! `config/` reads the configuration, `serve/` runs the broker, `cli/` has the commands, and
-//! `import/` translates the files of other brokers.
+//! `config/` reads the configuration, `serve/` runs the broker, `cli/` has the commands, `sql/`
+//! relays outbox tables, and `import/` translates the files of other brokers.
 
 use std::process::ExitCode;
 
@@ -14,6 +14,7 @@ mod import;
 mod quantity;
 mod serve;
 mod shell;
+mod sql;
 mod visible;
 
 /// Runs the command that the arguments of this process name, and returns its exit code.

@@ -56,7 +56,7 @@ fn inside(
 }
 
 /// Expands one value. The error is a message for the user.
-pub(super) fn expanded(text: &str, environment: &Environment) -> Result<String, String> {
+pub(crate) fn expanded(text: &str, environment: &Environment) -> Result<String, String> {
     let mut whole = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find("${") {

@@ -84,6 +84,14 @@ pub(crate) enum Fault {
         /// What is wrong.
         reason: &'static str,
     },
+    /// A value that its component has rejected.
+    #[error("{key}: {}", one_line(reason))]
+    Invalid {
+        /// The key in full.
+        key: String,
+        /// The problem, without any credential.
+        reason: String,
+    },
     /// One source sets an option under both of its names.
     #[error("{place}: {older} is an older name for {name}, and both are set. Remove {older}")]
     BothNames {
@@ -159,6 +167,11 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
+    /// Returns the error for a value that its component has rejected.
+    pub(crate) fn invalid(key: &str, reason: impl std::fmt::Display) -> Self {
+        Self::Invalid { key: key.to_owned(), reason: reason.to_string() }
+    }
+
     /// Returns the error for a key that is not in `known`.
     pub(super) fn unknown<'a>(
         place: String,

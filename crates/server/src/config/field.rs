@@ -22,6 +22,8 @@ pub(crate) enum Field {
     MaybePath(fn(&mut Settings) -> &mut Option<PathBuf>),
     /// True or false.
     Switch(fn(&mut Settings) -> &mut bool),
+    /// A name, or nothing.
+    Name(fn(&mut Settings) -> &mut String),
     /// A host name or an IP address, without a port.
     Host(fn(&mut Settings) -> &mut String),
     /// A host and a port.
@@ -87,7 +89,7 @@ impl Field {
                 let text = Some(text.trim()).filter(|text| !text.is_empty());
                 *at(to) = text.map(str::parse::<SocketAddr>).transpose().map_err(|_| Wrong)?;
             }
-            Self::Url(at) | Self::Peer(at) => text.trim().clone_into(at(to)),
+            Self::Url(at) | Self::Peer(at) | Self::Name(at) => text.trim().clone_into(at(to)),
             Self::List(at) | Self::Secrets(at) => {
                 let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
                 *at(to) = words.map(str::to_owned).collect();
@@ -118,7 +120,7 @@ impl Field {
                 at(from).as_ref().map_or_else(String::new, |path| path.display().to_string())
             }
             Self::Switch(at) => at(from).to_string(),
-            Self::Host(at) | Self::Peer(at) => at(from).clone(),
+            Self::Host(at) | Self::Peer(at) | Self::Name(at) => at(from).clone(),
             Self::MaybeSocket(at) => at(from).map(|it| it.to_string()).unwrap_or_default(),
             Self::Address(at) => at(from).to_string(),
             Self::MaybeAddress(at) => {
@@ -159,6 +161,7 @@ impl Field {
             Self::MaybeAddress(_) => "HOST:PORT, or off".to_owned(),
             Self::MaybeSocket(_) => "IP:PORT, or empty".to_owned(),
             Self::Peer(_) => "HOST or HOST:PORT, or empty".to_owned(),
+            Self::Name(_) => "a name".to_owned(),
             Self::Url(_) => "a URL, or empty".to_owned(),
             Self::List(_) | Self::Secrets(_) => "a comma-separated list".to_owned(),
             Self::Bytes(_, least, max) => {
@@ -186,6 +189,7 @@ impl Field {
                 "ADDR"
             }
             Self::Host(_) => "HOST",
+            Self::Name(_) => "NAME",
             Self::Url(_) => "URL",
             Self::List(_) | Self::Secrets(_) => "LIST",
             Self::Bytes(..) | Self::Share(..) => "SIZE",
@@ -198,9 +202,13 @@ impl Field {
 }
 
 /// Masks the credentials and the query of a URL, which need not be valid.
-fn without_secrets(url: &str) -> String {
+pub(super) fn without_secrets(url: &str) -> String {
     let is_scheme = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphabetic());
     let scheme_end = url.find("://").filter(|end| is_scheme(&url[..*end]));
+    // A connection string of the form `host=… password=…` has no structure to rely on.
+    if scheme_end.is_none() && url.split('?').next().is_some_and(|start| start.contains('=')) {
+        return HIDDEN.to_owned();
+    }
     let (scheme, rest) = url.split_at(scheme_end.map_or(0, |end| end + 3));
     // An unescaped password can contain any character, and a user name alone can be a token.
     let (credentials, rest) = match rest.rsplit_once('@') {
@@ -248,7 +256,7 @@ fn share(text: &str, (least, max): (u64, u64)) -> Option<Share> {
 }
 
 /// Parses a boolean in any of its common spellings.
-fn switch(text: &str) -> Option<bool> {
+pub(super) fn switch(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Some(true),
         "false" | "no" | "off" | "0" => Some(false),

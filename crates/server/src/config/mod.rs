@@ -1,11 +1,12 @@
 //! The configuration: one table of options, whose values come from four sources.
 //!
-//! 1. `options.rs` has the table. The flags of `courant serve`, the `COURANT_…` variables, the file
+//! 1. `table.rs` has the table. The flags of `courant serve`, the `COURANT_…` variables, the file
 //!    keys and `docs/reference/config.md` are all generated from it.
 //! 2. [`load`] starts with the defaults and applies the file (`file.rs`, `expand.rs`), the
 //!    environment and the flags, in that order. A later source overrides an earlier one.
 //! 3. Users and roles are two lists that only a file can contain (`people.rs`). `admin.rs`
-//!    adds the built-in roles, and an administrator from the environment.
+//!    adds the built-in roles, and an administrator from the environment. Outboxes are a third
+//!    list (`outboxes.rs`).
 //! 4. All errors are collected, and each names the source, the key, the value and what is allowed
 //!    (`fault.rs`). Any error makes the whole configuration invalid.
 //! 5. `crates/server/src/serve/prepared.rs` derives everything else that startup needs, for
@@ -22,17 +23,21 @@ pub(crate) mod file;
 mod flags;
 pub(crate) mod node;
 mod options;
+mod outboxes;
 mod people;
 mod settings;
+mod table;
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 pub(crate) use environment::Environment;
+pub(crate) use expand::expanded;
 pub(crate) use fault::{Fault, Faults};
 pub(crate) use flags::Flags;
 pub(crate) use options::{Change, OPTIONS, Row};
+pub(crate) use outboxes::Outbox;
 pub(crate) use settings::{Address, LogFormat, Settings};
 
 use courant::Access;
@@ -197,6 +202,10 @@ impl<'a> Load<'a> {
             if people::LISTS.contains(&key.as_str()) {
                 let access = &mut self.config.settings.access;
                 people::take(access, &key, node, path, &mut self.faults);
+                continue;
+            }
+            if key == outboxes::LIST {
+                self.config.settings.outboxes = outboxes::read(node, path, &mut self.faults);
                 continue;
             }
             let origin = Origin::File(path.to_owned());

@@ -32,6 +32,10 @@ fn page() -> String {
         let _ = writeln!(page, "| `{name}` | `{default}` | {allowed} | {change} | {about} |");
     }
     older_keys(&mut page);
+    page.push_str(OUTBOXES);
+    for (name, value, about) in super::outboxes::KEYS {
+        let _ = writeln!(page, "| `{name}` | {value} | {about} |");
+    }
     page.push_str(PEOPLE);
     columns(&mut page, "users", people::USERS);
     columns(&mut page, "roles", people::ROLES);
@@ -63,6 +67,9 @@ const OLDER_KEYS: &str = "\n## Older names\n\nThese options also accept an older
                           or on one command line is an error.\n`courant config show --json` prints \
                           the older name as `key`, and the current one as `name`.\n\n| Key | Older \
                           key |\n|---|---|\n";
+const OUTBOXES: &str = "\n## Outboxes\n\nEach `[[outboxes]]` entry in the file names a table whose \
+                        rows the broker publishes\n([guide](../guides/outbox.md)). A change needs \
+                        a restart.\n\n| Key | Type | Description |\n|---|---|---|\n";
 const PEOPLE: &str = include_str!("page_users.md");
 const HEAD: &str = include_str!("page.md");
 

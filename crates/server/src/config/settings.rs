@@ -11,11 +11,14 @@ use std::time::Duration;
 use courant::persistent::SessionLimits;
 use courant::{AccessOptions, Limits, Options, memory};
 use courant_protocols::otlp::OtlpOptions;
+use courant_protocols::udp::UdpOptions;
 use courant_protocols::{
     AmqpOptions, Authorities, Certificate, CertificateError, HttpOptions, MqttOptions,
     NativeOptions, SourceCaps,
 };
 use tracing_subscriber::filter::LevelFilter;
+
+use super::outboxes::Outbox;
 
 /// How lines of the log are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +91,32 @@ impl fmt::Display for Address {
     }
 }
 
+/// The settings of the UDP listener.
+#[derive(Clone, Debug)]
+pub(crate) struct Udp {
+    /// The address of the UDP listener, unless it is off.
+    pub(crate) address: Option<SocketAddr>,
+    /// The user whose permissions apply to datagrams, or empty.
+    pub(crate) user: String,
+    pub(crate) namespace: String,
+    /// The networks from which datagrams are accepted.
+    pub(crate) from: Vec<String>,
+    /// The most datagrams per second, or 0.
+    pub(crate) rate: u64,
+}
+
+impl Default for Udp {
+    fn default() -> Self {
+        Self {
+            address: None,
+            user: String::new(),
+            namespace: "/".to_owned(),
+            from: UdpOptions::LOOPBACK.map(str::to_owned).into(),
+            rate: 0,
+        }
+    }
+}
+
 /// All settings of a broker.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an independent option")]
@@ -146,6 +175,19 @@ pub(crate) struct Settings {
     pub(crate) tls_client_authorities: Option<PathBuf>,
     /// Whether clients with TLS need one.
     pub(crate) tls_client_certificate_required: bool,
+    pub(crate) udp: Udp,
+    /// The targets that push subscriptions may connect to.
+    pub(crate) push_allow: Vec<String>,
+    /// Additional CAs for webhooks.
+    pub(crate) push_ca_file: Option<PathBuf>,
+    /// The database that stores the log, or empty for the data directory.
+    pub(crate) storage_url: String,
+    /// Whether the broker creates and upgrades its tables.
+    pub(crate) storage_migrate: bool,
+    /// Whether the broker waits for the database's current owner to stop.
+    pub(crate) storage_standby: bool,
+    /// How long an unreachable database is retried.
+    pub(crate) storage_outage_max: Duration,
     /// Size of a segment of the log.
     pub(crate) storage_segment_bytes: u64,
     /// Bytes of the log's tail that are kept in memory.
@@ -196,6 +238,8 @@ pub(crate) struct Settings {
     pub(crate) otel: OtlpOptions,
     /// Users and roles.
     pub(crate) access: AccessOptions,
+    /// The tables whose rows are published.
+    pub(crate) outboxes: Vec<Outbox>,
 }
 
 impl Default for Settings {
@@ -233,6 +277,13 @@ impl Default for Settings {
             tls_key: None,
             tls_client_authorities: None,
             tls_client_certificate_required: false,
+            udp: Udp::default(),
+            push_allow: Vec::new(),
+            push_ca_file: None,
+            storage_url: String::new(),
+            storage_migrate: true,
+            storage_standby: false,
+            storage_outage_max: Duration::from_secs(30),
             storage_segment_bytes: broker.segment_bytes,
             memory_cache_bytes: broker.cache_bytes_max as u64,
             memory_in_flight_bytes: broker.in_flight_bytes_max as u64,
@@ -258,6 +309,7 @@ impl Default for Settings {
             otel_attributes: Vec::new(),
             otel: OtlpOptions::default(),
             access: AccessOptions::default(),
+            outboxes: Vec::new(),
         }
     }
 }

@@ -7,9 +7,11 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
+use courant_protocols::udp::UdpListener;
 use courant_protocols::{Certificate, Listening};
 use courant_wire::Limits;
 use tokio::task::JoinSet;
@@ -18,6 +20,7 @@ use tokio::time::timeout;
 use crate::config::{Address, Settings};
 use crate::serve::backend::Backend;
 use crate::serve::prepared::Prepared;
+use crate::serve::tasks::Tasks;
 
 /// The conventional ports of AMQP and MQTT, for plaintext and for TLS.
 const PORTS: [(u16, u16); 2] = [(5672, 5671), (1883, 8883)];
@@ -44,6 +47,7 @@ pub(crate) struct Addresses {
     pub(crate) amqp: Option<SocketAddr>,
     pub(crate) mqtt: Option<SocketAddr>,
     pub(crate) http: Option<SocketAddr>,
+    pub(crate) udp: Option<SocketAddr>,
     /// TLS ports and the other addresses of host names, each with the name of its protocol.
     pub(crate) additional: Vec<(&'static str, SocketAddr)>,
 }
@@ -55,6 +59,7 @@ pub(crate) struct Assembly {
     amqp: Option<Listening>,
     mqtt: Option<Listening>,
     http: Option<Listening>,
+    udp: Option<Arc<UdpListener>>,
     additional: Vec<(&'static str, SocketAddr)>,
 }
 
@@ -62,16 +67,31 @@ impl Assembly {
     /// Opens or creates the data directory, and starts the listeners.
     pub(crate) async fn start(settings: &Settings, prepared: Prepared) -> anyhow::Result<Self> {
         let Prepared { access, certificate, needed, export, cluster } = prepared;
+        let peers = cluster.iter().flat_map(|it| &it.peers).filter_map(|it| it.parse().ok());
+        let peers: Vec<_> = peers.chain(cluster.as_ref().map(|it| it.listen)).collect();
+        let tasks = Tasks::new(settings, certificate.clone(), export)?;
         let mut backend = match cluster {
-            Some(cluster) => Backend::cluster(settings, cluster, access, export).await?,
-            None => Backend::standalone(settings, access, export).await?,
+            Some(cluster) => Backend::cluster(settings, cluster, access, tasks).await?,
+            None => Backend::standalone(settings, access, tasks).await?,
         };
         let mut binder = Binder { needed: &needed, additional: Vec::new() };
-        match binder.listen(&backend, settings, certificate).await {
-            Ok([native, amqp, mqtt, http]) => {
+        let started = async {
+            let listeners = binder.listen(&backend, settings, certificate).await?;
+            let udp = settings.udp()?.map(|options| {
+                let address = options.address;
+                backend.udp(options).map_err(|error| describe(error, address, UDP))
+            });
+            let udp = udp.transpose()?;
+            let own = listeners.iter().flatten().map(Listening::local_addr);
+            let own = own.chain(binder.additional.iter().map(|it| it.1)).chain(peers);
+            backend.tasks().set_own_addresses(own.collect());
+            anyhow::Ok((listeners, udp))
+        };
+        match started.await {
+            Ok(([native, amqp, mqtt, http], udp)) => {
                 let native = native.context("the native listener did not start")?;
                 backend.serve();
-                Ok(Self { backend, native, amqp, mqtt, http, additional: binder.additional })
+                Ok(Self { backend, native, amqp, mqtt, http, udp, additional: binder.additional })
             }
             Err(error) => {
                 // Close the directory cleanly, so that the next start needs no crash recovery.
@@ -100,6 +120,7 @@ impl Assembly {
             amqp,
             mqtt,
             http: address(&self.http),
+            udp: self.udp.as_ref().map(|udp| udp.local_addr()),
             additional: self.additional.clone(),
         }
     }
@@ -108,6 +129,9 @@ impl Assembly {
     /// spent waiting for consumers.
     pub(crate) async fn stop(mut self, drained: Duration) -> anyhow::Result<()> {
         let grace = GRACE.saturating_sub(drained).max(GRACE_MIN);
+        if let Some(udp) = &self.udp {
+            udp.stop().await;
+        }
         let listeners = std::iter::once(self.native).chain(self.amqp).chain(self.mqtt);
         let mut stopping = JoinSet::new();
         for listener in listeners.chain(self.http) {
@@ -120,7 +144,7 @@ impl Assembly {
         match timeout(CLOSE_TIME_MAX, self.backend.close()).await {
             Ok(closed) => closed,
             Err(_) => bail!(
-                "closing the data directory timed out after {} seconds",
+                "closing the write-ahead log timed out after {} seconds",
                 CLOSE_TIME_MAX.as_secs()
             ),
         }
@@ -139,6 +163,7 @@ const NATIVE: Protocol = Protocol { name: "Native", flag: "--native", key: "nati
 const AMQP: Protocol = Protocol { name: "AMQP", flag: "--amqp", key: "amqp.address" };
 const MQTT: Protocol = Protocol { name: "MQTT", flag: "--mqtt", key: "mqtt.address" };
 const HTTP: Protocol = Protocol { name: "HTTP", flag: "--http", key: "http.address" };
+const UDP: Protocol = Protocol { name: "UDP", flag: "--udp-address", key: "udp.address" };
 
 /// Starts the listeners, and collects the addresses that they have in addition to their first.
 struct Binder<'a> {

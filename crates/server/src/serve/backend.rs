@@ -2,9 +2,7 @@
 //! the leader.
 
 use std::io;
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use anyhow::Context;
 use courant::access::Revoked;
@@ -13,22 +11,17 @@ use courant::{Access, AccessOptions, Broker};
 use courant_cluster::{ClusterOptions, Node};
 use courant_protocols::cluster::Listeners;
 use courant_protocols::http::ProxyOptions;
-use courant_protocols::otlp::{Collector, Exporter, OtlpOptions};
+use courant_protocols::udp::{self, UdpListener, UdpOptions};
 use courant_protocols::{
     AmqpOptions, HttpOptions, Listening, MqttOptions, NativeOptions, amqp, http, mqtt, native,
 };
 
 use crate::config::Settings;
+use crate::serve::tasks::Tasks;
 
-/// The timeout for the final export to the collector.
-const EXPORT_TIME_MAX: Duration = Duration::from_secs(2);
-
-/// The destination of OpenTelemetry data, and what is exported.
-pub(crate) type Export = (Collector, OtlpOptions);
-
-/// The owner of the data directory.
+/// The owner of the data directory or database.
 pub(crate) enum Backend {
-    Standalone { broker: Broker, exporter: Option<Exporter> },
+    Standalone { broker: Broker, tasks: Box<Tasks> },
     Cluster { node: Node, terms: Arc<Terms> },
 }
 
@@ -36,35 +29,28 @@ pub(crate) enum Backend {
 pub(crate) struct Terms {
     listeners: Listeners,
     logins: Arc<Logins>,
-    export: Option<Export>,
+    tasks: Tasks,
     state: Mutex<TermState>,
 }
 
 struct TermState {
     settings: Settings,
     broker: Option<Broker>,
-    exporter: Option<Exporter>,
 }
 
 impl Backend {
-    /// Opens or creates the data directory of a standalone broker.
+    /// Opens or creates the data directory or the tables of a standalone broker.
     pub(crate) async fn standalone(
         settings: &Settings,
         access: Access,
-        export: Option<Export>,
+        tasks: Tasks,
     ) -> anyhow::Result<Self> {
-        let (data, options) = (settings.data.as_path(), settings.broker());
-        #[cfg(feature = "testing")]
-        let opened = crate::serve::fail_point::open(data, options).await;
-        #[cfg(not(feature = "testing"))]
-        let opened = Broker::open(data, options).await;
-        let broker = opened.with_context(|| cannot_open(data))?;
+        let broker = open(settings).await?;
         configure(&broker, settings);
         if !settings.access.users.is_empty() {
             broker.set_access(access);
         }
-        let exporter = export.map(|(to, options)| Exporter::start(&broker, &to, &options));
-        Ok(Self::Standalone { broker, exporter })
+        Ok(Self::Standalone { broker, tasks: Box::new(tasks) })
     }
 
     /// Starts a cluster node. It takes part in the cluster after [`Self::serve`].
@@ -72,7 +58,7 @@ impl Backend {
         settings: &Settings,
         cluster: ClusterOptions,
         access: Access,
-        export: Option<Export>,
+        tasks: Tasks,
     ) -> anyhow::Result<Self> {
         #[cfg_attr(not(feature = "testing"), expect(unused_mut, reason = "tests set the clock"))]
         let mut options = settings.broker();
@@ -86,15 +72,23 @@ impl Backend {
         let logins = Arc::new(Logins::new()?);
         logins.set_access(access);
         let listeners = Listeners::new(node.cluster(), Arc::clone(&logins));
-        let state =
-            Mutex::new(TermState { settings: settings.clone(), broker: None, exporter: None });
-        Ok(Self::Cluster { node, terms: Arc::new(Terms { listeners, logins, export, state }) })
+        let state = Mutex::new(TermState { settings: settings.clone(), broker: None });
+        Ok(Self::Cluster { node, terms: Arc::new(Terms { listeners, logins, tasks, state }) })
     }
 
     /// Starts the work that must wait until all listeners are open.
     pub(crate) fn serve(&mut self) {
-        if let Self::Cluster { node, terms } = self {
-            node.serve(Arc::clone(terms) as Arc<dyn Frontend>);
+        match self {
+            Self::Standalone { broker, tasks } => tasks.start(broker),
+            Self::Cluster { node, terms } => node.serve(Arc::clone(terms) as Arc<dyn Frontend>),
+        }
+    }
+
+    /// Returns the work that runs beside the broker.
+    pub(crate) fn tasks(&self) -> &Tasks {
+        match self {
+            Self::Standalone { tasks, .. } => tasks,
+            Self::Cluster { terms, .. } => &terms.tasks,
         }
     }
 
@@ -111,6 +105,9 @@ impl Backend {
         match self {
             Self::Standalone { broker, .. } => {
                 broker.failed().await;
+                if let Some(problem) = broker.database_problem() {
+                    return format!("the broker stopped: {problem}");
+                }
                 "the broker stopped after a storage failure or an internal error. See the log for \
                  the cause, and then restart it"
                     .to_owned()
@@ -124,6 +121,7 @@ impl Backend {
         if let Self::Cluster { terms, .. } = self {
             terms.state().settings = settings.clone();
         }
+        self.tasks().set_settings(settings);
         self.broker().inspect(|broker| configure(broker, settings));
     }
 
@@ -176,6 +174,13 @@ impl Backend {
         }
     }
 
+    pub(crate) fn udp(&self, options: UdpOptions) -> io::Result<Arc<UdpListener>> {
+        match self {
+            Self::Standalone { broker, .. } => udp::listen(broker.clone(), options).map(Arc::new),
+            Self::Cluster { terms, .. } => terms.listeners.udp(options),
+        }
+    }
+
     /// Lets another node take over if this one is the leader.
     pub(crate) async fn step_down(&mut self) {
         if let Self::Cluster { node, .. } = self {
@@ -186,9 +191,9 @@ impl Backend {
     /// Seals the write-ahead log.
     pub(crate) async fn close(self) -> anyhow::Result<()> {
         match self {
-            Self::Standalone { broker, exporter } => {
-                let (closed, ()) = tokio::join!(broker.close(), stop_export(exporter));
-                closed.context("cannot close the data directory")
+            Self::Standalone { broker, tasks } => {
+                let closed = tasks.stop(broker.close()).await;
+                closed.context("cannot close the write-ahead log")
             }
             Self::Cluster { node, .. } => {
                 node.stop().await;
@@ -198,14 +203,17 @@ impl Backend {
     }
 }
 
-fn cannot_open(data: &Path) -> String {
-    format!("cannot open the data directory {}", data.display())
-}
-
-async fn stop_export(exporter: Option<Exporter>) {
-    if let Some(exporter) = exporter {
-        exporter.stop(EXPORT_TIME_MAX).await;
+async fn open(settings: &Settings) -> anyhow::Result<Broker> {
+    let (name, options) = (settings.store_name(), settings.broker());
+    if let Some(url) = settings.storage_url() {
+        let opened = Broker::open_url(url, settings.sql(), options).await;
+        return opened.with_context(|| format!("cannot open the database {name}"));
     }
+    #[cfg(feature = "testing")]
+    let opened = crate::serve::fail_point::open(&settings.data, options).await;
+    #[cfg(not(feature = "testing"))]
+    let opened = Broker::open(&settings.data, options).await;
+    opened.with_context(|| format!("cannot open the data directory {name}"))
 }
 
 /// Applies the settings that a broker does not take when it opens.
@@ -255,17 +263,15 @@ impl Frontend for Terms {
         let mut state = self.state();
         configure(&broker, &state.settings);
         set_users(&broker, &state.settings);
-        state.exporter =
-            self.export.as_ref().map(|(to, options)| Exporter::start(&broker, to, options));
+        self.tasks.start(&broker);
         state.broker = Some(broker.clone());
         Box::pin(self.listeners.start(broker))
     }
 
     fn stop(&self) {
         self.listeners.stop();
-        let mut state = self.state();
-        state.broker = None;
-        tokio::spawn(stop_export(state.exporter.take()));
+        self.state().broker = None;
+        tokio::spawn(self.tasks.stop(async {}));
     }
 
     fn accept(&self, origin: Origin) -> Option<Tunnel> {

@@ -44,18 +44,21 @@ impl Banner<'_> {
         }
         let [native, amqp, mqtt, http] = self.listeners().map(|(_, addresses)| addresses);
         let (data, dashboard) = (self.data(), self.dashboard());
-        tracing::info!(version = VERSION, data, native, amqp, mqtt, http, dashboard, "ready");
+        let udp = self.addresses.udp.map(|address| address.to_string());
+        tracing::info!(version = VERSION, data, native, amqp, mqtt, http, udp, dashboard, "ready");
     }
 
     /// Returns the banner. Unless `is_complete`, it omits the listeners that the ready lines cover.
     fn text(&self, is_complete: bool) -> String {
         let settings = self.settings;
-        let mut rows = vec![("Data directory", self.data())];
+        let mut rows =
+            vec![(settings.storage_url().map_or("Data directory", |_| "Database"), self.data())];
         for (name, addresses) in self.listeners() {
             if is_complete || self.addresses.additional.iter().any(|it| it.0 == name) {
                 rows.push((name, addresses.unwrap_or("off".to_owned())));
             }
         }
+        rows.extend(self.addresses.udp.map(|address| ("UDP", address.to_string())));
         let tls = match (&settings.tls_certificate, settings.native_tls_required) {
             (None, _) => "off",
             (Some(_), false) => "optional",
@@ -75,13 +78,16 @@ impl Banner<'_> {
     }
 
     fn data(&self) -> String {
+        if self.settings.storage_url().is_some() {
+            return self.settings.store_name();
+        }
         let data = &self.settings.data;
         std::path::absolute(data).as_ref().unwrap_or(data).display().to_string()
     }
 
     /// Returns each protocol with all of its addresses, or `None` if it has no listener.
     fn listeners(&self) -> [(&'static str, Option<String>); 4] {
-        let Addresses { native, amqp, mqtt, http, additional } = self.addresses;
+        let Addresses { native, amqp, mqtt, http, additional, .. } = self.addresses;
         [("Native", Some(*native)), ("AMQP", *amqp), ("MQTT", *mqtt), ("HTTP", *http)].map(
             |(name, first)| {
                 let others = additional.iter().filter(|it| it.0 == name).map(|it| it.1);
@@ -155,7 +161,7 @@ mod tests {
     fn output(address: &str, settings: &Settings, is_terminal: bool) -> String {
         let native = address.parse().unwrap();
         let (amqp, mqtt, http, additional) = (None, None, Some(native), Vec::new());
-        let addresses = Addresses { native, amqp, mqtt, http, additional };
+        let addresses = Addresses { native, amqp, mqtt, http, udp: None, additional };
         Banner { settings, addresses: &addresses }.output(is_terminal)
     }
 

@@ -7,9 +7,11 @@ pub(crate) mod descriptors;
 #[cfg(feature = "testing")]
 pub(crate) mod fail_point;
 pub(crate) mod log;
+mod options;
 pub(crate) mod prepared;
 pub(crate) mod reload;
 pub(crate) mod signals;
+pub(crate) mod tasks;
 #[cfg(feature = "testing")]
 pub(crate) mod test_clock;
 pub(crate) mod tls_files;

@@ -55,6 +55,7 @@ impl Config {
                 reason: "must be a path such as /mq, with only letters, digits and -_.~",
             });
         }
+        faults.extend(settings.check_components());
         let export = self.export().map_err(|fault| faults.push(fault));
         let cluster = settings.cluster().map_err(|fault| faults.push(fault));
         match (access, certificate, export, cluster) {
@@ -109,7 +110,9 @@ impl Config {
             faults.push(Fault::Unusable { key, what, reason });
         };
         let data = &self.settings.data;
-        if let Err(reason) = check_data_directory(data) {
+        if self.settings.storage_url().is_none()
+            && let Err(reason) = check_data_directory(data)
+        {
             unusable("data", data.display().to_string(), reason);
         }
         // A UDP port does not conflict with a broker that is running with this configuration.

@@ -68,6 +68,7 @@ impl Reload {
         if let Some(broker) = assembly.backend().broker() {
             broker.set_certificate_expiry(certificate.and_then(Certificate::expires_at));
         }
+        assembly.backend().tasks().set_tls(certificate, is_required);
         let set =
             assembly.listeners().try_for_each(|it| it.set_tls(certificate.cloned(), is_required));
         set.inspect_err(
@@ -101,7 +102,10 @@ impl Reload {
             }
         };
         let level = self.in_force.settings.log_level;
-        let differences = take(&mut self.in_force, &new);
+        let mut differences = take(&mut self.in_force, &new);
+        if self.in_force.settings.outboxes != new.settings.outboxes {
+            differences.waiting.push("outboxes: the changed list".to_owned());
+        }
         self.in_force.is_file_blank = new.is_file_blank;
         self.in_force.built_in_roles = new.built_in_roles;
         // Keep the more verbose level until the changes have been logged.

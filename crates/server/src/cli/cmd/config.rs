@@ -12,7 +12,7 @@ use crate::cli::cmd::import::import_mosquitto;
 use crate::cli::folder_report::{plural, print, size, warn};
 use crate::cli::table::{Align, Table};
 use crate::config::{self, Change, Config, Environment, Flags, OPTIONS, Sources};
-use crate::import::{http_brokers, polestar};
+use crate::import::{blockqueue, polestar, pub_sub};
 
 const HELP: &str = "\
 `courant serve --help` describes every option. The flag --http-idle-timeout, for
@@ -113,13 +113,9 @@ impl Configuration {
             Command::Import(import) => {
                 let (file, text) = match import {
                     Import::Polestar(Input { file }) => (file.clone(), polestar::import(&file)),
-                    Import::BlockQueue(Input { file }) => {
-                        (file.clone(), http_brokers::import_blockqueue(&file))
-                    }
+                    Import::BlockQueue(Input { file }) => (file.clone(), blockqueue::import(&file)),
                     Import::Mosquitto(Input { file }) => return import_mosquitto(&file),
-                    Import::PubSub(Input { file }) => {
-                        (file.clone(), http_brokers::import_pub_sub(&file))
-                    }
+                    Import::PubSub(Input { file }) => (file.clone(), pub_sub::import(&file)),
                 };
                 print(&text.with_context(|| format!("cannot import {}", file.display()))?)
             }
@@ -160,7 +156,15 @@ fn lines(config: &Config) -> String {
             "built_in": config.built_in_roles.contains(&role.name)})
         .to_string()
     });
-    lines.chain(users).chain(roles).map(|line| line + "\n").collect()
+    let outboxes = config.settings.outboxes.iter().map(|outbox| {
+        let [_, rest @ ..] = outbox.shown();
+        let mut row = json!({"outbox": outbox.name});
+        for (key, value) in rest {
+            row[key] = json!(value);
+        }
+        row.to_string()
+    });
+    lines.chain(users).chain(roles).chain(outboxes).map(|line| line + "\n").collect()
 }
 
 fn list(name: &str, items: &[String]) -> String {
@@ -195,6 +199,12 @@ fn table(config: &Config) -> String {
         let (name, lists) = (&role.name, lists.join("; "));
         let mark = if config.built_in_roles.contains(name) { " (built in)" } else { "" };
         let _ = writeln!(text, "role {name}{mark}: namespace {namespace}; {lists}");
+    }
+    for outbox in &config.settings.outboxes {
+        let [_, rest @ ..] = outbox.shown();
+        let rest = rest.iter().filter(|(_, value)| !value.is_empty());
+        let rest: Vec<_> = rest.map(|(key, value)| format!("{key} {value}")).collect();
+        let _ = writeln!(text, "outbox {}: {}", outbox.name, rest.join("; "));
     }
     text
 }

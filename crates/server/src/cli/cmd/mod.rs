@@ -18,9 +18,11 @@ mod bind;
 mod check;
 mod cluster;
 mod config;
+mod copy;
 mod dead_letters;
 mod declare;
 mod delete;
+mod dump;
 mod explain;
 mod get;
 mod header;
@@ -35,6 +37,7 @@ mod policies;
 mod policy;
 mod publish;
 mod purge;
+mod push;
 mod reference;
 mod restore;
 mod rewind;
@@ -42,6 +45,7 @@ mod schedule;
 mod serve;
 mod set;
 mod show;
+mod sql;
 mod stats;
 mod subscribe;
 mod top;
@@ -86,6 +90,7 @@ enum Command {
     Sub(subscribe::Subscribe),
     Get(get::Get),
     Peek(peek::Peek),
+    Dump(dump::Dump),
     Declare(declare::Declare),
     Delete(delete::Delete),
     Bind(bind::Bind),
@@ -101,6 +106,7 @@ enum Command {
     Rewind(rewind::Rewind),
     Fork(rewind::Fork),
     Schedule(schedule::Schedule),
+    Push(push::Push),
     #[command(name = "mv", visible_alias = "move")]
     Move(move_messages::Move),
     #[command(name = "dlq", visible_alias = "dead-letters")]
@@ -116,12 +122,14 @@ enum Command {
     Bench(bench::Bench),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Copy(copy::CopyStore),
     Check(check::Check),
     Inspect(inspect::Inspect),
     Import(import::Import),
     Export(topology::Export),
     Plan(topology::Compare),
     Apply(topology::Apply),
+    Sql(sql::Sql),
     Config(config::Configuration),
     User(user::User),
     Completions(manual::Completions),
@@ -155,6 +163,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Sub(subscribe) => run_client(subscribe.run()),
         Command::Get(get) => run_client(get.run()),
         Command::Peek(peek) => run_client(peek.run()),
+        Command::Dump(dump) => run_client(dump.run()),
         Command::Declare(declare) => run_client(declare.run()),
         Command::Delete(delete) => run_client(delete.run()),
         Command::Bind(bind) => run_client(bind.bind()),
@@ -167,6 +176,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Rewind(rewind) => run_client(rewind.run()),
         Command::Fork(fork) => run_client(fork.run()),
         Command::Schedule(schedule) => run_client(schedule.run()),
+        Command::Push(push) => run_client(push.run()),
         Command::Move(moves) => run_client(moves.run()),
         Command::DeadLetters(letters) => run_client(letters.run()),
         Command::List(list) => run_client(list.run()),
@@ -179,12 +189,14 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Bench(bench) => run_client(bench.run()),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
+        Command::Copy(copy) => copy.run(),
         Command::Check(check) => check.run(),
         Command::Inspect(inspect) => inspect.run(),
         Command::Import(import) => run_client(import.run()),
         Command::Export(export) => run_client(export.run()),
         Command::Plan(compare) => run_client(compare.run()),
         Command::Apply(apply) => run_client(apply.run()),
+        Command::Sql(sql) => sql.run(),
         Command::Config(config) => config.run(),
         Command::User(user) => user.run(),
         Command::Completions(completions) => completions.run(),
@@ -306,6 +318,7 @@ mod tests {
         "courant backup b.tar --rate fast",
         "courant restore b.tar",
         "courant restore b --data d --before noonish",
+        "courant copy only-one",
         "courant check",
         "courant inspect --records",
         "courant cluster",
@@ -348,12 +361,16 @@ mod tests {
         "courant schedule",
         "courant schedule set",
         "courant schedule set s --missed never",
+        "courant push set",
+        "courant push set p --from topic:t",
         "courant get topic:t",
         "courant get queue:q --count 0",
         "courant ls",
         "courant ls messages",
         "courant ls queues queue:q",
         "courant peek topic:t",
+        "courant dump queue:q",
+        "courant sql schema",
         "courant pub queue:q body --ttl 10",
         "courant ls queues --namespace ",
         "courant stats --watch 0",

@@ -4,7 +4,6 @@
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
-use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -15,7 +14,7 @@ use sd_notify::NotifyState;
 use tokio::io::AsyncWriteExt;
 use tokio::time::MissedTickBehavior;
 
-use crate::config::{Environment, Flags, Sources};
+use crate::config::{Environment, Flags, Settings, Sources};
 use crate::serve::assemble::Assembly;
 use crate::serve::backend::Backend;
 use crate::serve::banner::Banner;
@@ -76,12 +75,16 @@ impl Serve {
         for (unknown, meant) in sources.environment.likely_typos() {
             tracing::warn!("ignored unknown variable {unknown}; did you mean {meant}?");
         }
+        if settings.storage_standby {
+            // A standby can wait for longer than systemd allows a service to start.
+            let _ = sd_notify::notify(&[NotifyState::Ready]);
+        }
         let assembly = tokio::select! {
             started = Assembly::start(&settings, prepared) => started?,
             () = signals.wait() => return Ok(()),
         };
         if let Backend::Standalone { broker, .. } = assembly.backend() {
-            report(&settings.data, broker.opened());
+            report(&settings, broker.opened());
         }
         let banner = Banner { settings: &settings, addresses: &assembly.addresses() };
         banner.log();
@@ -141,11 +144,11 @@ async fn owner_gone(is_owned: bool) {
 }
 
 /// Logs the result of recovery.
-fn report(data: &Path, opened: &Opened) {
+fn report(settings: &Settings, opened: &Opened) {
     let Opened { records, messages, ready, has_snapshot, ms, term, log } = opened;
-    let data = data.display();
-    tracing::info!(%data, has_snapshot, records, messages, ready, term, ms, "opened the data \
-        directory");
+    let data = settings.store_name();
+    let store = settings.storage_url().map_or("data directory", |_| "database");
+    tracing::info!(%data, has_snapshot, records, messages, ready, term, ms, "opened the {store}");
     let Some(log) = log else {
         return;
     };

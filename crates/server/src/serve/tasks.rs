@@ -1,0 +1,120 @@
+//! The work that runs beside a broker: the OpenTelemetry export, push subscriptions and the SQL
+//! tasks. In a cluster, they run on the leader and end with its term.
+
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use courant::Broker;
+use courant_protocols::Certificate;
+use courant_protocols::otlp::{Collector, Exporter, OtlpOptions};
+use courant_protocols::push::{PushOptions, Pusher};
+
+use crate::config::{Fault, Settings};
+use crate::sql;
+
+/// The timeout for the final export to the collector.
+const EXPORT_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long running webhook requests may still take.
+const PUSH_GRACE: Duration = Duration::from_secs(1);
+
+/// The destination of OpenTelemetry data, and what is exported.
+pub(crate) type Export = (Collector, OtlpOptions);
+
+/// Starts and stops the tasks of each broker, with the current settings.
+pub(crate) struct Tasks {
+    settings: Settings,
+    export: Option<Export>,
+    state: Mutex<State>,
+}
+
+struct State {
+    push: PushOptions,
+    running: Option<Running>,
+}
+
+/// The tasks of one broker.
+struct Running {
+    exporter: Option<Exporter>,
+    pusher: Option<Pusher>,
+    sql: sql::Tasks,
+}
+
+impl Tasks {
+    pub(crate) fn new(
+        settings: &Settings,
+        certificate: Option<Certificate>,
+        export: Option<Export>,
+    ) -> Result<Self, Fault> {
+        let mut push = settings.push()?;
+        push.native = settings.native(certificate);
+        let state = Mutex::new(State { push, running: None });
+        Ok(Self { settings: settings.clone(), export, state })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the addresses that push subscriptions must never connect to.
+    pub(crate) fn set_own_addresses(&self, addresses: Vec<SocketAddr>) {
+        self.state().push.own_addresses = addresses;
+    }
+
+    pub(crate) fn start(&self, broker: &Broker) {
+        let (settings, mut state) = (&self.settings, self.state());
+        // The file was valid at startup, but a node may become the leader much later.
+        let pusher = Pusher::start(broker, state.push.clone()).inspect_err(|error| {
+            tracing::error!(%error, "push subscriptions are stopped. Fix push.ca_file and restart");
+        });
+        let (url, migrate) = (settings.storage_url(), settings.storage_migrate);
+        state.running = Some(Running {
+            exporter: self.export.as_ref().map(|(to, it)| Exporter::start(broker, to, it)),
+            pusher: pusher.ok(),
+            sql: sql::Tasks::start(broker, &settings.outboxes, url, migrate),
+        });
+    }
+
+    /// Applies reloaded settings, which have been validated.
+    pub(crate) fn set_settings(&self, settings: &Settings) {
+        let (Ok(PushOptions { allow, .. }), mut state) = (settings.push(), self.state()) else {
+            return;
+        };
+        state.pusher().inspect(|pusher| pusher.set_allowlist(allow.clone()));
+        state.push.allow = allow;
+    }
+
+    /// Applies a reloaded certificate to dial-back connections.
+    pub(crate) fn set_tls(&self, certificate: Option<&Certificate>, is_required: bool) {
+        let mut state = self.state();
+        state.pusher().inspect(|pusher| pusher.set_tls(certificate.cloned(), is_required));
+        state.push.native.certificate = certificate.cloned();
+        state.push.native.tls_required = is_required;
+    }
+
+    /// Stops the tasks that use the broker, and then runs `close` beside the final export.
+    pub(crate) fn stop<F: Future>(&self, close: F) -> impl Future<Output = F::Output> + use<F> {
+        let running = self.state().running.take();
+        async move {
+            let Some(Running { exporter, pusher, sql }) = running else { return close.await };
+            let push = async {
+                if let Some(pusher) = pusher {
+                    pusher.stop(PUSH_GRACE).await;
+                }
+            };
+            tokio::join!(push, sql.stop());
+            let export = async {
+                if let Some(exporter) = exporter {
+                    exporter.stop(EXPORT_TIME_MAX).await;
+                }
+            };
+            tokio::join!(close, export).0
+        }
+    }
+}
+
+impl State {
+    fn pusher(&self) -> Option<&Pusher> {
+        self.running.as_ref()?.pusher.as_ref()
+    }
+}
