@@ -1,0 +1,108 @@
+//! The configuration that the imports of `BlockQueue` and pub-sub generate.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::Path;
+
+use crate::import::output::quoted;
+use crate::import::polestar::ImportError;
+use crate::visible::one_line;
+
+/// The reason for skipping the size of a worker pool.
+pub(super) const NO_WORKERS: &str = "Courant has no worker pool to configure";
+
+/// A configuration that is being generated.
+pub(super) struct Page {
+    title: String,
+    /// The TOML of each option, by section and name. The top-level section is empty.
+    options: BTreeMap<(&'static str, &'static str), String>,
+    skipped: String,
+}
+
+/// Returns the URL of a new SQLite file beside the other broker's.
+pub(super) fn sqlite_url(name: &str) -> String {
+    let name = name.strip_suffix(".db").unwrap_or(name);
+    let name = name.replace('%', "%25").replace('?', "%3F").replace('#', "%23");
+    format!("sqlite:{name}-courant.db")
+}
+
+impl Page {
+    pub(super) fn new(path: &Path, from: &str) -> Self {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let title =
+            format!("# Generated from {} by `courant config import {from}`.\n", one_line(&name));
+        Self { title, options: BTreeMap::new(), skipped: String::new() }
+    }
+
+    /// Sets an option. If it is set twice, the last value counts.
+    pub(super) fn set(&mut self, section: &'static str, name: &'static str, value: &str) {
+        let value = if value == "true" { value.to_owned() } else { quoted(value) };
+        self.options.insert((section, name), format!("{name} = {value}\n"));
+    }
+
+    pub(super) fn port(&mut self, key: &'static str, port: &str) -> Result<(), ImportError> {
+        let invalid =
+            |_| ImportError::Value { key, what: "another value", expected: "a port number" };
+        let port: u16 = port.trim().parse().map_err(invalid)?;
+        let text = format!(
+            "# To accept remote clients, define a user and change this address.\n\
+             address = \"127.0.0.1:{port}\"\n"
+        );
+        self.options.insert(("http", "address"), text);
+        Ok(())
+    }
+
+    /// Sets `storage.url`. With a `secret`, the URL continues with a separator, the value of an
+    /// environment variable, and more text.
+    pub(super) fn database(&mut self, url: &str, secret: Option<(&str, &str, &str)>) {
+        let mut text =
+            "# Courant creates its own tables. It does not import queues or messages.\n".to_owned();
+        let mut value = quoted(url);
+        if let Some((separator, variable, rest)) = secret {
+            let _ = writeln!(text, "# Set the variable {variable} to the percent-encoded secret.");
+            value.pop();
+            let _ = write!(value, "{separator}${{{variable}}}{}", &quoted(rest)[1..]);
+        }
+        self.options.insert(("storage", "url"), format!("{text}url = {value}\n"));
+    }
+
+    /// Notes a key that is not imported. Its value is left out, because it may be a secret.
+    pub(super) fn leave(&mut self, key: &str, reason: &str) {
+        let _ = writeln!(self.skipped, "#   {}: {reason}", one_line(key));
+    }
+
+    pub(super) fn finish(self) -> Result<String, ImportError> {
+        let Self { title: mut text, options, skipped } = self;
+        if options.is_empty() && skipped.is_empty() {
+            return Err(ImportError::Empty);
+        }
+        let mut current = "";
+        for ((section, _), option) in options {
+            if std::mem::replace(&mut current, section) != section {
+                let _ = write!(text, "\n[{section}]\n");
+            }
+            text.push_str(&option);
+        }
+        if !skipped.is_empty() {
+            let _ = write!(text, "\n# Not imported:\n{skipped}");
+        }
+        Ok(text)
+    }
+}
+
+/// Imports a file, and loads the result.
+#[cfg(test)]
+pub(super) fn imported(
+    name: &str,
+    text: &str,
+    import: fn(&Path) -> Result<String, ImportError>,
+) -> (String, crate::config::Settings) {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, ours) = (directory.path().join(name), directory.path().join("courant.toml"));
+    std::fs::write(&path, text).unwrap();
+    let text = import(&path).unwrap();
+    std::fs::write(&ours, &text).unwrap();
+    let variables = [("TURSO_AUTH_TOKEN", "token"), ("DATABASE_PASSWORD", "password")];
+    let config = crate::config::check(&ours, &crate::config::Environment::of(&variables));
+    (text.clone(), config.unwrap_or_else(|faults| panic!("{faults}\n{text}")).settings)
+}

@@ -1,0 +1,86 @@
+//! Converts the `.env` file of a pub-sub broker. No variable is dropped silently.
+
+use std::path::Path;
+
+use crate::config::{Fault, file};
+use crate::import::page::{NO_WORKERS, Page, sqlite_url};
+use crate::import::polestar::ImportError;
+
+/// Returns the configuration as TOML.
+pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
+    let mut page = Page::new(path, "pub-sub");
+    for (number, line) in file::lines(path)? {
+        let line = line.strip_prefix("export ").unwrap_or(&line);
+        let Some((key, value)) = line.split_once('=') else {
+            let reason = format!("line {number}: expected NAME=VALUE");
+            return Err(Fault::Syntax { path: path.to_owned(), reason }.into());
+        };
+        let (key, value) = (key.trim(), unquoted(value));
+        match key.to_ascii_uppercase().as_str() {
+            "HTTP_PORT" => page.port("HTTP_PORT", value)?,
+            "ALLOWED_HOSTS" => {
+                page.set("http", "hosts", value);
+                page.set("http", "origins", value);
+            }
+            "DATABASE_NAME" => {
+                page.database(&sqlite_url(if value.is_empty() { "pub-sub" } else { value }), None);
+            }
+            // A new database has no tables, so `false` would keep the broker from starting.
+            "DO_MIGRATIONS" if matches!(&*value.to_ascii_lowercase(), "false" | "f" | "0") => {
+                page.leave(
+                    key,
+                    "Courant creates its tables at the first start. Afterward, or if you create \
+                     them with `courant sql schema`, you can set storage.migrate = false",
+                );
+            }
+            "DO_MIGRATIONS" => page.set("storage", "migrate", "true"),
+            "CHECKPOINT_IN_SECONDS" => {
+                page.leave(key, "durable messages are committed before they are confirmed");
+            }
+            "MAX_WORKERS_ALLOWED_CONCURRENTLY_FOR_REAL_TIME_UPDATES"
+            | "WORKERS_ALLOWED_FOR_SYNC" => page.leave(key, NO_WORKERS),
+            _ => page.leave(key, "not a pub-sub variable"),
+        }
+    }
+    page.finish()
+}
+
+/// Returns a value without its quotes, or without the comment after it.
+fn unquoted(value: &str) -> &str {
+    let value = value.trim();
+    for quote in ['"', '\''] {
+        if let Some((inner, _)) = value.strip_prefix(quote).and_then(|rest| rest.split_once(quote))
+        {
+            return inner;
+        }
+    }
+    value.split_once(" #").map_or(value, |(value, _)| value).trim_end()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::import::page::imported;
+
+    #[test]
+    fn carriage_returns_end_lines_and_a_port_is_a_number() {
+        let (text, _) = imported(".env", "HTTP_PORT=8060\rALLOWED_HOSTS=a\r", import);
+        assert!(text.contains("\"127.0.0.1:8060\"") && text.contains("hosts = \"a\""), "{text}");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "HTTP_PORT=http").unwrap();
+        assert!(import(file.path()).unwrap_err().to_string().contains("a port number"));
+    }
+
+    #[test]
+    fn variables_are_translated_or_explained() {
+        let env = "\u{feff}# mine\r\nHTTP_PORT=\"8060\"\r\nexport ALLOWED_HOSTS='*'\r\n\
+                   DATABASE_NAME=pub-sub\r\nDO_MIGRATIONS=true # yes\r\nOTHER=\r\n";
+        let (text, settings) = imported(".env", env, import);
+        assert_eq!(settings.http_address.unwrap().to_string(), "127.0.0.1:8060");
+        assert_eq!([settings.http_hosts, settings.http_origins], [["*"], ["*"]]);
+        assert_eq!(settings.storage_url, "sqlite:pub-sub-courant.db");
+        for part in ["migrate = true", "OTHER: not a pub-sub variable"] {
+            assert!(text.contains(part), "{text}");
+        }
+    }
+}
