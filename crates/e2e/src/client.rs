@@ -148,7 +148,8 @@ impl Client {
         Self::over(TcpStream::from(socket))
     }
 
-    fn over(stream: TcpStream) -> Result<Self, ClientError> {
+    /// Uses a connected socket, such as one that the broker has dialed, and sends nothing.
+    pub fn over(stream: TcpStream) -> Result<Self, ClientError> {
         stream.set_nodelay(true).map_err(ClientError::Socket)?;
         stream.set_write_timeout(Some(ANSWER_WITHIN)).map_err(ClientError::Socket)?;
         let (inbox, notices) = (VecDeque::new(), VecDeque::new());

@@ -85,14 +85,14 @@ impl Site {
         Self { broker, directory }
     }
 
-    /// Replaces the users, and waits until the broker has applied that.
+    /// Replaces the configuration, and waits until the broker has applied that.
     pub fn reload(&self, configuration: &str) {
-        let reloads = || self.server().stderr().matches("configuration: users and roles").count();
+        let reloads = || self.server().stderr().matches("configuration: reloaded").count();
         let before = reloads();
         let text = format!("{configuration}\n{}", user(ADMIN, &all_on("'#'")));
         std::fs::write(self.directory.path().join("courant.toml"), text).expect("a file");
         self.server().signal(Signal::HUP).expect("a signal");
-        until("the users are reloaded", || reloads() > before);
+        until("the configuration is reloaded", || reloads() > before);
     }
 
     /// Returns the addresses of the native, AMQP, MQTT and HTTP listeners.

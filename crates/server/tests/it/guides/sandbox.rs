@@ -1,4 +1,5 @@
-//! Runs shell commands in a temporary directory, where they can reach only the test's own broker.
+//! Runs shell commands in a temporary directory, where they can reach only the test's own broker
+//! and webhook endpoint.
 //!
 //! The environment selects the addresses, `PATH` contains only [`PROGRAMS`], and a command that
 //! names any other address or an absolute path fails the test before it runs.
@@ -10,6 +11,7 @@ use std::process::Command;
 
 use courant_e2e::binary;
 use courant_e2e::cli::{self, Ended, Running};
+use courant_e2e::scenario::webhook::endpoint::{Endpoint, Response};
 use fancy_regex::Regex;
 use rustix::process::Signal;
 
@@ -30,6 +32,9 @@ const NO_PORT: &str = "127.0.0.1:0";
 /// The host name in the pages' examples.
 const HOST: &str = "broker.example.com";
 
+/// The address of the webhook endpoint in the pages' examples.
+const ENDPOINT: &str = "127.0.0.1:8080";
+
 /// The password of every user, which is also its placeholder in the pages.
 const PASSWORD: &str = "PASSWORD";
 
@@ -44,6 +49,8 @@ pub(super) struct Sandbox {
     /// The `cd` and `export` commands so far, which are repeated before each later command.
     shell_state: Vec<String>,
     root: tempfile::TempDir,
+    /// The test's own listener, which replaces [`ENDPOINT`].
+    endpoint: Endpoint,
 }
 
 impl Sandbox {
@@ -59,7 +66,8 @@ impl Sandbox {
             let found = found.unwrap_or_else(|| panic!("this test needs {program}: install it"));
             symlink(found, bin.join(program)).unwrap();
         }
-        Self { broker: None, shell_state: Vec::new(), root }
+        let endpoint = Endpoint::start(|_| Response::status(204));
+        Self { broker: None, shell_state: Vec::new(), root, endpoint }
     }
 
     /// Appends `text` to a file, or replaces its contents.
@@ -68,7 +76,8 @@ impl Sandbox {
         let path = self.root.path().join(self.with_own_directories(file));
         assert!(path.starts_with(self.root.path()), "{file} is outside the sandbox");
         let old = if append { std::fs::read_to_string(&path).unwrap() } else { String::new() };
-        std::fs::write(path, old + &self.with_own_directories(text)).unwrap();
+        let text = text.replace(ENDPOINT, &self.endpoint.address().to_string());
+        std::fs::write(path, old + &self.with_own_directories(&text)).unwrap();
     }
 
     /// Stops the previous broker, runs a `courant serve` command, and waits until it is ready.
@@ -136,7 +145,9 @@ impl Sandbox {
         for prefix in ["--addr ", "COURANT_ADDR="] {
             line = line.replace(&format!("{prefix}{HOST}"), &format!("{prefix}{native}"));
         }
-        if let Some(reason) = escape(&line, native, self.root.path()) {
+        let own_url = format!("--url {} ", self.endpoint.url());
+        line = format!("{line} ").replace(&format!("--url http://{ENDPOINT}/hook "), &own_url);
+        if let Some(reason) = escape(&line.replace(&own_url, ""), native, self.root.path()) {
             panic!("the command {reason}, so it must be skipped or replaced: {line}");
         }
         line
