@@ -1,5 +1,6 @@
 //! The public client handle, which is cheap to clone.
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,6 +11,8 @@ use courant_wire::{BATCH_MAX, Handle, Limits};
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 
 use crate::buffered::{BufferOptions, BufferedPublisher};
+use crate::connection::accept::Acceptor;
+use crate::connection::dial;
 use crate::connection::link::Link;
 use crate::connection::outbox::{Outbox, Settling};
 use crate::connection::task::{self, Command, TaskHandle};
@@ -20,9 +23,9 @@ use crate::error::{
 };
 use crate::event::{Event, Events};
 use crate::limits::{CLAIM_MAX, EVENTS_MAX, REQUESTS_MAX};
-use crate::message::Message;
+use crate::message::{Message, Origin};
 use crate::new_message::NewMessage;
-use crate::options::Options;
+use crate::options::{Listen, ListenError, Options};
 use crate::publisher::{self, Confirm, Publisher, PublisherOptions, Receipt, Sent, Window};
 use crate::requester::{PendingReplies, Requester};
 use crate::subscription::{Inbox, Subscribe, Subscription};
@@ -82,6 +85,8 @@ pub(crate) struct Status {
     pub(crate) has_fallback_delay: bool,
     /// The index of the latest connection's address.
     address: usize,
+    /// This side's address on the latest connection.
+    pub(crate) local_ip: Option<IpAddr>,
 }
 
 impl Shared {
@@ -90,6 +95,7 @@ impl Shared {
             is_connected: true,
             has_fallback_delay: link.has_fallback_delay,
             address: link.address,
+            local_ip: link.transport.local_ip(),
             ..Status::default()
         });
     }
@@ -125,21 +131,42 @@ impl Client {
     ///
     /// This function must be called within a Tokio runtime.
     pub async fn connect(options: Options) -> Result<Self, ConnectError> {
+        let options = Arc::new(options);
+        let link = dial::connect(&options).await?;
+        Ok(Self::start(options, link, None))
+    }
+
+    /// Creates a client whose connection the broker opens (dial-back), and waits for it.
+    ///
+    /// This connects once to set the push subscription, which stays until it is deleted. The
+    /// broker's `push.allow` must permit the address. After a disconnect, the client waits for the
+    /// broker to dial again, and otherwise works as one from [`Client::connect`].
+    ///
+    /// The client sends its credentials to whichever program connects. It therefore accepts only
+    /// the broker's addresses in `options`, and those of [`Listen::accept_from`]. Other programs on
+    /// those hosts pass that check, so enable TLS to verify the broker's certificate too.
+    pub async fn listen(options: Options, listen: Listen) -> Result<Self, ListenError> {
+        let options = Arc::new(options);
+        let (acceptor, link) = Box::pin(Acceptor::start(&options, listen)).await?;
+        Ok(Self::start(options, link, Some(acceptor)))
+    }
+
+    fn start(options: Arc<Options>, link: Link, acceptor: Option<Acceptor>) -> Self {
         let window = Window::new(options.window);
         let shared = Arc::new(Shared {
             epoch: AtomicU64::new(0),
             events: broadcast::Sender::new(EVENTS_MAX),
             outbox: Outbox::default(),
             lost: OnceLock::new(),
-            options: Arc::new(options),
+            options,
             status: watch::Sender::new(Status::default()),
         });
-        let (commands, task) = task::start(Arc::clone(&shared)).await?;
+        let (commands, task) = task::start(Arc::clone(&shared), link, acceptor);
         let requests = Semaphore::new(REQUESTS_MAX);
         let last_sub = AtomicU32::new(0);
         let requester = Requester::default();
         let inner = Inner { commands, shared, window, requests, last_sub, requester, task };
-        Ok(Self { inner: Arc::new(inner) })
+        Self { inner: Arc::new(inner) }
     }
 
     /// Publishes a message and waits for its confirm.
@@ -227,7 +254,8 @@ impl Client {
         let sub = self.inner.last_sub.fetch_add(1, Ordering::Relaxed) + 1;
         let inbox = Arc::new(Inbox::new(&subscribe));
         // Create this first, so that dropping it unsubscribes if the caller stops waiting.
-        let subscription = Subscription::new(self.clone(), sub, Arc::clone(&inbox));
+        let origin = Origin { client: self.clone(), queue: subscribe.queue() };
+        let subscription = Subscription::new(origin, sub, Arc::clone(&inbox));
         let command = |answer| Command::Subscribe { sub, subscribe, inbox, answer };
         self.request_of_task(command).await?;
         Ok(subscription)
@@ -268,9 +296,11 @@ impl Client {
         queue: &Destination,
         count: u16,
     ) -> Result<Vec<Message>, RequestError> {
+        let origin = Origin { client: self.clone(), queue: Some(queue.name().to_owned()) };
+        let origin = Arc::new(origin);
         let (queue, count) = (queue.clone(), count.clamp(1, CLAIM_MAX));
         let taken = self.request_of_task(|answer| Command::Claim { queue, count, answer }).await?;
-        let message = |delivered| Message { delivered, client: self.clone() };
+        let message = |delivered| Message { delivered, origin: Arc::clone(&origin) };
         Ok(taken.into_iter().map(message).collect())
     }
 

@@ -99,10 +99,12 @@ mod payload;
 mod publisher;
 mod requester;
 mod run;
+pub mod sql;
 mod subscription;
 pub mod testing;
 mod trace;
 mod transaction;
+mod webhook;
 mod worker;
 
 pub use admin::QueueSettings;
@@ -125,12 +127,15 @@ pub use message::Message;
 pub use new_message::NewMessage;
 #[doc(hidden)]
 pub use options::Url;
-pub use options::{Config, ConfigError, Login, Options, Tls, UrlError, WindowSize};
+pub use options::{
+    Config, ConfigError, Listen, ListenError, Login, Options, Tls, UrlError, WindowSize,
+};
 pub use payload::CodecError;
 pub use publisher::{Confirm, Publisher, PublisherOptions, Receipt, Sent, Unconfirmed};
 pub use subscription::{Mode, Subscribe, Subscription};
 pub use trace::TraceContext;
 pub use transaction::Transaction;
+pub use webhook::{Webhook, WebhookError, WebhookVerifier, verify_webhook};
 pub use worker::{
     Data, FromJob, Handler, Job, JobError, Json, MsgPack, Reject, Snooze, Worker, WorkerError,
     shutdown_signal,

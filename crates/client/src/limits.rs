@@ -27,6 +27,8 @@ pub(crate) const READ_BYTES: usize = 64 * 1024;
 pub(crate) const ITEM_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The maximum number of messages in a claim.
 pub(crate) const CLAIM_MAX: u16 = 1024;
+/// The maximum number of accepted connections that a listening client tries at a time.
+pub(crate) const LOGINS_MAX: usize = 32;
 /// The number of events that a receiver may lag behind.
 pub(crate) const EVENTS_MAX: usize = 256;
 /// The maximum number of unread messages in a live subscription.

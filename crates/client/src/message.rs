@@ -1,5 +1,6 @@
 //! Received messages and their acknowledgment.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +25,15 @@ use crate::requester;
 #[derive(Debug)]
 pub struct Message {
     pub(crate) delivered: Delivered,
+    pub(crate) origin: Arc<Origin>,
+}
+
+/// The data that the messages of one subscription or claim share.
+#[derive(Debug)]
+pub(crate) struct Origin {
     pub(crate) client: Client,
+    /// The name of their queue, unless they are live or the broker chose it.
+    pub(crate) queue: Option<String>,
 }
 
 /// A received message without a reference to the client.
@@ -104,6 +113,12 @@ impl Message {
     /// Returns the message ID, or `None` for a live message.
     pub fn id(&self) -> Option<MessageId> {
         self.delivered.handle.map(|handle| handle.id)
+    }
+
+    /// Returns the name of the queue that delivered the message, which is `TOPIC/NAME` for a
+    /// durable subscriber. Session and live subscribers have none.
+    pub fn queue(&self) -> Option<&str> {
+        self.origin.queue.as_deref()
     }
 
     /// Returns the delivery handle for [`Client::settle`], or `None` for a live message.
@@ -220,7 +235,7 @@ impl Message {
     /// the broker supports that.
     pub(crate) fn nack_because(&self, reason: &str, delay: Duration) {
         let (reason, milliseconds) = (truncated(reason), milliseconds(delay).max(1));
-        let has_fallback_delay = self.client.current_status().has_fallback_delay;
+        let has_fallback_delay = self.origin.client.current_status().has_fallback_delay;
         self.settle_alone(|out| {
             if has_fallback_delay {
                 return request::begin_fallback_nack(out, 0, milliseconds, false, reason);
@@ -232,12 +247,13 @@ impl Message {
 
     fn settle_alone(&self, begin: impl FnOnce(&mut Vec<u8>) -> OpenFrame) {
         if let Some(handle) = self.delivered.open() {
-            self.client.outbox().settle_alone(self.delivered.epoch, handle, begin);
+            self.origin.client.outbox().settle_alone(self.delivered.epoch, handle, begin);
         }
     }
 
     async fn settle(&self, verdict: Verdict, is_upto: bool) -> Result<(), SettleError> {
-        self.client.settle_all(Settling { verdict, is_upto }, std::slice::from_ref(self)).await
+        let settling = Settling { verdict, is_upto };
+        self.origin.client.settle_all(settling, std::slice::from_ref(self)).await
     }
 }
 

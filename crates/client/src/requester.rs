@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use crate::client::Client;
 use crate::destination::Destination;
 use crate::error::{PublishError, ReplyError, RequestError};
-use crate::message::{Delivered, Message};
+use crate::message::{Delivered, Message, Origin};
 use crate::new_message::NewMessage;
 use crate::subscription::{Inbox, Mode, Subscribe};
 
@@ -120,7 +120,7 @@ impl Requester {
             }
         };
         let delivered = delivered.map_err(|_| PublishError::Closed)?;
-        Ok(Message { delivered, client: client.clone() })
+        Ok(Message { delivered, origin: Arc::new(Origin { client: client.clone(), queue: None }) })
     }
 
     /// Returns the reply-to address. Creates the subscription and the exchange if necessary,
@@ -165,6 +165,6 @@ pub(crate) async fn reply(request: &Message, reply: NewMessage) -> Result<(), Re
     if reply.level.is_none() {
         reply = reply.transient().level(Level::Memory);
     }
-    request.client.publish(&to, reply.mandatory()).await?;
+    request.origin.client.publish(&to, reply.mandatory()).await?;
     Ok(())
 }

@@ -10,13 +10,12 @@ use courant_wire::binary::{self, Verdict};
 use courant_wire::limits::NAME_BYTES_MAX;
 use futures_core::Stream;
 
-use crate::client::Client;
 use crate::connection::outbox::Settling;
 use crate::connection::task::Command;
 use crate::destination::Destination;
 use crate::error::{EndOfSubscription, RequestError};
 use crate::limits::{CREDIT_BYTES, LIVE_BYTES_MAX, LIVE_MAX};
-use crate::message::{Delivered, Message};
+use crate::message::{Delivered, Message, Origin};
 use crate::requester::PendingReplies;
 use crate::run::Run;
 
@@ -117,6 +116,15 @@ impl Subscribe {
         self.mode == Mode::Live
     }
 
+    /// Returns the name of the queue that the subscription reads, if the client chose it.
+    pub(crate) fn queue(&self) -> Option<String> {
+        match &self.mode {
+            Mode::Session if self.to.is_queue() => Some(self.to.name().to_owned()),
+            Mode::Durable(name) => Some(format!("{}/{name}", self.to.name())),
+            Mode::Session | Mode::Live => None,
+        }
+    }
+
     pub(crate) fn check(&self) -> Result<(), RequestError> {
         match &self.mode {
             Mode::Durable(name) if name.len() > NAME_BYTES_MAX => Err(RequestError::Unsayable),
@@ -158,7 +166,7 @@ impl Subscribe {
 /// [`Stream`], it yields one final error with the reason that it ended.
 #[derive(Debug)]
 pub struct Subscription {
-    client: Client,
+    origin: Arc<Origin>,
     sub: u32,
     inbox: Arc<Inbox>,
     /// Messages taken from the inbox. `ready` holds the decoded ones, and `run` the rest.
@@ -169,9 +177,9 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) fn new(client: Client, sub: u32, inbox: Arc<Inbox>) -> Self {
+    pub(crate) fn new(origin: Origin, sub: u32, inbox: Arc<Inbox>) -> Self {
         let ready = VecDeque::new();
-        Self { client, sub, inbox, ready, run: None, is_over: false }
+        Self { origin: Arc::new(origin), sub, inbox, ready, run: None, is_over: false }
     }
 
     /// Returns the number that identifies this subscription in events.
@@ -203,7 +211,8 @@ impl Subscription {
     pub async fn end(&mut self) -> Result<(), RequestError> {
         self.leave();
         let sub = self.sub;
-        self.client
+        self.origin
+            .client
             .request_of_task(|answer| Command::Unsubscribe { sub, answer: Some(answer) })
             .await
     }
@@ -224,7 +233,7 @@ impl Subscription {
             while let Some(delivered) = self.ready.pop_front() {
                 // Skip messages from an earlier connection, which will be redelivered. Live
                 // messages are never redelivered, so keep those.
-                if delivered.epoch == self.client.epoch() || self.inbox.is_live {
+                if delivered.epoch == self.origin.client.epoch() || self.inbox.is_live {
                     return Some(self.hand_out(delivered));
                 }
             }
@@ -245,9 +254,9 @@ impl Subscription {
             let ack = Settling { verdict: Verdict::Ack, is_upto: false };
             // If the ack buffer is full or the client is closed, the message is redelivered.
             let handles = std::iter::once(handle);
-            let _ = self.client.outbox().try_settle(ack, delivered.epoch, handles);
+            let _ = self.origin.client.outbox().try_settle(ack, delivered.epoch, handles);
         }
-        Message { delivered, client: self.client.clone() }
+        Message { delivered, origin: Arc::clone(&self.origin) }
     }
 
     pub(crate) fn poll_message(
@@ -294,7 +303,10 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         self.leave();
         // If the channel is full, the connection task unsubscribes on its next tick.
-        let _ = self.client.try_send_command(Command::Unsubscribe { sub: self.sub, answer: None });
+        let _ = self
+            .origin
+            .client
+            .try_send_command(Command::Unsubscribe { sub: self.sub, answer: None });
     }
 }
 

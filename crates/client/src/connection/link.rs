@@ -24,7 +24,7 @@ const CONNECT_REQ: u32 = 1;
 /// A connection that the broker has accepted.
 #[derive(Debug)]
 pub(crate) struct Link {
-    transport: Transport,
+    pub(crate) transport: Transport,
     pub(crate) input: BytesMut,
     /// The write buffer.
     pub(crate) out: Vec<u8>,
@@ -61,6 +61,16 @@ impl Link {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Authenticates on a connection that the broker with the given index has opened.
+    pub(crate) async fn accepted(
+        transport: Transport,
+        options: &Options,
+        index: usize,
+    ) -> Result<Self, ConnectError> {
+        let login = timeout(LOGIN_WITHIN, Self::log_in(transport, options, false)).await;
+        Ok(Self { address: index, ..login.unwrap_or(Err(ConnectError::TimedOut))? })
     }
 
     async fn log_in(

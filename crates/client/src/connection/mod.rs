@@ -2,8 +2,9 @@
 //!
 //! Callers encode their messages and acks into the `outbox`, in `batch`es. The `task` sends them
 //! over a `link`, keeps its state in `flight`, `subscriptions` and `requests`, and handles incoming
-//! frames in `replies`. `dial` chooses the address.
+//! frames in `replies`. `dial` chooses the address, and `accept` waits for the broker instead.
 
+pub(crate) mod accept;
 pub(crate) mod batch;
 pub(crate) mod dial;
 pub(crate) mod flight;

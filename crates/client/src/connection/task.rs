@@ -20,6 +20,7 @@ use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
 use crate::client::{Answer, Settled, Shared};
+use crate::connection::accept::Acceptor;
 use crate::connection::dial::{self, jittered};
 use crate::connection::flight::Flight;
 use crate::connection::link::Link;
@@ -63,11 +64,12 @@ impl TaskHandle {
     }
 }
 
-/// Connects, and starts the task.
-pub(crate) async fn start(
+/// Starts the task on its first connection. Later ones come from the acceptor, if there is one.
+pub(crate) fn start(
     shared: Arc<Shared>,
-) -> Result<(mpsc::Sender<Command>, TaskHandle), ConnectError> {
-    let link = dial::connect(&shared.options).await?;
+    link: Link,
+    acceptor: Option<Acceptor>,
+) -> (mpsc::Sender<Command>, TaskHandle) {
     shared.set_connected(&link);
     let (sender, commands) = mpsc::channel(COMMANDS_MAX);
     let task = Task {
@@ -83,8 +85,8 @@ pub(crate) async fn start(
         silent_ticks: 0,
         end: End::Open,
     };
-    let task = tokio::spawn(task.run(link));
-    Ok((sender, TaskHandle(task.abort_handle())))
+    let task = tokio::spawn(task.run(link, acceptor));
+    (sender, TaskHandle(task.abort_handle()))
 }
 
 /// The state of the connection task.
@@ -122,7 +124,7 @@ pub(crate) enum End {
 }
 
 impl Task {
-    async fn run(mut self, mut link: Link) {
+    async fn run(mut self, mut link: Link, mut acceptor: Option<Acceptor>) {
         loop {
             let lost = match self.serve(&mut link).await {
                 Ok(()) => return,
@@ -142,7 +144,11 @@ impl Task {
             }
             let previous = link.address;
             drop(link);
-            let Some(next) = self.connect_again(previous).await else { return };
+            let next = match &mut acceptor {
+                Some(acceptor) => self.accept_again(acceptor).await,
+                None => self.connect_again(previous).await,
+            };
+            let Some(next) = next else { return };
             link = next;
             self.shared.set_connected(&link);
             self.subscribe_again(&mut link);
@@ -193,6 +199,22 @@ impl Task {
                 Err(_) => {}
             }
         }
+    }
+
+    /// Waits until the broker has dialed again. Returns `None` once all client handles have been
+    /// dropped.
+    async fn accept_again(&mut self, acceptor: &mut Acceptor) -> Option<Link> {
+        while !self.commands.is_closed() {
+            match tokio::time::timeout(CLUSTER_PAUSE_MAX, acceptor.next()).await {
+                Ok(Ok(link)) => return Some(link),
+                Ok(Err(rejected)) => self.tell(match rejected.refusal() {
+                    Some(refusal) => Event::Refused(refusal.clone()),
+                    None => Event::Disconnected { cause: rejected.to_string() },
+                }),
+                Err(_) => {}
+            }
+        }
+        None
     }
 
     fn subscribe_again(&mut self, link: &mut Link) {

@@ -2,6 +2,7 @@
 //! handshake runs as part of the first reads and writes.
 
 use std::io::{self, ErrorKind, Read, Write};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -58,17 +59,26 @@ impl Write for Socket<'_> {
 
 impl Transport {
     pub(crate) async fn connect(options: &Options, address: &str) -> Result<Self, ConnectError> {
-        let tls = match &options.tls {
-            None => None,
-            Some(tls) => {
-                let config = config_with(tls.ca.as_deref(), options.identity.as_ref())?;
-                Some(Box::new(secure(address, config)?))
-            }
-        };
+        let tls = tls_for(options, address)?;
         let stream = tokio::time::timeout(options.timeouts.dial, TcpStream::connect(address)).await;
         let stream = stream.map_err(|_| ConnectError::TimedOut)??;
         stream.set_nodelay(true)?;
         Ok(Self { stream, tls })
+    }
+
+    /// Takes a socket that the broker opened. This side is still the TLS client, and verifies the
+    /// certificate for the host in `address`.
+    pub(crate) fn accepted(
+        options: &Options,
+        address: &str,
+        stream: TcpStream,
+    ) -> Result<Self, ConnectError> {
+        stream.set_nodelay(true)?;
+        Ok(Self { stream, tls: tls_for(options, address)? })
+    }
+
+    pub(crate) fn local_ip(&self) -> Option<IpAddr> {
+        self.stream.local_addr().ok().map(|address| address.ip())
     }
 
     /// Waits until the socket is readable, or writable if there is data to write.
@@ -140,6 +150,12 @@ fn finish(stream: &TcpStream, tls: &mut ClientConnection) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+fn tls_for(options: &Options, address: &str) -> Result<Option<Box<ClientConnection>>, TlsError> {
+    let Some(tls) = &options.tls else { return Ok(None) };
+    let config = config_with(tls.ca.as_deref(), options.identity.as_ref())?;
+    Ok(Some(Box::new(secure(address, config)?)))
 }
 
 fn secure(address: &str, config: Arc<ClientConfig>) -> Result<ClientConnection, TlsError> {

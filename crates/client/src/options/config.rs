@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 use super::url::{UrlError, with_port};
-use super::{Login, Options, Tls};
+use super::{Listen, Login, Options, Tls};
 use crate::buffered::{BufferOptions, WhenFull};
 use crate::destination::Destination;
 
@@ -77,6 +77,7 @@ impl From<UrlError> for ConfigError {
 /// | `dial_timeout`, `write_timeout`, `read_timeout` | Milliseconds, or a string such as `"2s"` |
 /// | `queue_size`, `queue_full_behaviour`, `max_retries`, `rate`, `connections` | For a publisher |
 /// | `topics` | The topics of a consumer |
+/// | `address` and `port`, with `url` or `hub_address` | For [`Config::listen`] |
 ///
 /// Letter case and underscores in keys are ignored, so `hubAddress` works too. Other keys are
 /// ignored. A string can contain `${VAR}` or `${VAR:-default}`, and can stand for a number. `$${`
@@ -92,6 +93,8 @@ pub struct Config {
     pub name: Option<String>,
     /// The sources for [`Client::worker_for`](crate::Client::worker_for).
     pub topics: Vec<Destination>,
+    /// A consumer's own address and port, which are validated only if they are used.
+    own: Keys,
 }
 
 impl Config {
@@ -101,6 +104,18 @@ impl Config {
         let text = std::fs::read_to_string(file)
             .map_err(|error| ConfigError::Read { file: file.to_owned(), error })?;
         Self::parse(file, &text, |name| std::env::var(name).ok())
+    }
+
+    /// Returns the argument of [`Client::listen`](crate::Client::listen) for a Polestar consumer,
+    /// from the keys `name`, `address` and `port`.
+    pub fn listen(&self) -> Result<Listen, ConfigError> {
+        let name = self.name.as_deref().ok_or(ConfigError::Missing("name"))?;
+        if self.own.object.is_empty() {
+            return Err(ConfigError::Missing("address, together with url or hub_address"));
+        }
+        let host = self.own.text("address")?.ok_or(ConfigError::Missing("address"))?;
+        let port = self.own.parsed("port", "a port number")?.ok_or(ConfigError::Missing("port"))?;
+        Ok(Listen::new(name, with_port(host.trim(), port)))
     }
 
     fn parse(
@@ -120,10 +135,12 @@ impl Config {
             publisher: keys.publisher()?,
             name: keys.text("name")?,
             topics: keys.topics()?,
+            own: keys.own(),
         })
     }
 }
 
+#[derive(Clone, Debug)]
 struct Keys {
     object: Map<String, Value>,
     variable: fn(&str) -> Option<String>,
@@ -178,6 +195,14 @@ impl Keys {
         };
         let hosts: Vec<_> = host.split(',').map(|host| with_port(host.trim(), port)).collect();
         Ok(hosts.join(","))
+    }
+
+    /// Returns the keys `address` and `port`, unless they are the hub's.
+    fn own(&self) -> Self {
+        let has_hub = self.get("url").or(self.get("hub_address")).is_some();
+        let keys = ["address", "port"].into_iter().filter(|_| has_hub);
+        let object = keys.filter_map(|key| Some((key.to_owned(), self.get(key)?.clone())));
+        Self { object: object.collect(), variable: self.variable }
     }
 
     fn publisher(&self) -> Result<BufferOptions, ConfigError> {
@@ -362,6 +387,21 @@ mod tests {
         assert_eq!(config.options.timeouts.dial, Duration::from_millis(250));
         assert_eq!(config.name.as_deref(), Some("a\"//b"));
         assert_eq!(config.topics, [Destination::topic("sensors.*").unwrap()]);
+    }
+
+    #[test]
+    fn a_polestar_consumer_can_listen_on_its_own_address() {
+        let text = r#"{"name": "c", "hubAddress": "h", "hubPort": 1, "address": "::1", "port": 9}"#;
+        let listen = parse(text).unwrap().listen().unwrap();
+        assert_eq!((listen.name.as_str(), listen.address.as_str()), ("c", "[::1]:9"));
+        for (text, expected) in [
+            (r#"{"url": "h", "address": "a", "port": 9}"#, "key name"),
+            (r#"{"name": "c", "address": "hub", "port": 9}"#, "url or hub_address"),
+            (r#"{"name": "c", "url": "h", "address": "a"}"#, "key port"),
+        ] {
+            let error = parse(text).unwrap().listen().unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Connection options and credentials.
 
 mod config;
+mod listen;
 mod url;
 
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 pub use self::config::{Config, ConfigError};
+pub use self::listen::{Listen, ListenError};
 pub use self::url::{Url, UrlError};
 use crate::limits::{IDLE_MIN, LEASE_MAX, READ_WITHIN_MIN, milliseconds};
 

@@ -5,6 +5,8 @@
 
 mod failover;
 mod node;
+mod sql;
+mod webhook;
 
 #[test]
 fn the_readme_starts_with_the_worker_example() {
