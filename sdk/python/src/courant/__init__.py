@@ -5,9 +5,11 @@ from typing import TYPE_CHECKING
 
 from ._core.admin import BindingRule
 from ._core.properties import HeaderValue
+from ._core.sql import Dialect, OutboxOptions
 from ._core.transaction import Transaction
 from ._threaded.client import Client, connect, from_config
 from ._threaded.publisher import Publisher
+from ._threaded.sql import Outbox, inbox, outbox
 from ._threaded.subscription import Subscription
 from ._threaded.worker import Worker
 from ._time import Duration
@@ -26,11 +28,13 @@ from .errors import (
     Snooze,
     SubscriptionEndedError,
     TimedOutError,
+    WebhookError,
 )
 from .message import Confirm, Message, MessageOptions, PublishOptions
 from .options import ClientOptions, PublisherOptions, Tracer, WorkerOptions
 from .settings import QueueSettings
 from .stats import Binding, ExchangeStats, Finding, QueueStats
+from .webhook import Webhook, verify_webhook
 
 if TYPE_CHECKING:
     from . import aio as aio
@@ -61,6 +65,7 @@ __all__ = [
     "ConnectionFailedError",
     "CourantError",
     "DecodeError",
+    "Dialect",
     "Duration",
     "ExchangeStats",
     "Finding",
@@ -68,6 +73,8 @@ __all__ = [
     "HeaderValue",
     "Message",
     "MessageOptions",
+    "Outbox",
+    "OutboxOptions",
     "PublishOptions",
     "Publisher",
     "PublisherFullError",
@@ -81,8 +88,13 @@ __all__ = [
     "TimedOutError",
     "Tracer",
     "Transaction",
+    "Webhook",
+    "WebhookError",
     "Worker",
     "WorkerOptions",
     "connect",
     "from_config",
+    "inbox",
+    "outbox",
+    "verify_webhook",
 ]

@@ -74,6 +74,17 @@ class HandlerCancelledError(CourantError):
     """`Message.sleep` was interrupted by a lost lease, the worker's timeout or a shutdown."""
 
 
+class WebhookError(CourantError):
+    """A request is not a valid webhook. Respond to it with the status 401."""
+
+    def __init__(self, reason: Literal["header", "signature", "timestamp"], detail: str) -> None:
+        super().__init__(reason, detail)
+        self.reason = reason
+
+    def __str__(self) -> str:
+        return f"cannot verify the webhook: {self.args[1]}"
+
+
 class Reject(Exception):  # noqa: N818
     """Raise this in a handler to dead-letter the message without further attempts."""
 

@@ -180,6 +180,12 @@ class Message:
         return wire.format_id(self._handle) if self._handle else None
 
     @property
+    def queue(self) -> str | None:
+        """The queue of a worker's message, which is `TOPIC/NAME` for a durable subscriber."""
+        name: str | None = getattr(self._consumer, "queue", None)
+        return name
+
+    @property
     def redelivered(self) -> bool:
         """True if the message was, or may have been, delivered before."""
         return self.attempt > 1 or bool(self._flags & wire.DELIVER_SUSPECT)

@@ -62,6 +62,9 @@ class WorkerSpec:
             raise ConfigError(f"lease must be from 0.1 seconds to 12 hours, not {self.lease:g} s")
         self.timeout = positive(options.get("timeout", 1800), "timeout")
         self.grace = seconds(options.get("grace", 25), "grace")
+        kind, name = wire.split_destination(source)
+        subscriber = options.get("subscriber")
+        self.queue = f"{name}/{subscriber}" if subscriber else name if kind == "queue" else None
         self.subscribe = SUB + wire.subscribe(
             wire.SUBSCRIBE_PREFETCH,
             wire.destination(source, options.get("key", "")),
@@ -76,6 +79,7 @@ class Consumer:
 
     def __init__(self, session: Session, spec: WorkerSpec) -> None:
         self.session, self.spec, self.tracer = session, spec, session.settings.tracer
+        self.queue = spec.queue
         #: Called when there are messages to take, and when the worker starts to stop.
         self.on_change: Callable[[], object] = lambda: None
         self.waiting: deque[Message] = deque()

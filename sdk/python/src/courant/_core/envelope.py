@@ -31,7 +31,7 @@ def encode(block: bytes, payload: bytes, format: Format) -> bytes:
     is_json = format == "json"
     fields = {name: decoded[name] for name in properties.TAGS if name in decoded}
     if headers := decoded.get("headers"):
-        fields["headers"] = {name: _wrap(value, is_json) for name, value in headers.items()}
+        fields["headers"] = {name: wrap(value, is_json) for name, value in headers.items()}
     fields["payload"] = payload
     if not is_json:
         return msgpack.pack(fields, to_plain)
@@ -39,7 +39,7 @@ def encode(block: bytes, payload: bytes, format: Format) -> bytes:
     return json.dumps(text, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode()
 
 
-def _wrap(header: object, is_json: bool) -> object:
+def wrap(header: object, is_json: bool) -> object:
     if isinstance(header, datetime):
         return {"timestamp": to_epoch(header)}
     if isinstance(header, bytes) and is_json:

@@ -12,7 +12,7 @@ from typing import Any
 
 from ..errors import BrokerError, ClosedError, ConfigError, CourantError, PublisherFullError
 from ..message import Confirm, Level, Message, received, to_properties
-from ..options import PublisherOptions, Settings, check_names, integer
+from ..options import PublisherOptions, Settings, Tracer, check_names, integer
 from . import properties, wire
 from .calls import Call, Condition, Flow
 from .outbox import Outgoing
@@ -42,7 +42,7 @@ def encode(settings: Settings, to: str, value: object, options: Mapping[str, Any
         if not options.pop("durable", True):
             flags = wire.PUBLISH_TRANSIENT | wire.PUBLISH_LEVELS["memory"]
         fields = to_properties(options)
-        _check(fields)
+        check(fields)
     payload, content_type = settings.codecs.encode(value, fields.get("content_type"))
     if len(payload) > wire.PAYLOAD_MAX:
         problem = f"the payload has {len(payload):,} bytes, but the limit is 16 MiB"
@@ -50,7 +50,7 @@ def encode(settings: Settings, to: str, value: object, options: Mapping[str, Any
     if content_type:
         fields["content_type"] = content_type
     if is_traced:
-        _add_trace(settings, to, fields)
+        add_trace(settings.tracer, to, fields)
     prefix = wire.U32.pack(len(payload))
     if fields:
         block = properties.encode(fields)
@@ -62,7 +62,7 @@ def encode(settings: Settings, to: str, value: object, options: Mapping[str, Any
     return Outgoing(wire.publish_head(to, key, flags), prefix + payload)
 
 
-def _check(fields: properties.Properties) -> None:
+def check(fields: properties.Properties) -> None:
     """Rejects what would make the broker reject a whole frame, with other callers' messages."""
     if fields.get("ttl") == 0:
         raise ConfigError("ttl must be greater than 0")
@@ -73,11 +73,11 @@ def _check(fields: properties.Properties) -> None:
         raise ConfigError(f"the message has {len(headers)} headers, but the limit is 256")
 
 
-def _add_trace(settings: Settings, to: str, fields: properties.Properties) -> None:
+def add_trace(tracer: Tracer | None, to: str, fields: properties.Properties) -> None:
     headers = fields.get("headers", {})
     if "traceparent" in headers or len(headers) + len(_TRACE_HEADERS) > wire.HEADERS_MAX:
         return
-    trace: Mapping[str, object] = settings.tracer.publishing(to) if settings.tracer else {}
+    trace: Mapping[str, object] = tracer.publishing(to) if tracer else {}
     if not trace and (parent := handled.get()):
         trace = {name: parent.headers[name] for name in _TRACE_HEADERS if name in parent.headers}
     if trace:
