@@ -24,6 +24,7 @@ export {
   type Retry,
   TimeoutError,
   UnroutableError,
+  WebhookError,
 } from "./errors.js";
 export type { ConnectOptions, Logger, TlsOptions } from "./net/options.js";
 export { bytes, type Codec, json, msgpack, text } from "./payload/codecs.js";
@@ -35,8 +36,23 @@ export type { MessageOptions } from "./publish/outgoing.js";
 export type { Publisher, PublisherOptions, PublisherStats, WhenFull } from "./publish/publisher.js";
 export type { Transaction } from "./publish/transaction.js";
 export type { Queue, QueueOptions } from "./queue.js";
+export type {
+  Database,
+  LibsqlTransaction,
+  MysqlConnection,
+  PostgresClient,
+  SqliteDatabase,
+} from "./sql/drivers.js";
+export { type InboxKey, type InboxOptions, inbox } from "./sql/inbox.js";
+export type { Outbox, OutboxMessageOptions, OutboxOptions } from "./sql/outbox.js";
 export type { Duration } from "./time.js";
 export type { Tracing } from "./tracing.js";
+export {
+  verifyWebhook,
+  type Webhook,
+  type WebhookHeaders,
+  type WebhookOptions,
+} from "./webhook.js";
 export type { Destination } from "./wire/destination.js";
 export type { HeaderValue, Properties } from "./wire/properties.js";
 export type { ConfirmLevel } from "./wire/replies.js";

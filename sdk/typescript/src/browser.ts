@@ -5,6 +5,8 @@ import { ConfigError } from "./errors.js";
 import type { ConnectOptions } from "./net/options.js";
 import type { Platform } from "./net/platform.js";
 import { dialWebSocket } from "./net/websocket.js";
+import type { Database } from "./sql/drivers.js";
+import { Outbox, type OutboxOptions } from "./sql/outbox.js";
 
 export * from "./api.js";
 
@@ -23,4 +25,9 @@ const browser: Platform = {
 /** Connects to a broker. The URL is `ws[s]://[USER:PASSWORD@]HOST[:PORT][,HOST...][/NAMESPACE]`. */
 export function connect(url?: string | ConnectOptions, options?: ConnectOptions): Promise<Client> {
   return open(browser, "ws://127.0.0.1:7531", url, options);
+}
+
+/** Publishes through the application's own database transaction, without a broker connection. */
+export function outbox<Tx extends Database>(tx: Tx, options?: OutboxOptions): Outbox<Tx> {
+  return new Outbox(browser, tx, options);
 }

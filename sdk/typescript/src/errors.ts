@@ -113,6 +113,17 @@ export class LeaseLostError extends CourantError {
   }
 }
 
+/** A request is not a valid webhook. Respond to it with the status 401. */
+export class WebhookError extends CourantError {
+  override readonly name = "WebhookError";
+  readonly reason: "header" | "signature" | "timestamp";
+
+  constructor(reason: WebhookError["reason"], detail: string) {
+    super(`cannot verify the webhook: ${detail}`, "webhook", "never");
+    this.reason = reason;
+  }
+}
+
 const CANCEL_REASONS = new Map([
   ["not_allowed", "access was revoked. Ask an administrator to restore it, or for new credentials"],
   ["queue_deleted", "its queue was deleted. Declare it again, and then subscribe again"],

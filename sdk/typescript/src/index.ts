@@ -9,6 +9,8 @@ import { type Config, parseConfig } from "./config.js";
 import { ConfigError, messageOf } from "./errors.js";
 import type { ConnectOptions } from "./net/options.js";
 import { node } from "./node/platform.js";
+import type { Database } from "./sql/drivers.js";
+import { Outbox, type OutboxOptions } from "./sql/outbox.js";
 
 export * from "./api.js";
 
@@ -63,4 +65,9 @@ export function shutdownSignal(): AbortSignal {
   // Each worker adds a listener, and Node.js warns about more than ten.
   setMaxListeners(0, shutdown.signal);
   return shutdown.signal;
+}
+
+/** Publishes through the application's own database transaction, without a broker connection. */
+export function outbox<Tx extends Database>(tx: Tx, options?: OutboxOptions): Outbox<Tx> {
+  return new Outbox(node, tx, options);
 }

@@ -26,6 +26,11 @@ export class Job<T = unknown> extends ReceivedMessage<T> {
     return formatId(this.lease.delivery.source, this.lease.delivery.handle);
   }
 
+  /** The queue, which is `TOPIC/NAME` for a durable subscriber. A temporary one has no name. */
+  get queue(): string | undefined {
+    return this.lease.origin.queue;
+  }
+
   /**
    * Aborts if the lease is lost, the handler exceeds `timeout`, or a shutdown exceeds `grace`. The
    * reason is a `LeaseLostError`, a `TimeoutError` or a `ClosedError`, respectively.

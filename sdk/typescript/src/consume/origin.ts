@@ -7,6 +7,8 @@ export type Publish = (to: Destination, data: unknown, options: PublishOptions) 
 /** What the messages of one subscription have in common. */
 export interface Origin {
   readonly target: Target;
+  /** The name of the queue that a worker reads, unless the broker chose it. */
+  readonly queue?: string | undefined;
   /** Overrides the content type of the messages. */
   readonly codec: Codec | undefined;
   readonly codecs: Codecs;

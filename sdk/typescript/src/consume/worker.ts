@@ -110,7 +110,10 @@ export class Worker implements AsyncDisposable {
     const lease = toMs("lease", setting("lease") ?? "60s", 100, LEASE_MAX);
     const timeout = toTimeout("timeout", options.timeout ?? "30m");
     this.#origins = (typeof sources === "string" ? [sources] : sources).map((source) => {
-      return { target: toTarget(source, options.key), codec, codecs: context.codecs, publish };
+      const target = toTarget(source, options.key);
+      const own = target.kind === "queue" ? target.name : undefined;
+      const queue = subscriber === undefined ? own : `${target.name}/${subscriber}`;
+      return { target, queue, codec, codecs: context.codecs, publish };
     });
     check(this.#origins, handler, options);
     this.#grace = toTimeout("grace", setting("grace") ?? "25s", 0);

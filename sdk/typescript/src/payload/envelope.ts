@@ -91,13 +91,24 @@ function toFields(properties: Properties, payload: Uint8Array, isJson: boolean):
     else fields[name] = value instanceof Date ? value.getTime() : value;
   }
   if (properties.headers) {
-    fields.headers = mapValues(properties.headers, (value) => {
-      if (value instanceof Date) return { timestamp: value.getTime() };
-      return isJson && value instanceof Uint8Array ? { base64: toBase64(value) } : value;
-    });
+    fields.headers = mapValues(properties.headers, (value) => wrapHeader(value, isJson));
   }
   setBytes("payload", isJson ? textOrBytes(payload) : payload);
   return fields;
+}
+
+function wrapHeader(value: unknown, isJson: boolean): unknown {
+  if (value instanceof Date) return { timestamp: value.getTime() };
+  return isJson && value instanceof Uint8Array ? { base64: toBase64(value) } : value;
+}
+
+/** Returns the `headers` field of the JSON format. */
+export function headersToJson(headers: Fields): string {
+  const wrapped = mapValues(headers, (value) => {
+    if (typeof value !== "number" || Number.isFinite(value)) return wrapHeader(value, true);
+    return { float: String(value).replace("Infinity", "inf") };
+  });
+  return stringify(wrapped);
 }
 
 function fromFields(fields: unknown): Envelope {
@@ -157,7 +168,7 @@ function mapValues(object: Fields, convert: (value: unknown) => unknown): Fields
   return Object.fromEntries(Object.entries(object).map(([key, value]) => [key, convert(value)]));
 }
 
-function toBase64(bytes: Uint8Array): string {
+export function toBase64(bytes: Uint8Array): string {
   let binary = "";
   for (let offset = 0; offset < bytes.length; offset += 8192) {
     binary += String.fromCharCode(...bytes.subarray(offset, offset + 8192));
@@ -165,7 +176,7 @@ function toBase64(bytes: Uint8Array): string {
   return btoa(binary);
 }
 
-function fromBase64(text: string): Uint8Array {
+export function fromBase64(text: string): Uint8Array {
   const binary = atob(text);
   return new Uint8Array(binary.length).map((_, i) => binary.charCodeAt(i));
 }

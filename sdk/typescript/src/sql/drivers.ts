@@ -1,0 +1,119 @@
+/** Inserts a row through a database driver, which it recognizes by its methods. */
+
+import { ConfigError } from "../errors.js";
+
+/** A client of `pg`. */
+export interface PostgresClient {
+  query(sql: string, values: never[]): Promise<{ rowCount: number | null }>;
+}
+
+/** A connection of `mysql2/promise`. */
+export interface MysqlConnection {
+  execute(sql: string, values: never[]): Promise<unknown>;
+  beginTransaction(): Promise<unknown>;
+}
+
+/** A transaction or client of `@libsql/client`. */
+export interface LibsqlTransaction {
+  execute(statement: { sql: string; args: never[] }): Promise<{ rows: { length: number } }>;
+}
+
+/** A database of `better-sqlite3`, or of another synchronous driver with the same methods. */
+export interface SqliteDatabase {
+  prepare(sql: string): { run(...values: never[]): { changes: number | bigint } };
+}
+
+export type Database = PostgresClient | MysqlConnection | LibsqlTransaction | SqliteDatabase;
+
+/** A promise, unless the driver is synchronous. Its transactions cannot span an `await`. */
+export type Result<Tx extends Database, T> = Tx extends SqliteDatabase ? T : Promise<T>;
+
+export type Row = Record<string, string | number | Uint8Array | undefined>;
+
+type Driver = "pg" | "mysql2" | "libsql" | "sqlite";
+
+const TABLE = /^[A-Za-z_]\w{0,62}(\.[A-Za-z_]\w{0,62})?$/;
+
+/** A table on a connection. */
+export class Table {
+  readonly driver: Driver;
+  readonly #tx: Database;
+  readonly #name: string;
+
+  constructor(tx: Database, name: string) {
+    if (typeof name !== "string" || !TABLE.test(name)) {
+      throw new ConfigError(
+        `invalid table name ${JSON.stringify(name)}: use NAME or SCHEMA.NAME, each with 1 to 63 ` +
+          "letters, digits and underscores, and not starting with a digit",
+      );
+    }
+    this.driver = driverOf(tx);
+    this.#tx = tx;
+    this.#name = name.replace(/\w+/g, this.driver === "mysql2" ? "`$&`" : '"$&"');
+  }
+
+  /**
+   * Inserts the row that `build` returns, without its empty columns. With `ifNew`, a duplicate key
+   * inserts nothing. Returns the result of `finish` for whether the row was inserted.
+   */
+  insert<T>(build: () => Row, ifNew: boolean, finish: (isInserted: boolean) => T): T | Promise<T> {
+    if (this.driver !== "sqlite") return this.#insertAsync(build, ifNew).then(finish);
+    const [sql, values] = this.#statement(build(), ifNew);
+    const statement = (this.#tx as SqliteDatabase).prepare(sql);
+    return finish(isInserted(statement.run(...values).changes));
+  }
+
+  async #insertAsync(build: () => Row, ifNew: boolean): Promise<boolean> {
+    const [sql, values] = this.#statement(build(), ifNew);
+    if (this.driver === "pg") {
+      return isInserted((await (this.#tx as PostgresClient).query(sql, values)).rowCount);
+    }
+    if (this.driver === "mysql2") {
+      const result = await (this.#tx as MysqlConnection).execute(sql, values);
+      return isInserted((result as [{ affectedRows?: number }])[0].affectedRows);
+    }
+    // A Turso server does not report the affected rows.
+    const statement = { sql: `${sql} RETURNING 1`, args: values };
+    return isInserted((await (this.#tx as LibsqlTransaction).execute(statement)).rows.length);
+  }
+
+  #statement(row: Row, ifNew: boolean): [string, never[]] {
+    const columns = Object.entries(row).filter(([, value]) => value !== undefined && value !== "");
+    const marks = columns.map(([name], index) => {
+      if (this.driver !== "pg") return "?";
+      return `$${index + 1}${name === "deliver_at" ? "::text::timestamptz" : ""}`;
+    });
+    const isMysql = this.driver === "mysql2";
+    const verb = ifNew && isMysql ? "INSERT IGNORE" : "INSERT";
+    const suffix = ifNew && !isMysql ? " ON CONFLICT DO NOTHING" : "";
+    const names = columns.map(([name]) => name).join(", ");
+    const sql = `${verb} INTO ${this.#name} (${names}) VALUES (${marks.join(", ")})${suffix}`;
+    return [sql, columns.map(([, value]) => toParameter(value) as never)];
+  }
+}
+
+function driverOf(tx: object): Driver {
+  const has = (name: string) => typeof (tx as Record<string, unknown>)?.[name] === "function";
+  if (has("getConnection") || (has("query") && "idleCount" in tx)) {
+    throw new ConfigError("a pool is outside your transaction: pass the connection that runs it");
+  }
+  if (has("promise")) throw new ConfigError("for mysql2, pass the result of connection.promise()");
+  if (has("execute")) return has("beginTransaction") ? "mysql2" : "libsql";
+  if (has("prepare")) return "sqlite";
+  if (has("query")) return "pg";
+  throw new ConfigError("expected a connection of pg, mysql2, better-sqlite3 or @libsql/client");
+}
+
+/** Drivers for Node.js treat only a `Buffer` as bytes. */
+function toParameter(value: Row[string]): unknown {
+  if (!(value instanceof Uint8Array) || typeof Buffer === "undefined") return value;
+  return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
+}
+
+function isInserted(count: unknown): boolean {
+  if (typeof count === "number" || typeof count === "bigint") return count > 0;
+  throw new ConfigError(
+    "the driver did not report the inserted rows, so it is not supported. Roll back, and use pg, " +
+      "mysql2, better-sqlite3 or @libsql/client",
+  );
+}
