@@ -13,6 +13,8 @@ type Client struct {
 	link     *link
 	live     liveSet
 	replies  requester
+	// listener is set if the broker opens the connections.
+	listener *listener
 	// life ends when the client is closed.
 	life context.Context
 	end  context.CancelFunc
@@ -32,10 +34,22 @@ func Connect(ctx context.Context, url string, options ...Option) (*Client, error
 	if err != nil {
 		return nil, err
 	}
+	c := newClient(s)
+	if err := c.connect(ctx); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func newClient(s *settings) *Client {
 	c := &Client{settings: s}
 	c.replies.setup = make(chan struct{}, 1)
 	c.live.entries = map[uint32]*liveEntry{}
 	c.link = newLink(s, newSender(clientPolicy), c.live.receive, c.live.restore)
+	return c
+}
+
+func (c *Client) connect(ctx context.Context) error {
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
 	first, err := c.link.dialer.dial(ctx)
@@ -46,11 +60,11 @@ func Connect(ctx context.Context, url string, options ...Option) (*Client, error
 		}
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	c.life, c.end = context.WithCancel(context.Background())
 	c.link.start(c.life, first)
-	return c, nil
+	return nil
 }
 
 // Close closes the connection, and ends the client's subscriptions, publishers and workers. Their
@@ -58,6 +72,9 @@ func Connect(ctx context.Context, url string, options ...Option) (*Client, error
 func (c *Client) Close() error {
 	c.end()
 	c.link.close()
+	if c.listener != nil {
+		c.listener.cleaned.Do(c.listener.cleanUp)
+	}
 	return nil
 }
 

@@ -33,6 +33,9 @@ type Config struct {
 	// Name and Topics are the arguments for [Consume].
 	Name   string
 	Topics []string
+
+	// own has the consumer's own address and port, which are validated only if they are used.
+	own map[string]any
 }
 
 // String omits the URL, which can contain a password.
@@ -46,6 +49,22 @@ func (c Config) GoString() string { return c.String() }
 // Connect connects with the file's settings. The options override them.
 func (c *Config) Connect(ctx context.Context, options ...Option) (*Client, error) {
 	return Connect(ctx, c.URL, slices.Concat(c.Options, options)...)
+}
+
+// Listen calls [Listen] with the name, address and port of a Polestar consumer. The options
+// override the file's.
+func (c *Config) Listen(ctx context.Context, options ...Option) (*Client, error) {
+	f := newConfigFile("", c.own)
+	if c.Name == "" || !f.has("address") || !f.has("port") {
+		return nil, invalid("configuration: Listen needs name, address and port, " +
+			"together with url or hubAddress")
+	}
+	host := strings.Trim(f.text("address"), "[] ")
+	address := net.JoinHostPort(host, strconv.Itoa(f.number("port")))
+	if f.err != nil {
+		return nil, invalid("configuration: %w", f.err)
+	}
+	return Listen(ctx, c.URL, c.Name, address, slices.Concat(c.Options, options)...)
 }
 
 // LoadConfig reads a JSON file, which can be that of a Polestar publisher or consumer.
@@ -72,6 +91,9 @@ func LoadConfig(path string) (*Config, error) {
 	c := &Config{
 		URL: f.url(), Options: f.options(), PublisherOptions: f.publisherOptions(),
 		WorkOptions: f.workOptions(), Name: f.text("name"), Topics: f.list("topics"),
+	}
+	if f.has("url") || f.has("hubAddress") {
+		c.own = map[string]any{"address": f.value("address"), "port": f.value("port")}
 	}
 	if f.err != nil {
 		return nil, invalid("configuration file %s: %w", path, f.err)

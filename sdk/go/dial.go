@@ -22,6 +22,8 @@ type dialer struct {
 	// idle is the silence that the broker must tolerate.
 	idle    time.Duration
 	receive receiver
+	// via replaces dialing for a client that listens.
+	via func(context.Context, dialer) (*conn, error)
 }
 
 func (d dialer) login() []byte {
@@ -55,11 +57,15 @@ func (d dialer) dialOne(ctx context.Context, address string) (*conn, error) {
 	if err != nil {
 		return nil, &ConnectionError{Address: address, Err: err}
 	}
+	return d.logIn(ctx, socket, address)
+}
+
+func (d dialer) logIn(ctx context.Context, socket net.Conn, address string) (*conn, error) {
 	c := newConn(socket, address, d.settings, d.receive)
 	ctx, cancel := context.WithTimeout(ctx, d.dialTimeout+leaderWait)
 	defer cancel()
 	login := d.login()
-	_, err = c.call(ctx, func(b []byte, req uint32) []byte {
+	_, err := c.call(ctx, func(b []byte, req uint32) []byte {
 		return wire.AppendConnect(b, req, login)
 	})
 	if err == nil {
@@ -74,6 +80,9 @@ func (d dialer) dialOne(ctx context.Context, address string) (*conn, error) {
 
 // dial tries each address once, in order.
 func (d dialer) dial(ctx context.Context) (*conn, error) {
+	if d.via != nil {
+		return d.via(ctx, d)
+	}
 	var failures []error
 	for _, address := range d.addresses {
 		c, err := d.dialOne(ctx, address)

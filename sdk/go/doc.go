@@ -8,6 +8,9 @@
 //   - [Subscribe] receives the messages of a topic live, and [Request] waits for a reply.
 //   - A [Transaction] publishes and acks several messages atomically.
 //   - [Client.DeclareQueue] and its neighbors manage queues, topics and exchanges.
+//   - [Outbox] and [Inbox] publish and deduplicate in the application's database transaction.
+//   - [VerifyWebhook] verifies the requests of a push subscription.
+//   - [Listen] returns a client whose connections the broker opens.
 //
 // # Destinations
 //

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"time"
@@ -23,6 +24,8 @@ type settings struct {
 	codecs                    codecs
 	tracer                    Tracer
 	log                       *slog.Logger
+	advertised                string
+	networks                  []netip.Prefix
 }
 
 // Token logs in with a token.

@@ -97,6 +97,9 @@ func (w *worker) run(parent context.Context) error {
 // consume keeps a subscription open until ctx ends, and returns its connection if there is one.
 func (w *worker) consume(ctx context.Context, tick <-chan time.Time) (*conn, error) {
 	d := dialer{settings: w.client.settings, idle: w.lease, receive: w.receive}
+	if l := w.client.listener; l != nil {
+		defer l.reserve(&d)()
+	}
 	for brief := 0; ; {
 		c, err := d.redial(ctx, func(error) {})
 		opened := time.Now()
