@@ -16,6 +16,8 @@ final class Message extends Envelope
 {
     /** The message ID, which a live message does not have. */
     public readonly ?string $id;
+    /** The queue, which is `TOPIC/NAME` for a subscriber. A live message does not have one. */
+    public readonly ?string $queue;
     /** The number of the delivery, starting at 1. It is 0 for a live message. */
     public readonly int $attempt;
     /** Whether the message was, or may have been, delivered before. */
@@ -34,6 +36,7 @@ final class Message extends Envelope
         $envelope = EnvelopeFields::toEnvelope($json);
         parent::__construct($envelope->payload, $envelope->properties);
         $this->id = isset($json['id']) ? explode('.', $json['id'])[0] : null;
+        $this->queue = $received->queue;
         $this->attempt = $json['attempt'] ?? 0;
         $this->redelivered = isset($json['redelivered']);
         $this->exchange = $json['exchange'] ?? '';

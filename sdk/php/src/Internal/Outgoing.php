@@ -31,7 +31,7 @@ final class Outgoing
         public readonly Envelope $envelope,
         string $key,
     ) {
-        $this->validate($key);
+        self::validate($to, $envelope, $key);
         $properties = EnvelopeFields::ofProperties($envelope->properties);
         unset($properties['user_id']);
         foreach (array_intersect_key($properties, ['ttl' => 0, 'delay' => 0]) as $name => $value) {
@@ -57,15 +57,15 @@ final class Outgoing
         $end?->__invoke($error);
     }
 
-    private function validate(string $key): void
+    public static function validate(Destination $to, Envelope $envelope, string $key): void
     {
-        $properties = $this->envelope->properties;
+        $properties = $envelope->properties;
         $isComplex = static fn (mixed $value): bool => $value !== null && !is_scalar($value);
         $isEarly = static fn (?\DateTimeInterface $time): bool => ($time?->getTimestamp() ?? 0) < 0;
         $problem = match (true) {
-            strlen($this->envelope->payload) > 16 << 20 => 'the payload is larger than 16 MiB',
+            strlen($envelope->payload) > 16 << 20 => 'the payload is larger than 16 MiB',
             strlen($key) > 255 => 'the routing key is longer than 255 bytes',
-            $key !== '' && $this->to->type === 'queue' => 'a queue takes no routing key',
+            $key !== '' && $to->type === 'queue' => 'a queue takes no routing key',
             isset($properties->delay, $properties->deliverAt) => 'it has both delay and deliverAt',
             !(($properties->ttl ?? 1) > 0) => 'ttl must be greater than 0',
             ($properties->priority & ~255) !== 0 => 'priority must be from 0 to 255',
@@ -76,7 +76,7 @@ final class Outgoing
             default => null,
         };
         if ($problem !== null) {
-            throw new ConfigException("invalid message for {$this->to->text}: $problem");
+            throw new ConfigException("invalid message for $to->text: $problem");
         }
     }
 }
