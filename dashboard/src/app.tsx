@@ -18,6 +18,8 @@ import { ExchangePage } from "./pages/exchange.tsx";
 import { ExchangesPage } from "./pages/exchanges.tsx";
 import { OverviewPage } from "./pages/overview.tsx";
 import { PoliciesPage } from "./pages/policies.tsx";
+import { PushPage } from "./pages/push.tsx";
+import { PushesPage } from "./pages/pushes.tsx";
 import { QueuePage } from "./pages/queue.tsx";
 import { QueuesPage } from "./pages/queues.tsx";
 import { RoutingPage } from "./pages/routing.tsx";
@@ -38,6 +40,7 @@ const PAGES: { path: string; name: string; page: PageOf; one?: PageOf; needsAll?
   { path: "connections", name: "Connections", page: ConnectionsPage },
   { path: "dead-letters", name: "Dead letters", page: DeadLettersPage },
   { path: "schedules", name: "Schedules", page: SchedulesPage },
+  { path: "pushes", name: "Push", page: PushesPage, one: PushPage },
   { path: "policies", name: "Policies", page: PoliciesPage },
   { path: "users", name: "Users", page: UsersPage, needsAll: true },
   { path: "storage", name: "Storage", page: StoragePage, needsAll: true },

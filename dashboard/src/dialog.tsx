@@ -11,6 +11,8 @@ interface DialogProps {
   isDangerous?: boolean;
   isWide?: boolean;
   isReady?: boolean;
+  /** The dialog only informs, so there is nothing to cancel. */
+  isNotice?: boolean;
   /** Performs the action. The dialog closes unless this throws. */
   act: () => Promise<void>;
   close: () => void;
@@ -66,7 +68,7 @@ export function Dialog(props: DialogProps): JSX.Element {
         {props.children}
         {problem && <Problem text={problem} />}
         <div class="buttons">
-          <button type="button" onClick={leave}>Cancel</button>
+          {!props.isNotice && <button type="button" onClick={leave}>Cancel</button>}
           <button
             type="submit"
             class={props.isDangerous ? "danger" : "primary"}

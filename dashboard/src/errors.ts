@@ -14,6 +14,7 @@ const ADVICE: Record<string, string> = {
   "no-such-exchange": "Check the name, or create the exchange on the Exchanges page.",
   "no-such-topic": "Check the name, or create a fanout exchange on the Exchanges page.",
   "no-such-binding": "It may have been removed already.",
+  "no-such-push": "It may have been deleted.",
   "no-leader": "The Cluster page shows which nodes are offline.",
   "declared-otherwise": "Choose another name.",
   "queue-exclusive": "Only that connection can use or delete it, until the connection is closed.",

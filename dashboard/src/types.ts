@@ -328,3 +328,41 @@ export interface ClusterNode {
   disk_low: boolean;
   repairing: boolean;
 }
+
+export type PushOutcome =
+  | "delivered" | "failed" | "rejected" | "throttled" | "gone" | "unreachable";
+
+/** A response of a push subscription's endpoint, or a failure to reach it. */
+export interface PushResponse {
+  at: number;
+  outcome: PushOutcome;
+  status?: number;
+  duration_ms: number;
+  /** The endpoint chose this text. It is empty unless the user may consume the queue. */
+  text: string;
+}
+
+export interface Push {
+  name: string;
+  /** Absent for dial-back. */
+  from?: string;
+  url: string;
+  concurrency: number;
+  timeout_ms: number;
+  rate?: number;
+  /** The names of the custom headers. The broker never returns their values. */
+  headers: string[];
+  paused: boolean;
+  owner?: string;
+  state: string;
+  problem?: string;
+  in_flight: number;
+  current_concurrency: number;
+  counts: Record<PushOutcome, number>;
+  /** Newest first. */
+  responses: PushResponse[];
+  last_failure?: PushResponse;
+  rotated?: number;
+  /** Present only in the responses to creating a webhook and to rotating its secret. */
+  secret?: string;
+}

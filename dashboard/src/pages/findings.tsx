@@ -37,6 +37,8 @@ export function Remedy({ finding, queue }: { finding: Finding; queue: Queue }): 
     case "ls consumers":
     case "ls subscriptions":
       return to("View consumers", link(["connections"], { show: "consumers", search: name }));
+    case "push":
+      return to("View push subscriptions", link(["pushes"]));
     case "dlq":
       return to("View dead letters", link(["dead-letters"]));
     case "set":

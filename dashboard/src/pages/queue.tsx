@@ -18,6 +18,7 @@ import { Findings, togglePause } from "./findings.tsx";
 import { Messages } from "./messages.tsx";
 import { BACKLOG, RATES } from "./overview.tsx";
 import { Publish } from "./publish.tsx";
+import { PushesOfQueue } from "./pushes.tsx";
 import { retains, Rewind } from "./rewind.tsx";
 import { QueueSettings } from "./settings.tsx";
 
@@ -83,6 +84,7 @@ function Owner({ id }: { id: string }): JSX.Element {
 function Actions({ queue }: { queue: Queue }): JSX.Element {
   const [dialog, setDialog] = useState<"" | "publish" | "rewind" | "purge" | "delete">("");
   const may = useMay(queue);
+  const mayPush = useMay()("configure");
   const isEmpty = queue.ready + queue.delayed === 0;
   const close = () => { setDialog(""); };
   return (
@@ -97,6 +99,9 @@ function Actions({ queue }: { queue: Queue }): JSX.Element {
         <button disabled={isEmpty} onClick={() => { setDialog("purge"); }}>Purge</button>
       )}
       {may("consume") && <button onClick={() => { setDialog("rewind"); }}>Rewind</button>}
+      {may("consume") && mayPush && (
+        <a class="button" href={link(["pushes"], { new: `queue:${queue.name}` })}>Push to a URL</a>
+      )}
       {may("configure") && <button onClick={() => { setDialog("delete"); }}>Delete</button>}
       {dialog === "publish" && <Publish to={`queue:${queue.name}`} close={close} />}
       {dialog === "rewind" && <Rewind queue={queue} close={close} />}
@@ -190,6 +195,7 @@ function Summary({ queue }: { queue: Queue }): JSX.Element {
           ? consumers.data.items.length > 0 && <Consumers of={consumers.data.items} isOfOne />
           : <Pending problem={consumers.problem} />}
       </Card>
+      <PushesOfQueue name={name} />
       <Bindings title="Bindings" list={bindings} to={`queue:${name}`} mayChange={may("configure")}>
         This queue has no bindings, so it receives only messages that are published to it by name.
       </Bindings>
