@@ -12,7 +12,7 @@ use courant::backup::{Archive, Series};
 use courant::inspect::{Fault, Inspection, Outcome, SetAside};
 use serde_json::json;
 
-use crate::cli::cmd::restore;
+use crate::cli::cmd::{copy, restore};
 use crate::cli::folder_report::{self, Contents, id, plural, size};
 use crate::cli::progress::Progress;
 use crate::shell;
@@ -55,6 +55,7 @@ pub(crate) struct Check {
 impl Check {
     /// Checks the directory and prints the result. Corruption is an error.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
+        copy::reject_url("check", &self.folder)?;
         let cannot = || format!("cannot check {}", self.folder.display());
         if self.quarantine && backup_at(&self.folder).with_context(cannot)?.is_some() {
             bail!(

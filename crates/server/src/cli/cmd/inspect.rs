@@ -9,7 +9,7 @@ use anyhow::Context;
 use clap::Args;
 use courant::inspect::{Inspection, QueueDetails, QueueSeen, RecordSeen, Report};
 
-use crate::cli::cmd::check;
+use crate::cli::cmd::{check, copy};
 use crate::cli::folder_report::{self, Contents, id, plural, size};
 use crate::cli::item;
 use crate::cli::table::{Align, Table};
@@ -48,6 +48,7 @@ pub(crate) struct Inspect {
 impl Inspect {
     /// Shows it.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
+        copy::reject_url("inspect", &self.folder)?;
         let cannot = || format!("cannot inspect {}", self.folder.display());
         let (mut inspection, is_backup) = check::begin(&self.folder).with_context(cannot)?;
         if self.records {

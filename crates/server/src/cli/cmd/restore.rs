@@ -8,7 +8,7 @@ use clap::Args;
 use courant::backup::{self, Archive, Restored, Series};
 use serde_json::json;
 
-use crate::cli::cmd::check;
+use crate::cli::cmd::{check, copy};
 use crate::cli::folder_report::{Contents, plural, print};
 use crate::cli::moment::{moment_text, parse_past};
 use crate::cli::progress::Progress;
@@ -51,6 +51,8 @@ pub(crate) struct Restore {
 impl Restore {
     /// Restores and verifies the backup, and prints a summary.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
+        copy::reject_url("restore", &self.from)?;
+        copy::reject_url("restore", &self.data)?;
         let restored = self.unpack()?;
         let cannot = || format!("cannot check {}", self.data.display());
         let (mut inspection, _) = check::begin(&self.data).with_context(cannot)?;

@@ -9,7 +9,7 @@ use clap::Args;
 use courant::backup::{self, Written};
 use serde_json::json;
 
-use crate::cli::cmd::restore;
+use crate::cli::cmd::{copy, restore};
 use crate::cli::folder_report::{plural, print, size, warn};
 use crate::cli::progress::Progress;
 use crate::clock;
@@ -73,6 +73,7 @@ pub(crate) struct Backup {
 impl Backup {
     /// Writes the backup and prints a summary.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
+        copy::reject_url("backup", &self.to)?;
         let sources = Sources::of_file(self.config.clone());
         let (data, config) = (self.data(&sources)?, sources.file());
         descriptors::raise_limit();
@@ -115,15 +116,19 @@ impl Backup {
     }
 
     /// Returns the data directory. With `--data` the configuration need not load: it may use
-    /// variables that
-    /// only the broker has.
+    /// variables that only the broker has.
     fn data(&self, sources: &Sources) -> anyhow::Result<PathBuf> {
         let data = if let Some(data) = &self.data {
+            copy::reject_url("backup", data)?;
             data.clone()
         } else {
             let why = "cannot load the configuration to find the data directory, so specify it \
                        with --data";
-            sources.load().context(why)?.settings.data
+            let settings = sources.load().context(why)?.settings;
+            if let Some(url) = settings.storage_url() {
+                return Err(copy::needs_directory("backup", url));
+            }
+            settings.data
         };
         if !data.is_dir() {
             bail!(

@@ -1,0 +1,128 @@
+//! `courant copy`: copies a store between data directories and databases.
+
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use courant::copy::{Copied, Location, copy};
+use courant_sql::{Dialect, Url};
+use serde_json::json;
+
+use crate::cli::folder_report::{plural, print, size};
+use crate::cli::progress::Progress;
+use crate::serve::descriptors;
+
+const HELP: &str = "\
+Stop the broker first. The target must be a new or empty directory, or a database
+in which no broker has run. The command verifies the copy, and does not change
+the data in the source. A broker does not start on an interrupted copy. Run the
+same command again to replace it.
+
+Examples:
+  courant copy ./courant-data sqlite:courant.db
+  courant copy postgres://courant@db.example.com/courant ./courant-data
+
+Exit codes:
+  0  The copy is complete and verified
+  1  The copy failed
+  2  Invalid usage";
+
+/// Copy a broker's data between data directories and databases
+#[derive(Args)]
+#[command(after_help = HELP)]
+pub(crate) struct CopyStore {
+    /// Data directory or database URL to read
+    #[arg(value_name = "FROM")]
+    from: OsString,
+
+    /// Data directory or database URL to write
+    #[arg(value_name = "TO")]
+    to: OsString,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// Omits the arguments, which can contain passwords.
+impl std::fmt::Debug for CopyStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CopyStore").finish_non_exhaustive()
+    }
+}
+
+impl CopyStore {
+    /// Copies the store and prints a summary.
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        self.check_databases()?;
+        let source = location(&self.from).context("invalid FROM")?;
+        let target = location(&self.to).context("invalid TO")?;
+        descriptors::raise_limit();
+        let (started, progress) = (Instant::now(), Progress::new());
+        let copied = copy(&source, &target, &mut |done, of| progress.show(done, of));
+        drop(progress);
+        let Copied { records, bytes, state_hash, .. } = copied?;
+        let (from, to, elapsed) = (source.name(), target.name(), started.elapsed());
+        if self.json {
+            let json = json!({"from": from, "to": to, "records": records, "bytes": bytes,
+                "state_hash": format!("{state_hash:016x}"),
+                "ms": u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)});
+            return print(&format!("{json}\n"));
+        }
+        let (records, seconds) = (plural(records, "record", "records"), elapsed.as_secs_f64());
+        print(&format!("copied {from} to {to}: {records}, {}, in {seconds:.1} s\n", size(bytes)))
+    }
+
+    /// Rejects a missing SQLite source, which opening would create, and a copy onto itself.
+    fn check_databases(&self) -> anyhow::Result<()> {
+        let parsed = |text| as_url(text).and_then(|url| Url::parse(url).ok());
+        let Some(from) = parsed(&self.from) else { return Ok(()) };
+        if from.sqlite_path().is_some_and(|path| !path.exists()) {
+            bail!("cannot read {from}: the file does not exist");
+        }
+        if parsed(&self.to).is_some_and(|to| to.is_same_database(&from)) {
+            bail!("cannot copy {from} to itself. Choose another database");
+        }
+        Ok(())
+    }
+}
+
+fn as_url(text: &OsStr) -> Option<&str> {
+    text.to_str().filter(|text| Url::is_url(text))
+}
+
+fn location(text: &OsStr) -> anyhow::Result<Location> {
+    Ok(as_url(text).map_or_else(|| Ok(Location::Directory(text.into())), Location::url)?)
+}
+
+/// Fails if a command that works only on files was given the URL of a database.
+pub(crate) fn reject_url(command: &str, path: &Path) -> anyhow::Result<()> {
+    as_url(path.as_os_str()).map_or(Ok(()), |url| Err(needs_directory(command, url)))
+}
+
+/// Returns the error of a command that cannot work on a database.
+pub(crate) fn needs_directory(command: &str, url: &str) -> anyhow::Error {
+    let tool = match Url::parse(url).map(|url| url.dialect()) {
+        Ok(Dialect::Sqlite) => "SQLite's `VACUUM INTO`",
+        Ok(Dialect::Postgres) => "pg_dump",
+        Ok(Dialect::MySql) => "`mysqldump --single-transaction`",
+        _ => "the database's own dump tool",
+    };
+    let advice = match command {
+        "backup" => format!(
+            "Back it up with {tool}, or stop the broker and copy its data to a directory with \
+             `courant copy URL DIR`"
+        ),
+        "restore" => "Restore into a directory, and then run `courant copy DIR URL`".to_owned(),
+        _ => format!(
+            "Stop the broker, copy its data to a directory with `courant copy URL DIR`, and \
+             {command} that directory"
+        ),
+    };
+    let database = Url::redact(url);
+    anyhow::anyhow!(
+        "`courant {command}` works only on data directories, but {database} is a database. {advice}"
+    )
+}
