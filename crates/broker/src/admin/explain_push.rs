@@ -86,7 +86,7 @@ fn describe(response: &PushResponse, now_ms: u64) -> String {
         _ => format!("{} hours ago", seconds / 3600),
     };
     match response.text.as_str() {
-        "" => format!("{result} {ago}."),
-        text => format!("{result} {ago}, with the text {text:?}."),
+        "" => format!("{result} ({ago})."),
+        text => format!("{result} ({ago}), with the text {text:?}."),
     }
 }

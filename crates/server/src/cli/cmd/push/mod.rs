@@ -6,6 +6,7 @@ use std::io::Write as _;
 use anyhow::{Context as _, anyhow, bail};
 use clap::builder::Resettable;
 use clap::{Args, Subcommand};
+use courant::Refusal;
 use courant_client::RequestError;
 use courant_wire::admin::{self as model, Answer, NewPush, Request};
 use serde::Serialize;
@@ -15,6 +16,7 @@ use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::{Destination, Escaped, parse_name_of};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
+use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::quantity::parse_ms;
 use crate::visible::one_line;
@@ -152,6 +154,16 @@ impl std::fmt::Debug for Set {
 impl Push {
     /// Runs the subcommand.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
+        match self.dispatch().await {
+            Err(error) if is_unsupported(&error) => bail!(
+                "the broker does not support push subscriptions. Upgrade it or, in a cluster, all \
+                 of its nodes"
+            ),
+            result => result,
+        }
+    }
+
+    async fn dispatch(self) -> anyhow::Result<()> {
         match self.action {
             Action::Set(set) => set.run().await,
             Action::List(Common { json, endpoint }) => {
@@ -226,6 +238,13 @@ impl Named {
         }
         Ok(())
     }
+}
+
+/// Returns true for the error of a broker that is older than push subscriptions.
+pub(super) fn is_unsupported(error: &anyhow::Error) -> bool {
+    let is_bad_option = |refused: &Refused| refused.number() == Refusal::BadOption.number();
+    error.downcast_ref::<Refused>().is_some_and(is_bad_option)
+        && error.to_string().contains("unknown variant")
 }
 
 async fn open(endpoint: &Endpoint) -> anyhow::Result<Session> {

@@ -9,7 +9,6 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use courant::Refusal;
 use courant::push::{CONCURRENCY_DEFAULT, TIMEOUT_MS_DEFAULT};
 use courant_wire::admin::{self as model, NewPush};
 use serde::{Deserialize, Serialize};
@@ -17,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use crate::cli::cmd::push::{self, word};
 use crate::cli::destination::{Destination, Escaped};
 use crate::cli::folder_report::warn;
-use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::config::{Environment, expanded};
 use crate::quantity::{parse_ms, time_text};
@@ -217,9 +215,8 @@ impl fmt::Display for Change {
 
 /// Reads the broker's push subscriptions. A broker that does not know the request has none.
 pub(super) async fn read_all(session: &Session) -> anyhow::Result<Pushes> {
-    let is_unknown = |error: &Refused| error.number() == Refusal::BadOption.number();
     match push::all(session).await {
-        Err(error) if error.downcast_ref().is_some_and(is_unknown) => Ok(Pushes::new()),
+        Err(error) if push::is_unsupported(&error) => Ok(Pushes::new()),
         all => Ok(all?.into_iter().map(Push::of).collect()),
     }
 }
