@@ -26,10 +26,14 @@ impl Consumer {
         Client::over(stream).unwrap()
     }
 
+    /// Skips the connections that a broker opened just before it stopped.
     fn log_in(&self, user: &str) -> Client {
-        let mut client = self.accept();
-        client.line(&connect(&json!({"user": user, "password": PASSWORD}))).unwrap();
-        client
+        let login = connect(&json!({"user": user, "password": PASSWORD}));
+        let attempt = || {
+            let mut client = self.accept();
+            client.line(&login).is_ok().then_some(client)
+        };
+        poll(WITHIN, attempt).expect("a login")
     }
 }
 
