@@ -30,6 +30,8 @@ pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 const NAMESPACE_DEFAULT: &str = "/";
+/// The metadata key that selects the namespace of a gRPC call.
+const NAMESPACE_KEY: &str = "courant-namespace";
 
 /// The state that the requests of one connection share.
 pub(crate) struct Connection {
@@ -54,6 +56,8 @@ pub(crate) struct Caller {
     pub(crate) connection: Arc<Connection>,
     principal: Arc<Principal>,
     namespace: String,
+    /// `http` or `grpc`, for lists, logs and metrics.
+    protocol: &'static str,
 }
 
 /// The query parameters of every route.
@@ -135,6 +139,24 @@ impl Connection {
 }
 
 impl Caller {
+    /// Authenticates a gRPC call by its metadata.
+    pub(crate) async fn of_grpc(
+        connection: Arc<Connection>,
+        metadata: &axum::http::HeaderMap,
+    ) -> Result<Self, Problem> {
+        if connection.is_too_plain {
+            return Err(Problem::about(Refusal::TlsRequired, ""));
+        }
+        let (common, mut decoded) = (Common::default(), None);
+        let principal = connection.login(&common.credentials(metadata, &mut decoded)?).await?;
+        // Metadata is ASCII, so other characters are percent-encoded.
+        let name = metadata.get(NAMESPACE_KEY).map(axum::http::HeaderValue::as_bytes);
+        let name = percent_encoding::percent_decode(name.unwrap_or(NAMESPACE_DEFAULT.as_bytes()));
+        let name =
+            name.decode_utf8().map_err(|_| Problem::about(Refusal::NotUtf8, NAMESPACE_KEY))?;
+        Ok(Self { connection, principal, namespace: name.into_owned(), protocol: "grpc" })
+    }
+
     /// Starts the session of a WebSocket or an event stream, which is listed as a connection.
     pub(crate) fn attach(&self, outlet: Box<dyn Outlet>) -> Result<Session, Problem> {
         let session = self.connection.gate.broker.attach(&self.namespace, &self.principal, outlet);
@@ -212,7 +234,7 @@ impl Caller {
 
     /// Describes the client for the lists of connections.
     pub(crate) fn client(&self) -> Client {
-        Client { door: "http", source: Some(self.connection.source), ..Client::default() }
+        Client { door: self.protocol, source: Some(self.connection.source), ..Client::default() }
     }
 
     /// Starts a session that receives no deliveries.
@@ -228,6 +250,7 @@ impl Caller {
                 if Arc::ptr_eq(&principal, &self.principal)
                     && namespace == self.namespace
                     && session.outbox().client().source == Some(self.connection.source)
+                    && session.outbox().client().door == self.protocol
                     && !session.outbox().is_closed() =>
             {
                 denial::watch(&session);
@@ -240,7 +263,7 @@ impl Caller {
     /// Caches a session for the next request that publishes or acknowledges. The session of a
     /// canceled request is not cached.
     pub(crate) fn keep(self, session: Session) {
-        let Self { connection, principal, namespace } = self;
+        let Self { connection, principal, namespace, .. } = self;
         let idle = Idle { principal, namespace, session };
         *connection.idle.lock().unwrap_or_else(PoisonError::into_inner) = Some(idle);
     }
@@ -263,7 +286,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
         let credentials = if is_ignored { Credentials::None } else { credentials };
         let principal = connection.login(&credentials).await?;
         let namespace = common.namespace.unwrap_or_else(|| NAMESPACE_DEFAULT.to_owned());
-        Ok(Self { connection, principal, namespace })
+        Ok(Self { connection, principal, namespace, protocol: "http" })
     }
 }
 

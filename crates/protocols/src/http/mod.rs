@@ -1,10 +1,11 @@
-//! The HTTP listener: the REST API, WebSocket, server-sent events, metrics and the dashboard.
+//! The HTTP listener: the REST API, gRPC, WebSocket, server-sent events, metrics and dashboard.
 //!
 //! A request passes through `serve.rs` (the connection), `guard.rs` (host and origin checks),
 //! `rate.rs` and `caller.rs` (authentication) to its route. `problem.rs` maps errors to statuses.
 //! `v1/` has Courant's routes, which `openapi.rs` describes, and `compat/` has those of other
-//! brokers. `tunnel.rs` carries the other protocols over a WebSocket. In a cluster, `node.rs`
-//! accepts the connections and forwards most requests to the leader.
+//! brokers. `grpc/` has the gRPC service, and `tunnel.rs` carries the other protocols over a
+//! WebSocket. In a cluster, `node.rs` accepts the connections and forwards most requests to the
+//! leader.
 
 mod annotations;
 mod caller;
@@ -12,6 +13,7 @@ pub(crate) mod compat;
 mod dashboard;
 mod denial;
 mod forwarded;
+mod grpc;
 mod guard;
 mod health;
 mod input;

@@ -3,6 +3,7 @@
 //! It serves `node_routes.rs` itself and forwards every other request to the leader, so a client's
 //! connection survives a leader change. Each client has its own HTTP/1 connections to the leader,
 //! which therefore knows the client's address. They are in-process if this node is the leader.
+//! gRPC needs trailers and two-way streams, so its calls share one HTTP/2 connection instead.
 
 use super::compat::rabbitmq::{self, Listener};
 use super::guard::{self, Allowed};
@@ -10,7 +11,7 @@ use super::node_routes::{self, Context};
 use super::problem::Problem;
 use super::rate::Rate;
 use super::serve::{self, Counted, Door, Responder};
-use super::{HttpOptions, ProxyOptions, caller, forwarded, health, metrics};
+use super::{HttpOptions, ProxyOptions, caller, forwarded, grpc, health, metrics};
 use crate::net::acceptor::{Gate, GateOptions, Port, Serve, Work};
 use crate::net::pipe::FORWARDED_CHUNK_BYTES;
 use crate::net::relay::{self, Current};
@@ -92,6 +93,12 @@ impl NodeListener {
         self.current.set(None);
     }
 
+    /// Returns true while `/readyz` would succeed.
+    fn is_ready(&self) -> bool {
+        let broker = self.current.get().and_then(|door| door.broker().cloned());
+        node_routes::problems(&*self.cluster, broker.as_ref()).is_empty()
+    }
+
     /// Serves a client of another node.
     pub(crate) fn accept(&self, origin: &Origin) -> Option<Tunnel> {
         let door = self.current.get()?;
@@ -126,7 +133,8 @@ impl Serve for NodeListener {
                 let origin =
                     Origin { protocol: "http".to_owned(), source, is_tls, certified: None };
                 let (node, counted) = (Arc::clone(&self), Arc::new(Mutex::new(counted)));
-                let client = Arc::new(Client { node, origin, counted, links: Mutex::default() });
+                let (links, grpc) = (Mutex::default(), grpc::Link::default());
+                let client = Arc::new(Client { node, origin, counted, links, grpc });
                 Box::new(move |request| Box::pin(Arc::clone(&client).respond(request)))
             };
             serve::serve(stream, source, &self.port, self.proxy.idle_timeout, responder).await;
@@ -145,10 +153,14 @@ struct Client {
     counted: Counted,
     /// The connections to the leader. An HTTP/2 client needs one for each concurrent request.
     links: Mutex<Vec<SendRequest<Incoming>>>,
+    grpc: grpc::Link,
 }
 
 impl Client {
     async fn respond(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
+        if grpc::is_call(&request) {
+            return grpc::translate_error(Box::pin(self.respond_to_grpc(request)).await);
+        }
         let base_path = &self.node.proxy.base_path;
         let uri = forwarded::rewrite(request.uri(), request.headers(), base_path);
         let uri = uri.unwrap_or_else(|| request.uri().clone());
@@ -177,6 +189,16 @@ impl Client {
         }
     }
 
+    async fn respond_to_grpc(&self, request: Request<Incoming>) -> Response<Body> {
+        if !grpc::needs_broker(&request) {
+            return self.respond_here(request).await;
+        }
+        if self.lacks_tls(&request) {
+            return Problem::from(Refusal::TlsRequired).into_response();
+        }
+        self.grpc.forward(request, || self.open()).await.into_response()
+    }
+
     /// Returns true if this node requires TLS and the request came without it. The leader may have
     /// another setting.
     fn lacks_tls(&self, request: &Request<Incoming>) -> bool {
@@ -199,10 +221,16 @@ impl Client {
             Err(problem) => return problem.into_response(),
         };
         let is_script = request.headers().contains_key("x-requested-with");
+        let path = request.uri().path();
+        let is_health = health::PATHS.contains(&path) || path == grpc::HEALTH_CHECK;
         let mut response = if let Some(response) = guard::preflight(&request) {
             response
-        } else if !health::PATHS.contains(&request.uri().path()) && !node.rate.allows(source) {
+        } else if !is_health && !node.rate.allows(source) {
             Problem::from(Refusal::TooManyRequests).into_response()
+        } else if grpc::is_call(&request) {
+            let (port, node) = (node.port.clone(), Arc::clone(node));
+            let is_ready: grpc::Readiness = Box::new(move || node.is_ready());
+            grpc::respond_without_broker(request.map(Body::new), port, is_ready).await
         } else {
             let (cluster, logins) = (Arc::clone(&node.cluster), Arc::clone(&node.logins));
             let broker = node.current.get().and_then(|door| door.broker().cloned());
@@ -275,8 +303,9 @@ impl Client {
         links.iter().position(SendRequest::is_ready).map(|at| links.swap_remove(at))
     }
 
-    async fn connect(&self) -> Result<SendRequest<Incoming>, Problem> {
-        let stream = match self.node.cluster.connect(&self.origin).await? {
+    /// Opens a connection to the leader.
+    async fn open(&self) -> Result<DuplexStream, Problem> {
+        Ok(match self.node.cluster.connect(&self.origin).await? {
             Route::Local => {
                 let (near, far) = tokio::io::duplex(FORWARDED_CHUNK_BYTES);
                 let door = self.node.current.get().ok_or(Refusal::NoLeader)?;
@@ -284,7 +313,11 @@ impl Client {
                 near
             }
             Route::Remote(tunnel) => self.relay(tunnel),
-        };
+        })
+    }
+
+    async fn connect(&self) -> Result<SendRequest<Incoming>, Problem> {
+        let stream = self.open().await?;
         let (link, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|_| Refusal::NoLeader)?;
         tokio::spawn(connection.with_upgrades());

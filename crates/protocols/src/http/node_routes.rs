@@ -64,9 +64,14 @@ pub(super) fn routes() -> Router {
 
 impl Context {
     fn problems(&self) -> Vec<String> {
-        let of_broker = self.broker.iter().flat_map(Broker::problems).map(str::to_owned);
-        self.cluster.failure().into_iter().chain(of_broker).collect()
+        problems(&*self.cluster, self.broker.as_ref())
     }
+}
+
+/// Returns the reasons why a node is not ready. Only the leader has a broker.
+pub(super) fn problems(cluster: &dyn Cluster, broker: Option<&Broker>) -> Vec<String> {
+    let of_broker = broker.into_iter().flat_map(Broker::problems).map(str::to_owned);
+    cluster.failure().into_iter().chain(of_broker).collect()
 }
 
 /// The authenticated user of a request.

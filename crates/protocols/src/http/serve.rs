@@ -4,7 +4,7 @@ use super::caller::{Connection, is_management_api};
 use super::guard::{self, Allowed};
 use super::problem::Problem;
 use super::rate::Rate;
-use super::{ProxyOptions, denial, forwarded};
+use super::{ProxyOptions, denial, forwarded, grpc};
 use super::{dashboard, health, metrics, openapi, problem};
 use crate::http::compat::{blockqueue, pubsub, rabbitmq};
 use crate::net::acceptor::{Gate, Port, Serve, Work};
@@ -47,6 +47,11 @@ const HEAD_WITHIN: Duration = Duration::from_secs(30);
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
+/// The bytes that a client may send ahead on one HTTP/2 stream.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+/// The same for all streams of a connection. It is larger, so that a publisher under backpressure
+/// does not block the acks on another stream.
+const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 
 /// The state that all connections of the listener share.
 pub(crate) struct Door {
@@ -218,6 +223,8 @@ async fn answer(
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
         .keep_alive_interval(HEAD_WITHIN);
     let mut served =
@@ -255,6 +262,9 @@ async fn respond(
         *request.uri_mut() = uri;
     }
     let is_open = !door.gate.broker.has_credentials();
+    if grpc::is_call(&request) {
+        return grpc::translate_error(respond_to_grpc(request, door, connection, is_open).await);
+    }
     let origin = match door.allowed.check(&request, is_open) {
         Ok(origin) => origin,
         Err(problem) => return problem.into_response(),
@@ -281,6 +291,27 @@ async fn respond(
     }
     origin.allow(response.headers_mut());
     response
+}
+
+async fn respond_to_grpc(
+    request: Request<Body>,
+    door: &Door,
+    connection: Arc<Connection>,
+    is_open: bool,
+) -> Response<Body> {
+    if let Err(problem) = door.allowed.check(&request, is_open) {
+        return problem.into_response();
+    }
+    if request.uri().path() != grpc::HEALTH_CHECK && !door.rate.allows(connection.source) {
+        return Problem::from(Refusal::TooManyRequests).into_response();
+    }
+    // The futures are boxed, so that they do not enlarge that of every other request.
+    if grpc::needs_broker(&request) {
+        return Box::pin(grpc::respond(request, connection, &door.large)).await;
+    }
+    let port = Port::clone(&door.gate);
+    let is_ready = Box::new(move || connection.gate.broker.problems().is_empty());
+    Box::pin(grpc::respond_without_broker(request, port, is_ready)).await
 }
 
 /// Returns the most memory that the body of a request can take, as far as its head tells.

@@ -22,9 +22,9 @@ use utoipa::{IntoParams, ToSchema};
 /// The longest wait for a message.
 const WAIT_MAX: Duration = Duration::from_mins(5);
 /// The maximum number of messages in one response.
-const CLAIM_MAX: u32 = 1_000;
+pub(crate) const CLAIM_MAX: u32 = 1_000;
 /// The longest delay, which is a hundred years. Longer delays are reduced to it.
-const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3600 * 1000;
+pub(crate) const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3600 * 1000;
 
 /// The parameters of a claim.
 pub(crate) struct Wanted {

@@ -64,6 +64,28 @@ pub(crate) async fn commit(
     for (index, message) in messages.iter_mut().enumerate() {
         head.give_to(&mut message.properties.0, index);
     }
+    let mut session = caller.kept_session()?;
+    let all = messages.iter().map(|message| Prepared::new(&mut session, message));
+    let all = all.collect::<Result<Vec<_>, _>>()?;
+    let now_ms = session.now_ms();
+    let said: Vec<_> = all.iter().map(|prepared| prepared.properties(now_ms)).collect();
+    let pairs = all.iter().zip(&said);
+    let batch: Vec<_> =
+        pairs.map(|(prepared, said)| prepared.outgoing(said, ConfirmLevel::Committed)).collect();
+    let messages = transact(&mut session, &queue, (&ack, &reject), &batch).await?;
+    session.forget_destinations();
+    caller.keep(session);
+    Ok(Answer(Committed { settled: ack.len() + reject.len(), messages }))
+}
+
+/// Acks and rejects claims of a queue and publishes a batch, atomically. Returns the confirms once
+/// the transaction is on disk.
+pub(crate) async fn transact(
+    session: &mut Session,
+    queue: &str,
+    (ack, reject): (&[Id], &[Id]),
+    batch: &[Outgoing<'_>],
+) -> Result<Vec<Confirmed>, Problem> {
     let acked = ack.iter().map(|id| (id, Verdict::Ack));
     let verdicts = acked.chain(reject.iter().map(|id| (id, Verdict::Reject)));
     let verdicts = verdicts.map(|(id, verdict)| {
@@ -73,50 +95,37 @@ pub(crate) async fn commit(
         Ok((Handle { seq: message.seq, lease }, verdict))
     });
     let verdicts = verdicts.collect::<Result<Vec<_>, Problem>>()?;
-    let mut session = caller.kept_session()?;
-    let all = messages.iter().map(|message| Prepared::new(&mut session, message));
-    let all = all.collect::<Result<Vec<_>, _>>()?;
-    let now_ms = session.now_ms();
-    let said: Vec<_> = all.iter().map(|prepared| prepared.properties(now_ms)).collect();
-    let pairs = all.iter().zip(&said);
-    let batch: Vec<_> =
-        pairs.map(|(prepared, said)| prepared.outgoing(said, ConfirmLevel::Committed)).collect();
-    let mut committed = session.commit_in(&batch, &queue, &verdicts).await;
+    let mut committed = session.commit_in(batch, queue, &verdicts).await;
     let mut queued = Vec::new();
     if committed.is_err_and(|error| error.refusal != Refusal::NotAllowed) {
-        let ids: Vec<_> = ack.iter().chain(&reject).map(|id| id.parts().0).collect();
-        queued = session.are_queued(&queue, &ids).await.map_err(|it| Problem::about(it, &queue))?;
+        let ids: Vec<_> = ack.iter().chain(reject).map(|id| id.parts().0).collect();
+        queued = session.are_queued(queue, &ids).await.map_err(|it| Problem::about(it, queue))?;
         if !queued.contains(&true)
-            && let Some(messages) = originals(&mut session, &queue, &batch).await?
+            && let Some(messages) = originals(session, queue, batch).await?
         {
-            return Ok(Answer(Committed { settled: verdicts.len(), messages }));
+            return Ok(messages);
         }
         if committed.is_err_and(|error| error.refusal == Refusal::NotOpen) {
             // A claim from before a restart is accepted only once its message has been loaded.
-            committed = session.commit_in(&batch, &queue, &verdicts).await;
+            committed = session.commit_in(batch, queue, &verdicts).await;
         }
     }
     committed.map_err(|TransactionError { place, refusal }| {
-        let index = place.saturating_sub(messages.len());
-        let problem = match (messages.get(place), ack.iter().chain(&reject).nth(index)) {
-            (Some(NewMessage { to, .. }), _) => {
-                let bound =
-                    batch.get(place).and_then(|it| session.bound_queue_rejection(it.to, refusal));
-                let name = to.split_once(':').map_or("", |(_, name)| name);
-                bound.map_or_else(|| Problem::about(refusal, name), Problem::from)
+        let index = place.saturating_sub(batch.len());
+        let problem = match (batch.get(place), ack.iter().chain(reject).nth(index)) {
+            (Some(Outgoing { to, .. }), _) => {
+                let bound = session.bound_queue_rejection(*to, refusal);
+                bound.map_or_else(|| Problem::about(refusal, session.name_of(*to)), Problem::from)
             }
             (None, Some(id)) if refusal == Refusal::NotOpen => {
                 ended_claim(*id, queued.get(index) == Some(&true))
             }
-            _ => Problem::about(refusal, &queue),
+            _ => Problem::about(refusal, queue),
         };
         Problem { detail: format!("this request changed nothing: {}", problem.detail), ..problem }
     })?;
     let messages = session.outcomes().iter().map(|outcome| Confirmed::new(&(*outcome)?));
-    let messages = messages.collect::<Result<Vec<_>, Refusal>>()?;
-    session.forget_destinations();
-    caller.keep(session);
-    Ok(Answer(Committed { settled: verdicts.len(), messages }))
+    Ok(messages.collect::<Result<Vec<_>, Refusal>>()?)
 }
 
 /// Returns the confirms of an earlier attempt if all messages of the batch are duplicates.

@@ -83,16 +83,16 @@ pub(crate) struct HowToRoute {
 pub(crate) struct Confirmed {
     /// The message ID.
     #[schema(value_type = String)]
-    id: Id,
+    pub(crate) id: Id,
     /// The confirm level that the message reached.
-    confirm: Confirm,
+    pub(crate) confirm: Confirm,
     /// The number of queues that received the message.
-    queues: u32,
+    pub(crate) queues: u32,
     /// True if an earlier message had the same deduplication key. Nothing was published, and `id`
     /// is the ID of the earlier message.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
-    duplicate: bool,
+    pub(crate) duplicate: bool,
 }
 
 /// A batch of messages.
@@ -188,8 +188,8 @@ fn piece(batch: &[Outgoing<'_>]) -> usize {
     batch.iter().take_while(fits).count().max(1)
 }
 
-/// Publishes messages, waits until each reaches its confirm level, and returns one result for each.
-pub(crate) async fn publish(
+/// Publishes messages and returns one result for each, without waiting for their confirm levels.
+pub(crate) async fn admit(
     session: &mut Session,
     batch: &[Outgoing<'_>],
 ) -> Vec<Result<Published, Refusal>> {
@@ -202,6 +202,15 @@ pub(crate) async fn publish(
             session.room().await;
         }
     }
+    outcomes
+}
+
+/// Publishes messages, waits until each reaches its confirm level, and returns one result for each.
+pub(crate) async fn publish(
+    session: &mut Session,
+    batch: &[Outgoing<'_>],
+) -> Vec<Result<Published, Refusal>> {
+    let mut outcomes = admit(session, batch).await;
     let waits = |outcome: &Result<Published, Refusal>| {
         let published = outcome.as_ref().ok()?;
         Some((published.level, published.after?))

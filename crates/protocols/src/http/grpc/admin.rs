@@ -1,0 +1,221 @@
+//! The administrative methods. Each becomes one request of the admin model in `courant_wire`.
+
+use super::pb;
+use crate::admin;
+use crate::http::caller::Caller;
+use crate::http::problem::Problem;
+use courant::Refusal;
+use courant_wire::admin::{Answer, ExchangeKind, List, NewExchange, Request, Rule, Settings};
+use pb::declare_request::{Exchange, Object};
+use prost_types::value::Kind;
+use prost_types::{ListValue, Struct};
+use serde_json::Value as Json;
+
+async fn run(caller: &Caller, request: Request) -> Result<Answer, Problem> {
+    Ok(admin::run(&mut caller.session()?, &request).await?)
+}
+
+/// Protobuf does not distinguish an empty string from a missing one.
+fn given(text: String) -> Option<String> {
+    (!text.is_empty()).then_some(text)
+}
+
+pub(super) async fn declare(
+    caller: &Caller,
+    request: pb::DeclareRequest,
+) -> Result<pb::DeclareResponse, Problem> {
+    let request = match request.object {
+        Some(Object::Queue(it)) => {
+            Request::DeclareQueue { name: it.name, settings: settings(it.settings)? }
+        }
+        Some(Object::Topic(it)) => Request::DeclareTopic { name: it.name },
+        Some(Object::Exchange(it)) => Request::DeclareExchange(exchange(it)?),
+        Some(Object::Subscriber(it)) => {
+            let settings = settings(it.settings)?;
+            Request::DeclareSubscriber { topic: it.topic, name: it.name, settings }
+        }
+        Some(Object::Namespace(it)) => Request::DeclareNamespace { name: it.name },
+        None => {
+            return Err(Problem::bad(
+                "the request has no object; set queue, topic, exchange, subscriber or namespace",
+            ));
+        }
+    };
+    Ok(match run(caller, request).await? {
+        Answer::Named { name } => pb::DeclareResponse { queue: name },
+        _ => pb::DeclareResponse::default(),
+    })
+}
+
+fn settings(fields: Option<Struct>) -> Result<Settings, Problem> {
+    let settings = fields.map(to_object).unwrap_or_default();
+    if admin::settings::read(&settings)?.exclusive {
+        let detail = "cannot create an exclusive queue over gRPC, because it would end with this \
+                      call; remove the exclusive setting";
+        return Err(Problem::new(Refusal::NotSupported, detail.to_owned()));
+    }
+    Ok(settings)
+}
+
+fn exchange(new: Exchange) -> Result<NewExchange, Problem> {
+    let Exchange { name, r#type: number, internal, auto_delete, alternate } = new;
+    let kind = match pb::ExchangeType::try_from(number) {
+        Ok(pb::ExchangeType::Unspecified | pb::ExchangeType::Direct) => ExchangeKind::Direct,
+        Ok(pb::ExchangeType::Fanout) => ExchangeKind::Fanout,
+        Ok(pb::ExchangeType::Topic) => ExchangeKind::Topic,
+        Ok(pb::ExchangeType::Headers) => ExchangeKind::Headers,
+        Ok(pb::ExchangeType::Hash) => ExchangeKind::Hash,
+        Err(_) => return Err(Problem::bad(format!("type must be from 0 to 5, not {number}"))),
+    };
+    Ok(NewExchange { name, kind, internal, auto_delete, alternate: given(alternate) })
+}
+
+pub(super) async fn delete(
+    caller: &Caller,
+    request: pb::DeleteRequest,
+) -> Result<pb::DeleteResponse, Problem> {
+    let pb::DeleteRequest { target, subscriber, if_empty, if_unused } = request;
+    let subscriber = given(subscriber);
+    run(caller, Request::Delete { target, subscriber, if_empty, if_unused }).await?;
+    Ok(pb::DeleteResponse {})
+}
+
+pub(super) async fn bind(
+    caller: &Caller,
+    it: pb::BindRequest,
+) -> Result<pb::BindResponse, Problem> {
+    run(caller, Request::Bind { from: it.source, to: it.destination, rule: rule(it.rule) }).await?;
+    Ok(pb::BindResponse {})
+}
+
+pub(super) async fn unbind(
+    caller: &Caller,
+    it: pb::UnbindRequest,
+) -> Result<pb::UnbindResponse, Problem> {
+    let rule = rule(it.rule);
+    run(caller, Request::Unbind { from: it.source, to: it.destination, rule }).await?;
+    Ok(pb::UnbindResponse {})
+}
+
+fn rule(rule: Option<pb::BindingRule>) -> Rule {
+    let pb::BindingRule { key, weight, headers, match_any } = rule.unwrap_or_default();
+    Rule {
+        key: given(key),
+        weight: (weight > 0).then_some(weight),
+        headers: headers.map(|headers| to_object(headers).into_iter().collect()),
+        mode: match_any.then(|| "any".to_owned()),
+    }
+}
+
+pub(super) async fn purge(
+    caller: &Caller,
+    request: pb::PurgeRequest,
+) -> Result<pb::PurgeResponse, Problem> {
+    Ok(match run(caller, Request::Purge { queue: request.queue }).await? {
+        Answer::Count { messages } => pb::PurgeResponse { messages },
+        _ => pb::PurgeResponse::default(),
+    })
+}
+
+pub(super) async fn list(
+    caller: &Caller,
+    request: pb::ListRequest,
+) -> Result<pb::ListResponse, Problem> {
+    let pb::ListRequest { what, of, after, count } = request;
+    let what = given(what).map(|what| serde_json::from_value(Json::String(what))).transpose();
+    let list = List {
+        what: what.map_err(|it| Problem::bad(format!("cannot list: {it}")))?.unwrap_or_default(),
+        of: given(of),
+        after: given(after),
+        count: (count > 0).then_some(count as usize),
+        ..List::default()
+    };
+    let mut page = fields_of(&run(caller, Request::List(list)).await?);
+    let next = page.get("next").and_then(Json::as_str).map(str::to_owned);
+    let items = match page.remove("items") {
+        Some(Json::Array(items)) => items,
+        _ => Vec::new(),
+    };
+    let items = items.into_iter().filter_map(|item| match item {
+        Json::Object(fields) => Some(to_struct(fields)),
+        _ => None,
+    });
+    Ok(pb::ListResponse { items: items.collect(), next })
+}
+
+pub(super) async fn stats(
+    caller: &Caller,
+    request: pb::StatsRequest,
+) -> Result<pb::StatsResponse, Problem> {
+    let request = match given(request.target) {
+        Some(target) => Request::Show { target, subscriber: given(request.subscriber) },
+        None => Request::Stats,
+    };
+    Ok(match run(caller, request).await? {
+        Answer::Stats { counters } => {
+            let counters = counters.iter().map(|(name, value)| (name.to_owned(), *value)).collect();
+            pb::StatsResponse { counters, state: None }
+        }
+        other => {
+            pb::StatsResponse { state: Some(to_struct(fields_of(&other))), ..Default::default() }
+        }
+    })
+}
+
+pub(super) async fn explain(
+    caller: &Caller,
+    request: pb::ExplainRequest,
+) -> Result<pb::ExplainResponse, Problem> {
+    let pb::ExplainRequest { target, message_id, routing_key } = request;
+    let request = Request::Explain { target, message: given(message_id), key: routing_key };
+    let Answer::Findings { findings } = run(caller, request).await? else {
+        return Ok(pb::ExplainResponse::default());
+    };
+    let findings = findings
+        .into_iter()
+        .map(|it| pb::explain_response::Finding { sentence: it.sentence, command: it.command });
+    Ok(pb::ExplainResponse { findings: findings.collect() })
+}
+
+fn fields_of(answer: &Answer) -> Settings {
+    match serde_json::to_value(answer) {
+        Ok(Json::Object(fields)) => fields,
+        _ => Settings::new(),
+    }
+}
+
+fn to_object(from: Struct) -> Settings {
+    from.fields.into_iter().map(|(name, value)| (name, to_json(value))).collect()
+}
+
+fn to_json(value: prost_types::Value) -> Json {
+    match value.kind {
+        None | Some(Kind::NullValue(_)) => Json::Null,
+        // A `Struct` has only floating-point numbers, but a binding must match integer headers.
+        Some(Kind::NumberValue(number)) => {
+            number.to_string().parse::<i64>().map_or_else(|_| number.into(), Json::from)
+        }
+        Some(Kind::StringValue(text)) => Json::String(text),
+        Some(Kind::BoolValue(value)) => Json::Bool(value),
+        Some(Kind::StructValue(fields)) => Json::Object(to_object(fields)),
+        Some(Kind::ListValue(list)) => list.values.into_iter().map(to_json).collect(),
+    }
+}
+
+fn to_struct(from: Settings) -> Struct {
+    Struct { fields: from.into_iter().map(|(name, value)| (name, to_value(value))).collect() }
+}
+
+fn to_value(json: Json) -> prost_types::Value {
+    let kind = match json {
+        Json::Null => Kind::NullValue(0),
+        Json::Bool(value) => Kind::BoolValue(value),
+        Json::Number(number) => Kind::NumberValue(number.as_f64().unwrap_or_default()),
+        Json::String(text) => Kind::StringValue(text),
+        Json::Array(items) => {
+            Kind::ListValue(ListValue { values: items.into_iter().map(to_value).collect() })
+        }
+        Json::Object(fields) => Kind::StructValue(to_struct(fields)),
+    };
+    prost_types::Value { kind: Some(kind) }
+}

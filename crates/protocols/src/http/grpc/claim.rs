@@ -1,0 +1,142 @@
+//! The unary methods of a consumer, which behave as the routes in `v1/claim.rs` and `v1/commit.rs`.
+
+use super::batch::{self, Batch, MESSAGES_MAX, Trace};
+use super::frame::{BATCH_BYTES_MAX, Reader};
+use super::{delivery, pb, publish, status};
+use crate::http::caller::Caller;
+use crate::http::message::Id;
+use crate::http::problem::Problem;
+use crate::http::v1::claim::{self as shared, CLAIM_MAX, DELAY_MS_MAX, Wanted};
+use crate::http::v1::commit::transact;
+use axum::body::Bytes;
+use courant::limits::{VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
+use courant::{Claimed, ConfirmLevel, Refusal, Verdict};
+use std::time::Duration;
+
+pub(super) async fn claim(
+    caller: &Caller,
+    request: pb::ClaimRequest,
+) -> Result<pb::ClaimResponse, Problem> {
+    let pb::ClaimRequest { queue, max, timeout_ms, lease_ms } = request;
+    if max > CLAIM_MAX {
+        return Err(Problem::bad(format!("max must be from 1 to {CLAIM_MAX}, not {max}")));
+    }
+    let wait = Duration::from_millis(timeout_ms);
+    let wanted = Wanted { wait, count: max.max(1), lease_ms: lease(lease_ms)? };
+    let claimed = shared::claim(caller, &queue, wanted).await?;
+    let messages = claimed.iter().filter_map(Claimed::message).map(|message| {
+        let payload = Bytes::copy_from_slice(message.payload);
+        let mut converted = pb::Delivery { payload, ..pb::Delivery::default() };
+        delivery::describe(&mut converted, &message);
+        converted
+    });
+    Ok(pb::ClaimResponse { messages: messages.collect() })
+}
+
+pub(super) async fn ack(caller: Caller, it: pb::AckRequest) -> Result<pb::AckResponse, Problem> {
+    Ok(pb::AckResponse { failures: settle(caller, &it.queue, &it.ids, (Verdict::Ack, "")).await? })
+}
+
+pub(super) async fn nack(caller: Caller, it: pb::NackRequest) -> Result<pb::NackResponse, Problem> {
+    let verdict = (nack_verdict(it.delay_ms, it.snooze), it.reason.as_str());
+    Ok(pb::NackResponse { failures: settle(caller, &it.queue, &it.ids, verdict).await? })
+}
+
+pub(super) async fn reject(
+    caller: Caller,
+    it: pb::RejectRequest,
+) -> Result<pb::RejectResponse, Problem> {
+    let verdict = (Verdict::Reject, it.reason.as_str());
+    Ok(pb::RejectResponse { failures: settle(caller, &it.queue, &it.ids, verdict).await? })
+}
+
+pub(super) async fn extend(
+    caller: Caller,
+    it: pb::ExtendRequest,
+) -> Result<pb::ExtendResponse, Problem> {
+    let verdict = (Verdict::Extend(lease(it.lease_ms)?), "");
+    Ok(pb::ExtendResponse { failures: settle(caller, &it.queue, &it.ids, verdict).await? })
+}
+
+/// Applies a verdict and waits until it is on disk. Returns the messages for which it failed.
+async fn settle(
+    caller: Caller,
+    queue: &str,
+    texts: &[String],
+    verdict: (Verdict, &str),
+) -> Result<Vec<pb::Failure>, Problem> {
+    check_count(texts)?;
+    let (mut valid, mut ids, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+    for text in texts {
+        if let Ok(id) = Id::parse(text) {
+            valid.push(text);
+            ids.push(id);
+        } else {
+            failures.push(status::failure(text, Refusal::BadHandle));
+        }
+    }
+    let mut session = caller.kept_session()?;
+    let results = shared::settle(&mut session, queue, &ids, verdict).await?;
+    let pairs = valid.into_iter().zip(results);
+    failures.extend(pairs.filter_map(|(id, result)| Some(status::failure(id, result.err()?))));
+    session.sync_settles().await?;
+    caller.keep(session);
+    Ok(failures)
+}
+
+pub(super) async fn commit(
+    caller: Caller,
+    mut reader: Reader,
+    trace: &Trace,
+) -> Result<pb::CommitResponse, Problem> {
+    let received = reader.single(BATCH_BYTES_MAX).await?;
+    let request: pb::CommitRequest = batch::decode(&received)?;
+    let (ack, reject) = (ids(&request.ack)?, ids(&request.reject)?);
+    let mut session = caller.kept_session()?;
+    let batch = Batch::new(&mut session, (&request.messages, &request.to), trace);
+    if let Some((index, problem)) = batch.invalid.first() {
+        let detail = format!("message {}: {}", index + 1, problem.detail);
+        return Err(Problem { detail, ..problem.clone() });
+    }
+    let properties = batch.properties(session.now_ms());
+    let outgoing = batch.outgoing(&properties, ConfirmLevel::Committed);
+    let confirms = transact(&mut session, &request.queue, (&ack, &reject), &outgoing).await?;
+    session.forget_destinations();
+    caller.keep(session);
+    Ok(pb::CommitResponse { outcomes: confirms.iter().map(publish::outcome).collect() })
+}
+
+fn ids(texts: &[String]) -> Result<Vec<Id>, Problem> {
+    texts.iter().map(|text| Id::parse(text)).collect()
+}
+
+/// Fails if a request has too many IDs.
+pub(super) fn check_count(ids: &[String]) -> Result<(), Problem> {
+    let count = ids.len();
+    if count > MESSAGES_MAX {
+        return Err(Problem::bad(format!(
+            "the request has {count} IDs, but the limit is {MESSAGES_MAX}; split it into several"
+        )));
+    }
+    Ok(())
+}
+
+/// Validates a `lease_ms` field, in which 0 selects the queue's setting.
+pub(super) fn lease(ms: u64) -> Result<Option<u64>, Problem> {
+    match ms {
+        0 => Ok(None),
+        VISIBILITY_MS_MIN..=VISIBILITY_MS_MAX => Ok(Some(ms)),
+        _ => Err(Problem::bad(format!(
+            "lease_ms must be from {VISIBILITY_MS_MIN} to {VISIBILITY_MS_MAX}, not {ms}"
+        ))),
+    }
+}
+
+pub(super) fn nack_verdict(delay_ms: Option<u64>, snooze: bool) -> Verdict {
+    let delay_ms = delay_ms.map(|ms| ms.min(DELAY_MS_MAX));
+    if snooze {
+        Verdict::Snooze(delay_ms.unwrap_or_default())
+    } else {
+        delay_ms.map_or(Verdict::Nack, Verdict::NackFor)
+    }
+}
