@@ -21,6 +21,7 @@ const PYTHON: &[&str] = &[
     "aio-pika==10.2.1",
     "pika==1.3.2",
     "paho-mqtt==2.1.0",
+    "standardwebhooks==1.4.2",
     "mypy==1.18.2",
     "ruff==0.14.0",
 ];
@@ -33,6 +34,7 @@ const NODE: &[&str] = &[
 ];
 /// No client, but linted with them.
 const COLLECTOR: &str = "crates/server/tests/external/collector.py";
+const GRPC_CLIENT: &str = "crates/server/tests/external/grpc_client.py";
 /// The page whose programs `first_worker.py` runs.
 const TUTORIAL: &str = "docs/getting-started/amqp-worker.md";
 /// How long a broker may take to listen.
@@ -122,7 +124,10 @@ impl Place {
     /// The usual linters and type checkers.
     fn lint(&self, root: &Path) -> Result<()> {
         let work = self.target.join("work");
+        let receiver = "crates/server/tests/external/webhook_receiver.py";
+        std::fs::copy(root.join(receiver), work.join("webhook_receiver.py")).context(receiver)?;
         std::fs::copy(root.join(COLLECTOR), work.join("collector.py")).context(COLLECTOR)?;
+        std::fs::copy(root.join(GRPC_CLIENT), work.join("grpc_client.py")).context(GRPC_CLIENT)?;
         let tool = |name| {
             let mut command = Command::new(self.target.join("python/bin").join(name));
             command.current_dir(&work);
