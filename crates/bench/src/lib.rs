@@ -7,7 +7,7 @@
 //! workloads of `crates/load`, which `courant bench` also uses. [`protocol`] and [`durable`]
 //! implement the protocols of the other brokers. [`cost`] measures CPU time, and [`comparison`]
 //! shows the results side by side. [`cluster`] makes the same comparison with three nodes of each
-//! broker.
+//! broker, and [`grpc`] compares two of Courant's own protocols.
 
 pub mod amqp;
 mod amqp_codec;
@@ -17,6 +17,7 @@ pub mod comparison;
 pub mod cost;
 pub mod durable;
 pub mod engine;
+pub mod grpc;
 pub mod jetstream;
 pub mod link;
 pub mod mqtt;

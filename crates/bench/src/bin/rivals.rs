@@ -70,6 +70,7 @@ const DURABLE_64K: &str = "durable 64 KiB";
 
 /// Measure Courant and other brokers under the same load
 #[derive(Debug, Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Arguments {
     /// What to measure; all if none is named
     workloads: Vec<Workload>,
@@ -88,6 +89,9 @@ struct Arguments {
     /// Measure only Courant's cluster
     #[arg(long, requires = "cluster", conflicts_with = "peers")]
     no_peers: bool,
+    /// Compare Courant's gRPC streams with its AMQP listener, on a durable queue
+    #[arg(long, conflicts_with_all = ["workloads", "cluster", "peers"])]
+    grpc: bool,
     /// Where data folders are made: its file system is measured too
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     folder: PathBuf,
@@ -105,6 +109,11 @@ fn main() -> Result<()> {
     let mut arguments = Arguments::parse();
     if arguments.cluster {
         return compare_clusters(&arguments);
+    }
+    if arguments.grpc {
+        let time = Duration::from_secs_f64(arguments.seconds);
+        let comparison = courant_bench::grpc::compare(time, arguments.rounds, &arguments.folder)?;
+        return report(&comparison, arguments.json, false);
     }
     if arguments.workloads.is_empty() {
         arguments.workloads = Workload::value_variants().to_vec();
