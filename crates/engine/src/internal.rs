@@ -1,4 +1,4 @@
-//! The names of the queues in which the broker keeps MQTT state and delayed messages.
+//! The names of the queues in which the broker keeps MQTT state, delayed messages and receipts.
 //!
 //! Clients cannot declare a name that begins with `$`. A client ID is always the last part of a
 //! name, so no ID can produce the name of another client's queue or of a shared one.
@@ -22,16 +22,24 @@ pub const STATE: &str = "$mqtt/state/";
 /// follows.
 pub const DELAYED: &str = "$delayed/";
 
+/// The prefix of the queue that holds the receipts of an outbox relay. No permission reaches it.
+pub const RECEIPTS: &str = "$outbox/";
+
 /// The prefix of a direct reply-to address. The rest of the name is a secret, so the address serves
 /// as the permission to reply.
 pub const REPLY: &str = "amq.rabbitmq.reply-to.";
 
 /// Returns true for the name of an internal queue.
 pub fn is_internal(name: &str) -> bool {
-    name.starts_with(PREFIX) || name.starts_with(DELAYED)
+    prefix_of(name).is_some()
+}
+
+/// Returns the prefix that makes a name internal, if it has one.
+pub(crate) fn prefix_of(name: &str) -> Option<&'static str> {
+    [PREFIX, DELAYED, RECEIPTS].into_iter().find(|prefix| name.starts_with(prefix))
 }
 
 /// Returns true for an internal queue that holds the broker's records instead of deliveries.
 pub fn holds_records(name: &str) -> bool {
-    name.starts_with(PREFIX) && !name.starts_with(SESSION)
+    name.starts_with(PREFIX) && !name.starts_with(SESSION) || name.starts_with(RECEIPTS)
 }

@@ -5,12 +5,15 @@
 //! `$mqtt/`. Clients cannot create such names, and role patterns such as `#` do not reach them.
 //! Session records and wills are written even during an alarm, so that consumers can connect and
 //! drain the broker.
+//!
+//! The [`Receipts`] of outbox relays are stored in the same way.
 
 mod client_ids;
 mod deliveries;
 mod extension;
 mod groups;
 mod offline;
+mod receipts;
 mod records;
 mod retained;
 mod session;
@@ -32,6 +35,7 @@ pub use courant_engine::internal::is_internal;
 pub use deliveries::{DeliveryLog, MessageCopy, Progress, SentDelivery, StoredDelivery};
 pub use extension::MqttExtension;
 pub use groups::{Groups, group_queue, group_settings};
+pub use receipts::Receipts;
 pub use retained::{Retain, Retained, RetainedMessage};
 pub use session::{ClientState, FOREVER, FilterOptions, SessionLimits};
 pub use wills::{StoredWill, WillId, Wills};

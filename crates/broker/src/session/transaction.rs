@@ -1,6 +1,7 @@
 //! Transactions, which write messages together with acks or a schedule's run in one WAL append. An
 //! append is atomic, so a crash keeps all of it or none.
 
+use crate::log::codec;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
@@ -11,10 +12,11 @@ use crate::shard::state::State;
 use crate::stats::Stats;
 use courant_engine::Properties;
 use courant_engine::{
-    Handle, Name, NamespaceId, NoRoom, Operation, QueueId, Record, Refusal, Selector, SessionId,
-    Verdict,
+    Conditions, Handle, Name, NamespaceId, NoRoom, Operation, QueueId, Record, Refusal, Route,
+    Selector, SessionId, Verdict,
 };
 use courant_storage::OpenBatch;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest time that a commit waits for capacity.
@@ -29,6 +31,16 @@ pub(crate) enum With {
     SettlesIn(QueueId, Vec<(Handle, Verdict)>),
     /// The run of a schedule.
     Run(Run),
+    /// A record for an internal queue: the route to that queue, and the record's stored form.
+    Record(Arc<(Route, Vec<u8>)>),
+}
+
+impl With {
+    /// Returns the bytes that have to be reserved in the WAL besides those of the messages.
+    pub(crate) fn bytes(&self) -> usize {
+        let Self::Record(record) = self else { return 0 };
+        codec::PUBLISHED_BYTES_MAX + record.0.durable.len() + record.1.len()
+    }
 }
 
 /// The reason why a transaction was rejected. None of its operations took effect.
@@ -42,7 +54,7 @@ pub struct TransactionError {
 
 /// The queues that [`Session::find_targets`] found for a message.
 #[derive(Debug, Clone)]
-pub struct Targets(std::sync::Arc<[QueueId]>);
+pub struct Targets(Arc<[QueueId]>);
 
 impl Targets {
     /// Returns the number of bytes that this value holds.
@@ -74,7 +86,7 @@ impl Session {
         to: DestinationId,
         targets: &Targets,
     ) -> DestinationId {
-        self.known.pinned(to, std::sync::Arc::clone(&targets.0))
+        self.known.pinned(to, Arc::clone(&targets.0))
     }
 
     /// Atomically publishes messages and acks, nacks or rejects deliveries.
@@ -223,6 +235,9 @@ impl Session {
             let size = size_of_message(envelope.len(), message.payload.len()).map_err(undone)?;
             conditions_of(now_ms, message.properties).map_err(undone)?;
             state.check_shares(route).map_err(undone)?;
+            if !route.transient.is_empty() && buffers.is_used_up {
+                return Err(undone(Refusal::NamespaceQuota));
+            }
             let body = u32::try_from(message.payload.len()).unwrap_or(size);
             let room = state.engine.find_room(route, (size, body), false);
             room.map_err(|why| match why {
@@ -263,6 +278,18 @@ impl Shard {
             }
             With::Run(run) => {
                 self.put(open, state.engine.number(), &run.record());
+                return;
+            }
+            With::Record(record) => {
+                let (route, body) = &*record;
+                let size = u32::try_from(body.len()).unwrap_or(u32::MAX);
+                // The size has been verified.
+                let Ok(seq) = state.engine.admit(size) else { return };
+                let conditions = Conditions { admitted_ms: now_ms, ..Conditions::default() };
+                self.put_message(open, seq, (route, &conditions, None), |out| {
+                    out.extend_from_slice(body);
+                });
+                state.engine.note_in_flight(size, &route.durable);
                 return;
             }
         };

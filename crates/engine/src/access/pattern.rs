@@ -126,6 +126,9 @@ impl Pattern {
         if self.scope.is_some() && operation != Operation::Publish {
             return false;
         }
+        if name.starts_with(internal::RECEIPTS) {
+            return false;
+        }
         if internal::is_internal(name) && operation != Operation::Inspect {
             let is_named = self.segments.first().is_some_and(|it| internal::is_internal(it));
             // A forged will or session record would act with another user's permissions.

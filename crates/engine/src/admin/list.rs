@@ -91,20 +91,18 @@ impl Engine {
         count: usize,
     ) -> Result<Part<ListedQueue>, Refusal> {
         // One page looks at a limited number of names, so the internal ones are skipped as a block.
-        let part = self.list_all_queues(session, after, count)?;
-        let mut items: Vec<_> = part
-            .items
-            .into_iter()
-            .filter(|(name, _)| !internal::is_internal(name.as_str()))
-            .collect();
-        if !part.more.as_ref().is_some_and(|last| internal::is_internal(last.as_str())) {
-            return Ok(Part { items, more: part.more });
+        let (mut items, mut skipped) = (Vec::new(), None::<String>);
+        loop {
+            let left = count.saturating_sub(items.len()).max(1);
+            let part = self.list_all_queues(session, skipped.as_deref().or(after), left)?;
+            let found = part.items.into_iter();
+            items.extend(found.filter(|(name, _)| !internal::is_internal(name.as_str())));
+            let prefix = part.more.as_ref().and_then(|last| internal::prefix_of(last.as_str()));
+            match prefix.map(|prefix| format!("{prefix}{}", char::MAX)) {
+                Some(end) if skipped.as_ref() != Some(&end) => skipped = Some(end),
+                _ => return Ok(Part { items, more: part.more }),
+            }
         }
-        let after = format!("{}{}", internal::PREFIX, char::MAX);
-        let rest =
-            self.list_all_queues(session, Some(&after), count.saturating_sub(items.len()))?;
-        items.extend(rest.items);
-        Ok(Part { items, more: rest.more })
     }
 
     /// Like [`Self::list_queues`], with the internal queues.
