@@ -3,7 +3,7 @@
 use super::{input, object};
 use crate::refusal::Refused;
 use courant::{AdminAnswer, AdminRequest, Item, ListRequest, Session, View};
-use courant_wire::admin::{Answer, Collection, List, Namespace, Page};
+use courant_wire::admin::{Answer, Collection, List, Message, Namespace, Page};
 use std::ops::Range;
 
 /// The default number of items on a page.
@@ -18,6 +18,9 @@ pub(super) async fn page(session: &mut Session, list: &List) -> Result<Answer, R
     let part = list.offset.map(|offset| offset..offset.saturating_add(PART_BYTES_MAX));
     if let (Collection::Schedules, Some(part)) = (list.what, part.clone()) {
         return schedules_with_messages(session, page, part).await;
+    }
+    if list.what == Collection::Messages && part.is_none() {
+        return Ok(messages_with_times(session, page).await);
     }
     let session = &*session;
     macro_rules! page {
@@ -87,6 +90,20 @@ async fn fetch(session: &mut Session, list: &List) -> Result<courant::Page, Refu
         AdminAnswer::Listed(page) => Ok(page),
         _ => Ok(courant::Page { items: Vec::new(), next: None }),
     }
+}
+
+async fn messages_with_times(session: &Session, page: courant::Page) -> Answer {
+    let mut messages = Vec::with_capacity(page.items.len());
+    for item in page.items {
+        let Item::Message(message) = item else { continue };
+        messages.push(*message);
+    }
+    let times = session.arrival_times(&messages).await;
+    let items = messages.iter().zip(times).map(|(message, enqueued)| Message {
+        enqueued,
+        ..object::message(message, 0..PREVIEW_BYTES_MAX)
+    });
+    Answer::Messages(Page { items: items.collect(), next: page.next })
 }
 
 async fn schedules_with_messages(

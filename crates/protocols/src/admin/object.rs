@@ -226,6 +226,7 @@ pub(super) fn message(message: &BrowsedMessage, part: Range<usize>) -> model::Me
         id: message_id(message.id),
         state: message.state.as_str().to_owned(),
         until,
+        enqueued: None,
         session,
         deliveries: message.deliveries,
         failed: message.failed,

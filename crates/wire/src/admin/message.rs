@@ -16,6 +16,10 @@ pub struct Message {
     /// The time at which a delayed message becomes ready, in Unix milliseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub until: Option<u64>,
+    /// The time at which the message entered the queue, in Unix milliseconds. A list with `offset`
+    /// omits it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub enqueued: Option<u64>,
     /// The ID of the session that holds an unacked message.
     #[serde(default, skip_serializing_if = "is_default")]
     pub session: Option<String>,
