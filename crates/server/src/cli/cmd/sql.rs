@@ -1,0 +1,84 @@
+//! `courant sql schema`: prints the tables that Courant uses in a database.
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use courant_sql::{Dialect, Url};
+
+use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::folder_report::print_verbatim;
+use crate::sql::schema;
+
+const HELP: &str = "\
+Prints CREATE TABLE statements, and does not connect to the database. Without a
+flag, they define the tables of storage.url: the write-ahead log and the summary
+of queues, exchanges and bindings.
+
+Examples:
+  courant sql schema postgres --outbox | psql shop
+  courant sql schema sqlite --outbox --inbox | sqlite3 shop.db
+  courant sql schema mysql://courant@db.example.com/courant
+";
+
+/// Print the definitions of the tables that Courant uses in a SQL database
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Sql {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    /// Print the tables of storage.url, an outbox or an inbox
+    #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+    Schema(Schema),
+}
+
+#[derive(Args)]
+struct Schema {
+    /// A database URL, or one of sqlite, postgres, mysql, mariadb and turso
+    #[arg(value_name = "DATABASE")]
+    database: String,
+
+    /// Print the outbox table, and the table that records which broker relays it
+    #[arg(long)]
+    outbox: bool,
+
+    /// Print the inbox table, in which consumers record the messages that they have processed
+    #[arg(long)]
+    inbox: bool,
+}
+
+/// Omits the URL, which may contain a password.
+impl std::fmt::Debug for Schema {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Schema").finish_non_exhaustive()
+    }
+}
+
+impl Sql {
+    /// Prints the statements.
+    pub(crate) fn run(self) -> anyhow::Result<()> {
+        let What::Schema(Schema { database, outbox, inbox }) = self.what;
+        let dialect = dialect(&database)?;
+        let tables = [
+            (!outbox && !inbox).then(|| schema::storage(dialect)),
+            outbox.then(|| schema::outbox(dialect)),
+            inbox.then(|| schema::inbox(dialect)),
+        ];
+        print_verbatim(&tables.into_iter().flatten().collect::<Vec<_>>().join("\n"))
+    }
+}
+
+fn dialect(database: &str) -> anyhow::Result<Dialect> {
+    Ok(match database.trim_end_matches([':', '/']).to_ascii_lowercase().as_str() {
+        "sqlite" | "sqlite3" => Dialect::Sqlite,
+        "postgres" | "postgresql" => Dialect::Postgres,
+        "mysql" | "mariadb" => Dialect::MySql,
+        "turso" | "libsql" => Dialect::Turso,
+        _ => {
+            let url = Url::parse(database);
+            url.context("expected sqlite, postgres, mysql, mariadb, turso or a URL")?.dialect()
+        }
+    })
+}

@@ -1,0 +1,133 @@
+//! Publishes the rows of a page and their receipt in one transaction.
+
+use courant::persistent::Receipts;
+use courant::{ConfirmLevel, Outgoing, Properties, Refusal, Session, TransactionError};
+
+use super::blocked::Full;
+use super::message::Message;
+use super::table::{Key, Row};
+use crate::visible;
+
+/// The longest text in the `error` column, in bytes.
+const ERROR_BYTES_MAX: usize = 1024;
+
+/// What became of the rows of a page. The rows that it does not list stay pending.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    /// The rows in the receipt. They are on disk once [`Session::published`] returns.
+    pub(super) published: Vec<Key>,
+    /// The IDs of the rows that can never be published as they are, with the reasons.
+    pub(super) rejected: Vec<(i64, String)>,
+    pub(super) full: Vec<Full>,
+}
+
+impl Outcome {
+    fn reject(&mut self, key: &Key, reason: &str) {
+        let mut reason = visible::one_line(reason);
+        reason.truncate(reason.floor_char_boundary(ERROR_BYTES_MAX));
+        self.rejected.push((key.0, reason));
+    }
+}
+
+/// The rows that an error applies to.
+enum Scope {
+    /// This row is rejected.
+    Row,
+    /// All rows with the same destination and routing key are rejected.
+    Route,
+    /// This row and the later ones with the same destination have to wait.
+    Destination,
+    /// The broker accepts no messages at the moment.
+    Broker,
+}
+
+fn scope(refusal: Refusal) -> Scope {
+    match refusal {
+        Refusal::MessageTooLarge
+        | Refusal::MessageTooLargeForQueue
+        | Refusal::HeadersTooLarge
+        | Refusal::BadDeliveryTime
+        | Refusal::TooManyTargets => Scope::Row,
+        Refusal::NoSuchQueue
+        | Refusal::NoSuchTopic
+        | Refusal::NoSuchExchange
+        | Refusal::ExchangeInternal
+        | Refusal::QueueExclusive
+        | Refusal::NotAllowed
+        | Refusal::BadName
+        | Refusal::ReservedName => Scope::Route,
+        Refusal::QueueFull | Refusal::MemoryFull | Refusal::NamespaceQuota => Scope::Destination,
+        _ => Scope::Broker,
+    }
+}
+
+/// Publishes as many of the rows as possible. After an error, nothing has been published.
+pub(super) async fn publish(
+    session: &mut Session,
+    receipts: &mut Receipts,
+    rows: &[Row],
+) -> Result<Outcome, Refusal> {
+    let (mut outcome, now_ms) = (Outcome::default(), session.now_ms());
+    let mut messages = Vec::with_capacity(rows.len());
+    for row in rows {
+        match Message::parse(row, now_ms) {
+            Ok(message) => messages.push(message),
+            Err(reason) => outcome.reject(&row.key, &reason),
+        }
+    }
+    let headers: Vec<_> = messages.iter().map(Message::headers).collect();
+    let mut properties = Vec::with_capacity(messages.len());
+    for (message, headers) in messages.iter().zip(&headers) {
+        properties.push(Properties { headers, ..message.properties });
+    }
+    let mut pending = Vec::with_capacity(messages.len());
+    for (message, properties) in messages.iter().zip(&properties) {
+        let (to, payload) = (session.destination(message.to), message.payload);
+        let level = ConfirmLevel::Committed;
+        pending.push((message, Outgoing { to, properties, payload, level, is_durable: true }));
+    }
+    // Each attempt that fails removes at least one row.
+    while !pending.is_empty() {
+        let keys: Vec<&Key> = pending.iter().map(|(message, _)| message.key).collect();
+        let receipt = serde_json::to_vec(&keys).map_err(|_| Refusal::BadJson)?;
+        let batch: Vec<_> = pending.iter().map(|(_, outgoing)| *outgoing).collect();
+        let Err(error) = receipts.publish(session, &batch, &receipt).await else {
+            outcome.published = keys.into_iter().cloned().collect();
+            break;
+        };
+        set_aside(&mut pending, error, session, &mut outcome)?;
+    }
+    Ok(outcome)
+}
+
+/// Removes the rows that an error applies to from a batch.
+fn set_aside(
+    pending: &mut Vec<(&Message<'_>, Outgoing<'_>)>,
+    TransactionError { place, refusal }: TransactionError,
+    session: &Session,
+    outcome: &mut Outcome,
+) -> Result<(), Refusal> {
+    let (message, Outgoing { to, .. }) = *pending.get(place).ok_or(refusal)?;
+    let reason = match refusal {
+        Refusal::NamespaceQuota => refusal.explain("memory"),
+        _ => session.rejection(to, refusal).sentence,
+    };
+    let mut later = pending.split_off(place);
+    match scope(refusal) {
+        Scope::Row => outcome.reject(later.remove(0).0.key, &reason),
+        Scope::Route => {
+            for (message, _) in later.extract_if(.., |(_, outgoing)| outgoing.to == to) {
+                outcome.reject(message.key, &reason);
+            }
+        }
+        Scope::Destination => {
+            let destination = message.destination;
+            later.retain(|(message, _)| message.destination != destination);
+            let has_moved = pending.iter().any(|(message, _)| message.destination == destination);
+            outcome.full.push(Full { destination: destination.to_owned(), reason, has_moved });
+        }
+        Scope::Broker => return Err(refusal),
+    }
+    pending.append(&mut later);
+    Ok(())
+}

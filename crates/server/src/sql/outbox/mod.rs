@@ -1,0 +1,203 @@
+//! The relay, which publishes the rows of an outbox table exactly once.
+//!
+//! It repeats three steps: read the lowest rows, publish them together with a receipt that lists
+//! them, and delete those rows before it clears the receipt. After any error it starts over with a
+//! new connection, and deletes the rows of all remaining receipts before it reads again.
+//!
+//! It keeps no cursor, because transactions commit their IDs out of order.
+//! `docs/decisions/outbox.md` explains the design.
+
+mod batch;
+mod blocked;
+mod fence;
+mod message;
+mod settings;
+mod status;
+mod table;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use courant::persistent::Receipts;
+use courant::{Broker, Client, EmbeddedSession, Principal, Refusal, Refused};
+use tokio::time::{Instant, sleep};
+
+use super::Stop;
+use blocked::Blocked;
+pub(super) use fence::Claims;
+use fence::Fence;
+pub(super) use settings::Settings;
+use status::Status;
+use table::{Key, Table};
+
+/// The first and the longest pause after an error.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// The pause after a page that was not full, in which further rows accumulate.
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
+/// The pause while the broker accepts no messages from the relay.
+const STALLED_PAUSE: Duration = Duration::from_millis(500);
+/// The pause after a query that found no work is at least this multiple of its duration.
+const PAUSE_FACTOR: u32 = 10;
+/// The longest pause that a slow poll causes.
+const SLOW_POLL_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The shortest interval between two counts of the table's rows.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The relay of one outbox.
+pub(super) struct Relay {
+    broker: Broker,
+    settings: Settings,
+    status: Arc<Status>,
+    fence: Fence,
+    blocked: Blocked,
+    backoff: Duration,
+    count_at: Instant,
+}
+
+impl Relay {
+    /// Creates a relay, and adds its status to the broker's metrics and to `explain`.
+    pub(super) fn new(broker: &Broker, settings: Settings, claims: Claims) -> Result<Self> {
+        let status = Arc::new(Status::new(&settings));
+        broker.components().register(&status);
+        Ok(Self {
+            broker: broker.clone(),
+            fence: Fence::new(&settings, claims)?,
+            settings,
+            status,
+            blocked: Blocked::new(),
+            backoff: BACKOFF_MIN,
+            count_at: Instant::now(),
+        })
+    }
+
+    /// Relays rows until it is stopped. No error ends it.
+    pub(super) async fn run(mut self, mut stop: Stop) {
+        while let Err(error) = Box::pin(self.serve(&mut stop)).await {
+            if !self.broker.is_closing() {
+                self.status.fail(format!("{error:#}"));
+            }
+            if stop.unless_requested(sleep(self.backoff)).await.is_none() {
+                return;
+            }
+            self.backoff = BACKOFF_MAX.min(self.backoff * 2);
+        }
+    }
+
+    /// Relays rows over one connection, until an error occurs or the relay is stopped.
+    async fn serve(&mut self, stop: &mut Stop) -> Result<()> {
+        let Some(opened) = stop.unless_requested(self.open()).await else { return Ok(()) };
+        let (mut table, mut receipts) = opened?;
+        loop {
+            let pause = self.round(&mut table, &mut receipts).await?;
+            self.backoff = BACKOFF_MIN;
+            if stop.unless_requested(table.wait(pause)).await.is_none() {
+                // Every published row has been deleted, so any broker can continue.
+                self.fence.release(&mut table.db).await?;
+                table.db.close().await;
+                return Ok(());
+            }
+        }
+    }
+
+    /// Connects, takes the table, and completes the work that an error or a crash interrupted.
+    async fn open(&mut self) -> Result<(Table, Receipts)> {
+        let mut table = Table::open(&self.settings).await?;
+        self.status.set_sync_problem(table.sync_problem().await?);
+        let mut receipts = self.fence.take(&mut table.db, &self.broker).await?;
+        for receipt in receipts.read().await.context("cannot read the relay's receipts")? {
+            let keys: Vec<Key> = serde_json::from_slice(&receipt)
+                .context("a receipt has an unknown format. Use the release that wrote it")?;
+            let rows = table.delete(&keys).await?;
+            if rows > 0 {
+                let name = &self.settings.name;
+                tracing::info!(rows, "outbox {name:?} deleted rows that it had already published");
+            }
+        }
+        receipts.clear().await?;
+        self.count_at = Instant::now();
+        Ok((table, receipts))
+    }
+
+    /// Relays one page, and returns the pause before the next one.
+    async fn round(&mut self, table: &mut Table, receipts: &mut Receipts) -> Result<Duration> {
+        if Instant::now() >= self.count_at {
+            let started = Instant::now();
+            self.fence.verify(&mut table.db).await?;
+            self.status.set_counts(table.counts().await?);
+            self.count_at = Instant::now() + COUNT_INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
+        }
+        let (principal, mut session) = match self.session() {
+            Ok(session) => session,
+            Err(problem) => return Ok(self.stall(problem)),
+        };
+        self.blocked.retry_if_due();
+        let started = Instant::now();
+        let page = table.read(&self.blocked.destinations()).await?;
+        let slow_poll_pause = SLOW_POLL_PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
+        if !page.rows.is_empty() {
+            self.fence.verify(&mut table.db).await?;
+        }
+        let mut outcome = match batch::publish(session.session(), receipts, &page.rows).await {
+            Ok(outcome) => outcome,
+            Err(refusal) => return Ok(self.stall(refusal.explain(""))),
+        };
+        if !outcome.published.is_empty() {
+            session.session().published().await.context("cannot commit the messages")?;
+            self.status.add_published(outcome.published.len());
+            table.delete(&outcome.published).await?;
+            receipts.clear().await?;
+        }
+        // A session whose credential is being replaced is denied everything. That is not the fault
+        // of the rows, so they are tried again.
+        if self.principal().is_none_or(|current| current != principal) {
+            outcome.rejected.clear();
+        }
+        table.mark(&outcome.rejected).await?;
+        self.status.add_rejected(&outcome.rejected);
+        let has_worked = !outcome.published.is_empty() || !outcome.rejected.is_empty();
+        let has_blocked = self.blocked.add(outcome.full);
+        self.status.succeed((!has_blocked).then(|| self.blocked.reasons()));
+        let poll = self.settings.poll;
+        Ok(if has_blocked || has_worked && page.is_full {
+            Duration::ZERO
+        } else if has_worked {
+            poll.min(BUSY_PAUSE)
+        } else {
+            poll.min(self.blocked.until_retry()).max(slow_poll_pause)
+        })
+    }
+
+    /// Reports a problem that does not affect the connection, and returns the pause.
+    fn stall(&self, problem: String) -> Duration {
+        if !self.broker.is_closing() {
+            self.status.fail(problem);
+        }
+        STALLED_PAUSE
+    }
+
+    /// Returns the current permissions of the outbox's user, or `None` if it does not exist.
+    fn principal(&self) -> Option<Arc<Principal>> {
+        match &self.settings.user {
+            Some(user) => self.broker.principal(user),
+            None => Some(Arc::new(Principal::unrestricted("outbox"))),
+        }
+    }
+
+    /// Starts a session with the user's current permissions, or describes why that is impossible.
+    fn session(&self) -> Result<(Arc<Principal>, EmbeddedSession), String> {
+        let Settings { name, user, namespace, .. } = &self.settings;
+        let user = user.as_deref().unwrap_or_default();
+        let principal = self.principal().ok_or_else(|| {
+            format!("user {user:?} does not exist. Add the user, or change the outbox's user")
+        })?;
+        let client = Client { id: name.as_str().into(), door: "outbox", ..Client::default() };
+        match self.broker.internal_session(namespace, &principal, client) {
+            Ok(session) => Ok((principal, session)),
+            Err(Refusal::NotAllowed) => Err(Refused::namespace_denied(user, namespace).sentence),
+            Err(refusal @ Refusal::NoSuchNamespace) => Err(refusal.explain(namespace)),
+            Err(refusal) => Err(refusal.explain("")),
+        }
+    }
+}

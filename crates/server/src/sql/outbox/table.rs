@@ -1,0 +1,350 @@
+//! The statements that read, delete and mark the rows of an outbox table.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use courant_sql::{ConnectOptions, Connection, Dialect, ErrorKind, Statement, Value};
+use serde::{Deserialize, Serialize};
+
+use super::settings::Settings;
+use crate::sql::schema;
+
+/// The limits of a page. A larger row is a page by itself.
+const PAGE_ROWS_MAX: usize = 1000;
+const PAGE_BYTES_MAX: usize = 8 << 20;
+/// The first query of a page returns only values up to this size, so that its result stays small.
+const SMALL_BYTES_MAX: usize = PAGE_BYTES_MAX / PAGE_ROWS_MAX;
+/// A larger row cannot be a valid message, so its values are not read.
+const ROW_BYTES_MAX: usize = (16 << 20) + (128 << 10);
+/// The part of a MySQL packet that is left for everything but the values of a row.
+const PACKET_OVERHEAD_BYTES: usize = 1024;
+
+/// The columns that make up a message. A result has them after `id`, `created_at` and the size.
+pub(super) const COLUMNS: [&str; 11] = [
+    "destination",
+    "routing_key",
+    "payload",
+    "payload_bytes",
+    "content_type",
+    "headers",
+    "ordering_key",
+    "priority",
+    "deliver_at",
+    "ttl_ms",
+    "dedup_key",
+];
+
+/// The `id` and `created_at` of a row, which identify it even if its ID is reused. A receipt is a
+/// JSON array of these pairs.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Key(pub(super) i64, pub(super) String);
+
+/// A row that has not been published.
+#[derive(Debug)]
+pub(super) struct Row {
+    pub(super) key: Key,
+    /// The size of all values, in bytes.
+    pub(super) size: usize,
+    /// The size above which the values are not read.
+    pub(super) size_max: usize,
+    /// The values of [`COLUMNS`], as text or bytes.
+    pub(super) values: Vec<Value>,
+}
+
+pub(super) struct Page {
+    pub(super) rows: Vec<Row>,
+    /// Whether further rows are probably waiting.
+    pub(super) is_full: bool,
+}
+
+/// The contents of the table, for monitoring.
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    pub(super) pending: u64,
+    pub(super) failed: u64,
+    /// The pending row with the lowest ID.
+    pub(super) oldest: Option<Key>,
+    /// The ID and the error of the failed row with the highest ID.
+    pub(super) last_failed: Option<(i64, String)>,
+}
+
+/// A connection to the database of an outbox.
+pub(super) struct Table {
+    pub(super) db: Connection,
+    /// The quoted name.
+    name: String,
+    /// The start of the query for a page.
+    select: String,
+    row_bytes_max: usize,
+    /// The number of rows to request. It shrinks while rows are large.
+    page_rows: usize,
+}
+
+/// The condition for a row that has not failed.
+const PENDING: &str = "(o.error IS NULL OR o.error = '')";
+
+impl Table {
+    /// Connects, and verifies that the table has the expected columns.
+    pub(super) async fn open(settings: &Settings) -> Result<Self> {
+        let mut options = ConnectOptions::default();
+        options.create = false;
+        let mut db = Connection::connect_with(&settings.url, options).await?;
+        let dialect = db.dialect();
+        let row_bytes_max = configure(&mut db).await?;
+        if settings.listen {
+            db.listen(settings.bare_table()).await?;
+        }
+        let name = dialect.quote(&settings.table)?;
+        let select = select_sql(dialect, &name);
+        let mut table = Self { db, name, select, row_bytes_max, page_rows: PAGE_ROWS_MAX };
+        table.select(&[], 0, 0).await?;
+        Ok(table)
+    }
+
+    /// Describes the setting that keeps the database from syncing its commits, if there is one.
+    pub(super) async fn sync_problem(&mut self) -> Result<Option<String>> {
+        match self.db.check_sync().await {
+            Err(error) if error.kind() == ErrorKind::UnsafeSetting => Ok(Some(error.to_string())),
+            Err(error) if error.is_connection_lost() => Err(error.into()),
+            _ => Ok(None),
+        }
+    }
+
+    /// Waits until `pause` has passed or a notification arrives.
+    pub(super) async fn wait(&mut self, pause: Duration) {
+        if pause.is_zero() {
+            tokio::task::yield_now().await;
+        } else {
+            self.db.notified(pause).await;
+        }
+    }
+
+    /// Reads the pending rows with the lowest IDs, except those for the `blocked` destinations.
+    pub(super) async fn read(&mut self, blocked: &[&str]) -> Result<Page> {
+        let limit = self.page_rows;
+        let mut rows = self.select(blocked, limit, SMALL_BYTES_MAX).await?;
+        let (found, mut bytes) = (rows.len(), 0_usize);
+        let fits = |row: &&Row| {
+            bytes = bytes.saturating_add(row.size);
+            bytes <= PAGE_BYTES_MAX
+        };
+        let fitting = rows.iter().take_while(fits).count().max(1);
+        rows.truncate(fitting);
+        self.page_rows = PAGE_ROWS_MAX.min(2 * if fitting < found { fitting } else { limit });
+        let sizes = rows.iter().map(|row| row.size).filter(|size| *size <= self.row_bytes_max);
+        if let Some(largest) = sizes.max().filter(|size| *size > SMALL_BYTES_MAX) {
+            rows = self.select(blocked, fitting, largest).await?;
+            // A larger row may have been committed between the two queries.
+            let is_usable = |row: &&Row| row.size <= largest || row.size > row.size_max;
+            let usable = rows.iter().take_while(is_usable).count();
+            rows.truncate(usable);
+        }
+        Ok(Page { is_full: found == limit || rows.len() < found, rows })
+    }
+
+    /// Selects up to `limit` rows. Values of more than `bytes_max` are returned as `NULL`.
+    async fn select(
+        &mut self,
+        blocked: &[&str],
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<Row>> {
+        let dialect = self.db.dialect();
+        let number = |number| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
+        let mut params = vec![number(bytes_max); COLUMNS.len()];
+        let mut others = String::new();
+        if !blocked.is_empty() {
+            // Repeating names limits the number of different statements that are prepared.
+            let count = blocked.len().next_power_of_two();
+            params.extend(blocked.iter().cycle().take(count).map(|name| Value::from(*name)));
+            others = format!(" AND o.destination NOT IN ({})", vec!["?"; count].join(", "));
+        }
+        params.push(number(limit));
+        let sql = format!("{} WHERE {PENDING}{others} ORDER BY o.id LIMIT ?", self.select);
+        let rows = self.db.query(&dialect.bind(&sql), &params).await.map_err(|error| {
+            if !matches!(error.kind(), ErrorKind::MissingTable | ErrorKind::MissingColumn) {
+                return error;
+            }
+            let word = schema::word(dialect);
+            error.with_fix(format!("`courant sql schema {word} --outbox` prints its definition"))
+        });
+        let rows = rows.context("cannot read the outbox table")?;
+        let convert = |row: courant_sql::Row| {
+            let (key, size) = (key(&row)?, usize::try_from(row.int(2)?).unwrap_or(usize::MAX));
+            let mut values = row.into_values();
+            values.drain(..values.len().min(3));
+            Ok(Row { key, size, size_max: self.row_bytes_max, values })
+        };
+        rows.into_iter().map(convert).collect()
+    }
+
+    /// Deletes exactly these rows, if they still exist, and returns their number.
+    pub(super) async fn delete(&mut self, keys: &[Key]) -> Result<u64> {
+        let (dialect, name) = (self.db.dialect(), &self.name);
+        let (join, created) = (join_sql(dialect, name), created_sql(dialect));
+        let sql = match dialect {
+            Dialect::Postgres => format!(
+                "DELETE FROM {name} WHERE id = \
+                 ANY(ARRAY(SELECT o.id FROM {join} WHERE {created} = k ->> 1))"
+            ),
+            Dialect::MySql => format!(
+                "DELETE o FROM {join} WHERE CAST({created} AS BINARY) = CAST(k.created AS BINARY)"
+            ),
+            Dialect::Sqlite | Dialect::Turso => format!(
+                "DELETE FROM {name} WHERE id IN \
+                 (SELECT o.id FROM {join} WHERE {created} = json_extract(k.value, '$[1]'))"
+            ),
+        };
+        let params = [Value::Text(serde_json::to_string(keys)?)];
+        let deleted = self.db.execute(&sql, &params).await;
+        let deleted = deleted.context("cannot delete published rows")?;
+        if deleted == keys.len() as u64 {
+            return Ok(deleted);
+        }
+        // Usually the other rows were deleted earlier. If they remain, they must not be read again.
+        let keys: HashSet<&Key> = keys.iter().collect();
+        for row in self.db.query(&format!("SELECT o.id, {created} FROM {join}"), &params).await? {
+            let key = key(&row)?;
+            ensure!(
+                !keys.contains(&key),
+                "row {} was published, but DELETE did not remove it. Check the table's triggers \
+                 and row security policies",
+                key.0
+            );
+        }
+        Ok(deleted)
+    }
+
+    /// Sets the `error` column of rows, given their IDs.
+    pub(super) async fn mark(&mut self, rejected: &[(i64, String)]) -> Result<()> {
+        if rejected.is_empty() {
+            return Ok(());
+        }
+        let sql = format!("UPDATE {} SET error = ? WHERE id = ?", self.name);
+        let sql = self.db.dialect().bind(&sql);
+        let update = |(id, error): &(i64, String)| {
+            Statement::new(sql.as_str(), vec![error.into(), Value::Int(*id)])
+        };
+        let statements: Vec<_> = rejected.iter().map(update).collect();
+        self.db.batch(&statements).await.context("cannot set the error of rejected rows")?;
+        Ok(())
+    }
+
+    /// Counts the rows, which reads the whole table.
+    pub(super) async fn counts(&mut self) -> Result<Counts> {
+        let (name, created) = (&self.name, created_sql(self.db.dialect()));
+        let sql = format!("SELECT count(*), count(NULLIF(error, '')) FROM {name}");
+        let row = self.db.query_one(&sql, &[]).await.context("cannot read the outbox table")?;
+        let (all, failed) = (row.int(0)?.unsigned_abs(), row.int(1)?.unsigned_abs());
+        let mut counts =
+            Counts { pending: all.saturating_sub(failed), failed, ..Counts::default() };
+        if counts.pending > 0 {
+            let sql = format!(
+                "SELECT o.id, {created} FROM {name} o WHERE {PENDING} ORDER BY o.id LIMIT 1"
+            );
+            counts.oldest = self.db.query_opt(&sql, &[]).await?.as_ref().map(key).transpose()?;
+        }
+        if failed > 0 {
+            let sql = format!(
+                "SELECT id, substr(error, 1, 1024) FROM {name} WHERE error <> '' \
+                 ORDER BY id DESC LIMIT 1"
+            );
+            let row = self.db.query_opt(&sql, &[]).await?;
+            let last = row.as_ref().map(key).transpose()?;
+            counts.last_failed = last.map(|Key(id, error)| (id, error));
+        }
+        Ok(counts)
+    }
+}
+
+/// Configures the session, and returns the size of the largest row that it can read.
+async fn configure(db: &mut Connection) -> Result<usize> {
+    match db.dialect() {
+        // The table's statistics are usually those of an empty table, even during a backlog. The
+        // planner would then scan and sort the whole backlog for each page.
+        Dialect::Postgres => {
+            db.script(
+                "SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_sort = off; \
+                 SET jit = off; SET default_transaction_isolation = 'read committed'; \
+                 SELECT set_config('synchronous_commit', 'on', false) \
+                 WHERE current_setting('synchronous_commit') = 'off'",
+            )
+            .await?;
+        }
+        // This level neither sees uncommitted rows nor locks the gaps in which rows are inserted.
+        Dialect::MySql => {
+            db.script("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
+            let packet = db.query_one("SELECT @@max_allowed_packet", &[]).await?.int(0)?;
+            let packet = usize::try_from(packet).unwrap_or(usize::MAX);
+            return Ok(ROW_BYTES_MAX.min(packet.saturating_sub(PACKET_OVERHEAD_BYTES)));
+        }
+        Dialect::Sqlite | Dialect::Turso => {}
+    }
+    Ok(ROW_BYTES_MAX)
+}
+
+/// Reads an integer and a text from the first two columns.
+fn key(row: &courant_sql::Row) -> Result<Key> {
+    let id = row.int(0).context("the id column must be an integer")?;
+    let text = String::from_utf8_lossy(row.get(1).as_bytes().unwrap_or_default());
+    Ok(Key(id, text.into_owned()))
+}
+
+/// Returns the expression for `created_at` as text, which does not depend on session settings.
+fn created_sql(dialect: Dialect) -> &'static str {
+    match dialect {
+        Dialect::Postgres => "COALESCE(to_json(o.created_at AT TIME ZONE 'UTC') #>> '{}', '')",
+        Dialect::MySql => "COALESCE(CAST(o.created_at AS CHAR), '')",
+        Dialect::Sqlite | Dialect::Turso => "COALESCE(CAST(o.created_at AS TEXT), '')",
+    }
+}
+
+/// Returns a join from the IDs in a receipt `k` to the table `o`. It touches no other row, so it
+/// never waits for an application's open transaction.
+fn join_sql(dialect: Dialect, name: &str) -> String {
+    match dialect {
+        // `OFFSET 0` forces one lookup per ID, whatever the table's statistics are.
+        Dialect::Postgres => format!(
+            "json_array_elements($1::text::json) k, LATERAL \
+             (SELECT id, created_at FROM {name} WHERE id = (k ->> 0)::int8 OFFSET 0) o"
+        ),
+        Dialect::MySql => format!(
+            "JSON_TABLE(?, '$[*]' COLUMNS (id BIGINT PATH '$[0]', created VARCHAR(255) \
+             PATH '$[1]')) k STRAIGHT_JOIN {name} o FORCE INDEX (PRIMARY) ON o.id = k.id"
+        ),
+        Dialect::Sqlite | Dialect::Turso => {
+            format!("json_each(?) k CROSS JOIN {name} o ON o.id = json_extract(k.value, '$[0]')")
+        }
+    }
+}
+
+/// Returns the query for a page up to its `WHERE`. Every value is text or bytes, so that no value
+/// can make the query fail.
+fn select_sql(dialect: Dialect, name: &str) -> String {
+    let (mut sizes, mut values) = (Vec::new(), Vec::new());
+    for column in COLUMNS {
+        let value = match (dialect, column) {
+            // When `tursodb` casts a blob, it replaces the bytes that are not valid UTF-8.
+            (Dialect::Sqlite | Dialect::Turso, _) => format!(
+                "CASE typeof(o.{column}) WHEN 'blob' THEN o.{column} \
+                 ELSE CAST(o.{column} AS BLOB) END"
+            ),
+            (Dialect::Postgres, "deliver_at") => format!("to_json(o.{column}) #>> '{{}}'"),
+            (Dialect::MySql, "priority" | "deliver_at" | "ttl_ms") => {
+                format!("CAST(o.{column} AS CHAR)")
+            }
+            (Dialect::MySql, _) | (Dialect::Postgres, "payload_bytes") => format!("o.{column}"),
+            (Dialect::Postgres, _) => format!("o.{column}::text"),
+        };
+        let size = match dialect {
+            Dialect::Postgres => format!("octet_length({value})::int8"),
+            _ => format!("octet_length(o.{column})"),
+        };
+        values.push(format!("CASE WHEN {size} <= ? THEN {value} END"));
+        sizes.push(format!("COALESCE({size}, 0)"));
+    }
+    let (created, size, values) = (created_sql(dialect), sizes.join(" + "), values.join(", "));
+    let index = if dialect == Dialect::MySql { " FORCE INDEX (PRIMARY)" } else { "" };
+    format!("SELECT o.id, {created}, {size}, {values} FROM {name} o{index}")
+}
