@@ -1,0 +1,234 @@
+//! `SqlTables` on a server: the storage suite, fencing under a race, privileges and outages.
+
+use std::sync::Arc;
+
+use courant_e2e::broker::until;
+use courant_e2e::client::Client;
+use courant_e2e::sql::{Database, DbServer, Kind};
+use courant_sql::{SqlTables, Url, schema};
+use courant_storage::tables::{Row, Tables, TablesError, suite};
+
+use super::{block_on, connect};
+
+pub(super) fn check(server: &DbServer) {
+    let database = server.database().unwrap();
+    suite::run_all(&|| {
+        empty(&database);
+        let database = database.clone();
+        Box::new(move || Ok(Arc::new(open(&database)) as Arc<dyn Tables>))
+    })
+    .unwrap();
+    concurrent_starts(&database);
+    largest_message(&database);
+    if server.kind().has_users() {
+        takeover_during_a_commit(&database);
+        least_privileges(server);
+    }
+    match server.kind() {
+        Kind::Postgres => {
+            removal_during_a_dump(&database);
+            separate_schemas(&database);
+        }
+        Kind::Mariadb | Kind::Mysql => unsafe_mysql_settings(server, &database),
+        Kind::Sqlite | Kind::Turso => {}
+    }
+    disappearance(server, &database);
+}
+
+fn open(database: &Database) -> SqlTables {
+    SqlTables::open(&Url::parse(&database.url()).unwrap(), true).unwrap()
+}
+
+/// Drops the tables, which is much faster than creating a database.
+fn empty(database: &Database) {
+    block_on(async {
+        let mut connection = connect(&database.url()).await.unwrap();
+        let sql = match database.kind {
+            Kind::Postgres => "DROP SCHEMA public CASCADE; CREATE SCHEMA public",
+            _ => "DROP TABLE IF EXISTS courant_wal; DROP TABLE IF EXISTS courant_owner",
+        };
+        connection.script(sql).await.unwrap();
+        connection.close().await;
+    });
+}
+
+/// Returns the owner of an empty store at epoch 1, with segment 1.
+fn owned(database: &Database) -> SqlTables {
+    empty(database);
+    let tables = open(database);
+    tables.prepare(true).unwrap();
+    tables.take(1, Some((0, 0))).unwrap();
+    tables.create(1).unwrap();
+    tables
+}
+
+fn row() -> [Row; 1] {
+    [Row { number: 0, heads: vec![1], bodies: vec![2] }]
+}
+
+#[track_caller]
+fn assert_fails(result: Result<(), TablesError>, cause: &str) {
+    match result {
+        Err(TablesError::Failed(why)) => assert!(why.contains(cause), "{why}"),
+        other => panic!("expected an error about {cause:?}, got {other:?}"),
+    }
+}
+
+fn concurrent_starts(database: &Database) {
+    empty(database);
+    let start = |id| {
+        let tables = open(database);
+        tables.prepare(true).unwrap();
+        tables.take(id, Some((0, 0))).is_ok()
+    };
+    std::thread::scope(|scope| {
+        let brokers = [1, 2, 3, 4].map(|id| scope.spawn(move || start(id)));
+        assert_eq!(brokers.into_iter().map(|it| u8::from(it.join().unwrap())).sum::<u8>(), 1);
+    });
+}
+
+/// The message is larger than the default packet limit of MariaDB. After the restart, it can come
+/// only from the database.
+pub(super) fn largest_message(database: &Database) {
+    empty(database);
+    let mut body = (0..251).collect::<Vec<u8>>().repeat((16 << 20) / 251 + 1);
+    body.truncate(16 << 20);
+    let broker = database.launch().unwrap().start().unwrap();
+    let mut client = Client::connect(broker.address().unwrap()).unwrap();
+    client.line("DECLARE queue:large").unwrap();
+    client.publish("queue:large", &body).unwrap();
+    broker.stop().unwrap();
+    let broker = database.launch().unwrap().start().unwrap();
+    let messages = Client::connect(broker.address().unwrap()).unwrap().drain("large").unwrap();
+    assert!(messages.len() == 1 && messages[0].body[..] == body[..]);
+    broker.stop().unwrap();
+}
+
+/// A commit that does not lock the owner row would miss a takeover that has yet to commit.
+fn takeover_during_a_commit(database: &Database) {
+    let tables = Arc::new(owned(database));
+    let waiting = match database.kind {
+        Kind::Postgres => "SELECT 1 FROM pg_locks WHERE NOT granted",
+        _ => "SELECT 1 FROM information_schema.processlist WHERE info LIKE '%SHARE MODE'",
+    };
+    let committed = block_on(async {
+        let mut rival = connect(&database.url()).await.unwrap();
+        let mut observer = connect(&database.url()).await.unwrap();
+        rival.begin().await.unwrap();
+        rival.script("UPDATE courant_owner SET owner = 2, epoch = 2").await.unwrap();
+        let tables = Arc::clone(&tables);
+        let commit = std::thread::spawn(move || tables.commit(1, 1, &row()));
+        // The commit's own time limit ends this loop.
+        while !commit.is_finished() && observer.query(waiting, &[]).await.unwrap().is_empty() {}
+        rival.commit().await.unwrap();
+        commit.join().unwrap()
+    });
+    assert_eq!(committed, Err(TablesError::Fenced));
+    assert_eq!(tables.read(1, 0..=0), Ok(Vec::new()));
+}
+
+/// An administrator creates the tables, and the broker gets the documented privileges one by one.
+fn least_privileges(server: &DbServer) {
+    let database = server.database().unwrap();
+    let Database { name, user, .. } = &database;
+    let (revoke, grants) = match server.kind() {
+        Kind::Postgres => (
+            format!("ALTER DATABASE {name} OWNER TO postgres"),
+            [
+                ("permission denied for table courant_owner", "SELECT, UPDATE ON courant_owner"),
+                ("GRANT CREATE ON SCHEMA public TO", "CREATE ON SCHEMA public"),
+            ],
+        ),
+        _ => (
+            format!("REVOKE ALL ON {name}.* FROM {user}; GRANT SELECT ON {name}.* TO {user}"),
+            [
+                ("UPDATE command denied", "SELECT, UPDATE ON courant_owner"),
+                ("INSERT command denied", "SELECT, INSERT, DELETE ON courant_wal"),
+            ],
+        ),
+    };
+    server.admin(name, &revoke).unwrap();
+    assert_fails(open(&database).prepare(true), "courant sql schema");
+    server.admin(name, &schema(Url::parse(&database.url()).unwrap().dialect())).unwrap();
+    for (cause, grant) in grants {
+        assert_fails(open(&database).prepare(false), cause);
+        server.admin(name, &format!("GRANT {grant} TO {user}")).unwrap();
+    }
+    let tables = open(&database);
+    tables.prepare(false).unwrap();
+    tables.take(1, Some((0, 0))).unwrap();
+    tables.keep(1, 2, b"state").unwrap();
+    tables.create(1).unwrap();
+    tables.commit(1, 1, &row()).unwrap();
+    assert_eq!(tables.read(1, 0..=0).unwrap(), row());
+    tables.remove(1).unwrap();
+    if server.kind() == Kind::Postgres {
+        server.admin(name, "CREATE TABLE courant_wal_7 ()").unwrap();
+        assert_fails(tables.prepare(false), "belong to postgres");
+    }
+}
+
+fn removal_during_a_dump(database: &Database) {
+    let tables = owned(database);
+    block_on(async {
+        let mut dump = connect(&database.url()).await.unwrap();
+        dump.script("BEGIN; LOCK courant_wal_1 IN ACCESS SHARE MODE").await.unwrap();
+        assert!(matches!(tables.remove(1), Err(TablesError::Unavailable(_))));
+        tables.create(1).unwrap();
+        tables.commit(1, 1, &row()).unwrap();
+        dump.script("COMMIT").await.unwrap();
+    });
+    tables.remove(1).unwrap();
+}
+
+fn separate_schemas(database: &Database) {
+    let public = owned(database);
+    database.query("CREATE SCHEMA \"Other one\"").unwrap();
+    let url = Url::parse(&format!("{}?search_path=%22Other%20one%22", database.url())).unwrap();
+    let other = SqlTables::open(&url, true).unwrap();
+    other.prepare(true).unwrap();
+    other.take(2, Some((0, 0))).unwrap();
+    other.create(1).unwrap();
+    other.commit(1, 1, &row()).unwrap();
+    assert_eq!(other.read(1, 0..=0).unwrap(), row());
+    assert_eq!(public.read(1, 0..=0), Ok(Vec::new()));
+}
+
+fn unsafe_mysql_settings(server: &DbServer, database: &Database) {
+    drop(owned(database));
+    let mut settings = vec![("innodb_flush_log_at_trx_commit", 2), ("max_allowed_packet", 1 << 20)];
+    // Only MySQL has a binary log by default.
+    settings.extend((server.kind() == Kind::Mysql).then_some(("sync_binlog", 0)));
+    for (setting, wrong) in settings {
+        server.admin("mysql", &format!("SET GLOBAL {setting} = {wrong}")).unwrap();
+        assert_fails(open(database).prepare(true), &format!("{setting} = {wrong}"));
+        server.admin("mysql", &format!("SET GLOBAL {setting} = DEFAULT")).unwrap();
+    }
+    database.query("ALTER TABLE courant_wal ENGINE = MyISAM").unwrap();
+    assert_fails(open(database).prepare(true), "ENGINE = InnoDB");
+}
+
+fn disappearance(server: &DbServer, database: &Database) {
+    let tables = owned(database);
+    let name = &database.name;
+    if server.kind() == Kind::Postgres {
+        server.admin("postgres", &format!("DROP DATABASE {name} (FORCE)")).unwrap();
+    } else if server.kind().has_users() {
+        server.admin("mysql", &format!("DROP DATABASE {name}")).unwrap();
+    } else {
+        empty(database);
+    }
+    // The first call may only find that its connection is closed.
+    let mut result = Ok(());
+    until("the commit fails permanently", || {
+        result = tables.commit(1, 1, &row());
+        !matches!(result, Err(TablesError::Unavailable(_)))
+    });
+    assert_fails(result, if server.kind().has_users() { "CREATE DATABASE" } else { "was dropped" });
+    server.kill();
+    for _ in 0..2 {
+        let Err(TablesError::Unavailable(why)) = tables.renew(1) else { panic!("no outage") };
+        assert!(why.contains(&database.address.to_string()), "{why}");
+        assert!(!why.contains(&database.password), "{why}");
+    }
+}
