@@ -1,4 +1,4 @@
-//! The measurements of a command, each with its upper limit.
+//! The measurements of a command, each with its limit.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -11,6 +11,7 @@ pub struct Figure {
     value: f64,
     unit: &'static str,
     at_most: Option<f64>,
+    at_least: Option<f64>,
 }
 
 /// All figures of a command.
@@ -50,7 +51,13 @@ impl Figures {
         unit: &'static str,
         at_most: Option<f64>,
     ) {
-        self.0.push(Figure { name: name.into(), value, unit, at_most });
+        self.0.push(Figure { name: name.into(), value, unit, at_most, at_least: None });
+    }
+
+    /// Adds a figure that has to reach a goal.
+    pub fn goal(&mut self, name: String, value: f64, unit: &'static str, at_least: f64) {
+        let at_least = Some(at_least);
+        self.0.push(Figure { name: name.into(), value, unit, at_most: None, at_least });
     }
 
     /// Returns true if every figure is within its bound.
@@ -61,15 +68,19 @@ impl Figures {
     /// For people.
     pub fn show(&self, out: &mut dyn Write) -> io::Result<()> {
         for figure in &self.0 {
-            let Figure { name, value, unit, at_most } = figure;
+            let Figure { name, value, unit, at_most, at_least } = figure;
             let digits = if unit.is_empty() { 0 } else { 2 };
             write!(out, "{name:<44} {value:>12.digits$} {unit:<4}")?;
-            match at_most {
-                Some(bound) => {
+            match (at_most, at_least) {
+                (Some(bound), _) => {
                     let verdict = if figure.is_good() { "good" } else { "TOO MUCH" };
                     writeln!(out, " at most {bound:.digits$}: {verdict}")?;
                 }
-                None => writeln!(out)?,
+                (None, Some(goal)) => {
+                    let verdict = if figure.is_good() { "good" } else { "TOO LITTLE" };
+                    writeln!(out, " at least {goal:.digits$}: {verdict}")?;
+                }
+                (None, None) => writeln!(out)?,
             }
         }
         Ok(())
@@ -79,6 +90,7 @@ impl Figures {
 impl Figure {
     fn is_good(&self) -> bool {
         self.at_most.is_none_or(|bound| self.value <= bound)
+            && self.at_least.is_none_or(|goal| self.value >= goal)
     }
 }
 

@@ -277,6 +277,17 @@ impl Server {
         !self.is_alive()
     }
 
+    /// Waits until the broker exits by itself, and fails if that takes longer than `within`.
+    pub fn wait_exit(mut self, within: Duration) -> Result<Exit> {
+        let started = Instant::now();
+        if !self.wait_end(within) {
+            return Err(self.explain(anyhow!("the broker did not exit within {within:?}")));
+        }
+        let (status, elapsed) = (self.child.wait()?, started.elapsed());
+        self.stderr.finish(Duration::from_secs(10))?;
+        Ok(Exit { status, elapsed, stderr: self.stderr() })
+    }
+
     /// Resident bytes of the process.
     pub fn resident_bytes(&self) -> Result<u64> {
         let path = format!("/proc/{}/status", self.child.id());
