@@ -8,7 +8,7 @@
 //! runs its CLI. [`broker`] combines all three for a test. [`curl`] and [`browser`] test HTTP, and
 //! [`amqp`] tests AMQP. [`stamp`] creates self-verifying messages, [`oracle`] checks the
 //! deliveries, and [`campaign`] repeatedly kills a broker under load and consults the oracle.
-//! [`cluster`] runs several brokers as one cluster.
+//! [`cluster`] runs several brokers as one cluster, and [`sql`] runs database servers.
 
 pub mod amqp;
 pub mod binary;
@@ -25,10 +25,10 @@ pub mod http;
 pub mod markdown;
 pub mod mqtt;
 pub mod oracle;
-pub mod progress;
 pub mod random;
 pub mod scenario;
 pub mod server;
+pub mod sql;
 pub mod stamp;
 pub mod traffic;
 pub mod transcript;

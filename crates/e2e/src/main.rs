@@ -13,9 +13,12 @@ use anyhow::Result;
 use clap::Parser;
 use courant_e2e::campaign;
 use courant_e2e::figures::Figures;
-use courant_e2e::progress::bar;
 use courant_e2e::scenario::cluster::{self, join, sandbox};
-use courant_e2e::scenario::{abuse, backlog, backup, fulldisk, outages, scale, volume};
+use courant_e2e::scenario::{
+    abuse, backlog, backup, fulldisk, outages, scale, udp, volume, webhook,
+};
+use courant_e2e::sql;
+use indicatif::{ProgressBar, ProgressStyle};
 
 #[derive(Parser)]
 enum Campaign {
@@ -41,6 +44,16 @@ enum Campaign {
     ClusterBugs(cluster::BugPlan),
     /// Memory of a node that joins a cluster with a long backlog, while clients keep working
     ClusterJoin(join::Plan),
+    /// Kills, takeovers, cut connections and outages of brokers that keep their WAL in a database
+    Sql(sql::faults::Plan),
+    /// Throughput, recovery time and database size of brokers that keep their WAL in a database
+    SqlBench(sql::bench::Plan),
+    /// Kills of a broker and of the database whose outbox it relays, or the relay's speed
+    Outbox(campaign::outbox::Plan),
+    /// Datagrams per second over UDP, and whether every drop is counted
+    UdpBench(udp::Plan),
+    /// Webhook requests per second, compared with wrk against the same endpoint
+    WebhookBench(webhook::Plan),
 }
 
 /// Exit code where the machine does not allow it.
@@ -77,6 +90,13 @@ fn main() -> Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
+/// Returns a progress bar on stderr, which is hidden unless stderr is a terminal.
+fn bar(what: &'static str) -> ProgressBar {
+    let bar = ProgressBar::new(0).with_message(what);
+    let style = ProgressStyle::with_template("{msg} [{bar:40}] {pos}/{len} {elapsed} (eta {eta})");
+    bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+}
+
 impl Campaign {
     /// Why this machine does not allow it.
     fn why_not(&self) -> Option<String> {
@@ -95,11 +115,9 @@ impl Campaign {
             Self::Outages(plan) => Some(plan.seed),
             Self::Cluster(plan) => Some(plan.seed),
             Self::ClusterBugs(plan) => Some(plan.seed),
-            Self::Backlog(_)
-            | Self::Backup(_)
-            | Self::Abuse(_)
-            | Self::Scale(_)
-            | Self::ClusterJoin(_) => None,
+            Self::Sql(plan) => Some(plan.seed),
+            Self::Outbox(plan) => Some(plan.seed),
+            _ => None,
         }
     }
 
@@ -119,7 +137,12 @@ impl Campaign {
             Self::Scale(plan) => scale::run(plan, folder, &bar("scale")),
             Self::Cluster(plan) => cluster::run(plan, folder, &bar("faults")),
             Self::ClusterBugs(plan) => cluster::find_bugs(plan, folder),
+            Self::Sql(plan) => sql::faults::run(plan, &bar("faults")),
+            Self::SqlBench(plan) => sql::bench::run(plan, &bar("benchmark")),
             Self::ClusterJoin(plan) => join::run(plan, &bar("messages")),
+            Self::Outbox(plan) => campaign::outbox::run(plan, folder, &bar("databases")),
+            Self::UdpBench(plan) => udp::run(plan),
+            Self::WebhookBench(plan) => webhook::run(plan, folder),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Result, bail};
 
 use crate::process::{self, Outcome};
-use crate::{packages, workspace};
+use crate::{packages, sql, workspace};
 
 const NAMES: &[&str] = &[
     "kill9",
@@ -21,6 +21,11 @@ const NAMES: &[&str] = &[
     "cluster",
     "cluster-bugs",
     "cluster-join",
+    "sql",
+    "sql-bench",
+    "outbox",
+    "udp-bench",
+    "webhook-bench",
 ];
 
 /// What the program ends with where the machine does not allow what it does.
@@ -47,7 +52,13 @@ fn run_against(arguments: &[String], broker: fn(&Path) -> Result<PathBuf>) -> Re
     if !NAMES.contains(&name) {
         bail!("no subcommand `{name}`: see `cargo xtask help`; campaigns: {}", NAMES.join(", "));
     }
+    if name == "webhook-bench" {
+        crate::checks::webhooks::install_for_benchmark()?;
+    }
     let root = workspace::root()?;
+    if matches!(name, "sql" | "sql-bench" | "outbox") {
+        sql::install_all(&root)?;
+    }
     let mut command = Command::new(process::test_binary(&root, "campaign")?);
     command.env("COURANT_BIN", broker(&root)?);
     if std::env::var_os("COURANT_TESTING_BIN").is_none() {

@@ -3,7 +3,6 @@
 mod campaigns;
 mod checks;
 mod clients;
-mod containers;
 mod counts;
 mod dashboard;
 mod debian;
@@ -14,10 +13,12 @@ mod openapi;
 mod package;
 mod packages;
 mod process;
+mod proto;
 mod rivals;
 mod sdk;
 mod side_build;
 mod source;
+mod sql;
 mod steps;
 mod tidy;
 mod tools;
@@ -47,6 +48,8 @@ enum Command {
     Soak(Selection),
     /// Apply clippy's fixes, regenerate the generated pages, and format the code
     Fix,
+    /// Compile proto/courant/v1/courant.proto to the committed Rust code and descriptors
+    Proto,
     /// Check the house rules (STYLE.md)
     Tidy,
     /// Count the code lines of the shipped crates, without blank lines, comments and tests
@@ -77,6 +80,7 @@ fn main() -> ExitCode {
         Command::External(selection) => steps::run(checks::external::STEPS, &selection),
         Command::Soak(selection) => steps::run(checks::soak::STEPS, &selection),
         Command::Fix => checks::lint::fix(),
+        Command::Proto => proto::generate(),
         Command::Tidy => tidy::run(),
         Command::Lines { folder } => {
             folder.map_or_else(workspace::root, Ok).and_then(|root| tidy::count(&root))

@@ -3,7 +3,9 @@
 //!
 //! Only tests use it, so any failure panics with a description of the request.
 
+pub mod grpc;
 pub mod site;
+pub mod udp;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -21,6 +21,7 @@ pub mod data_disk;
 mod directory;
 pub mod drain;
 pub mod load;
+pub mod outbox;
 pub mod point;
 pub mod topology;
 

@@ -8,4 +8,6 @@ pub mod fulldisk;
 pub mod memory_group;
 pub mod outages;
 pub mod scale;
+pub mod udp;
 pub mod volume;
+pub mod webhook;

@@ -135,7 +135,7 @@ pub(super) fn read(node: &Node, path: &Path, faults: &mut Vec<Fault>) -> Vec<Out
                 let text = node.to_text();
                 faults.push(wrong(
                     full(key),
-                    if text.is_empty() { node.kind() } else { &text },
+                    if text.is_empty() { "no text" } else { &text },
                     allowed,
                 ));
             }

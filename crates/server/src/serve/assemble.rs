@@ -128,10 +128,14 @@ impl Assembly {
     /// Lets sessions finish, closes the listeners and seals the WAL. `drained` is the time already
     /// spent waiting for consumers.
     pub(crate) async fn stop(mut self, drained: Duration) -> anyhow::Result<()> {
-        let grace = GRACE.saturating_sub(drained).max(GRACE_MIN);
-        if let Some(udp) = &self.udp {
-            udp.stop().await;
-        }
+        let udp = async {
+            if let Some(udp) = &self.udp {
+                udp.stop().await;
+            }
+        };
+        let start = tokio::time::Instant::now();
+        tokio::join!(udp, self.backend.tasks().stop_pushes());
+        let grace = GRACE.saturating_sub(drained + start.elapsed()).max(GRACE_MIN);
         let listeners = std::iter::once(self.native).chain(self.amqp).chain(self.mqtt);
         let mut stopping = JoinSet::new();
         for listener in listeners.chain(self.http) {

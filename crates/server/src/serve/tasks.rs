@@ -92,17 +92,23 @@ impl Tasks {
         state.push.native.tls_required = is_required;
     }
 
+    /// Stops the push subscriptions, so that none dials a consumer whose session is being closed.
+    pub(crate) fn stop_pushes(&self) -> impl Future<Output = ()> + use<> {
+        let pusher = self.state().running.as_mut().and_then(|running| running.pusher.take());
+        async move {
+            if let Some(pusher) = pusher {
+                pusher.stop(PUSH_GRACE).await;
+            }
+        }
+    }
+
     /// Stops the tasks that use the broker, and then runs `close` beside the final export.
     pub(crate) fn stop<F: Future>(&self, close: F) -> impl Future<Output = F::Output> + use<F> {
+        let pushes = self.stop_pushes();
         let running = self.state().running.take();
         async move {
-            let Some(Running { exporter, pusher, sql }) = running else { return close.await };
-            let push = async {
-                if let Some(pusher) = pusher {
-                    pusher.stop(PUSH_GRACE).await;
-                }
-            };
-            tokio::join!(push, sql.stop());
+            let Some(Running { exporter, sql, .. }) = running else { return close.await };
+            tokio::join!(pushes, sql.stop());
             let export = async {
                 if let Some(exporter) = exporter {
                     exporter.stop(EXPORT_TIME_MAX).await;

@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::process::{self, Outcome};
 use crate::steps::Step;
-use crate::{campaigns, clients, counts, dashboard, openapi, packages, sdk, tools};
+use crate::{campaigns, clients, counts, dashboard, openapi, packages, sdk, sql, tools};
 
 pub(crate) const STEPS: &[Step] = &[
     Step {
@@ -35,6 +35,9 @@ pub(crate) const STEPS: &[Step] = &[
 pub(super) fn tests(root: &Path, cargo: &mut Command) -> Result<Outcome> {
     packages::install()?;
     tools::otlp(root)?;
+    crate::proto::install(root)?;
+    super::webhooks::install(root)?;
+    sql::install(root)?;
     cargo.args(["test", "--locked", "--workspace", "--no-fail-fast", "--test", "external"]);
     let has_fuse = std::fs::File::options().read(true).write(true).open("/dev/fuse").is_ok();
     if has_fuse && process::may_unshare() {

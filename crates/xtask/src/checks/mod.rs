@@ -3,6 +3,8 @@
 //! `.ci/run` runs the lints, then the tests, then the external checks. The soak runs before a
 //! release.
 
+mod containers;
 pub(crate) mod external;
 pub(crate) mod lint;
 pub(crate) mod soak;
+pub(crate) mod webhooks;

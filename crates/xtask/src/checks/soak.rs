@@ -6,10 +6,10 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::external;
+use super::{containers, external};
 use crate::process::{self, Outcome, passed};
 use crate::steps::Step;
-use crate::{campaigns, containers, debian, fuzz, package};
+use crate::{campaigns, debian, fuzz, package, sql};
 
 pub(crate) const STEPS: &[Step] = &[
     Step {
@@ -21,7 +21,10 @@ pub(crate) const STEPS: &[Step] = &[
     Step {
         name: "external",
         about: "the external tests at full size, with a new seed",
-        run: |root| external::tests(root, &mut cargo_at_full_size(root)?),
+        run: |root| {
+            sql::install_all(root)?;
+            external::tests(root, &mut cargo_at_full_size(root)?)
+        },
     },
     Step {
         name: "fulldisk",
@@ -67,6 +70,7 @@ pub(crate) const STEPS: &[Step] = &[
         about: "a node joins a cluster with 10 million messages",
         run: |_| campaign("cluster-join"),
     },
+    Step { name: "sql", about: "the storage and outbox campaigns on databases", run: sql::soak },
     Step { name: "fuzz", about: "every fuzz target, for a few seconds", run: |_| fuzz::check() },
     Step { name: "doc", about: "rustdoc, without warnings", run: doc },
     Step { name: "package", about: "cargo package and cargo install", run: package::check },

@@ -5,10 +5,12 @@
 //! The lists of operations come from the code, so an operation without a row fails the test.
 
 mod amqp;
+mod grpc;
 mod http;
 mod indirect;
 mod mqtt;
 mod native;
+mod pushes;
 
 use std::collections::BTreeSet;
 
@@ -36,12 +38,18 @@ use Rule::{Filtered, Needs, Reaches};
 type Outcome = Result<String, String>;
 
 fn site() -> Site {
+    site_with("")
+}
+
+/// Like [`site`], with more tables in the configuration.
+fn site_with(configuration: &str) -> Site {
     let lacking = PERMISSIONS.map(|missing| {
         let others =
             PERMISSIONS.iter().filter(|it| **it != missing).map(|it| format!("{it} = ['#']\n"));
         user(&format!("no-{missing}"), &others.collect::<Vec<_>>().concat())
     });
-    let site = Site::start(&(lacking.concat() + &user("tenant", &all_on("'own*', 'own*.#'"))));
+    let tenant = user("tenant", &all_on("'own*', 'own*.#'"));
+    let site = Site::start(&format!("{configuration}{}{tenant}", lacking.concat()));
     site.declare(
         "DECLARE queue:secret retain:60000\nDECLARE queue:own retain:60000
          DECLARE exchange:secret-x\nDECLARE exchange:own-x\n\

@@ -96,6 +96,18 @@ fn migrate_from_rabbitmq() {
         .run();
 }
 
+/// `tests/it/outbox.rs` runs the SQL of this page.
+#[test]
+fn outbox() {
+    Page::read("docs/guides/outbox.md").replace("sqlite3 shop.db", "cat").run();
+}
+
+/// `tests/it/dump.rs` runs the SQL of this page.
+#[test]
+fn queues_in_sql() {
+    Page::read("docs/guides/queues-in-sql.md").run();
+}
+
 #[test]
 fn replay() {
     let subscriber = ["courant declare topic events", "courant declare subscriber events audit"];
@@ -113,6 +125,14 @@ fn retries() {
     Page::read("docs/guides/retries.md")
         .before("courant dlq ls", &reject_a_job)
         .replace("MSG_ID", "$(courant dlq ls queue:jobs | sed -n '2s/ .*//p')")
+        .run();
+}
+
+#[test]
+fn sql_storage() {
+    Page::read("docs/guides/sql-storage.md")
+        .before("courant copy ./courant-data", &["courant pub queue:orders old --declare", STOP])
+        .before("courant copy sqlite:", &[STOP])
         .run();
 }
 
@@ -138,6 +158,11 @@ fn users() {
     Page::read("docs/guides/users.md")
         .replace("HASH", "$(courant user token | sed -n 's/^hash: *//p')")
         .run();
+}
+
+#[test]
+fn webhooks() {
+    Page::read("docs/guides/webhooks.md").run();
 }
 
 #[test]
