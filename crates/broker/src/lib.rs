@@ -81,7 +81,7 @@ pub use courant_engine::{
 pub use courant_engine::{Grant, Operation, Operations, Principal};
 pub use delivery::client_info::{Client, SubscriptionNames};
 pub use delivery::outbox::Outbox;
-pub use delivery::outlet::{Flush, LiveFormat, LiveMessage, Message, Outlet, Tag};
+pub use delivery::outlet::{Discard, Flush, LiveFormat, LiveMessage, Message, Outlet, Tag};
 pub use error::Refused;
 pub use error::{CloseError, OpenError};
 pub use jobs::history::Point;

@@ -182,3 +182,37 @@ pub struct LiveMessage<'a> {
     /// The payload.
     pub payload: &'a [u8],
 }
+
+/// An outlet that discards everything, for a session that only publishes or administers.
+#[derive(Debug)]
+pub struct Discard(pub Client);
+
+impl Outlet for Discard {
+    fn client(&self) -> Client {
+        self.0.clone()
+    }
+
+    fn deliver(&mut self, _: Tag, _: &Message<'_>) {}
+
+    fn cancelled(&mut self, _: Tag, _: Cause) {}
+
+    fn blocked(&mut self, _: Alarm) {}
+
+    fn unblocked(&mut self) {}
+
+    fn refused(&mut self, _: Refusal) {}
+
+    fn bytes(&mut self, _: &mut Vec<u8>) {}
+
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
+    fn flush(&mut self) -> Flush {
+        Flush::Done
+    }
+
+    fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(std::future::ready(()))
+    }
+}

@@ -1,15 +1,12 @@
 //! Sessions for background work that outlives the connection that requested it.
 
-use crate::delivery::client_info::Client;
 use crate::delivery::outbox::Outbox;
-use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
+use crate::delivery::outlet::Discard;
 use crate::limits::SHARD;
 use crate::session::Session;
 use crate::shard::Shard;
-use crate::stats::alarm::Alarm;
 use crate::stats::losses::Reporter;
-use courant_engine::{Cause, Presence, Refusal};
-use std::pin::Pin;
+use courant_engine::{Presence, Refusal};
 use std::sync::{Arc, Weak};
 
 impl Session {
@@ -17,7 +14,7 @@ impl Session {
     /// current permissions apply to it, and it is not listed as a connection.
     pub(crate) fn detached(&self) -> Result<Self, Refusal> {
         let shard = &self.shard;
-        let outlet = Box::new(NoClient(self.outbox.client().clone()));
+        let outlet = Box::new(Discard(self.outbox.client().clone()));
         let (alarms, now_ms) = (Arc::clone(&shard.alarms), shard.clock.now_ms());
         let (id, reporter, outbox) = {
             let mut state = shard.lock_intact()?;
@@ -34,38 +31,5 @@ impl Session {
         let (jobs, account) = (Arc::clone(&self.jobs), Arc::clone(&self.account));
         let max = self.in_flight_bytes_max;
         Ok(Self::new(Arc::clone(shard), jobs, id, reporter, outbox, account, max))
-    }
-}
-
-/// An outlet that discards everything.
-struct NoClient(Client);
-
-impl Outlet for NoClient {
-    fn client(&self) -> Client {
-        self.0.clone()
-    }
-
-    fn deliver(&mut self, _: Tag, _: &Message<'_>) {}
-
-    fn cancelled(&mut self, _: Tag, _: Cause) {}
-
-    fn blocked(&mut self, _: Alarm) {}
-
-    fn unblocked(&mut self) {}
-
-    fn refused(&mut self, _: Refusal) {}
-
-    fn bytes(&mut self, _: &mut Vec<u8>) {}
-
-    fn held_bytes(&self) -> usize {
-        0
-    }
-
-    fn flush(&mut self) -> Flush {
-        Flush::Done
-    }
-
-    fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(std::future::ready(()))
     }
 }

@@ -5,7 +5,6 @@
 
 use super::denial;
 use super::input::invalid_query;
-use super::mailbox::Unheard;
 use super::problem::Problem;
 use crate::net::acceptor::Gate;
 use crate::net::log::Stranger;
@@ -167,7 +166,7 @@ impl Caller {
 
     /// Starts a session for this request in any namespace.
     pub(crate) fn session_in(&self, namespace: &str) -> Result<Session, Problem> {
-        let outlet = Box::new(Unheard(self.client()));
+        let outlet = Box::new(courant::Discard(self.client()));
         let session =
             self.connection.gate.broker.attach_for_request(namespace, &self.principal, outlet);
         session.inspect(denial::watch).map_err(|refusal| self.not_admitted(refusal, namespace))

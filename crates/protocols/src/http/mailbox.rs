@@ -251,40 +251,6 @@ impl<F: Format> LiveFormat for LiveFrames<F> {
     }
 }
 
-/// The outlet of a session that receives no deliveries.
-#[derive(Debug)]
-pub(crate) struct Unheard(pub(crate) Client);
-
-impl Outlet for Unheard {
-    fn client(&self) -> Client {
-        self.0.clone()
-    }
-
-    fn deliver(&mut self, _: Tag, _: &Message<'_>) {}
-
-    fn cancelled(&mut self, _: Tag, _: Cause) {}
-
-    fn blocked(&mut self, _: Alarm) {}
-
-    fn unblocked(&mut self) {}
-
-    fn refused(&mut self, _: Refusal) {}
-
-    fn bytes(&mut self, _: &mut Vec<u8>) {}
-
-    fn held_bytes(&self) -> usize {
-        0
-    }
-
-    fn flush(&mut self) -> Flush {
-        Flush::Done
-    }
-
-    fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(std::future::ready(()))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

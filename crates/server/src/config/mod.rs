@@ -105,12 +105,7 @@ impl Config {
     /// Validates the users and roles.
     pub(crate) fn access(&self) -> Result<Access, Fault> {
         let path = self.file.clone().unwrap_or_default();
-        let options = self.settings.access.clone();
-        let access = match self.settings.tls_client_authorities {
-            Some(_) => Access::with_certificates(options),
-            None => Access::new(options),
-        };
-        access.map_err(|reason| Fault::Access { path, reason })
+        self.settings.users().map_err(|reason| Fault::Access { path, reason })
     }
 }
 

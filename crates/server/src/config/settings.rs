@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use courant::persistent::SessionLimits;
-use courant::{AccessOptions, Limits, Options, memory};
+use courant::{Access, AccessError, AccessOptions, Limits, Options, memory};
 use courant_protocols::otlp::OtlpOptions;
 use courant_protocols::udp::UdpOptions;
 use courant_protocols::{
@@ -328,6 +328,14 @@ impl Settings {
             chunk_bytes_max: self.memory_chunk_bytes,
             limits: self.limits(),
             ..Options::default()
+        }
+    }
+
+    /// Builds the users and roles.
+    pub(crate) fn users(&self) -> Result<Access, AccessError> {
+        match self.tls_client_authorities {
+            Some(_) => Access::with_certificates(self.access.clone()),
+            None => Access::new(self.access.clone()),
         }
     }
 

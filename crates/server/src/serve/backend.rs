@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use courant::access::Revoked;
 use courant::cluster::{Boxed, Frontend, Logins, Origin, Tunnel};
 use courant::{Access, AccessOptions, Broker};
@@ -207,7 +207,10 @@ async fn open(settings: &Settings) -> anyhow::Result<Broker> {
     let (name, options) = (settings.store_name(), settings.broker());
     if let Some(url) = settings.storage_url() {
         let opened = Broker::open_url(url, settings.sql(), options).await;
-        return opened.with_context(|| format!("cannot open the database {name}"));
+        return opened.map_err(|error| {
+            let name = if error.to_string().contains(&name) { "" } else { &name };
+            anyhow!(error).context(format!("cannot open the database {name}").trim_end().to_owned())
+        });
     }
     #[cfg(feature = "testing")]
     let opened = crate::serve::fail_point::open(&settings.data, options).await;
@@ -226,13 +229,8 @@ fn configure(broker: &Broker, settings: &Settings) {
 
 /// Gives the broker of a term its own copy of the users, which were validated on loading.
 fn set_users(broker: &Broker, settings: &Settings) -> Revoked {
-    let options = settings.access.clone();
-    let access = match settings.tls_client_authorities {
-        Some(_) => Access::with_certificates(options),
-        None => Access::new(options),
-    };
     // invariant: `Config::prepare` has built the same users from the same options.
-    broker.set_access(access.expect("the users are valid"))
+    broker.set_access(settings.users().expect("the users are valid"))
 }
 
 /// Describes the users and roles, so that nodes can compare them. The password from the environment
