@@ -57,7 +57,7 @@ impl Cause {
             Self::NoLeader => (
                 "no-leader",
                 "message",
-                "no leader accepted them. Check that all nodes set udp.address",
+                "the leader was changing or unreachable, or has no udp.address",
             ),
         }
     }

@@ -1,10 +1,10 @@
 //! Forwards batches from a follower to the leader of a cluster.
 //!
 //! A frame is a kind, a 32-bit big-endian length and a payload: PUB commands, or the follower's
-//! counts as JSON. The leader responds with one byte for each batch that it has handled, and
-//! ignores other kinds. A batch without a response is counted as dropped.
+//! counts as JSON. The leader responds with one byte for each frame, once its messages are
+//! committed, and ignores other kinds. A batch without a response is counted as dropped.
 
-use super::counters::{Cause, Counters};
+use super::counters::{Cause, Counters, Counts};
 use super::publish::Publisher;
 use super::receive::Batch;
 use super::{PROTOCOL, Shared};
@@ -23,8 +23,10 @@ const COUNTS: u8 = 2;
 const HEAD_BYTES: usize = 5;
 /// No frame is larger.
 const FRAME_BYTES_MAX: usize = 1 << 20;
-/// The most batches that wait for the leader's response.
+/// The most frames that wait for the leader's response.
 const UNANSWERED_MAX: usize = 1024;
+/// The most chunks of a tunnel that the leader publishes before it waits for their commit.
+const CHUNKS_MAX: usize = 128;
 /// The interval at which counts move to the leader.
 const REPORT_EVERY: Duration = Duration::from_millis(500);
 /// After a failed attempt to reach the leader, batches are dropped for this long.
@@ -42,8 +44,13 @@ pub(super) struct Forwarder {
 struct Link {
     tunnel: Tunnel,
     counters: Arc<Counters>,
-    /// The number of messages in each batch that the leader has not responded to.
-    unanswered: VecDeque<u64>,
+    /// The frames that the leader has not responded to.
+    unanswered: VecDeque<Sent>,
+}
+
+enum Sent {
+    Messages(u64),
+    Counts(Counts),
 }
 
 impl Forwarder {
@@ -54,11 +61,8 @@ impl Forwarder {
 
     /// Returns false if the batch was not sent, because no other node is the leader.
     pub(super) async fn send(&mut self, batch: &Batch) -> bool {
-        if !self.send_frame(COMMANDS, &batch.commands).await {
-            return false;
-        }
-        self.link.iter_mut().for_each(|link| link.unanswered.push_back(batch.messages));
-        true
+        let link = self.send_frame(COMMANDS, &batch.commands).await;
+        link.map(|link| link.unanswered.push_back(Sent::Messages(batch.messages))).is_some()
     }
 
     /// Waits until there is work besides batches, and returns true if it is time for
@@ -82,28 +86,28 @@ impl Forwarder {
 
     /// Moves this node's counts to the leader.
     pub(super) async fn report(&mut self) {
-        if let Some(counts) = self.counters.take()
-            && !self.send_frame(COUNTS, &serde_json::to_vec(&counts).unwrap_or_default()).await
-        {
-            self.counters.add(counts);
+        if let Some(counts) = self.counters.take() {
+            match self.send_frame(COUNTS, &serde_json::to_vec(&counts).unwrap_or_default()).await {
+                Some(link) => link.unanswered.push_back(Sent::Counts(counts)),
+                None => self.counters.add(counts),
+            }
         }
         self.report_at = clock::ahead(REPORT_EVERY);
     }
 
-    async fn send_frame(&mut self, kind: u8, payload: &[u8]) -> bool {
+    /// Returns the link on which the frame was sent.
+    async fn send_frame(&mut self, kind: u8, payload: &[u8]) -> Option<&mut Link> {
         let length = u32::try_from(payload.len()).unwrap_or(u32::MAX).to_be_bytes();
         let frame = Bytes::from([&[kind][..], &length, payload].concat());
         if let Some(link) = &mut self.link
             && link.send(frame.clone()).await
         {
-            return true;
+            return self.link.as_mut();
         }
         self.link = None;
         self.link = self.connect().await;
-        match &mut self.link {
-            Some(link) => link.send(frame).await,
-            None => false,
-        }
+        let link = self.link.as_mut()?;
+        link.send(frame).await.then_some(link)
     }
 
     async fn connect(&mut self) -> Option<Link> {
@@ -149,10 +153,12 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        let messages = self.unanswered.iter().sum();
-        if messages > 0 {
-            let detail = || "The previous leader may have published some of them.".to_owned();
-            self.counters.dropped(Cause::NoLeader, messages, detail);
+        let detail = || "The previous leader may have published some of them.".to_owned();
+        for sent in self.unanswered.drain(..) {
+            match sent {
+                Sent::Messages(count) => self.counters.dropped(Cause::NoLeader, count, detail),
+                Sent::Counts(counts) => self.counters.add(counts),
+            }
         }
     }
 }
@@ -160,37 +166,49 @@ impl Drop for Link {
 /// The leader's side. The tunnel closes when the leader's term ends.
 pub(super) fn accept(shared: &Arc<Shared>) -> Option<Tunnel> {
     let mut brokers = shared.broker.subscribe();
-    let (mut publisher, counters) = (Publisher::current(shared)?, Arc::clone(&shared.counters));
-    let ((requests, mut incoming), (outgoing, responses)) =
-        (mpsc::channel::<Bytes>(2), mpsc::channel(2));
+    let (publisher, counters) = (Publisher::current(shared, true)?, Arc::clone(&shared.counters));
+    let ((requests, incoming), (outgoing, responses)) =
+        (mpsc::channel(CHUNKS_MAX), mpsc::channel(2));
     tokio::spawn(async move {
-        let mut input = Vec::new();
-        while input.len() <= FRAME_BYTES_MAX {
-            tokio::select! {
-                biased;
-                _ = brokers.changed() => return,
-                bytes = incoming.recv() => match bytes {
-                    Some(bytes) => input.extend_from_slice(&bytes),
-                    None => return,
-                },
-            }
-            let (mut rest, mut handled) = (&input[..], Vec::new());
-            while let Some((kind, payload, after)) = split_frame(rest) {
-                if kind == COMMANDS {
-                    publisher.publish(payload).await;
-                    handled.push(COMMANDS);
-                } else if kind == COUNTS {
-                    counters.add(serde_json::from_slice(payload).unwrap_or_default());
-                }
-                rest = after;
-            }
-            input.drain(..input.len() - rest.len());
-            if !handled.is_empty() && outgoing.send(Bytes::from(handled)).await.is_err() {
-                return;
-            }
+        tokio::select! {
+            _ = brokers.changed() => {}
+            () = serve(publisher, &counters, incoming, outgoing) => {}
         }
     });
     Some(Tunnel { requests, responses })
+}
+
+async fn serve(
+    mut publisher: Publisher,
+    counters: &Counters,
+    mut incoming: mpsc::Receiver<Bytes>,
+    outgoing: mpsc::Sender<Bytes>,
+) {
+    let (mut input, mut chunks) = (Vec::new(), Vec::new());
+    while input.len() <= FRAME_BYTES_MAX && incoming.recv_many(&mut chunks, CHUNKS_MAX).await > 0 {
+        for chunk in chunks.drain(..) {
+            input.extend_from_slice(&chunk);
+        }
+        let (mut rest, mut kinds, mut counts) = (&input[..], Vec::new(), Vec::new());
+        while let Some((kind, payload, after)) = split_frame(rest) {
+            match kind {
+                COMMANDS => publisher.publish(payload).await,
+                COUNTS => counts.extend(serde_json::from_slice::<Counts>(payload)),
+                _ => {}
+            }
+            kinds.push(kind);
+            rest = after;
+        }
+        input.drain(..input.len() - rest.len());
+        if !publisher.all_commits().await
+            || !kinds.is_empty() && outgoing.send(Bytes::from(kinds)).await.is_err()
+        {
+            return;
+        }
+        for counts in counts {
+            counters.add(counts);
+        }
+    }
 }
 
 fn split_frame(input: &[u8]) -> Option<(u8, &[u8], &[u8])> {

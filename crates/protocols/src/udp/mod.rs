@@ -8,6 +8,7 @@ mod counters;
 mod forward;
 mod publish;
 mod receive;
+mod uncommitted;
 
 use crate::net::proxy::TrustedProxies;
 use counters::{Cause, Counters};
@@ -75,6 +76,8 @@ pub struct UdpListener {
 struct Shared {
     options: UdpOptions,
     counters: Arc<Counters>,
+    /// Whether the listener belongs to a cluster node.
+    is_node: bool,
     /// A cluster node has a broker only while it is the leader.
     broker: watch::Sender<Option<Broker>>,
 }
@@ -95,7 +98,8 @@ impl UdpListener {
         let socket = receive::bind(options.address)?;
         options.address = socket.local_addr()?;
         let counters = Arc::new(Counters::new(&options, &socket));
-        let shared = Arc::new(Shared { options, counters, broker: watch::Sender::new(None) });
+        let (is_node, broker) = (cluster.is_some(), watch::Sender::new(None));
+        let shared = Arc::new(Shared { options, counters, is_node, broker });
         let (batches, waiting) = mpsc::channel(BATCHES_MAX);
         let receiving = tokio::spawn(receive::run(socket, Arc::clone(&shared), batches));
         let (running, is_running) = watch::channel(());
@@ -156,7 +160,7 @@ async fn deliver(
         let batch = tokio::select! {
             biased;
             _ = brokers.changed() => {
-                publisher = Publisher::current(&shared);
+                publisher = Publisher::current(&shared, false);
                 forwarder.iter_mut().for_each(Forwarder::disconnect);
                 continue;
             }
@@ -166,9 +170,10 @@ async fn deliver(
                 }
                 continue;
             }
+            () = Publisher::next_commit(publisher.as_mut()) => continue,
             batch = batches.recv() => batch,
         };
-        let Some(batch) = batch else { return };
+        let Some(batch) = batch else { break };
         if publisher.is_none()
             && let Some(forwarder) = &mut forwarder
             && forwarder.send(&batch).await
@@ -176,10 +181,13 @@ async fn deliver(
             continue;
         }
         // This node may have become the leader while the batch waited for one.
-        publisher = publisher.or_else(|| Publisher::current(&shared));
+        publisher = publisher.or_else(|| Publisher::current(&shared, false));
         match &mut publisher {
             Some(publisher) => publisher.publish(&batch.commands).await,
             None => shared.counters.dropped(Cause::NoLeader, batch.messages, String::new),
         }
+    }
+    if let Some(publisher) = &mut publisher {
+        publisher.all_commits().await;
     }
 }

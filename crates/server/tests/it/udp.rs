@@ -169,3 +169,20 @@ fn a_follower_forwards_messages_and_counts_across_a_leader_change() {
     });
     assert_eq!(seen[..2], ["a", "b"]);
 }
+
+#[test]
+fn a_leader_without_a_majority_does_not_count_messages_as_published() {
+    let mut cluster = Cluster::launched(3, |node| {
+        node.set("COURANT_UDP_ADDRESS", &node.addresses.native.clone())
+    });
+    let leader = cluster.leader();
+    cluster.client(leader).line("DECLARE queue:q").unwrap();
+    for follower in (0..3).filter(|index| *index != leader) {
+        cluster.nodes[follower].kill();
+    }
+    let socket = sender(1, cluster.nodes[leader].addresses.native).unwrap();
+    socket.send(&b"PUB queue:q 1\na\n".repeat(7)).unwrap();
+    until("the messages are counted as dropped", || {
+        cluster.nodes[leader].log().contains("dropped 7 messages because the leader was changing")
+    });
+}
