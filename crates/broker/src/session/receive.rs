@@ -24,7 +24,8 @@ impl Session {
     /// Receives up to `max` messages from a queue, waiting at most `wait` for the first one.
     ///
     /// The result is empty if no message arrived in time or if the queue was deleted. A batch holds
-    /// at most [`RECEIVE_BYTES_MAX`], unless a single message is larger.
+    /// at most [`RECEIVE_BYTES_MAX`], unless a single message is larger. The call fails if the
+    /// session loses the consume permission while it waits.
     ///
     /// Each message is hidden from other consumers until it is acknowledged or its `lease` expires.
     /// The default lease is the queue's `visibility` setting. Closing the session returns unacked
@@ -43,10 +44,10 @@ impl Session {
             credit_bytes: Some(RECEIVE_BYTES_MAX),
             visibility_ms: lease.map(|lease| u64::try_from(lease.as_millis()).unwrap_or(u64::MAX)),
         };
-        let receiver = Receiver::default();
+        let (name, receiver) = (queue, Receiver::default());
         let ready = Arc::clone(&receiver.ready);
         let (queue, subscription) = self.shard.update_with(&mut self.touched, |state| {
-            let queue = state.engine.queue_of(self.id, Operation::Consume, queue)?;
+            let queue = state.engine.queue_of(self.id, Operation::Consume, name)?;
             let subscription = state.engine.subscribe_in_passing(self.id, queue, options)?;
             state.tag(subscription, 0);
             state.receivers.insert(subscription, receiver);
@@ -68,14 +69,20 @@ impl Session {
             };
             let _ = tokio::time::timeout(LOAD_WAIT, loaded).await;
         };
-        tokio::select! {
+        let is_woken = tokio::select! {
             biased;
-            () = ready.notified() => {}
-            () = self.outbox.closed() => {}
-            () = waited => {}
-        }
+            () = ready.notified() => true,
+            () = self.outbox.closed() => false,
+            () = waited => false,
+        };
         call.unsubscribe();
-        match self.outbox.refusal() {
+        let mut refusal = self.outbox.refusal();
+        if refusal.is_none() && is_woken && call.received.is_empty() {
+            // The broker canceled the subscription.
+            let allowed = self.shard.lock().engine.queue_of(self.id, Operation::Consume, name);
+            refusal = allowed.err().filter(|refusal| *refusal == Refusal::NotAllowed);
+        }
+        match refusal {
             Some(refusal) if call.received.is_empty() => Err(refusal),
             _ => Ok(self.with_bodies(queue, &call.received).await),
         }

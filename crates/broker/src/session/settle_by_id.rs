@@ -14,8 +14,10 @@ const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 impl Session {
     /// Acks, nacks or rejects messages of a queue by ID. Requires the consume permission.
     ///
-    /// This applies to ready messages and to the unacked deliveries of any session. Passing the
-    /// lease of a delivery speeds up the lookup, even though the lease need not be valid anymore.
+    /// This applies to ready messages and to the unacked deliveries of any session. With a lease,
+    /// it fails with [`Refusal::NotOpen`] if the message is unacked under a different one. A lease
+    /// that has ended is accepted while no consumer holds the message.
+    ///
     /// Returns one result per message, in order. The changes are durable once the ticket from
     /// [`Session::settles_synced`] is committed.
     pub async fn settle_in(

@@ -2,7 +2,8 @@
 //!
 //! Any session with the consume permission can do this, both to ready messages and to the unacked
 //! deliveries of any consumer. A message can therefore be acknowledged on a different connection
-//! than the one that received it, or after a restart.
+//! than the one that received it, or after a restart. A lease that has ended never affects a later
+//! delivery of its message.
 
 use crate::access::Operation;
 use crate::consume::settle::check_verdict;
@@ -27,8 +28,9 @@ enum Found {
 }
 
 impl Engine {
-    /// Settles messages of a queue. Each is named by its number, and by a lease where one is known,
-    /// which saves looking for who holds it. A message that waits can be acknowledged and rejected;
+    /// Settles messages of a queue. Each is named by its number, and by a lease where one is known.
+    /// A message that is unacked under a different lease fails with [`Refusal::NotOpen`].
+    /// A message that waits can be acknowledged and rejected;
     /// to give it back changes nothing. `None` stands where a part of the queue has to be loaded
     /// first: ask for that one again once what is in [`Effects::wanted`] was installed.
     pub fn settle_in(
@@ -45,6 +47,8 @@ impl Engine {
         let mut results = Vec::with_capacity(messages.len());
         // Those that somebody may hold, by number.
         let mut sought = BTreeMap::new();
+        // Those that were named with a lease that has ended.
+        let mut stale = Vec::new();
         for (index, (seq, lease)) in messages.iter().enumerate() {
             let open = lease.and_then(|lease| self.volatile.leases.get(lease, *seq));
             if let Some(open) = open.filter(|open| open.queue == queue) {
@@ -59,17 +63,26 @@ impl Engine {
                     effects.wanted.push(page);
                     None
                 }
+                Found::Nowhere if lease.is_some_and(|lease| lease != Lease::NONE) => {
+                    stale.push((*seq, index));
+                    Some(Err(Refusal::NoSuchMessage))
+                }
                 Found::Nowhere => {
                     sought.insert(*seq, index);
                     Some(Err(Refusal::NoSuchMessage))
                 }
             });
         }
-        if sought.is_empty() {
+        if sought.is_empty() && stale.is_empty() {
             return Ok(results);
         }
         let held: Vec<_> = self.volatile.leases.of_queue(queue).collect();
+        stale.sort_unstable();
         for (seq, id, lease) in held {
+            let first = stale.partition_point(|(other, _)| *other < seq);
+            for (_, index) in stale[first..].iter().take_while(|(other, _)| *other == seq) {
+                results[*index] = Some(Err(Refusal::NotOpen));
+            }
             if let Some(index) = sought.remove(&seq) {
                 self.settle_seen(id, lease, verdict, now_ms, effects);
                 results[index] = Some(Ok(()));

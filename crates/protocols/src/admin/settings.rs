@@ -70,7 +70,13 @@ fn change(name: &str, value: &Json, others: &QueuePolicies) -> Result<Change, Re
             BadValue::Range => Refusal::BadPolicy,
         };
         let accepted = setting.accepted(others);
-        let sentence = format!("invalid value {value} for {name}: expected {accepted}");
+        let with_unit = match setting.form {
+            PolicyForm::Milliseconds => r#", or a duration such as "10s""#,
+            PolicyForm::Bytes => r#", or a size such as "64 MiB""#,
+            _ => "",
+        };
+        let with_unit = if refusal == Refusal::BadOption { with_unit } else { "" };
+        let sentence = format!("invalid value {value} for {name}: expected {accepted}{with_unit}");
         Refused::with_text(refusal, &sentence)
     })
 }

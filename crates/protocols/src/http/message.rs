@@ -54,8 +54,8 @@ pub(crate) struct PublishProperties {
     /// The earliest delivery time, in Unix milliseconds.
     #[serde(deserialize_with = "super::input::some_whole")]
     pub(crate) deliver_at: Option<u64>,
-    /// The priority, from 0 to 31. Higher priorities are delivered first, and larger values count
-    /// as 31.
+    /// The priority, from 0 to 255. A larger value is reduced to 255. Higher priorities are
+    /// delivered first, up to the queue's `max_priority` setting, which is 31 by default.
     #[serde(deserialize_with = "super::input::some_whole")]
     pub(crate) priority: Option<u64>,
     #[schema(schema_with = schema::some_text, required = false)]
@@ -139,7 +139,7 @@ impl PublishProperties {
                 self.deliver_at = Some(time);
             }
             "priority" => {
-                self.priority = Some(value.parse().map_err(|_| wrong("a number from 0 to 31"))?);
+                self.priority = Some(value.parse().map_err(|_| wrong("a number from 0 to 255"))?);
             }
             "ordering-key" => self.ordering_key = Some(value),
             "dedup-key" => self.dedup_key = Some(value),

@@ -113,6 +113,11 @@ fn a_message_from_hand_to_hand() {
     assert_eq!(settled.is(200), json!({"settled": 1, "refused": []}));
     let again = broker.curl(&claim).is(200);
     assert_eq!(again["messages"][0]["attempt"], 2, "{again}");
+    let stale = broker.curl(&["-X", "DELETE", &format!("/v1/queues/a%2Fb/messages/{id}")]).is(409);
+    assert_eq!(stale["number"], 502);
+    let id = again["messages"][0]["id"].as_str().expect("an id");
+    let both = json!({"ack": [id], "reject": [id]}).to_string();
+    broker.curl(&["-d", &both, "/v1/queues/a%2Fb/commit"]).is(400);
     broker.curl(&["-X", "DELETE", &format!("/v1/queues/a%2Fb/messages/{id}")]).is(204);
     let gone = broker.curl(&["-X", "DELETE", &format!("/v1/queues/a%2Fb/messages/{id}")]).is(404);
     assert_eq!(gone["name"], "no-such-message");

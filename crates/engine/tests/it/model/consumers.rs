@@ -415,6 +415,9 @@ impl Rig {
         }
         self.note_used(id);
         let expected = match (open, is_ready, say) {
+            (Some(open), ..) if lease.is_some_and(|lease| lease != open.handle.lease) => {
+                Err(Refusal::NotOpen)
+            }
             (Some(open), _, Say::Nack) => {
                 // Whoever names a message has seen it.
                 let outcome = Outcome::Ready(ReturnCause::Nacked);

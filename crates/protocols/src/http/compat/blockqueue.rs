@@ -381,7 +381,14 @@ async fn acknowledge(caller: Caller, (topic, name): (&str, &str), ids: &[Id]) ->
     let mut session = with_topic(&caller, topic)?;
     let queue = subscriber_queue(topic, name);
     let results = settle(&mut session, &queue, ids, (Verdict::Ack, "")).await;
-    let results = results.map_err(|problem| unknown(problem, name))?;
+    let mut results = results.map_err(|problem| unknown(problem, name))?;
+    // In this API an ID names the message, so it stays valid after a redelivery.
+    let stale = ids.iter().zip(&results).filter(|(_, result)| **result == Err(Refusal::NotOpen));
+    let bare: Vec<_> = stale.map(|(id, _)| Id::new(id.parts().0, courant::Lease::NONE)).collect();
+    if !bare.is_empty() {
+        results.retain(|result| *result != Err(Refusal::NotOpen));
+        results.extend(settle(&mut session, &queue, &bare, (Verdict::Ack, "")).await?);
+    }
     session.sync_settles().await?;
     // Acknowledging a message that is already gone is not an error.
     let failed = results.into_iter().filter_map(Result::err);

@@ -1,11 +1,14 @@
 //! The administrative methods. Each becomes one request of the admin model in `courant_wire`.
 
+use super::claim::check_queue;
 use super::pb;
 use crate::admin;
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
 use courant::Refusal;
-use courant_wire::admin::{Answer, ExchangeKind, List, NewExchange, Request, Rule, Settings};
+use courant_wire::admin::{
+    Answer, Collection, ExchangeKind, List, NewExchange, Request, Rule, Settings,
+};
 use pb::declare_request::{Exchange, Object};
 use prost_types::value::Kind;
 use prost_types::{ListValue, Struct};
@@ -111,6 +114,7 @@ pub(super) async fn purge(
     caller: &Caller,
     request: pb::PurgeRequest,
 ) -> Result<pb::PurgeResponse, Problem> {
+    check_queue(&request.queue)?;
     Ok(match run(caller, Request::Purge { queue: request.queue }).await? {
         Answer::Count { messages } => pb::PurgeResponse { messages },
         _ => pb::PurgeResponse::default(),
@@ -122,9 +126,8 @@ pub(super) async fn list(
     request: pb::ListRequest,
 ) -> Result<pb::ListResponse, Problem> {
     let pb::ListRequest { what, of, after, count } = request;
-    let what = given(what).map(|what| serde_json::from_value(Json::String(what))).transpose();
     let list = List {
-        what: what.map_err(|it| Problem::bad(format!("cannot list: {it}")))?.unwrap_or_default(),
+        what: collection(&what)?,
         of: given(of),
         after: given(after),
         count: (count > 0).then_some(count as usize),
@@ -141,6 +144,18 @@ pub(super) async fn list(
         _ => None,
     });
     Ok(pb::ListResponse { items: items.collect(), next })
+}
+
+fn collection(what: &str) -> Result<Collection, Problem> {
+    if what.is_empty() {
+        return Ok(Collection::default());
+    }
+    serde_json::from_value(what.into()).map_err(|_| {
+        Problem::bad(format!(
+            "cannot list {what:?}; set what to queues, exchanges, bindings, subscriptions, \
+             sessions, workers, namespaces, schedules, policies or messages"
+        ))
+    })
 }
 
 pub(super) async fn stats(

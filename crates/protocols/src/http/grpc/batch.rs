@@ -3,7 +3,7 @@
 use super::frame::{self, Received};
 use super::pb;
 use crate::http::problem::Problem;
-use crate::http::v1::publish::destination;
+use crate::http::v1::publish::{check_payload, destination};
 use axum::http::HeaderMap;
 use courant::span::{TRACEPARENT, TRACESTATE};
 use courant::{ConfirmLevel, DestinationId, Header, Outgoing, Properties, Refusal, Session, Value};
@@ -175,9 +175,7 @@ fn check(message: &pb::NewMessage, to: &str) -> Result<(), Problem> {
     if to.len() > DESTINATION_BYTES_MAX {
         return Err(Refusal::BadName.into());
     }
-    if message.payload.len() > limits.body_bytes_max {
-        return Err(Refusal::MessageTooLarge.into());
-    }
+    check_payload(&message.payload)?;
     let mut bytes = message.routing_key.len() + message.dedup_key.len();
     if let Some(it) = &message.properties {
         let texts = [&it.content_type, &it.content_encoding, &it.reply_to, &it.app_id];
@@ -188,9 +186,16 @@ fn check(message: &pb::NewMessage, to: &str) -> Result<(), Problem> {
             Value::Bytes(data) => name.len() + data.len(),
             _ => name.len() + size_of::<u64>(),
         });
-        if it.headers.len() > limits.headers_max || sizes.sum::<usize>() > limits.headers_bytes_max
-        {
-            return Err(Refusal::HeadersTooLarge.into());
+        for (actual, max, unit) in [
+            (it.headers.len(), limits.headers_max, "headers"),
+            (sizes.sum(), limits.headers_bytes_max, "bytes of headers"),
+        ] {
+            if actual > max {
+                let fix = "move some of them to the payload";
+                let detail =
+                    format!("the message has {actual} {unit}, but the limit is {max}; {fix}");
+                return Err(Problem::new(Refusal::HeadersTooLarge, detail));
+            }
         }
         if it.headers.keys().any(|name| !(1..=usize::from(u8::MAX)).contains(&name.len())) {
             return Err(Problem::bad("the name of a header must have 1 to 255 bytes"));

@@ -18,6 +18,7 @@ pub(super) async fn claim(
     request: pb::ClaimRequest,
 ) -> Result<pb::ClaimResponse, Problem> {
     let pb::ClaimRequest { queue, max, timeout_ms, lease_ms } = request;
+    check_queue(&queue)?;
     if max > CLAIM_MAX {
         return Err(Problem::bad(format!("max must be from 1 to {CLAIM_MAX}, not {max}")));
     }
@@ -65,6 +66,7 @@ async fn settle(
     texts: &[String],
     verdict: (Verdict, &str),
 ) -> Result<Vec<pb::Failure>, Problem> {
+    check_queue(queue)?;
     check_count(texts)?;
     let (mut valid, mut ids, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     for text in texts {
@@ -78,7 +80,10 @@ async fn settle(
     let mut session = caller.kept_session()?;
     let results = shared::settle(&mut session, queue, &ids, verdict).await?;
     let pairs = valid.into_iter().zip(results);
-    failures.extend(pairs.filter_map(|(id, result)| Some(status::failure(id, result.err()?))));
+    failures.extend(pairs.filter_map(|(id, result)| {
+        let error = status::error(&shared::failure(id, result.err()?));
+        Some(pb::Failure { id: id.clone(), error: Some(error) })
+    }));
     session.sync_settles().await?;
     caller.keep(session);
     Ok(failures)
@@ -92,6 +97,10 @@ pub(super) async fn commit(
     let received = reader.single(BATCH_BYTES_MAX).await?;
     let request: pb::CommitRequest = batch::decode(&received)?;
     let (ack, reject) = (ids(&request.ack)?, ids(&request.reject)?);
+    if !ack.is_empty() || !reject.is_empty() {
+        check_queue(&request.queue)?;
+    }
+    let queue = Some(request.queue.as_str()).filter(|queue| !queue.is_empty());
     let mut session = caller.kept_session()?;
     let batch = Batch::new(&mut session, (&request.messages, &request.to), trace);
     if let Some((index, problem)) = batch.invalid.first() {
@@ -100,7 +109,7 @@ pub(super) async fn commit(
     }
     let properties = batch.properties(session.now_ms());
     let outgoing = batch.outgoing(&properties, ConfirmLevel::Committed);
-    let confirms = transact(&mut session, &request.queue, (&ack, &reject), &outgoing).await?;
+    let confirms = transact(&mut session, queue, (&ack, &reject), &outgoing).await?;
     session.forget_destinations();
     caller.keep(session);
     Ok(pb::CommitResponse { outcomes: confirms.iter().map(publish::outcome).collect() })
@@ -108,6 +117,14 @@ pub(super) async fn commit(
 
 fn ids(texts: &[String]) -> Result<Vec<Id>, Problem> {
     texts.iter().map(|text| Id::parse(text)).collect()
+}
+
+/// Fails if the `queue` field of a request is not set.
+pub(super) fn check_queue(queue: &str) -> Result<(), Problem> {
+    if queue.is_empty() {
+        return Err(Problem::bad("the field queue is required; set it to the name of a queue"));
+    }
+    Ok(())
 }
 
 /// Fails if a request has too many IDs.

@@ -2,7 +2,7 @@
 
 use super::claim::{check_count, lease, nack_verdict};
 use super::delivery::Live;
-use super::feed::Method;
+use super::feed::{Feed, Method};
 use super::frame::{self, REQUEST_BYTES_MAX, Reader};
 use super::stream::{Handler, Stream};
 use super::{pb, status};
@@ -24,14 +24,19 @@ const TAG: Tag = 0;
 
 /// Starts a stream that consumes with acks.
 pub(super) fn consume(caller: &Caller, reader: Reader) -> Result<Response<Body>, Problem> {
-    Ok(Stream::open(caller, Method::Consume)?.start(Consumer(reader)))
+    let stream = Stream::open(caller, Method::Consume)?;
+    let feed = Arc::clone(&stream.feed);
+    Ok(stream.start(Consumer { reader, feed }))
 }
 
-struct Consumer(Reader);
+struct Consumer {
+    reader: Reader,
+    feed: Arc<Feed>,
+}
 
 impl Consumer {
     async fn command(&mut self) -> Result<Option<Command>, Problem> {
-        let Some(received) = self.0.next(REQUEST_BYTES_MAX).await? else { return Ok(None) };
+        let Some(received) = self.reader.next(REQUEST_BYTES_MAX).await? else { return Ok(None) };
         let command = received.decode::<pb::ConsumeRequest>()?.command;
         let fix = "set one of start, ack, nack, reject, extend and prefetch";
         command.map(Some).ok_or_else(|| Problem::bad(format!("the request has no command; {fix}")))
@@ -44,7 +49,9 @@ impl Handler for Consumer {
         let Some(Command::Start(wanted)) = self.command().await? else {
             return Err(Problem::bad("the first request of Consume must be start"));
         };
-        start(session, &wanted).await?;
+        prepare(session, &wanted).await?;
+        self.feed.confirm(&pb::ConsumeResponse { started: true, ..Default::default() });
+        session.begin_deliveries();
         outbox.flush();
         while let Some(command) = self.command().await? {
             if outbox.is_closed() {
@@ -76,7 +83,7 @@ fn source<'a>(to: &'a str, key: &'a str) -> Result<(DestinationKind, &'a str), P
     })
 }
 
-async fn start(session: &mut Session, wanted: &Start) -> Result<(), Problem> {
+async fn prepare(session: &mut Session, wanted: &Start) -> Result<(), Problem> {
     let Start { to, prefetch, lease_ms, routing_key, subscriber } = wanted;
     if *prefetch > CREDIT_MAX {
         return Err(Problem::bad(format!("prefetch must be at most {CREDIT_MAX}, not {prefetch}")));
@@ -97,9 +104,6 @@ async fn start(session: &mut Session, wanted: &Start) -> Result<(), Problem> {
     };
     let begun = session.prepare_subscription(from, TAG, options).await;
     begun.map_err(|refusal| consumer::refused(session, refusal, (kind, object)))?;
-    let started = pb::ConsumeResponse { started: true, ..Default::default() };
-    session.outbox().reply(&frame::encode(&started), None);
-    session.begin_deliveries();
     Ok(())
 }
 
@@ -151,9 +155,7 @@ pub(super) async fn subscribe(
     let from = Subscribed::Live(name, key, Arc::new(Live));
     let begun = session.subscribe(from, TAG, SubscribeOptions::default()).await;
     begun.map_err(|refusal| consumer::refused(session, refusal, (kind, object)))?;
-    let started = pb::SubscribeResponse { started: true, ..Default::default() };
-    session.outbox().reply(&frame::encode(&started), None);
-    session.outbox().flush();
+    stream.feed.confirm(&pb::SubscribeResponse { started: true, ..Default::default() });
     Ok(stream.start(Subscriber))
 }
 

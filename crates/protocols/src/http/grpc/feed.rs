@@ -34,6 +34,8 @@ pub(super) enum Method {
 
 #[derive(Default)]
 struct State {
+    /// The response that confirms a subscription. It is sent first and is never merged.
+    started: Option<Bytes>,
     chunks: VecDeque<Vec<u8>>,
     /// The total size of the chunks.
     bytes: usize,
@@ -73,6 +75,9 @@ impl State {
     /// Takes the next bytes to send. A large message leaves in copied pieces, so that its memory
     /// stays here, where it is counted and can be freed.
     fn take(&mut self) -> Option<Bytes> {
+        if let Some(started) = self.started.take() {
+            return Some(started);
+        }
         let first = self.chunks.front()?;
         if first.len() <= CHUNK_BYTES {
             self.bytes -= first.len();
@@ -118,6 +123,12 @@ impl Feed {
     /// Returns the outlet through which a session fills this feed.
     pub(super) fn outlet(self: &Arc<Self>, method: Method, client: Client) -> Box<dyn Outlet> {
         Box::new(Input { feed: Arc::clone(self), method, client, head: pb::Delivery::default() })
+    }
+
+    /// Sends the response that confirms a subscription, ahead of any buffered messages.
+    pub(super) fn confirm(&self, started: &impl prost::Message) {
+        self.lock().started = Some(frame::encode(started).into());
+        self.wake();
     }
 
     /// Returns the body of the response.

@@ -27,7 +27,7 @@ pub(super) trait Handler: Send + 'static {
 pub(super) struct Stream {
     pub(super) session: Session,
     method: Method,
-    feed: Arc<Feed>,
+    pub(super) feed: Arc<Feed>,
     port: Port,
 }
 

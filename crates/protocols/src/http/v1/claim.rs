@@ -75,6 +75,18 @@ pub(crate) async fn settle(
     settled.map_err(|refusal| Problem::about(refusal, queue))
 }
 
+/// Returns the error for one ID for which [`settle`] failed.
+pub(crate) fn failure(id: &str, refusal: Refusal) -> Problem {
+    if refusal != Refusal::NotOpen {
+        return Problem::about(refusal, id);
+    }
+    let detail = format!(
+        "{id} is not a current claim: its message is back in the queue or was delivered again; \
+         use a longer lease, or extend the lease before it expires"
+    );
+    Problem::new(refusal, detail)
+}
+
 /// Encodes messages as JSON objects.
 pub(crate) struct Objects;
 
@@ -231,7 +243,8 @@ impl NotSettled {
 /// Ack, nack or reject messages
 ///
 /// Any user who may consume from the queue can acknowledge its messages over any connection, even
-/// if they are not claimed. The broker responds once the result is on disk.
+/// if they are not claimed. The ID of an ended claim fails with `not-open` while another delivery
+/// of its message is unacked. The broker responds once the result is on disk.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/settle", tag = "messages",
     params(("queue" = String, Path, description = "Name of the queue")),
@@ -278,7 +291,7 @@ pub(crate) async fn settle_some(
             match result {
                 Ok(()) => answer.settled += 1,
                 Err(refusal) => {
-                    let problem = Problem::about(refusal, &id.to_string());
+                    let problem = failure(&id.to_string(), refusal);
                     answer.refused.push(NotSettled { id, problem });
                 }
             }
@@ -307,7 +320,7 @@ pub(crate) async fn acknowledge(
     let mut session = caller.session()?;
     let results = settle(&mut session, &queue, &[Id::parse(&id)?], (Verdict::Ack, "")).await?;
     if let Some(Err(refusal)) = results.first() {
-        return Err(Problem::about(*refusal, &id));
+        return Err(failure(&id, *refusal));
     }
     session.sync_settles().await?;
     Ok(axum::http::StatusCode::NO_CONTENT)

@@ -11,6 +11,7 @@ use crate::http::v1::publish::{Confirmed, NewMessage, Prepared};
 use axum::Json as Answer;
 use courant::{ConfirmLevel, Handle, Outgoing, Refusal, Session, TransactionError, Verdict};
 use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
 use utoipa::ToSchema;
 
 /// The claims to acknowledge and the messages to publish in one transaction.
@@ -72,20 +73,22 @@ pub(crate) async fn commit(
     let pairs = all.iter().zip(&said);
     let batch: Vec<_> =
         pairs.map(|(prepared, said)| prepared.outgoing(said, ConfirmLevel::Committed)).collect();
-    let messages = transact(&mut session, &queue, (&ack, &reject), &batch).await?;
+    let messages = transact(&mut session, Some(&queue), (&ack, &reject), &batch).await?;
     session.forget_destinations();
     caller.keep(session);
     Ok(Answer(Committed { settled: ack.len() + reject.len(), messages }))
 }
 
 /// Acks and rejects claims of a queue and publishes a batch, atomically. Returns the confirms once
-/// the transaction is on disk.
+/// the transaction is on disk. `source` is the queue, which is required if there are claims.
 pub(crate) async fn transact(
     session: &mut Session,
-    queue: &str,
+    source: Option<&str>,
     (ack, reject): (&[Id], &[Id]),
     batch: &[Outgoing<'_>],
 ) -> Result<Vec<Confirmed>, Problem> {
+    check_disjoint(ack, reject)?;
+    let queue = source.unwrap_or_default();
     let acked = ack.iter().map(|id| (id, Verdict::Ack));
     let verdicts = acked.chain(reject.iter().map(|id| (id, Verdict::Reject)));
     let verdicts = verdicts.map(|(id, verdict)| {
@@ -95,19 +98,22 @@ pub(crate) async fn transact(
         Ok((Handle { seq: message.seq, lease }, verdict))
     });
     let verdicts = verdicts.collect::<Result<Vec<_>, Problem>>()?;
-    let mut committed = session.commit_in(batch, queue, &verdicts).await;
+    let mut committed = attempt(session, source, batch, &verdicts).await;
     let mut queued = Vec::new();
     if committed.is_err_and(|error| error.refusal != Refusal::NotAllowed) {
         let ids: Vec<_> = ack.iter().chain(reject).map(|id| id.parts().0).collect();
-        queued = session.are_queued(queue, &ids).await.map_err(|it| Problem::about(it, queue))?;
+        if source.is_some() {
+            let found = session.are_queued(queue, &ids).await;
+            queued = found.map_err(|it| Problem::about(it, queue))?;
+        }
         if !queued.contains(&true)
-            && let Some(messages) = originals(session, queue, batch).await?
+            && let Some(messages) = originals(session, source, batch).await?
         {
             return Ok(messages);
         }
         if committed.is_err_and(|error| error.refusal == Refusal::NotOpen) {
             // A claim from before a restart is accepted only once its message has been loaded.
-            committed = session.commit_in(batch, queue, &verdicts).await;
+            committed = attempt(session, source, batch, &verdicts).await;
         }
     }
     committed.map_err(|TransactionError { place, refusal }| {
@@ -128,18 +134,38 @@ pub(crate) async fn transact(
     Ok(messages.collect::<Result<Vec<_>, Refusal>>()?)
 }
 
+/// Fails if a message is both acked and rejected.
+fn check_disjoint(ack: &[Id], reject: &[Id]) -> Result<(), Problem> {
+    let rejected: HashSet<_> = reject.iter().map(|id| id.parts().0).collect();
+    ack.iter().find(|id| rejected.contains(&id.parts().0)).map_or(Ok(()), |id| {
+        Err(Problem::bad(format!("message {id} is in both ack and reject; remove it from one")))
+    })
+}
+
+async fn attempt(
+    session: &mut Session,
+    source: Option<&str>,
+    batch: &[Outgoing<'_>],
+    verdicts: &[(Handle, Verdict)],
+) -> Result<(), TransactionError> {
+    match source {
+        Some(queue) => session.commit_in(batch, queue, verdicts).await,
+        None => session.commit(batch, &[]).await,
+    }
+}
+
 /// Returns the confirms of an earlier attempt if all messages of the batch are duplicates.
 async fn originals(
     session: &mut Session,
-    queue: &str,
+    source: Option<&str>,
     batch: &[Outgoing<'_>],
 ) -> Result<Option<Vec<Confirmed>>, Problem> {
     let found = batch.iter().map(|message| session.original_of(message).map(Confirmed::duplicate));
     let found = found.collect::<Option<Vec<_>>>().filter(|found| !found.is_empty());
     if found.is_some() {
         // The earlier attempt may still be on its way to the disk. This empty commit follows it.
-        let synced = session.commit_in(&[], queue, &[]).await;
-        synced.map_err(|error| Problem::about(error.refusal, queue))?;
+        let synced = attempt(session, source, &[], &[]).await;
+        synced.map_err(|error| Problem::about(error.refusal, source.unwrap_or_default()))?;
     }
     Ok(found)
 }

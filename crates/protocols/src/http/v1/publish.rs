@@ -345,6 +345,20 @@ pub(crate) fn destination<'a>(to: &'a str, key: &'a str) -> Result<Destination<'
     crate::publish::place(to, key.as_bytes()).map_err(Problem::bad)
 }
 
+/// Fails if a payload is too large.
+pub(crate) fn check_payload(payload: &[u8]) -> Result<(), Problem> {
+    let (bytes, max) = (payload.len(), Limits::DEFAULT.body_bytes_max);
+    if bytes > max {
+        let mib = max >> 20;
+        let detail = format!(
+            "the message is too large: its payload has {bytes} bytes, but the limit is {max}; \
+             send at most {mib} MiB"
+        );
+        return Err(Problem::new(Refusal::MessageTooLarge, detail));
+    }
+    Ok(())
+}
+
 /// A message that is ready to be published.
 pub(crate) struct Prepared<'a> {
     to: DestinationId,
@@ -357,9 +371,7 @@ impl<'a> Prepared<'a> {
     pub(crate) fn new(session: &mut Session, new: &'a NewMessage) -> Result<Self, Problem> {
         let to = session.destination(destination(&new.to, &new.key)?);
         let payload = message::payload(new.payload.as_deref(), new.payload_base64.as_deref())?;
-        if payload.len() > Limits::DEFAULT.body_bytes_max {
-            return Err(Problem::about(Refusal::MessageTooLarge, ""));
-        }
+        check_payload(&payload)?;
         Ok(Self { to, said: &new.properties.0, headers: new.properties.0.headers()?, payload })
     }
 

@@ -29,7 +29,11 @@ fn streams_end_when_access_is_revoked() {
         call.receive_bytes().unwrap();
     }
     let mut live = [subscribe(&gone, "topic:t"), subscribe(&keeps, "topic:t")];
+    let claim = pb::ClaimRequest { queue: "q".into(), timeout_ms: 60_000, ..Default::default() };
+    let mut waiting = keeps.request("Claim", &claim);
+    keeps.call::<()>("List", &()).unwrap();
     site.reload(&loses);
+    waiting.end().is(PERMISSION_DENIED, "NOT_ALLOWED");
     let [publisher, consumer, denied] = &mut calls;
     publisher.end().is(UNAUTHENTICATED, "ACCESS_REVOKED");
     for call in [consumer, &mut live[0]] {

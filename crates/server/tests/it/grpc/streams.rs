@@ -47,8 +47,8 @@ fn a_consumer_acks_nacks_rejects_extends_and_raises_its_prefetch() {
     publish(&client, "queue:q", &["a", "b", "c", "d", "e"]);
     let mut call = consume(&client, "queue:q", 1);
     let first: pb::ConsumeResponse = call.receive().unwrap();
-    assert!(first.started);
-    let a = if first.messages.is_empty() { receive(&mut call, 1) } else { first.messages };
+    assert_eq!(first, pb::ConsumeResponse { started: true, ..Default::default() });
+    let a = receive(&mut call, 1);
     assert_eq!((counts(&site, "q"), a[0].attempt, a[0].redelivered), ([4, 0, 1], 1, false));
     send(&mut call, Command::Prefetch(consume_request::Prefetch { more: 9 }));
     let rest = receive(&mut call, 4);

@@ -107,6 +107,53 @@ fn claims_are_acked_nacked_rejected_and_extended_over_any_connection() {
 }
 
 #[test]
+fn an_ended_claim_does_not_affect_a_later_one() {
+    let (site, client) = start();
+    let outcomes = try_publish(&client, &batch("queue:q", &["a", "b"])).unwrap();
+    let failures = |method: &str, ids: &[String]| {
+        // These methods have the same first two fields, and the same response.
+        let request = pb::AckRequest { queue: "q".into(), ids: ids.to_vec() };
+        let failures = client.call::<pb::AckResponse>(method, &request).unwrap().failures;
+        failures.into_iter().map(|it| it.error.unwrap()).collect::<Vec<_>>()
+    };
+    let old = ids(&claim(&client, "q", 2));
+    assert_eq!(failures("Nack", &old), []);
+    assert_eq!(texts(&claim(&client, "q", 1)), ["a"]);
+    for method in ["Ack", "Nack", "Reject", "Extend"] {
+        let [error] = &failures(method, &old[..1])[..] else { panic!("{method} must fail") };
+        assert!(error.number == 502 && error.detail.contains("current claim"), "{error:?}");
+        assert_eq!(counts(&site, "q"), [1, 0, 1], "{method}");
+    }
+    // A bare ID applies to any delivery, and a late ack to a message that no consumer holds.
+    assert_eq!(failures("Ack", &[outcomes[0].id.clone(), old[1].clone()]), []);
+    assert_eq!(counts(&site, "q"), [0, 0, 0]);
+}
+
+#[test]
+fn the_queue_is_required_except_in_a_commit_that_only_publishes() {
+    let site = Site::start(&courant_e2e::broker::site::user("writer", "publish = ['#']"));
+    site.declare("DECLARE queue:q");
+    let (messages, to) = (vec![message("a"), message("b")], "queue:q".to_owned());
+    let request = pb::CommitRequest { messages, to, ..Default::default() };
+    let committed: pb::CommitResponse = connect(&site, "writer").call("Commit", &request).unwrap();
+    assert_eq!(errors(&committed.outcomes), ["", ""]);
+    let client = connect(&site, ADMIN);
+    let missing = pb::CommitRequest { to: "queue:none".into(), ..request };
+    assert!(client.call::<()>("Commit", &missing).unwrap_err().message.contains("queue none"));
+
+    let ack = ids(&claim(&client, "q", 1));
+    let request = pb::CommitRequest { ack: ack.clone(), ..Default::default() };
+    let empty = ["Claim", "Ack", "Nack", "Reject", "Extend", "Purge"];
+    let results = empty.map(|method| client.call::<()>(method, &()));
+    for result in results.into_iter().chain([client.call("Commit", &request)]) {
+        assert!(result.unwrap_err().message.contains("queue is required"));
+    }
+    let both = pb::CommitRequest { queue: "q".into(), reject: ack, ..request };
+    client.call::<()>("Commit", &both).unwrap_err().is(INVALID_ARGUMENT, "BAD_OPTION");
+    assert_eq!(counts(&site, "q"), [1, 0, 1]);
+}
+
+#[test]
 fn a_commit_changes_everything_or_nothing() {
     let (site, client) = start();
     site.declare("DECLARE queue:out");
@@ -136,6 +183,8 @@ fn objects_are_declared_bound_and_deleted() {
     declare(&client, queue("a", &[])).unwrap_err().is(ALREADY_EXISTS, "DECLARED_OTHERWISE");
     let exclusive = queue("b", &[("exclusive", Kind::BoolValue(true))]);
     declare(&client, exclusive).unwrap_err().is(UNIMPLEMENTED, "NOT_SUPPORTED");
+    let soon = queue("b", &[("retry_delay", Kind::StringValue("soon".into()))]);
+    assert!(declare(&client, soon).unwrap_err().message.contains(r#"such as "10s""#));
     assert_ne!(declare(&client, queue("", &[])).unwrap(), "");
     declare(&client, Object::Topic(declare_request::Topic { name: "t".into() })).unwrap();
     let subscriber =
@@ -182,7 +231,7 @@ fn lists_figures_and_explanations() {
     }
     assert_eq!(names, ["q", "r"].map(|name| Kind::StringValue(name.into())));
     let unknown = pb::ListRequest { what: "things".into(), ..Default::default() };
-    assert!(client.call::<()>("List", &unknown).unwrap_err().message.contains("`exchanges`"));
+    assert!(client.call::<()>("List", &unknown).unwrap_err().message.contains("queues, exchanges"));
 
     let stats = |target: &str| {
         let request = pb::StatsRequest { target: target.into(), ..Default::default() };
