@@ -98,6 +98,13 @@ pub fn recover(data: &Path) -> Result<Recovered, ClusterError> {
         files::remove_directory(&removed)
     };
     remove().map_err(ClusterError::file("remove", paths.raft()))?;
+    // The lost nodes may have confirmed messages in terms that this node has not seen.
+    courant::backup::skip_ids(data).map_err(|cause| {
+        ClusterError::Failed(format!(
+            "{cause}. The directory is standalone now, but can repeat message IDs. Copy it with \
+             `courant copy --restored`, and use the copy"
+        ))
+    })?;
     Ok(description)
 }
 

@@ -21,5 +21,5 @@ mod write;
 
 pub use archive::{Archive, Series};
 pub use error::BackupError;
-pub use restore::{Restored, restore, restore_from};
+pub use restore::{Restored, restore, restore_from, skip_ids};
 pub use write::{Backup, Progress, Written};

@@ -1,16 +1,25 @@
 //! Restores a backup into a data directory.
 //!
-//! A restore that fails removes the files that it wrote. A restore that is killed leaves a
-//! directory without a list of segments, which a broker does not open.
+//! The files are written to a subdirectory, where the WAL also gets the record that skips used
+//! message IDs. They are then moved up, the list of segments last. A restore that fails removes the
+//! files that it wrote. A restore that is killed leaves a directory without a list of segments,
+//! which a broker does not open.
 
 use super::about::About;
 use super::archive::{Archive, LAST};
 use super::error::{BackupError, failed};
 use super::write::{Progress, STEP_BYTES};
+use crate::log::skip;
+use courant_storage::{ClockReading, OpenError, RealDisk, Wal};
 use std::fs;
 use std::io::{self, Read, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, lchown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The subdirectory in which the data directory is built.
+const STAGING: &str = "incomplete-restore";
+const SKIPPING: &str = "skipping used message IDs in";
 
 /// The result of a restore. The data is not yet verified, which
 /// [`Inspection`](crate::inspect::Inspection) can do.
@@ -27,6 +36,9 @@ pub struct Restored {
 ///
 /// Segments that the backup omits are looked up in `others`. When run as root, this assigns the
 /// files to the directory's owner.
+///
+/// Restored messages keep their IDs. New messages get IDs far above those that the original broker
+/// can have assigned since the backup, unless the backup is too corrupt for a broker to open.
 pub fn restore(
     archive: &Archive,
     others: &[Archive],
@@ -66,14 +78,26 @@ pub fn restore_from(
     folder.finish(&about)
 }
 
+/// Makes a stopped broker's directory skip the message IDs that another copy of it may have
+/// assigned since this one was last started. [`restore`] already does this.
+pub fn skip_ids(folder: &Path) -> Result<(), BackupError> {
+    let skipped = RealDisk::new(folder).and_then(|disk| {
+        let since_ms = ClockReading::read(&disk).map(|clock| clock.wall_ms);
+        let opened = Wal::open(Arc::new(disk), skip::wal_options()).map_err(io::Error::other)?;
+        skip::append(opened, since_ms)
+    });
+    skipped.map_err(failed(SKIPPING, folder))
+}
+
 /// A directory that is being restored into.
 struct NewFolder<'a> {
     path: &'a Path,
+    staging: PathBuf,
     /// The backup's name in error messages.
     source: String,
     /// User and group.
     owner: (u32, u32),
-    /// The files to remove if the restore does not finish.
+    /// The files that were moved up, which are removed if the restore does not finish.
     files: Vec<PathBuf>,
     progress: Progress,
     watch: &'a mut dyn FnMut(Progress),
@@ -94,7 +118,9 @@ impl<'a> NewFolder<'a> {
         }
         let folder = path.metadata().map_err(failed("reading", path))?;
         let owner = (folder.uid(), folder.gid());
-        Ok(Self { path, source, owner, files: Vec::new(), progress: Progress::default(), watch })
+        let (staging, progress) = (path.join(STAGING), Progress::default());
+        fs::DirBuilder::new().mode(0o750).create(&staging).map_err(failed("creating", &staging))?;
+        Ok(Self { path, staging, source, owner, files: Vec::new(), progress, watch })
     }
 
     fn cut_off(&self) -> BackupError {
@@ -106,7 +132,7 @@ impl<'a> NewFolder<'a> {
         if name.contains('/') || name.starts_with('.') || name.is_empty() {
             return Err(BackupError::Foreign { file: self.source.clone() });
         }
-        Ok(self.path.join(name))
+        Ok(self.staging.join(name))
     }
 
     /// Writes one file durably.
@@ -114,9 +140,6 @@ impl<'a> NewFolder<'a> {
         let path = self.path_of(name)?;
         let file = fs::File::options().write(true).create_new(true).mode(0o640).open(&path);
         let mut file = file.map_err(failed("creating", &path))?;
-        self.files.push(path.clone());
-        // Only root can do this, and only root needs to. The broker runs as the directory's owner.
-        let _ = fchown(&file, Some(self.owner.0), Some(self.owner.1));
         let (mut step, mut left) = (vec![0; STEP_BYTES], bytes);
         while left > 0 {
             step.truncate(usize::try_from(left).unwrap_or(usize::MAX));
@@ -133,24 +156,55 @@ impl<'a> NewFolder<'a> {
     }
 
     fn finish(mut self, about: &About) -> Result<Restored, BackupError> {
-        if !self.files.contains(&self.path.join(LAST)) {
+        if !self.staging.join(LAST).exists() {
             return Err(self.cut_off());
         }
         let mut restored = Restored { created_ms: about.created_ms, config: None };
         if let Some(config) = &about.config {
             let path = self.path_of(&config.file)?;
             config.verify(&fs::read(&path).map_err(failed("reading", &path))?)?;
-            restored.config = Some(path);
+            restored.config = Some(self.path.join(&config.file));
         }
         // Otherwise a check run by root would create a lock file that the broker cannot open.
         self.put("lock", 0, io::empty())?;
-        let sync = |folder: &Path| fs::File::open(folder)?.sync_all();
-        sync(self.path).map_err(failed("syncing", self.path))?;
+        self.skip_ids(about.created_ms).map_err(failed(SKIPPING, self.path))?;
+        self.move_up().map_err(failed("moving the restored files into", self.path))?;
         // Persist the name of a new directory. The parent of an existing one may be inaccessible.
         let _ = sync(&self.path.join(".."));
         self.files.clear();
         Ok(restored)
     }
+
+    fn skip_ids(&self, created_ms: u64) -> io::Result<()> {
+        match Wal::open(Arc::new(RealDisk::new(&self.staging)?), skip::wal_options()) {
+            Ok(opened) => skip::append(opened, Some(created_ms)),
+            Err(error @ OpenError::Io { .. }) => Err(io::Error::other(error)),
+            // No broker opens this data either. Keep it, so that a check can report and repair it.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Moves the files from the subdirectory into the data directory.
+    fn move_up(&mut self) -> io::Result<()> {
+        let names = fs::read_dir(&self.staging)?.map(|entry| Ok(entry?.file_name()));
+        let names = names.collect::<io::Result<Vec<_>>>()?;
+        for is_last in [false, true] {
+            for name in names.iter().filter(|it| it.to_string_lossy().starts_with(LAST) == is_last)
+            {
+                let (from, to) = (self.staging.join(name), self.path.join(name));
+                // Only root can do this, and only root needs to. The broker runs as the owner.
+                let _ = lchown(&from, Some(self.owner.0), Some(self.owner.1));
+                fs::rename(from, &to)?;
+                self.files.push(to);
+            }
+            sync(self.path)?;
+        }
+        fs::remove_dir(&self.staging)
+    }
+}
+
+fn sync(folder: &Path) -> io::Result<()> {
+    fs::File::open(folder)?.sync_all()
 }
 
 impl Drop for NewFolder<'_> {
@@ -158,5 +212,6 @@ impl Drop for NewFolder<'_> {
         for file in self.files.iter().rev() {
             let _ = fs::remove_file(file);
         }
+        let _ = fs::remove_dir_all(&self.staging);
     }
 }

@@ -3,4 +3,5 @@
 pub(crate) mod codec;
 pub(crate) mod rebuild;
 pub(crate) mod recovery;
+pub(crate) mod skip;
 pub(crate) mod snapshot;

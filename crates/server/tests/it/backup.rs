@@ -147,6 +147,33 @@ fn a_series_copies_what_is_new_and_is_restored_as_of_a_time() {
 }
 
 #[test]
+fn a_restored_broker_does_not_repeat_message_ids() {
+    let mut broker = Broker::start();
+    broker.client().line("DECLARE queue:q").unwrap();
+    let publish = |broker: &Broker| broker.client().publish("queue:q", b"body").unwrap();
+    let kept = publish(&broker);
+    done(&broker, "courant backup b.tar --data data");
+    broker.kill();
+    let mut ids = vec![kept, publish(&broker)];
+    for restore in [
+        "courant restore b.tar --data data",
+        "courant restore - --data data < b.tar",
+        "mkdir raw && tar -xf b.tar -C raw && courant copy raw data --restored",
+    ] {
+        broker.terminate(std::time::Duration::from_secs(30));
+        done(&broker, &format!("rm -r data && {restore} && courant check data"));
+        broker.start_again();
+        let new = publish(&broker);
+        assert!(ids.iter().all(|id| id.seq >> 32 != new.seq >> 32), "{restore}: {new} in {ids:?}");
+        ids.push(new);
+        let messages = broker.client().drain("q").unwrap();
+        let delivered: Vec<_> = messages.iter().map(|it| it.handle.unwrap().id).collect();
+        assert_eq!(delivered, [kept, new], "{restore}");
+        assert!(messages[0].redelivered.is_some(), "{restore}");
+    }
+}
+
+#[test]
 fn the_first_format_is_restored_for_ever() {
     let mut broker = Broker::start();
     broker.terminate(std::time::Duration::from_secs(30));

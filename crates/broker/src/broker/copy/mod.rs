@@ -9,9 +9,12 @@ mod target;
 
 use crate::error::OpenError;
 use crate::limits::{CHUNK_BYTES_MAX, SHARD};
-use crate::log::{recovery, snapshot};
-use courant_storage::Store;
+use crate::log::recovery::{self, Replay, Replayed};
+use crate::log::skip::Skip;
+use crate::log::snapshot;
+use courant_engine::Engine;
 use courant_storage::tables::Tables;
+use courant_storage::{OpenBatch, Store};
 use source::Source;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -57,7 +60,7 @@ pub struct Copied {
     pub records: u64,
     /// The size of the records.
     pub bytes: u64,
-    /// The hash of the durable state, which is the same in both stores.
+    /// The hash of the durable state of the copy. After [`copy`], the source has the same one.
     pub state_hash: u64,
 }
 
@@ -92,13 +95,35 @@ pub fn copy(
     to: &Location,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Copied, CopyError> {
+    transfer(from, to, false, progress)
+}
+
+/// Like [`copy`], for a source that was restored from a database dump or a disk snapshot. The copy
+/// skips the message IDs that the original broker may have assigned since, as a
+/// [restored backup](crate::backup::restore) does.
+pub fn copy_restored(
+    from: &Location,
+    to: &Location,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Copied, CopyError> {
+    transfer(from, to, true, progress)
+}
+
+fn transfer(
+    from: &Location,
+    to: &Location,
+    skips_ids: bool,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Copied, CopyError> {
     let reading = |reason| CopyError::Source { name: from.name(), reason };
     let writing = |reason| CopyError::Target { name: to.name(), reason };
     let mut source = Source::open(from).map_err(reading)?;
     let mut target = Target::open(to, source.version()).map_err(writing)?;
     let (total, mut records, mut bytes, mut written) = (source.bytes(), 0, 0, Ok(()));
+    let mut last_term = 0;
     let read = source.read(&mut |frame| {
         records += 1;
+        last_term = frame.term.max(last_term);
         bytes += (FRAME_BYTES + frame.head.len() + frame.body.len()) as u64;
         written = target.push(frame).map(|is_flushed| {
             if is_flushed {
@@ -109,7 +134,20 @@ pub fn copy(
     });
     written.map_err(writing)?;
     let facts = read.map_err(reading)?;
-    let state_hash = hash_of(source.store()).map_err(reading)?;
+    let (mut engine, replayed) = recover(source.store()).map_err(reading)?;
+    if skips_ids {
+        // The clock was stored when the broker last started, which was before the dump was taken.
+        let since_ms = facts.clock.map(|clock| clock.wall_ms);
+        let skip = Skip::new(replayed.last_seq, last_term.saturating_add(1), since_ms);
+        let mut open = OpenBatch::new();
+        text(skip).map_err(writing)?.put(&mut open);
+        let (batch, mut replay) = (open.seal(), Replay::new(SHARD, CHUNK_BYTES_MAX, replayed));
+        for (_, frame) in batch.frames() {
+            text(replay.take(&mut engine, source.store(), &frame)).map_err(reading)?;
+            target.push(&frame).map_err(writing)?;
+        }
+    }
+    let state_hash = hash(&engine, source.store()).map_err(reading)?;
     target.finish(&facts, state_hash).map_err(writing)?;
     Ok(Copied { records, bytes, state_hash })
 }
@@ -119,14 +157,18 @@ const FRAME_BYTES: usize = 40;
 
 /// Recovers the state of a store, and returns its hash.
 fn hash_of(store: &dyn Store) -> Result<u64, String> {
-    let (engine, _) =
-        recovery::replay(store, SHARD, CHUNK_BYTES_MAX).map_err(|error| {
-            match store.database() {
-                Some(_) => super::database::in_database(store, error).to_string(),
-                None => error.to_string(),
-            }
-        })?;
-    match snapshot::hash(&engine, store, SHARD) {
+    hash(&recover(store)?.0, store)
+}
+
+fn recover(store: &dyn Store) -> Result<(Engine, Replayed), String> {
+    recovery::replay(store, SHARD, CHUNK_BYTES_MAX).map_err(|error| match store.database() {
+        Some(_) => super::database::in_database(store, error).to_string(),
+        None => error.to_string(),
+    })
+}
+
+fn hash(engine: &Engine, store: &dyn Store) -> Result<u64, String> {
+    match snapshot::hash(engine, store, SHARD) {
         0 => Err("a part of the snapshot is unreadable. Start a broker on it to repair it".into()),
         hash => Ok(hash),
     }

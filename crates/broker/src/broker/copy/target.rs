@@ -6,16 +6,17 @@
 
 use super::source::Facts;
 use super::{FRAME_BYTES, Location, hash_of, not_opened, text};
+use crate::log::skip::Failure;
 use courant_storage::tables::{TableOptions, TableStore, Waiting};
 use courant_storage::{
-    AppendError, Batch, Check, Disk, Frame, FrameMeta, Listener, OpenBatch, Poison, Purpose,
-    RealDisk, Seen, Store, Ticket, Urgency, Wal, WalOptions, is_wal_file,
+    AppendError, Check, Disk, Frame, FrameMeta, Listener, OpenBatch, Purpose, RealDisk, Seen,
+    Store, Ticket, Urgency, Wal, WalOptions, is_wal_file,
 };
 use std::fs;
 use std::ops::ControlFlow;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The subdirectory in which a data directory is built.
@@ -33,26 +34,6 @@ const POLL: Duration = Duration::from_millis(1);
 enum Place {
     Directory { path: PathBuf, disk: Arc<dyn Disk>, _lock: Box<dyn Send + Sync> },
     Tables(Arc<TableStore>),
-}
-
-/// Records the failure of the WAL.
-#[derive(Default)]
-struct Failure(OnceLock<Poison>);
-
-impl Listener for Failure {
-    fn written(&self, _: Ticket) {}
-
-    fn committed(&self, _: &[Arc<Batch>], _: Ticket) {}
-
-    fn room(&self) {}
-
-    fn delayed(&self, cause: &Poison) {
-        self.poisoned(cause);
-    }
-
-    fn poisoned(&self, cause: &Poison) {
-        let _ = self.0.set(cause.clone());
-    }
 }
 
 /// A locked store that is being filled.
@@ -130,7 +111,7 @@ impl Target {
 
     fn pause(&self) -> Result<(), String> {
         std::thread::sleep(POLL);
-        self.failure.0.get().map_or(Ok(()), |cause| Err(cause.to_string()))
+        self.failure.cause().map_or(Ok(()), |cause| Err(cause.to_string()))
     }
 
     /// Verifies that the copy has the state of its source, and makes it a store.

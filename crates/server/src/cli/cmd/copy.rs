@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use courant::copy::{Copied, Location, copy};
+use courant::copy::{Copied, Location, copy, copy_restored};
 use courant_sql::{Dialect, Url};
 use serde_json::json;
 
@@ -41,6 +41,10 @@ pub(crate) struct CopyStore {
     #[arg(value_name = "TO")]
     to: OsString,
 
+    /// Skip the message IDs that may have been used since FROM was dumped or snapshotted
+    #[arg(long)]
+    restored: bool,
+
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -61,6 +65,7 @@ impl CopyStore {
         let target = location(&self.to).context("invalid TO")?;
         descriptors::raise_limit();
         let (started, progress) = (Instant::now(), Progress::new());
+        let copy = if self.restored { copy_restored } else { copy };
         let copied = copy(&source, &target, &mut |done, of| progress.show(done, of));
         drop(progress);
         let Copied { records, bytes, state_hash, .. } = copied?;

@@ -12,6 +12,7 @@ use crate::cli::cmd::{check, copy};
 use crate::cli::folder_report::{Contents, plural, print};
 use crate::cli::moment::{moment_text, parse_past};
 use crate::cli::progress::Progress;
+use crate::serve::descriptors;
 use crate::shell;
 
 const HELP: &str = "\
@@ -53,6 +54,7 @@ impl Restore {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         copy::reject_url("restore", &self.from)?;
         copy::reject_url("restore", &self.data)?;
+        descriptors::raise_limit();
         let restored = self.unpack()?;
         let cannot = || format!("cannot check {}", self.data.display());
         let (mut inspection, _) = check::begin(&self.data).with_context(cannot)?;

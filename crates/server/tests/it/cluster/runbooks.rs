@@ -202,6 +202,12 @@ fn the_last_node_is_recovered_after_the_majority_is_lost() {
     assert!(unconfirmed.stderr.contains("add --yes"), "{unconfirmed:?}");
     assert!(data.join("raft").exists());
     cluster.done(last, with("--yes").as_slice());
+    let report = cluster.done(last, ["inspect", text(&data), "--json"].as_slice());
+    let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+    let segments = report["segments"].as_array().unwrap().iter();
+    let lanes = segments.flat_map(|segment| segment["lanes"].as_array().unwrap());
+    let last_seq = lanes.filter_map(|lane| lane["last_seq"].as_u64()).max();
+    assert!(last_seq > Some(4096 << 32), "no message IDs were skipped: {report}");
 
     cluster.start_all();
     wait_healthy(&cluster, last);
