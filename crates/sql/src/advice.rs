@@ -3,12 +3,27 @@
 use crate::dialect::Dialect;
 use crate::error::{Error, ErrorKind};
 
-/// Appends the fix for the error's cause, if there is one.
+/// How many characters of a statement an error quotes.
+const EXCERPT_MAX: usize = 80;
+
+/// Appends the fix for the error's cause, unless the driver has added a more specific one.
 pub(crate) fn with_advice(dialect: Dialect, error: Error) -> Error {
     match advice(dialect, error.kind()) {
-        Some(fix) => error.with_fix(fix),
-        None => error,
+        Some(fix) if !error.has_fix() => error.with_fix(fix),
+        _ => error,
     }
+}
+
+/// Quotes the statement that lacks a privilege, because PostgreSQL names only the object.
+pub(crate) fn with_statement(sql: &str, error: Error) -> Error {
+    if error.kind() != ErrorKind::Permission {
+        return error;
+    }
+    let mut sql = sql.split_whitespace().collect::<Vec<_>>().join(" ");
+    if let Some((end, _)) = sql.char_indices().nth(EXCERPT_MAX) {
+        sql.replace_range(end.., "...");
+    }
+    error.with_fix(format!("GRANT the user the privileges that `{sql}` needs"))
 }
 
 fn advice(dialect: Dialect, kind: ErrorKind) -> Option<&'static str> {
@@ -19,6 +34,9 @@ fn advice(dialect: Dialect, kind: ErrorKind) -> Option<&'static str> {
         }
         (ErrorKind::Connection | ErrorKind::Timeout, _) => {
             "Check that the server is running and reachable at the URL's host and port"
+        }
+        (ErrorKind::Busy, Postgres) => {
+            "If this continues, look for a long transaction in pg_stat_activity"
         }
         (ErrorKind::Busy, _) => "If this continues, look for a long transaction in the database",
         (ErrorKind::Full, _) => "Free or add space for the database",
@@ -43,9 +61,13 @@ fn advice(dialect: Dialect, kind: ErrorKind) -> Option<&'static str> {
         }
         (ErrorKind::Permission, Turso) => "Use a token with write access",
         (ErrorKind::Permission, MySql) => {
-            "Check that the database exists, and GRANT the missing privilege to the user"
+            "Check that the database exists, and GRANT the user the privilege that was denied"
         }
-        (ErrorKind::Permission, Postgres) => "GRANT the missing privilege to the user",
+        (ErrorKind::Permission, Postgres) => "GRANT the user access to that object",
+        (ErrorKind::MissingSchema, _) => {
+            "Create the schema with CREATE SCHEMA, and GRANT USAGE on it to the user. A name with \
+             uppercase letters or spaces needs quotes, as in search_path=%22My-Schema%22"
+        }
         (ErrorKind::MissingDatabase, Sqlite) => "Check the path, or restore the file",
         (ErrorKind::MissingDatabase, Turso) => "Check the URL, and that the database exists",
         (ErrorKind::MissingDatabase, _) => {

@@ -31,8 +31,13 @@ impl Connection {
             let fix = "Set fsync = on in the server's configuration";
             Some(("fsync = off".to_owned(), fix))
         } else if row.text(1)? == "off" {
-            let fix =
-                "Turn it on for this user: ALTER ROLE CURRENT_USER SET synchronous_commit = on";
+            // The URL's options override the settings of the role.
+            let sql = "SELECT source FROM pg_settings WHERE name = 'synchronous_commit'";
+            let fix = if self.query_one(sql, &[]).await?.text(0)? == "client" {
+                "Remove that setting from the URL's options parameter"
+            } else {
+                "Turn it on for this user: ALTER ROLE CURRENT_USER SET synchronous_commit = on"
+            };
             Some(("synchronous_commit = off".to_owned(), fix))
         } else {
             None

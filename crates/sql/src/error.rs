@@ -29,6 +29,8 @@ pub enum ErrorKind {
     Permission,
     /// The database does not exist, or no longer exists.
     MissingDatabase,
+    /// A PostgreSQL schema does not exist, or the user may not use it.
+    MissingSchema,
     /// A table does not exist.
     MissingTable,
     /// A column does not exist.
@@ -61,12 +63,14 @@ pub enum ErrorKind {
 pub struct Error {
     kind: ErrorKind,
     message: String,
+    /// The length of the fixes at the end of the message.
+    fix_bytes: usize,
 }
 
 impl Error {
     /// Creates an error.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), fix_bytes: 0 }
     }
 
     pub(crate) fn timed_out(limit: Duration) -> Self {
@@ -99,13 +103,25 @@ impl Error {
     /// Puts a description of the failed operation before the message.
     #[must_use]
     pub fn context(self, operation: impl fmt::Display) -> Self {
-        Self { kind: self.kind, message: format!("{operation}: {}", self.message) }
+        Self { message: format!("{operation}: {}", self.message), ..self }
     }
 
     /// Appends a sentence that describes how to fix the error.
     #[must_use]
     pub fn with_fix(self, fix: impl fmt::Display) -> Self {
         let cause = self.message.trim_end_matches(['.', ' ', '\n']);
-        Self { kind: self.kind, message: format!("{cause}. {fix}") }
+        let message = format!("{cause}. {fix}");
+        let cause_bytes = cause.len().min(self.message.len() - self.fix_bytes);
+        Self { kind: self.kind, fix_bytes: message.len() - cause_bytes, message }
+    }
+
+    pub(crate) fn has_fix(&self) -> bool {
+        self.fix_bytes > 0
+    }
+
+    /// Replaces the fixes with a more specific one.
+    pub(crate) fn with_only_fix(mut self, fix: impl fmt::Display) -> Self {
+        self.message.truncate(self.message.len() - self.fix_bytes);
+        Self::new(self.kind, self.message).with_fix(fix)
     }
 }

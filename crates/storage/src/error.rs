@@ -181,7 +181,10 @@ pub enum StartError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CloseError {
     /// Uncommitted data may be lost.
-    #[error("the write-ahead log did not close cleanly, so uncommitted data may be lost: {0}")]
+    #[error(
+        "the write-ahead log did not close cleanly, so messages that were not yet confirmed as \
+         durable may be lost: {0}"
+    )]
     Poisoned(Poison),
 }
 

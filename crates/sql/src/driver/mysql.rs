@@ -237,14 +237,14 @@ fn value(raw: mysql_async::Value, column: &Column) -> Value {
 
 fn translate_login(error: mysql_async::Error) -> Error {
     if let Some(cause) = tls_cause(&error) {
-        return Error::new(ErrorKind::Tls, format!("the TLS handshake failed: {cause}"));
+        return tls::handshake_failed(cause);
     }
     match error {
         mysql_async::Error::Io(IoError::Tls(error)) => {
             Error::new(ErrorKind::Tls, error.to_string())
         }
         mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => {
-            Error::new(ErrorKind::Tls, "the server does not support TLS")
+            tls::not_offered("ssl-mode=DISABLED")
         }
         mysql_async::Error::Driver(
             error @ (DriverError::UnknownAuthPlugin { .. }

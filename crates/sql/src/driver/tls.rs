@@ -18,6 +18,47 @@ use crate::url::{Tls, TlsMode};
 
 fn unreadable(what: &str, path: &Path, cause: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::Tls, format!("cannot read the {what} {}: {cause}", path.display()))
+        .with_fix("Check the path in the URL, and that it names a PEM file that is readable")
+}
+
+/// Returns the error for a server without TLS. `disable` is the parameter that allows plaintext.
+pub(super) fn not_offered(disable: &str) -> Error {
+    Error::new(ErrorKind::Tls, "the server does not support TLS").with_fix(format!(
+        "Enable TLS on the server. On a trusted network, you can use {disable} instead"
+    ))
+}
+
+/// Describes a failed handshake. The messages of rustls contain debug output.
+pub(super) fn handshake_failed(cause: &rustls::Error) -> Error {
+    use CertificateError as Invalid;
+    const REPLACE: &str = "Give the server a new certificate";
+    let failed = |why: &str| Error::new(ErrorKind::Tls, format!("the TLS handshake failed: {why}"));
+    let invalid = match cause {
+        rustls::Error::InvalidCertificate(invalid) => invalid,
+        rustls::Error::InvalidMessage(_) => return failed("the server does not use TLS"),
+        other => return failed(&other.to_string()),
+    };
+    // Some causes exist only as the debug text of an error type that rustls does not export.
+    let is = |name| format!("{invalid:?}").contains(name);
+    let (why, fix) = match invalid {
+        Invalid::NotValidForName | Invalid::NotValidForNameContext { .. } => (
+            "is not valid for the URL's host",
+            "Use a host that it lists as a subject alternative name",
+        ),
+        Invalid::Expired | Invalid::ExpiredContext { .. } => ("has expired", REPLACE),
+        Invalid::NotValidYet | Invalid::NotValidYetContext { .. } => {
+            ("is not valid yet", "Check this machine's clock")
+        }
+        Invalid::UnknownIssuer | Invalid::BadSignature => {
+            ("is not signed by a trusted CA", "Name the server's CA with sslrootcert=FILE")
+        }
+        _ if is("CaUsedAsEndEntity") => {
+            ("is self-signed or a CA certificate", "Name that certificate with sslrootcert=FILE")
+        }
+        _ if is("UnsupportedCertVersion") => ("is X.509 version 1, not version 3", REPLACE),
+        _ => ("is not a valid server certificate", REPLACE),
+    };
+    failed(&format!("the server's certificate {why}")).with_fix(fix)
 }
 
 fn certificates(what: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use courant_storage::tables::Owner;
 
 use super::pool::{Group, Pool, TIMEOUT, timeout_for};
+use super::schema::unusable;
 use crate::error::{Error, ErrorKind};
 use crate::value::Value;
 
@@ -44,7 +45,14 @@ async fn update(
     params: &[Value],
 ) -> Result<bool, Error> {
     let sql = pool.dialect().bind(&format!("UPDATE courant_owner SET {clauses} AND id = 1"));
-    Ok(pool.get(group, timeout).await?.execute(&sql, params).await? > 0)
+    match pool.get(group, timeout).await?.execute(&sql, params).await {
+        Ok(count) => Ok(count > 0),
+        Err(error) => Err(match error.kind() {
+            ErrorKind::Busy => error.context("cannot lock table courant_owner"),
+            ErrorKind::Permission => unusable(pool.url(), "courant_owner", error),
+            _ => error,
+        }),
+    }
 }
 
 pub(super) async fn take(

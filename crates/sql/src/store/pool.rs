@@ -19,6 +19,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// It is below [`TIMEOUT`], so that the server gives up first and the connection survives.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(9);
 
+/// It is below the time limit of a renewal, so that a lock is not mistaken for a silent server.
+const LEASE_LOCK_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// Other statements queue behind a `DROP TABLE` that waits for a dump.
 const CLEANUP_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -117,11 +120,17 @@ impl Pool {
     }
 
     async fn connect(&self, group: Group, create: bool) -> Result<Connection, Error> {
-        let is_cleanup = group == Group::Cleanup && self.dialect() != Dialect::Sqlite;
+        let lock_timeout = match group {
+            // The groups that write share one connection.
+            _ if self.dialect() == Dialect::Sqlite => LOCK_TIMEOUT,
+            Group::Cleanup => CLEANUP_LOCK_TIMEOUT,
+            Group::Lease => LEASE_LOCK_TIMEOUT,
+            Group::Write | Group::Read => LOCK_TIMEOUT,
+        };
         let options = ConnectOptions {
             connect_timeout: CONNECT_TIMEOUT,
             timeout: TIMEOUT,
-            lock_timeout: if is_cleanup { CLEANUP_LOCK_TIMEOUT } else { LOCK_TIMEOUT },
+            lock_timeout,
             create,
         };
         let mut connection = Connection::connect_with(&self.url, options).await?;

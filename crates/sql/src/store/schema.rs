@@ -1,9 +1,12 @@
 //! The definition of the tables, their creation, and the checks at startup.
 
+use courant_storage::tables::NO_TABLES;
+
 use super::pool::{Group, Pool, TIMEOUT};
 use crate::connection::Connection;
 use crate::dialect::Dialect;
 use crate::error::{Error, ErrorKind};
+use crate::url::Url;
 
 /// The version of the tables' layout. It is independent of the format of the bytes in them.
 pub const SCHEMA_VERSION: u32 = 1;
@@ -98,8 +101,8 @@ async fn find_or_create(connection: &mut Connection, migrate: bool) -> Result<i6
         }
         if !migrate {
             let message = format!(
-                "the database has no Courant tables (courant_owner is missing or empty). Check the \
-                 URL. To create them, set storage.migrate = true or {BY_HAND}"
+                "{NO_TABLES} (courant_owner is missing or empty). Check the URL. To create them, \
+                 set storage.migrate = true or {BY_HAND}"
             );
             return Err(Error::new(ErrorKind::MissingTable, message));
         }
@@ -108,6 +111,13 @@ async fn find_or_create(connection: &mut Connection, migrate: bool) -> Result<i6
         match last_error.kind() {
             ErrorKind::Constraint | ErrorKind::Busy => {}
             ErrorKind::Permission => {
+                let last_error = match connection.dialect() {
+                    Dialect::Postgres => last_error.with_only_fix("GRANT CREATE on the schema"),
+                    Dialect::MySql => {
+                        last_error.with_only_fix("GRANT CREATE and INSERT on the database")
+                    }
+                    Dialect::Sqlite | Dialect::Turso => last_error,
+                };
                 return Err(last_error.with_fix(format!("Or have an administrator {BY_HAND}")));
             }
             _ => break,
@@ -120,7 +130,7 @@ async fn stored_version(connection: &mut Connection) -> Result<Option<i64>, Erro
     let sql = "SELECT schema_version FROM courant_owner WHERE id = 1";
     match connection.query_opt(sql, &[]).await {
         Err(error) if error.is_missing_table() => Ok(None),
-        Err(error) => Err(unusable("courant_owner", error)),
+        Err(error) => Err(unusable(connection.url(), "courant_owner", error)),
         Ok(row) => row.map(|row| row.int(0)).transpose(),
     }
 }
@@ -133,18 +143,27 @@ async fn has_wal_rows(connection: &mut Connection) -> Result<bool, Error> {
     };
     match connection.query_opt(&format!("{sql} LIMIT 1"), &[]).await {
         Err(error) if error.is_missing_table() => Ok(false),
-        Err(error) => Err(unusable("courant_wal", error)),
+        Err(error) => Err(unusable(connection.url(), "courant_wal", error)),
         Ok(row) => Ok(row.is_some()),
     }
 }
 
-fn unusable(table: &str, error: Error) -> Error {
+/// Names the table that a statement could not use, and the fix.
+pub(super) fn unusable(url: &Url, table: &str, error: Error) -> Error {
     let error = error.context(format!("cannot use table {table}"));
     match error.kind() {
         ErrorKind::MissingTable | ErrorKind::MissingColumn => error.with_fix(
             "Compare the tables with the output of `courant sql schema URL`, or restore them from \
              a backup",
         ),
+        ErrorKind::Permission if matches!(url.dialect(), Dialect::Postgres | Dialect::MySql) => {
+            let privileges =
+                if table == "courant_owner" { "SELECT, UPDATE" } else { "SELECT, INSERT, DELETE" };
+            let user = url.user().filter(|user| !user.contains('.'));
+            let user = user.and_then(|user| url.dialect().quote(user).ok());
+            let user = user.as_deref().unwrap_or("USER");
+            error.with_only_fix(format!("Run: GRANT {privileges} ON {table} TO {user}"))
+        }
         _ => error,
     }
 }
@@ -168,7 +187,8 @@ async fn probe(connection: &mut Connection) -> Result<(), Error> {
     };
     for (table, statements) in [("courant_owner", owner), ("courant_wal", wal)] {
         for sql in statements {
-            connection.execute(sql, &[]).await.map_err(|error| unusable(table, error))?;
+            let result = connection.execute(sql, &[]).await;
+            result.map_err(|error| unusable(connection.url(), table, error))?;
         }
     }
     Ok(())

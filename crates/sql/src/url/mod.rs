@@ -43,6 +43,13 @@ impl Url {
         parse::scheme(text.trim()).is_some()
     }
 
+    /// Returns whether the text is a URL or another driver's connection string, such as
+    /// `jdbc:postgresql://HOST/NAME`, `host=HOST password=SECRET` or `USER:SECRET@tcp(HOST)/NAME`.
+    /// Text that starts with `/`, `./` or `../` is always a path.
+    pub fn is_connection_string(text: &str) -> bool {
+        Self::is_url(text) || parse::is_foreign(text.trim())
+    }
+
     /// Returns the text without secrets. Of a URL that is not valid, only the scheme remains.
     pub fn redact(text: &str) -> String {
         match (Self::parse(text), parse::scheme(text.trim())) {
@@ -88,6 +95,14 @@ impl Url {
 
     pub(crate) fn target(&self) -> &Target {
         &self.0
+    }
+
+    /// Returns the user that the URL names.
+    pub(crate) fn user(&self) -> Option<&str> {
+        match self.target() {
+            Target::Sqlite { .. } => None,
+            Target::Postgres(it) | Target::MySql(it) | Target::Turso(it) => it.user.as_deref(),
+        }
     }
 
     /// Returns the time that `connect_timeout` allows for all hosts together.

@@ -58,6 +58,27 @@ pub(super) fn scheme(text: &str) -> Option<(String, &str)> {
     (has_form || dialect_of(&scheme).is_some()).then_some((scheme, rest))
 }
 
+/// Returns whether the text has the form of another driver's connection string.
+pub(super) fn is_foreign(text: &str) -> bool {
+    if ["/", "./", "../"].iter().any(|start| text.starts_with(start)) {
+        return false;
+    }
+    let text = text.to_ascii_lowercase();
+    let has_key = |keys: &[&str]| {
+        let mut before_values = text.rsplit('=').skip(1).map(str::trim_end);
+        before_values.any(|before| keys.iter().any(|key| before.ends_with(key)))
+    };
+    // A single pair, such as `host=a`, is also a common name for a directory.
+    let is_list = text.contains([' ', ';']) && text.matches('=').count() > 1;
+    text.starts_with("jdbc:")
+        || text.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/'))
+        || text.split_once(':').is_some_and(|(_, rest)| rest.contains('@'))
+        || text.contains("@tcp(")
+        || text.contains("@unix(")
+        || has_key(&["password", "passwd", "pwd", "token"])
+        || is_list && has_key(&["host", "server", "dbname", "database", "user"])
+}
+
 pub(super) fn target(text: &str) -> Result<Target, Error> {
     let (scheme, rest) = scheme(text).ok_or_else(|| invalid("it has no scheme").with_fix(FORMS))?;
     let Some(dialect) = dialect_of(&scheme) else {

@@ -112,6 +112,24 @@ fn paths_are_not_urls() {
 }
 
 #[test]
+fn connection_strings_of_other_drivers_are_not_paths() {
+    for path in ["data", "backup:1", "a/b://c", "me@host", "host=a/day=1", "./a:b@c", "/pwd=a"] {
+        assert!(!Url::is_connection_string(path), "{path}");
+    }
+    for text in [
+        "jdbc:sqlite:a.db",
+        "URL=postgres://a/b",
+        "host=a dbname=b",
+        "Server=a;Pwd=b",
+        "password = a",
+        "app:a/b@c",
+        "app@tcp(a)/b",
+    ] {
+        assert!(Url::is_connection_string(text) && Url::parse(text).is_err(), "{text}");
+    }
+}
+
+#[test]
 fn common_mistakes_reveal_no_secret() {
     for text in [
         "host=a password=SECRET",

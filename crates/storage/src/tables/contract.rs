@@ -144,6 +144,9 @@ pub enum TablesError {
     Failed(String),
 }
 
+/// How the error of [`Tables::prepare`] starts if the tables are missing and may not be created.
+pub const NO_TABLES: &str = "the database has no Courant tables";
+
 /// A database that stores the WAL. See the [module documentation](self) for the rules.
 ///
 /// A write that returns `Ok` is durable, and every later call on any connection sees it.

@@ -26,6 +26,7 @@ const CLOSING_OUTAGE_MAX: Duration = Duration::from_secs(2);
 const REPORTED_AFTER: Duration = Duration::from_millis(500);
 /// The database counts as unresponsive after this many missed renewals.
 const MISSED_RENEWALS_MAX: u32 = 3;
+const NOTHING_LOST: &str = "Messages that were confirmed as durable are safe";
 
 /// The calls whose outages are tracked together.
 #[derive(Debug, Clone, Copy)]
@@ -199,7 +200,9 @@ impl Link {
         ))
     }
 
-    /// Repeats a call until it succeeds, fails for good, or the outage has lasted too long.
+    /// Repeats a call until it succeeds, fails for good, or the outage has lasted too long. The
+    /// outage starts with the first call that fails. That call is always repeated, because its
+    /// timeout may have concerned only one connection.
     fn retry<T>(
         &self,
         group: Group,
@@ -208,6 +211,7 @@ impl Link {
         let (mut since, mut pause) = (None::<Instant>, PAUSE_MIN);
         loop {
             self.failure().map_or(Ok(()), Err)?;
+            let sent = Instant::now();
             let why = match call() {
                 Ok(done) => {
                     if since.is_some() {
@@ -217,10 +221,12 @@ impl Link {
                 }
                 Err(TablesError::Unavailable(why)) => why,
                 Err(TablesError::Fenced) => {
-                    return Err(self.fail(
-                        "another broker has taken it over. To let this broker wait for its turn, \
-                         restart it with storage.standby = true",
-                    ));
+                    let how =
+                        if self.options.standby { "" } else { " with storage.standby = true" };
+                    return Err(self.fail(&format!(
+                        "another broker has taken it over. {NOTHING_LOST}. To let this broker wait \
+                         for its turn, restart it{how}"
+                    )));
                 }
                 Err(TablesError::Failed(why)) => return Err(self.fail(&why)),
             };
@@ -228,14 +234,15 @@ impl Link {
             let (max, lasted) = (self.options.outage_max, since.map(|since| since.elapsed()));
             if lasted >= Some(max) {
                 return Err(self.fail(&format!(
-                    "it was unavailable for longer than storage.outage_max ({max:?}): {why}"
+                    "it was unavailable for longer than storage.outage_max ({max:?}): {why}. \
+                     {NOTHING_LOST}"
                 )));
             }
             if lasted >= Some(CLOSING_OUTAGE_MAX) && self.health().is_closing {
                 return Err(self.fail(&format!("it was unavailable during the shutdown: {why}")));
             }
             let mut health = self.health();
-            health.set_outage(group, Some((*since.get_or_insert_with(Instant::now), why)));
+            health.set_outage(group, Some((*since.get_or_insert(sent), why)));
             drop(self.changed.wait_timeout(health, pause));
             pause = (2 * pause).min(PAUSE_MAX);
         }

@@ -30,7 +30,7 @@ use std::time::Duration;
 use crate::limits;
 
 pub use claim::Waiting;
-pub use contract::{BLOB_BYTES_MAX, NUMBER_MAX, Owner, Row, Tables, TablesError};
+pub use contract::{BLOB_BYTES_MAX, NO_TABLES, NUMBER_MAX, Owner, Row, Tables, TablesError};
 pub use store::TableStore;
 
 /// The default of [`TableOptions::outage_max`].

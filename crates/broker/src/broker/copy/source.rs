@@ -1,7 +1,7 @@
 //! Reads all frames of the source of a copy, without changing its data.
 
 use super::{Location, not_opened, text};
-use courant_storage::tables::{TableOptions, TableStore};
+use courant_storage::tables::{NO_TABLES, TableOptions, TableStore};
 use courant_storage::{
     CLUSTER_DIRECTORY, Check, ClockReading, Disk, Frame, LaneId, Outcome, RealDisk, Seen, Seq,
     Store, kind,
@@ -9,6 +9,9 @@ use courant_storage::{
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
+
+const NO_STORE: &str = "the database does not contain a Courant store. Check the URL, and that the \
+                        source comes before the target";
 
 /// What a store knows in addition to its frames.
 pub(super) struct Facts {
@@ -32,9 +35,11 @@ impl Source {
         };
         let options = TableOptions { migrate: false, ..TableOptions::default() };
         let opened = TableStore::open(tables, options, &mut |_| ControlFlow::Continue(()));
-        let (store, recovered) = opened.map_err(not_opened)?;
+        let (store, recovered) = opened.map_err(not_opened).map_err(|reason| {
+            if reason.starts_with(NO_TABLES) { NO_STORE.to_owned() } else { reason }
+        })?;
         if store.usage().files == 0 {
-            return Err("the database does not contain a Courant store".to_owned());
+            return Err(NO_STORE.to_owned());
         }
         Ok(Self::Tables { store: Box::new(store), is_clean: recovered.clean })
     }

@@ -125,7 +125,7 @@ async fn postgres(connection: &mut Connection, database: &Database) {
     let hosts = database.url().replace('@', "@%2Fnonexistent,");
     let url = format!("{hosts}?target_session_attrs=primary&options=-csynchronous_commit%3Doff");
     let error = connect(&url).await.unwrap().check_sync().await.unwrap_err();
-    assert!(error.to_string().contains("SET synchronous_commit = on"), "{error}");
+    assert!(error.to_string().contains("from the URL's options"), "{error}");
 }
 
 async fn logins(server: &DbServer, database: &Database) {

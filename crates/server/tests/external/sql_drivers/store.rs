@@ -28,6 +28,8 @@ pub(super) fn check(server: &DbServer) {
         Kind::Postgres => {
             removal_during_a_dump(&database);
             separate_schemas(&database);
+            mistaken_parameters(&database);
+            locked_owner_row(&database);
         }
         Kind::Mariadb | Kind::Mysql => unsafe_mysql_settings(server, &database),
         Kind::Sqlite | Kind::Turso => {}
@@ -152,6 +154,7 @@ fn least_privileges(server: &DbServer) {
     server.admin(name, &schema(Url::parse(&database.url()).unwrap().dialect())).unwrap();
     for (cause, grant) in grants {
         assert_fails(open(&database).prepare(false), cause);
+        assert_fails(open(&database).prepare(false), &format!("GRANT {grant} TO"));
         server.admin(name, &format!("GRANT {grant} TO {user}")).unwrap();
     }
     let tables = open(&database);
@@ -192,6 +195,31 @@ fn separate_schemas(database: &Database) {
     other.commit(1, 1, &row()).unwrap();
     assert_eq!(other.read(1, 0..=0).unwrap(), row());
     assert_eq!(public.read(1, 0..=0), Ok(Vec::new()));
+}
+
+fn mistaken_parameters(database: &Database) {
+    for (parameter, cause) in [
+        ("search_path=Up", "schema Up in search_path does not exist"),
+        ("options=-csearch_path%3Dnone", "CREATE SCHEMA"),
+        ("sslrootcert=/missing/ca.pem", "Check the path"),
+    ] {
+        let url = Url::parse(&format!("{}?{parameter}", database.url())).unwrap();
+        assert_fails(SqlTables::open(&url, true).unwrap().prepare(true), cause);
+    }
+}
+
+/// This waits for a lock timeout, so it runs only at full size.
+fn locked_owner_row(database: &Database) {
+    if courant_e2e::random::soak_seed().is_none() {
+        return;
+    }
+    let tables = owned(database);
+    block_on(async {
+        let mut other = connect(&database.url()).await.unwrap();
+        other.script("BEGIN; LOCK courant_owner").await.unwrap();
+        let error = tables.renew(1).unwrap_err().to_string();
+        assert!(error.contains("cannot lock table courant_owner"), "{error}");
+    });
 }
 
 fn unsafe_mysql_settings(server: &DbServer, database: &Database) {

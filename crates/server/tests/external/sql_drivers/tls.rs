@@ -113,11 +113,11 @@ async fn https(tursodb: SocketAddr, certificates: &Certificates) {
     assert_eq!(connection.query_one("SELECT 7", &[]).await.unwrap().int(0), Ok(7));
     let self_signed = tls_proxy(tursodb, &other);
     for (url, cause) in [
-        (format!("https://localhost:{port}?sslrootcert={other}"), "UnknownIssuer"),
-        (format!("https://127.0.0.1:{port}?sslrootcert={ca}"), "not valid for name"),
-        (format!("https://localhost:{self_signed}?sslrootcert={ca}"), "CaUsedAsEndEntity"),
+        (format!("https://localhost:{port}?sslrootcert={other}"), "not signed by a trusted CA"),
+        (format!("https://127.0.0.1:{port}?sslrootcert={ca}"), "the URL's host"),
+        (format!("https://localhost:{self_signed}?sslrootcert={ca}"), "is self-signed"),
         // A self-signed CA certificate is trusted if it is listed, so only its name is wrong.
-        (format!("https://localhost:{self_signed}?sslrootcert={other}"), "not valid for name"),
+        (format!("https://localhost:{self_signed}?sslrootcert={other}"), "the URL's host"),
     ] {
         let error = connect(&url).await.unwrap_err();
         assert!(error.kind() == ErrorKind::Tls && error.to_string().contains(cause), "{error:?}");

@@ -20,6 +20,7 @@ use self::codec::{Column, Param};
 use super::{
     BATCH_IDLE_SECONDS, Driver, KEEPALIVE, Request, STATEMENTS_MAX, checked, tls, with_causes,
 };
+use crate::advice::with_statement;
 use crate::error::{Error, ErrorKind};
 use crate::options::ConnectOptions;
 use crate::statement::{Outcome, Statement};
@@ -60,7 +61,21 @@ impl Postgres {
         if let Some(path) = &server.search_path {
             this.one("SELECT set_config('search_path', $1, false)", &[path.into()]).await?;
         }
+        let sets_path = |options: &String| options.contains("search_path");
+        if server.search_path.is_some() || server.options.as_ref().is_some_and(sets_path) {
+            this.check_search_path().await?;
+        }
         Ok(this)
+    }
+
+    /// The server silently skips the schemas of `search_path` that it cannot use.
+    async fn check_search_path(&mut self) -> Result<(), Error> {
+        let sql = "SELECT current_setting('search_path') WHERE current_schema() IS NULL";
+        let Some(row) = self.one(sql, &[]).await?.rows.pop() else { return Ok(()) };
+        // After a mistyped separator, the value contains the next parameter and maybe a password.
+        let path = row.text(0)?.split('=').next().unwrap_or_default();
+        let message = format!("schema {path} in search_path does not exist or is not accessible");
+        Err(Error::new(ErrorKind::MissingSchema, message))
     }
 
     async fn connect_host(server: &Server, host: &Host) -> Result<Self, Error> {
@@ -98,7 +113,8 @@ impl Postgres {
     }
 
     async fn script(&self, sql: &str) -> Result<Vec<Outcome>, Error> {
-        self.client.batch_execute(sql).await.map_err(|error| translate(&error))?;
+        let result = self.client.batch_execute(sql).await;
+        result.map_err(|error| with_statement(sql, translate(&error)))?;
         Ok(Vec::new())
     }
 
@@ -108,7 +124,7 @@ impl Postgres {
             // A prepared statement keeps failing after the type of one of its columns has changed.
             self.prepared.remove(sql);
         }
-        result.map_err(|error| translate(&error))
+        result.map_err(|error| with_statement(sql, translate(&error)))
     }
 
     async fn try_one(
@@ -219,8 +235,10 @@ fn translate_login(error: &tokio_postgres::Error) -> Error {
     let message = with_causes(error);
     let kind = if error.as_db_error().is_some() {
         return translate(error);
-    } else if tls::cause(error).is_some() || message.contains("does not support TLS") {
-        ErrorKind::Tls
+    } else if let Some(cause) = tls::cause(error) {
+        return tls::handshake_failed(cause);
+    } else if message.contains("does not support TLS") {
+        return tls::not_offered("sslmode=disable");
     } else if message.contains("password missing") {
         let message = "the server requires a password, but the URL has none";
         return Error::new(ErrorKind::Authentication, message);
@@ -252,7 +270,8 @@ fn kind_of(error: &DbError) -> ErrorKind {
     match (code.get(..2).unwrap_or_default(), code) {
         ("28", _) => ErrorKind::Authentication,
         (_, "3D000") => ErrorKind::MissingDatabase,
-        (_, "42501" | "3F000") => ErrorKind::Permission,
+        (_, "3F000") => ErrorKind::MissingSchema,
+        (_, "42501") => ErrorKind::Permission,
         (_, "42P01") => ErrorKind::MissingTable,
         (_, "42703") => ErrorKind::MissingColumn,
         ("23", _) | (_, "42P07" | "42710") => ErrorKind::Constraint,

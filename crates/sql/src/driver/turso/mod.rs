@@ -149,7 +149,7 @@ fn read(body: hyper::body::Incoming) -> BoxFuture<'static, Result<Bytes, Error>>
 
 fn unreachable(error: &hyper_util::client::legacy::Error) -> Error {
     if let (true, Some(cause)) = (error.is_connect(), tls::cause(error)) {
-        return Error::new(ErrorKind::Tls, format!("the TLS handshake failed: {cause}"));
+        return tls::handshake_failed(cause);
     }
     let cause = std::error::Error::source(error).unwrap_or(error);
     Error::new(ErrorKind::Connection, with_causes(cause))
