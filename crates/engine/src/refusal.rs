@@ -158,7 +158,7 @@ catalog! {
     612 NamespaceQuota "namespace-quota" Nothing Later "the namespace has reached its quota of {}" "raise the quota, or remove what the namespace no longer needs" | "the namespace has reached a quota";
     613 MemoryAlarm "memory-alarm" Nothing Later "publishing is blocked because the broker is low on memory" "consume messages, then publish again";
     614 TooManyRequests "too-many-requests" Nothing Later "too many requests per second" "wait a second, or send more messages per request";
-    700 LogPoisoned "log-poisoned" Nothing Later "the write-ahead log has failed, so nothing can be confirmed" "check the server log, fix the disk problem, and restart the broker";
+    700 LogPoisoned "log-poisoned" Nothing Later "the write-ahead log has failed, so nothing can be confirmed" "check the server log, fix the storage problem, and restart the broker";
     701 Closing "closing" Connection Later "the broker is shutting down" "reconnect later";
     702 BodyUnreadable "body-unreadable" Nothing Never "cannot read message {} from the write-ahead log" "stop the broker and run courant check on the data directory" | "cannot read the message from the write-ahead log";
     703 DiskFull "disk-full" Nothing Later "the message was rejected because the disk is full" "consume messages or free disk space, then publish again";

@@ -10,7 +10,9 @@ use crate::connection::flight;
 use crate::connection::link::Link;
 use crate::connection::requests::Pending;
 use crate::connection::task::{End, Task, give_back};
-use crate::error::{CLOSING, LEADER_CHANGED, Lost, NO_LEADER, Refusal, RequestError, Returned};
+use crate::error::{
+    CLOSING, LEADER_CHANGED, LOG_POISONED, Lost, NO_LEADER, Refusal, RequestError, Returned,
+};
 use crate::event::Event;
 use crate::limits::ITEM_BYTES_MAX;
 use crate::publisher::Confirm;
@@ -191,6 +193,10 @@ impl Task {
         let refusal = Refusal::of(refused);
         let range = (refused.count > 0).then_some((refused.index, refused.count));
         if refused.req == 0 {
+            // Without a request, this error ends the connection although its frame does not say so.
+            if refused.number == LOG_POISONED {
+                self.close_reason = Some(refusal.clone());
+            }
             if refused.closes == Closes::Nothing {
                 return self.tell(Event::Refused(refusal));
             }

@@ -430,7 +430,13 @@ impl<'a> Run<'a> {
             PublishError::Refused(refusal) => {
                 anyhow!(Refused::in_session(refusal, &self.session))
             }
-            PublishError::Unknown | PublishError::Closed => return self.session.lost(),
+            // The client rejected this message before it was sent.
+            PublishError::Closed if number == self.counts.sent => return self.session.lost(),
+            PublishError::Unknown | PublishError::Closed => {
+                let cause = sentence(&self.session.lost());
+                let what = if self.publish.lines { "Unconfirmed messages" } else { "The message" };
+                return anyhow!("{cause}\n{what} may or may not have been published.");
+            }
             error => anyhow!(error),
         };
         if self.publish.lines { error.context(format!("line {}", number + 1)) } else { error }
