@@ -201,7 +201,7 @@ impl Field {
     }
 }
 
-/// Masks the credentials and the query of a URL, which need not be valid.
+/// Masks the credentials and the parameters of a URL, which need not be valid.
 pub(super) fn without_secrets(url: &str) -> String {
     let is_scheme = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphabetic());
     let scheme_end = url.find("://").filter(|end| is_scheme(&url[..*end]));
@@ -212,14 +212,30 @@ pub(super) fn without_secrets(url: &str) -> String {
     let (scheme, rest) = url.split_at(scheme_end.map_or(0, |end| end + 3));
     // An unescaped password can contain any character, and a user name alone can be a token.
     let (credentials, rest) = match rest.rsplit_once('@') {
-        Some((before, _)) if before.contains(['?', '#']) => return format!("{scheme}{HIDDEN}"),
+        Some((before, _)) if parameters_at(before).is_some() => return format!("{scheme}{HIDDEN}"),
         Some((_, rest)) => (format!("{HIDDEN}@"), rest),
         None => (String::new(), rest),
     };
-    match rest.find(['?', '#']) {
-        Some(at) => format!("{scheme}{credentials}{}{HIDDEN}", &rest[..=at]),
-        None => format!("{scheme}{credentials}{rest}"),
+    let (place, parameters) = match parameters_at(rest) {
+        Some(at) => (&rest[..at], format!("{}{HIDDEN}", &rest[at..=at])),
+        None => (rest, String::new()),
+    };
+    // Without its `@`, a password is in the place of the port.
+    let mut hosts = place.split('/').next().unwrap_or_default().split(',');
+    let has_invalid_port = |host: &str| {
+        let port = host.rsplit(']').next().and_then(|end| end.split_once(':'));
+        port.is_some_and(|(_, port)| port.parse::<u16>().is_err())
+    };
+    if scheme_end.is_some() && hosts.any(has_invalid_port) {
+        return format!("{scheme}{HIDDEN}");
     }
+    format!("{scheme}{credentials}{place}{parameters}")
+}
+
+/// Finds the start of the parameters, even if their question mark is missing or percent-encoded.
+fn parameters_at(text: &str) -> Option<usize> {
+    let text = text.to_ascii_lowercase();
+    ["?", "#", "&", ";", "=", "%3f", "%3d"].iter().filter_map(|mark| text.find(mark)).min()
 }
 
 /// Returns a host in the form that precedes `:PORT`, so with brackets around an IPv6 address.
@@ -287,6 +303,28 @@ mod tests {
         }
         let half = Share::Percent(50).bytes();
         assert!(half > 1 << 20 && half < courant::memory::available_bytes());
+    }
+
+    #[test]
+    fn a_mistyped_url_shows_no_secret() {
+        for url in [
+            "postgres://u@h/d&password=SECRET",
+            "postgres://h/d&password=a@SECRET",
+            "postgres://h/d password=SECRET",
+            "postgres://h/d%3Fpassword%3DSECRET",
+            "postgres://u:SECRET/d",
+            "mysql://h:1;password=SECRET",
+            "http://h/&authToken=SECRET",
+            "http://h/authToken=SECRET",
+            "jdbc:mysql://h/d?password=SECRET",
+            "u:SECRET@tcp(h:1)/d",
+        ] {
+            assert!(!without_secrets(url).contains("SECRET"), "{url}");
+        }
+        for url in ["sqlite:/my data/a.db", "postgres://[::1]:1,b/d", "/base"] {
+            assert_eq!(without_secrets(url), url);
+        }
+        assert_eq!(without_secrets("mysql://u:p@h:1/d?a=b"), "mysql://(hidden)@h:1/d?(hidden)");
     }
 
     #[test]

@@ -295,6 +295,11 @@ impl<'a> Load<'a> {
         if let Some((key, reason)) = self.config.settings.conflict() {
             self.faults.push(Fault::Conflict { key, reason });
         }
+        if names_database(&self.config.settings.data) {
+            let reason = "must be a directory, but looks like a database URL. For a database, set \
+                          storage.url. If this is a path, start it with ./";
+            self.faults.push(Fault::Conflict { key: "data", reason });
+        }
         let Settings { access, admin_hash_file, .. } = &mut self.config.settings;
         match admin::complete(access, self.environment, admin_hash_file.as_deref()) {
             Ok(roles) => self.config.built_in_roles = roles,
@@ -307,6 +312,12 @@ impl<'a> Load<'a> {
         }
         if self.faults.is_empty() { Ok(self.config) } else { Err(Faults(self.faults)) }
     }
+}
+
+/// Returns whether a path does not exist and is a database URL or a connection string. It may then
+/// contain a password, so it must not be printed or created.
+pub(crate) fn names_database(path: &Path) -> bool {
+    courant_sql::Url::is_connection_string(&path.to_string_lossy()) && !path.exists()
 }
 
 #[cfg(test)]

@@ -35,7 +35,10 @@ impl Keys {
 pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
     let (mut keys, mut page) = (Keys(Vec::new()), Page::new(path, "blockqueue"));
     keys.add("", file::read(path)?.table);
-    let driver = keys.take("http.driver").unwrap_or_default().to_ascii_lowercase();
+    // Older versions have only SQLite, and no key that selects it.
+    let has_sqlite = keys.0.iter().any(|(key, _)| key.eq_ignore_ascii_case("sqlite.db_name"));
+    let driver = keys.take("http.driver").or_else(|| has_sqlite.then(|| "sqlite".to_owned()));
+    let driver = driver.unwrap_or_default().to_ascii_lowercase();
     database(&driver, &mut keys, &mut page)?;
     for (key, value) in keys.0 {
         let lower = key.to_ascii_lowercase();
@@ -139,6 +142,12 @@ mod tests {
         for part in ["etcd.sync: there is no separate buffer", "metric.enable: the HTTP listener"] {
             assert!(text.contains(part), "{text}");
         }
+    }
+
+    #[test]
+    fn an_older_file_without_a_driver_uses_sqlite() {
+        let (text, settings) = imported("config.yaml", "sqlite: {db_name: jobs}\n", import);
+        assert_eq!(settings.storage_url, "sqlite:jobs-courant.db", "{text}");
     }
 
     #[test]

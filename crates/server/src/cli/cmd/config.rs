@@ -22,6 +22,8 @@ Examples:
   courant config show --config courant.toml
   courant config check courant.toml
   courant config import mosquitto /etc/mosquitto/mosquitto.conf > courant.toml
+  courant config import blockqueue config.yaml > courant.toml
+  courant config import pub-sub .env > courant.toml
 
 Exit codes:
   0  The configuration is valid

@@ -75,6 +75,7 @@ impl Serve {
         for (unknown, meant) in sources.environment.likely_typos() {
             tracing::warn!("ignored unknown variable {unknown}; did you mean {meant}?");
         }
+        warn_of_unused_store(&settings);
         if settings.storage_standby {
             // A standby can wait for longer than systemd allows a service to start.
             let _ = sd_notify::notify(&[NotifyState::Ready]);
@@ -114,7 +115,11 @@ impl Serve {
                 () = signals.wait() => {}
             }
         }
-        assembly.stop(stopping.elapsed()).await.context("the shutdown was not clean")?;
+        let stopped = assembly.stop(stopping.elapsed()).await;
+        // A failed database cannot be closed cleanly, and that error would hide the cause.
+        if failure.is_none() || settings.storage_url().is_none() {
+            stopped.context("the shutdown was not clean")?;
+        }
         if let Some(cause) = failure {
             anyhow::bail!(cause);
         }
@@ -141,6 +146,18 @@ async fn owner_gone(is_owned: bool) {
         return std::future::pending().await;
     }
     let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await;
+}
+
+/// Warns if the data directory contains a store although the broker uses a database.
+fn warn_of_unused_store(settings: &Settings) {
+    if settings.storage_url().is_some() && settings.data.join("manifest").exists() {
+        tracing::warn!(
+            data = %settings.data.display(),
+            "ignored the store in the data directory because storage.url is set. To move its \
+             messages, stop the broker and run `courant copy DIR URL` with an empty database. If \
+             you have already done that, rename or remove the directory"
+        );
+    }
 }
 
 /// Logs the result of recovery.
