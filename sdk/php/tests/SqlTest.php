@@ -70,6 +70,18 @@ final class SqlTest extends TestCase
         self::assertTrue($inbox->recordId('other', $received->id));
     }
 
+    public function testTextForMysqlDoesNotDependOnTheCharsetOfTheConnection(): void
+    {
+        $statement = $this->createMock(\PDOStatement::class);
+        $statement->method('execute')->willReturn(true);
+        $statement->expects(self::exactly(2))->method('bindValue')->with(self::anything(), 'c3a9');
+        $pdo = $this->createMock(\PDO::class);
+        $pdo->method('getAttribute')->willReturn('mysql');
+        $values = self::stringEndsWith('(CONVERT(UNHEX(?) USING utf8mb4), UNHEX(?))');
+        $pdo->method('prepare')->with($values)->willReturn($statement);
+        (new Inbox($pdo))->recordId('é', 'é');
+    }
+
     public function testMistakesAreRejectedBeforeTheInsert(): void
     {
         $pdo = new \PDO('sqlite::memory:');

@@ -31,7 +31,7 @@ use crate::shard::Shard;
 
 pub use crate::message::envelope::short_key;
 pub use client_ids::{ClientIdGuard, ClientIds, Reconnect};
-pub use courant_engine::internal::is_internal;
+pub use courant_engine::internal::{RECEIPTS, is_internal};
 pub use deliveries::{DeliveryLog, MessageCopy, Progress, SentDelivery, StoredDelivery};
 pub use extension::MqttExtension;
 pub use groups::{Groups, group_queue, group_settings};

@@ -57,7 +57,9 @@ impl Receipts {
     /// Atomically publishes a batch through `session` and stores a receipt. Both are on disk once
     /// [`Session::published`] returns. After an error, neither was stored.
     ///
-    /// The session's permissions and quotas apply to the messages, but not to the receipt.
+    /// The session's permissions and quotas apply to the messages, but not to the receipt. A
+    /// message for an exchange fails with [`Refusal::NoSuchBinding`] if it would reach neither a
+    /// queue nor a live subscriber.
     pub async fn publish(
         &mut self,
         session: &mut Session,

@@ -12,8 +12,8 @@ use crate::shard::state::State;
 use crate::stats::Stats;
 use courant_engine::Properties;
 use courant_engine::{
-    Conditions, Handle, Name, NamespaceId, NoRoom, Operation, QueueId, Record, Refusal, Route,
-    Selector, SessionId, Verdict,
+    Conditions, Handle, Name, NamespaceId, NoRoom, Operation, Publish, QueueId, Record, Refusal,
+    Route, Selector, SessionId, Verdict,
 };
 use courant_storage::OpenBatch;
 use std::sync::Arc;
@@ -31,7 +31,8 @@ pub(crate) enum With {
     SettlesIn(QueueId, Vec<(Handle, Verdict)>),
     /// The run of a schedule.
     Run(Run),
-    /// A record for an internal queue: the route to that queue, and the record's stored form.
+    /// A receipt: the route to its internal queue, and its stored form. The original of a message
+    /// is deleted afterwards, so a message for an exchange must not be unroutable.
     Record(Arc<(Route, Vec<u8>)>),
 }
 
@@ -229,8 +230,15 @@ impl Session {
             if route.is_undeclared && route.reach() == 0 && known.live.is_empty() {
                 return Err(undone(Refusal::NoSuchTopic));
             }
-            let mut envelope = Vec::new();
             let names = (known.text.exchange(), known.text.key());
+            if route.reach() == 0
+                && matches!(buffers.with, Some(With::Record(_)))
+                && matches!(known.publish(), Publish::Exchange(..))
+                && self.shard.router.targets(route, names).is_empty()
+            {
+                return Err(undone(Refusal::NoSuchBinding));
+            }
+            let mut envelope = Vec::new();
             envelope::encode(&mut envelope, names, known.text.publisher(), message.properties);
             let size = size_of_message(envelope.len(), message.payload.len()).map_err(undone)?;
             conditions_of(now_ms, message.properties).map_err(undone)?;

@@ -3,8 +3,8 @@
 
 use crate::client::{Client, Event, PATIENCE, until};
 use courant::{
-    Alarm, Broker, ConfirmLevel, Destination, Limits, Options, Principal, Refusal, Subscribed,
-    Topology,
+    Alarm, Broker, ConfirmLevel, Destination, Limits, Options, Outgoing, Principal, Properties,
+    Refusal, Subscribed, Topology, TransactionError,
 };
 use courant_storage::sim::SimDisk;
 use std::sync::Arc;
@@ -168,6 +168,31 @@ async fn a_namespace_that_used_up_its_memory_does_not_touch_another() {
         client.ack(&got);
     }
     assert_eq!(tries(&mut client, "t", 64 * KIB, true).await, Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_above_the_memory_quota_is_rejected_as_a_whole() {
+    let limits = Limits { memory_per_namespace_max_bytes: MIB, ..Limits::default() };
+    let broker = Broker::in_memory(Options { limits, ..Options::default() }).unwrap();
+    let mut client = Client::new(&broker);
+    client.declare("d").await;
+    client.declare_transient("t").await;
+    let mut taken = 0;
+    while tries(&mut client, "t", 64 * KIB, true).await.is_ok() {
+        taken += 1;
+        assert!(taken < 100, "the quota is never reached");
+    }
+    let batch = ["d", "t"].map(|queue| Outgoing {
+        to: client.session.destination(Destination::Queue(queue)),
+        properties: &Properties::NONE,
+        payload: b"x",
+        level: ConfirmLevel::Committed,
+        is_durable: true,
+    });
+    let rejected = TransactionError { place: 1, refusal: Refusal::NamespaceQuota };
+    assert_eq!(client.session.commit(&batch, &[]).await, Err(rejected));
+    assert_eq!(client.session.commit(&batch[..1], &[]).await, Ok(()));
+    assert_eq!(["d", "t"].map(|queue| client.session.inspect(queue).unwrap().ready), [1, taken]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -154,3 +154,32 @@ fn the_way_of_a_message_names_the_bindings_that_lead_it_on() {
     let refused = trace(somebody(vec![grant("mail", Operation::Inspect)]), &vip);
     assert_eq!(refused, Err(Refusal::NotAllowed));
 }
+
+#[test]
+fn paging_through_queues_skips_every_internal_prefix() {
+    let mut bench = Bench::new();
+    let visible = ["!first", "#second", "a", "b", "c"];
+    for name in visible {
+        bench.queue(name, QueueOptions::default());
+    }
+    // Each prefix has more queues than one page looks at.
+    for prefix in ["$delayed/", "$mqtt/session/", "$outbox/"] {
+        for number in 0..1100 {
+            let name = format!("{prefix}{number}");
+            let record = bench.engine.declare_internal(&name).unwrap();
+            bench.engine.apply(&record, &mut Effects::default());
+        }
+    }
+    for count in [1, 2, 3, 5, 1000, usize::MAX] {
+        let (mut names, mut after) = (Vec::new(), None::<String>);
+        for page in 0.. {
+            assert!(page <= visible.len(), "too many pages of {count}");
+            let part = bench.engine.list_queues(bench.session, after.as_deref(), count).unwrap();
+            assert!(part.items.len() <= count);
+            names.extend(part.items.iter().map(|(name, _)| name.to_string()));
+            let Some(more) = part.more else { break };
+            after = Some(more.to_string());
+        }
+        assert_eq!(names, visible, "pages of {count}");
+    }
+}

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::ops::Deref;
 
 use courant::inspect::{Damage, Fault, Gap, Outcome, QueueDetails, QueueSeen, RecordSeen, Report};
+use courant::persistent::RECEIPTS;
 use courant::{MessageId, QueuePolicies};
 use serde_json::{Value, json};
 
@@ -33,9 +34,19 @@ impl Contents {
         self.report.queues.iter().zip(&self.details)
     }
 
+    /// Returns the queues that totals include, which omits the receipts of outbox relays.
+    fn counted(&self) -> impl Iterator<Item = (&QueueSeen, &QueueDetails)> {
+        self.each_queue().filter(|(queue, _)| !queue.name.starts_with(RECEIPTS))
+    }
+
+    /// Returns the number of queues.
+    pub(crate) fn queue_count(&self) -> u64 {
+        self.counted().count() as u64
+    }
+
     /// Returns the number of messages in all queues.
     pub(crate) fn queued(&self) -> u64 {
-        self.each_queue().map(|(queue, details)| messages(queue, details)).sum()
+        self.counted().map(|(queue, details)| messages(queue, details)).sum()
     }
 }
 

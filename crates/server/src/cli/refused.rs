@@ -29,6 +29,17 @@ const AFTER_NAME: &[&str] = &[
     " already exists;",
 ];
 
+/// The broker's references to the options of a push subscription, and their command-line forms.
+const PUSH_FLAGS: &[(&str, &str)] = &[
+    ("with the option from", "with --from"),
+    ("specify a URL", "specify --url"),
+    (": from does not apply", ": --from does not apply"),
+    (": concurrency does not apply", ": --concurrency does not apply"),
+    (": rate does not apply", ": --rate does not apply"),
+    (": headers does not apply", ": --header does not apply"),
+    ("headers again, or remove them", "headers again with --header, or pass --no-headers"),
+];
+
 /// An error that the broker returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refused {
@@ -113,7 +124,14 @@ impl Refused {
 
     fn describe_missing(&self, missing: &Destination) -> String {
         let (kind, flags, command) = (missing.kind.name(), &self.flags, self.command.as_str());
-        let wrong = format!("{kind} \"{}\" does not exist", missing.name);
+        let mut wrong = format!("{kind} \"{}\" does not exist", missing.name);
+        if command == "explain" && missing.kind == DestinationKind::Queue {
+            if missing.name == "udp" {
+                wrong.push_str(", and no UDP listener is configured in this namespace");
+            } else if missing.name.starts_with("outbox/") {
+                wrong.push_str(", and no such outbox is configured in this namespace");
+            }
+        }
         let has_flag = matches!(command, "pub" | "sub") && kind != "exchange";
         let flag = if has_flag { ", or add --declare" } else { "" };
         let declare =
@@ -140,6 +158,21 @@ impl Refused {
         Some(format!("cannot run \"courant {command}\" on {rest}"))
     }
 
+    /// Rewords an error of `courant push`, where options are flags.
+    fn describe_push(&self) -> String {
+        let sentence = &self.refusal.sentence;
+        let unknown = sentence.strip_prefix("push subscription ");
+        if let Some((name, _)) = unknown.and_then(|it| it.rsplit_once(" does not exist;")) {
+            return format!(
+                "push subscription \"{name}\" does not exist. To list the subscriptions, run: \
+                 courant push ls{}",
+                self.flags
+            );
+        }
+        let replace = |text: String, (option, flag): &(&str, &str)| text.replace(option, flag);
+        PUSH_FLAGS.iter().fold(sentence.clone(), replace)
+    }
+
     fn sentence(&self) -> String {
         if let Some(missing) = self.missing() {
             return self.describe_missing(&missing);
@@ -147,6 +180,7 @@ impl Refused {
         let sentence = &self.refusal.sentence;
         match self.refusal.name.as_str() {
             "not-allowed" => self.describe_denial().unwrap_or_else(|| sentence.clone()),
+            "no-such-push" | "bad-push" if self.command == "push" => self.describe_push(),
             "no-such-subscriber" => match sentence.split_once("; declare it first: ") {
                 Some((wrong, _)) if self.command == "delete" => wrong.to_owned(),
                 Some((wrong, _)) => format!(
@@ -203,6 +237,17 @@ mod tests {
         assert_eq!(of("get"), declare);
         assert_eq!(of("pub"), format!("{declare}, or add --declare"));
         assert!(of("delete").ends_with("run: courant ls queues"));
+    }
+
+    #[test]
+    fn explain_also_names_the_missing_outbox_or_listener() {
+        let of = |command, name| {
+            let sentence = format!("queue {name} does not exist; declare it first: DECLARE queue:");
+            shown(command, "no-such-queue", &(sentence + name))
+        };
+        assert!(of("explain", "udp").contains("no UDP listener is configured in this namespace"));
+        assert!(of("explain", "outbox/a").contains("no such outbox is configured"));
+        assert!(!(of("explain", "udp2") + &of("purge", "udp")).contains("configured"));
     }
 
     #[test]

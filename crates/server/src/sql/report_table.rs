@@ -129,7 +129,7 @@ impl ReportTable {
         let mut sql = format!("CREATE TABLE IF NOT EXISTS {} (\n", self.name);
         for (name, kind) in self.columns {
             let (kind, constraint) = match kind {
-                Name => (types.name, " NOT NULL"),
+                Name => (types.exact_name, " NOT NULL"),
                 Text => (types.long_text, ""),
                 Json => (types.json, ""),
                 Bytes => (types.bytes, ""),

@@ -11,6 +11,10 @@ pub(super) const RELAYS: &str = "courant_relays";
 pub(super) struct Types {
     /// Text of up to 255 characters that can be part of a primary key.
     pub(super) name: &'static str,
+    /// Like `name`, for values whose trailing spaces matter.
+    pub(super) exact_name: &'static str,
+    /// Up to 255 bytes that are compared exactly, even if a migration tool drops SQL comments.
+    key: &'static str,
     /// Text of up to 64 KiB.
     pub(super) text: &'static str,
     pub(super) long_text: &'static str,
@@ -31,6 +35,8 @@ impl Types {
         match dialect {
             Dialect::Sqlite | Dialect::Turso => Self {
                 name: "TEXT",
+                exact_name: "TEXT",
+                key: "TEXT",
                 text: "TEXT",
                 long_text: "TEXT",
                 json: "TEXT",
@@ -43,6 +49,8 @@ impl Types {
             },
             Dialect::Postgres => Self {
                 name: "text",
+                exact_name: "text",
+                key: "text",
                 text: "text",
                 long_text: "text",
                 json: "json",
@@ -55,6 +63,11 @@ impl Types {
             },
             Dialect::MySql => Self {
                 name: "VARCHAR(255)",
+                // MySQL and MariaDB name their NO PAD collations differently, and each executes
+                // only its own comment. Clients would show a binary type as bytes.
+                exact_name: "VARCHAR(255) /*!80017 COLLATE utf8mb4_0900_bin */ \
+                             /*M! COLLATE utf8mb4_nopad_bin */",
+                key: "VARBINARY(255)",
                 text: "TEXT",
                 long_text: "LONGTEXT",
                 json: "LONGTEXT",
@@ -120,11 +133,11 @@ pub(super) fn relays(dialect: Dialect, table: &str) -> String {
 
 /// Returns the inbox table.
 pub(crate) fn inbox(dialect: Dialect) -> String {
-    let Types { name, time, options, now, .. } = Types::of(dialect);
+    let Types { key, time, options, now, .. } = Types::of(dialect);
     format!(
         "CREATE TABLE IF NOT EXISTS courant_inbox (
-  queue {name} NOT NULL,
-  message_id {name} NOT NULL,
+  queue {key} NOT NULL,
+  message_id {key} NOT NULL,
   received_at {time} NOT NULL DEFAULT {now},
   PRIMARY KEY (queue, message_id)
 ){options};

@@ -44,6 +44,7 @@ fn check(kind: Kind) {
     }
     every_column_is_read(&broker, &mut app, kind);
     a_dump_can_be_repeated(&broker, &mut app, &url);
+    trailing_spaces_matter(&broker, &mut app, &url);
     broker.done("declare topic news");
     broker.done("bind topic:news queue:one");
     broker.restart();
@@ -137,6 +138,22 @@ fn a_dump_can_be_repeated(broker: &Broker, app: &mut App, url: &str) {
     );
     assert_eq!(rows.unwrap(), ["many|119|NULL|119|0", "orders|1|größe 📦|0|1"]);
     broker.client().line("DELETE queue:many").unwrap();
+}
+
+/// Needs the queue `one` to be full, with a row that waits for it.
+fn trailing_spaces_matter(broker: &Broker, app: &mut App, url: &str) {
+    broker.done("declare queue:one%20");
+    app.insert("queue:one ", &["passes"]).unwrap();
+    await_pending(app, 1);
+    for queue in ["one", "one%20"] {
+        broker.done(&["dump", queue, "--to", url]);
+    }
+    let rows = app.rows("SELECT payload FROM courant_messages WHERE queue = 'one'");
+    assert_eq!(rows.unwrap(), ["fits"]);
+    broker.client().line("DELETE queue:one%20").unwrap();
+    app.run(&broker.done(&["sql", "schema", url, "--inbox"])).unwrap();
+    let keys = "('q', '1'), ('q ', '1'), ('q', '1 '), ('Q', '1')";
+    app.run(&format!("INSERT INTO courant_inbox (queue, message_id) VALUES {keys}")).unwrap();
 }
 
 fn a_wrong_password_is_reported_but_not_shown(broker: &mut Broker) {

@@ -123,7 +123,7 @@ fn a_bad_row_gets_an_error_and_later_rows_proceed() {
     let site = shop.site();
     site.declare("DECLARE queue:small max_message_bytes:2");
     let cases = [
-        ("destination = 'queue:later'", "queue later does not exist"),
+        ("destination = 'queue:later'", "first: courant declare queue:later"),
         ("destination = 'topic:none'", "topic none does not exist"),
         ("destination = 'exchange:none'", "exchange none does not exist"),
         ("destination = 'orders'", "\"orders\" is not a valid destination"),
@@ -131,7 +131,7 @@ fn a_bad_row_gets_an_error_and_later_rows_proceed() {
         ("destination = 'queue:'", "must not be empty"),
         ("destination = CAST(x'71ff' AS TEXT)", "destination is not valid UTF-8"),
         ("destination = 'queue:$mqtt/session/a'", "internal to the broker"),
-        ("destination = 'queue:small'", "too large for queue small"),
+        ("destination = 'queue:small'", "queue small (its payload has 4 bytes); send"),
         ("routing_key = 'k'", "routing_key applies only to an exchange"),
         ("headers = '{\"a\":'", "headers must be a JSON object"),
         ("headers = '[1]'", "headers must be a JSON object"),
@@ -143,6 +143,7 @@ fn a_bad_row_gets_an_error_and_later_rows_proceed() {
         ("ttl_ms = -1", "ttl_ms must be an integer"),
         ("ttl_ms = 1.5", "ttl_ms must be an integer"),
         ("deliver_at = '12/31/2030'", "deliver_at \"12/31/2030\" is not a valid time"),
+        ("deliver_at = '9999-12-31 23:59:59'", "at most 100 years from now"),
         ("deliver_at = 1893553440", "is not a valid time"),
         ("deliver_at = '2100-01-01', ttl_ms = 1", "would expire before its delivery time"),
         ("ordering_key = hex(zeroblob(128))", "ordering_key has 256 bytes"),
@@ -170,6 +171,33 @@ fn a_bad_row_gets_an_error_and_later_rows_proceed() {
     shop.run("UPDATE courant_outbox SET error = NULL WHERE destination = 'queue:later'");
     shop.await_pending(0);
     assert_eq!(drain(&site, "later"), ["good"]);
+}
+
+#[test]
+fn a_row_that_an_exchange_cannot_route_is_kept() {
+    let mut shop = Shop::new();
+    let site = shop.site();
+    site.declare(
+        "DECLARE exchange:x kind:direct\nDECLARE exchange:h kind:headers\nDECLARE topic:t
+         BIND exchange:h queue:orders match:all h:a=1",
+    );
+    let mut live = site.text(ADMIN);
+    live.line("SUB exchange:x mode:live key:live").unwrap();
+    shop.run(
+        r#"INSERT INTO courant_outbox (destination, routing_key, headers, payload) VALUES
+        ('exchange:x', 'eu', '', 'kept'), ('exchange:x', 'live', '', 'live'),
+        ('topic:t', '', '', ''),
+        ('exchange:h', '', '{"a":"2"}', 'other'), ('exchange:h', '', '{"a":"1"}', 'matches')"#,
+    );
+    shop.await_pending(0);
+    let errors = shop.errors();
+    assert_eq!(errors.len(), 2, "{errors:?}");
+    assert!(errors[0].starts_with("no binding of exchange x matches the routing key \"eu\""));
+    assert_eq!(live.message().unwrap().body, b"live");
+    site.declare("BIND exchange:x queue:orders key:eu");
+    shop.run("UPDATE courant_outbox SET error = NULL WHERE id = 1");
+    shop.await_pending(0);
+    assert_eq!(drain(&site, "orders"), ["matches", "kept"]);
 }
 
 #[test]
@@ -300,9 +328,11 @@ fn rows_wait_for_a_missing_namespace() {
     let site = Site::start(&format!("{}namespace = 'eu'\n", shop.outbox("shop", ADMIN)));
     site.await_log(&["is not relaying", "namespace eu does not exist"]);
     assert_eq!((shop.app.pending(), site.count("courant_outbox_up")), (Some(1), 0));
-    shop.run("UPDATE courant_outbox SET error = 'held'");
     site.declare("DECLARE namespace:eu");
-    cli(&site, "declare queue orders --namespace eu").success().unwrap();
+    shop.await_pending(0);
+    let fix = "declare queue:orders --namespace=eu";
+    assert!(shop.errors()[0].ends_with(fix), "{:?}", shop.errors());
+    cli(&site, fix).success().unwrap();
     shop.run("UPDATE courant_outbox SET error = NULL");
     shop.await_pending(0);
     assert_eq!(cli(&site, "peek orders --namespace eu").success().unwrap(), "waits\n");
@@ -333,7 +363,7 @@ fn a_broker_with_another_store_gets_the_table_only_by_a_handover() {
     let mut first = shop.site();
     await_explanation(&first, "outbox/shop", "is relaying");
     let mut second = shop.site();
-    await_explanation(&second, "outbox/shop", "of a broker with another store");
+    await_explanation(&second, "outbox/shop", "of a broker with other data");
     first.terminate(WITHIN);
     shop.order(&["for the first"]);
     let errors = second.count("courant_outbox_errors_total");
@@ -390,9 +420,9 @@ fn a_copy_of_the_store_displaces_the_original_until_it_stops() {
     std::fs::remove_dir_all(copy.data()).unwrap();
     let (from, to) = (original.data(), copy.data());
     let backup = format!("courant backup b.tar --data {}", from.display());
-    copy.shell(&format!("{backup} && courant restore b.tar --data {}", to.display()))
-        .success()
-        .unwrap();
+    let restore = format!("{backup} && courant restore b.tar --data {}", to.display());
+    let restored = copy.shell(&restore).success().unwrap();
+    assert!(restored.contains(": 1 queue, 0 messages"), "{restored}");
     copy.start_again();
     await_explanation(&original, "outbox/shop", "a copy of this broker's data has taken over");
     copy.terminate(WITHIN);

@@ -46,22 +46,38 @@ final class Table
     {
         $row = array_filter($row, static fn (mixed $value): bool => ($value ?? '') !== '');
         $names = array_keys($row);
-        $time = $this->driver === 'pgsql' ? 'CAST(CAST(? AS text) AS timestamptz)' : '?';
-        $mark = static fn (string $name): string => $name === 'deliver_at' ? $time : '?';
-        $marks = array_map($mark, $names);
+        $parameters = array_map($this->parameter(...), $names, $row);
+        $marks = array_column($parameters, 0);
         $columns = '(' . implode(', ', $names) . ') VALUES (' . implode(', ', $marks) . ')';
         $statement = $this->pdo->prepare("$verb INTO $this->name $columns$suffix")
             ?: throw $this->failure($this->pdo->errorInfo());
-        foreach ($names as $index => $name) {
-            $statement->bindValue($index + 1, $row[$name], match (true) {
-                $name === 'payload_bytes' => \PDO::PARAM_LOB,
-                is_int($row[$name]) => \PDO::PARAM_INT,
-                default => \PDO::PARAM_STR,
-            });
+        foreach ($parameters as $index => [, $value, $type]) {
+            $statement->bindValue($index + 1, $value, $type);
         }
         return $statement->execute()
             ? $statement->rowCount()
             : throw $this->failure($statement->errorInfo());
+    }
+
+    /** @return array{string, string|int|null, int} The placeholder, its value and its PDO type. */
+    private function parameter(string $column, string|int|null $value): array
+    {
+        if ($column === 'payload_bytes') {
+            return ['?', $value, \PDO::PARAM_LOB];
+        }
+        if (!is_string($value)) {
+            return ['?', $value, \PDO::PARAM_INT];
+        }
+        if ($column === 'deliver_at') {
+            $mark = $this->driver === 'pgsql' ? 'CAST(CAST(? AS text) AS timestamptz)' : '?';
+            return [$mark, $value, \PDO::PARAM_STR];
+        }
+        if ($this->driver !== 'mysql') {
+            return ['?', $value, \PDO::PARAM_STR];
+        }
+        // MySQL would read text in the connection's character set, which is often not UTF-8.
+        $mark = $column === 'message_id' ? 'UNHEX(?)' : 'CONVERT(UNHEX(?) USING utf8mb4)';
+        return [$mark, bin2hex($value), \PDO::PARAM_STR];
     }
 
     /** @param array{0: ?string, 1?: mixed, 2?: ?string} $info */

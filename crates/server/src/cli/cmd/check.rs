@@ -184,7 +184,7 @@ fn write_summary(text: &mut String, report: &Contents) -> std::fmt::Result {
         None => writeln!(text, "snapshot  none")?,
     }
     if report.unknown.is_none() {
-        let queues = plural(report.queues.len() as u64, "queue", "queues");
+        let queues = plural(report.queue_count(), "queue", "queues");
         writeln!(text, "queues    {queues}, {}", plural(report.queued(), "message", "messages"))?;
     }
     if let Some(torn) = &report.log.torn {

@@ -108,10 +108,10 @@ impl Restore {
         let (created, config) = (moment_text(restored.created_ms), &restored.config);
         if self.json {
             let json = json!({"data": self.data, "created": created, "config": config,
-                "queues": report.queues.len(), "messages": queued, "whole": report.is_whole()});
+                "queues": report.queue_count(), "messages": queued, "whole": report.is_whole()});
             return format!("{json}\n");
         }
-        let queues = plural(report.queues.len() as u64, "queue", "queues");
+        let queues = plural(report.queue_count(), "queue", "queues");
         let messages = plural(queued, "message", "messages");
         let (data, argument) = (self.data.display(), shell::path(&self.data));
         let with = match config {

@@ -5,6 +5,7 @@ use courant::{ConfirmLevel, Outgoing, Properties, Refusal, Session, TransactionE
 
 use super::blocked::Full;
 use super::message::Message;
+use super::reason;
 use super::table::{Key, Row};
 use crate::visible;
 
@@ -35,6 +36,8 @@ enum Scope {
     Row,
     /// All rows with the same destination and routing key are rejected.
     Route,
+    /// Like `Route`, for the rows that also have the same headers, by which an exchange can route.
+    RouteAndHeaders,
     /// This row and the later ones with the same destination have to wait.
     Destination,
     /// The broker accepts no messages at the moment.
@@ -56,6 +59,7 @@ fn scope(refusal: Refusal) -> Scope {
         | Refusal::NotAllowed
         | Refusal::BadName
         | Refusal::ReservedName => Scope::Route,
+        Refusal::NoSuchBinding => Scope::RouteAndHeaders,
         Refusal::QueueFull | Refusal::MemoryFull | Refusal::NamespaceQuota => Scope::Destination,
         _ => Scope::Broker,
     }
@@ -64,6 +68,7 @@ fn scope(refusal: Refusal) -> Scope {
 /// Publishes as many of the rows as possible. After an error, nothing has been published.
 pub(super) async fn publish(
     session: &mut Session,
+    namespace: &str,
     receipts: &mut Receipts,
     rows: &[Row],
 ) -> Result<Outcome, Refusal> {
@@ -95,7 +100,7 @@ pub(super) async fn publish(
             outcome.published = keys.into_iter().cloned().collect();
             break;
         };
-        set_aside(&mut pending, error, session, &mut outcome)?;
+        set_aside(&mut pending, error, session, namespace, &mut outcome)?;
     }
     Ok(outcome)
 }
@@ -105,18 +110,22 @@ fn set_aside(
     pending: &mut Vec<(&Message<'_>, Outgoing<'_>)>,
     TransactionError { place, refusal }: TransactionError,
     session: &Session,
+    namespace: &str,
     outcome: &mut Outcome,
 ) -> Result<(), Refusal> {
-    let (message, Outgoing { to, .. }) = *pending.get(place).ok_or(refusal)?;
-    let reason = match refusal {
-        Refusal::NamespaceQuota => refusal.explain("memory"),
-        _ => session.rejection(to, refusal).sentence,
-    };
+    let (message, Outgoing { to, properties, .. }) = *pending.get(place).ok_or(refusal)?;
+    let reason = reason::describe(session.rejection(to, refusal), message, namespace);
     let mut later = pending.split_off(place);
     match scope(refusal) {
         Scope::Row => outcome.reject(later.remove(0).0.key, &reason),
-        Scope::Route => {
-            for (message, _) in later.extract_if(.., |(_, outgoing)| outgoing.to == to) {
+        scope @ (Scope::Route | Scope::RouteAndHeaders) => {
+            let is_alike = |(_, other): &mut (_, Outgoing<'_>)| {
+                other.to == to
+                    && (matches!(scope, Scope::Route)
+                        || other.properties.headers == properties.headers)
+            };
+            outcome.reject(later.remove(0).0.key, &reason);
+            for (message, _) in later.extract_if(.., is_alike) {
                 outcome.reject(message.key, &reason);
             }
         }

@@ -131,7 +131,7 @@ impl Fence {
         }
         self.was_denied = true;
         bail!(
-            "the table belongs to outbox {outbox:?} of a broker with another store. To move it \
+            "the table belongs to outbox {outbox:?} of a broker with other data. To move it \
              here, stop that broker cleanly and restart this one. If that broker is gone for \
              good, run DELETE FROM {} WHERE table_name = '{}', which can publish its last batch \
              again",

@@ -166,10 +166,16 @@ fn borrowed(value: &HeaderValue) -> Value<'_> {
 
 fn delivery_time(text: &str) -> Result<u64, String> {
     parse_time(text).ok_or_else(|| {
+        let text = excerpt(text);
+        // The parser's range ends a day before that of the databases.
+        if text.starts_with("9999-12-3") || text == "infinity" {
+            return format!(
+                "deliver_at {text:?} is too late. Use a time that is at most 100 years from now"
+            );
+        }
         format!(
-            "deliver_at {:?} is not a valid time. Use YYYY-MM-DD HH:MM:SS in UTC, or add an offset \
-             such as +01:00",
-            excerpt(text)
+            "deliver_at {text:?} is not a valid time. Use YYYY-MM-DD HH:MM:SS in UTC, or add an \
+             offset such as +01:00"
         )
     })
 }

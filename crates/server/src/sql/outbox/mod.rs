@@ -11,6 +11,7 @@ mod batch;
 mod blocked;
 mod fence;
 mod message;
+mod reason;
 mod settings;
 mod status;
 mod table;
@@ -139,7 +140,9 @@ impl Relay {
         if !page.rows.is_empty() {
             self.fence.verify(&mut table.db).await?;
         }
-        let mut outcome = match batch::publish(session.session(), receipts, &page.rows).await {
+        let namespace = &self.settings.namespace;
+        let published = batch::publish(session.session(), namespace, receipts, &page.rows).await;
+        let mut outcome = match published {
             Ok(outcome) => outcome,
             Err(refusal) => return Ok(self.stall(refusal.explain(""))),
         };

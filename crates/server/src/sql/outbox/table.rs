@@ -158,7 +158,12 @@ impl Table {
             // Repeating names limits the number of different statements that are prepared.
             let count = blocked.len().next_power_of_two();
             params.extend(blocked.iter().cycle().take(count).map(|name| Value::from(*name)));
-            others = format!(" AND o.destination NOT IN ({})", vec!["?"; count].join(", "));
+            let destination = match dialect {
+                // A collation can ignore trailing spaces and case.
+                Dialect::MySql => "CAST(CONVERT(o.destination USING utf8mb4) AS BINARY)",
+                _ => "o.destination",
+            };
+            others = format!(" AND {destination} NOT IN ({})", vec!["?"; count].join(", "));
         }
         params.push(number(limit));
         let sql = format!("{} WHERE {PENDING}{others} ORDER BY o.id LIMIT ?", self.select);
