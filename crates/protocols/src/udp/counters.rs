@@ -4,10 +4,9 @@ use super::{PROTOCOL, UdpOptions};
 use crate::clock;
 use courant::{Component, Note, Reading};
 use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::net::UdpSocket;
 use tokio::time::Instant;
 
 /// The shortest time between two log lines about the same cause.

@@ -1,7 +1,7 @@
 //! Publishing over UDP, as specified in `docs/reference/protocols/udp.md`.
 //!
-//! One task reads the socket and never waits for the broker (`receive.rs`). It passes batches of
-//! valid commands to a second task, which publishes them (`publish.rs`) or, on a follower, forwards
+//! A thread reads the socket and never waits for the broker (`receive.rs`). It passes batches of
+//! valid commands to a task, which publishes them (`publish.rs`) or, on a follower, forwards
 //! them to the leader (`forward.rs`). The listener never sends a datagram.
 
 mod counters;
@@ -20,6 +20,7 @@ use receive::Batch;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -66,7 +67,6 @@ impl UdpOptions {
 #[derive(Debug)]
 pub struct UdpListener {
     shared: Arc<Shared>,
-    receiving: JoinHandle<()>,
     publishing: JoinHandle<()>,
     /// Closed when the publishing task has ended.
     running: watch::Sender<()>,
@@ -78,6 +78,8 @@ struct Shared {
     counters: Arc<Counters>,
     /// Whether the listener belongs to a cluster node.
     is_node: bool,
+    /// Ends the thread that reads the socket.
+    is_stopping: AtomicBool,
     /// A cluster node has a broker only while it is the leader.
     broker: watch::Sender<Option<Broker>>,
 }
@@ -99,16 +101,19 @@ impl UdpListener {
         options.address = socket.local_addr()?;
         let counters = Arc::new(Counters::new(&options, &socket));
         let (is_node, broker) = (cluster.is_some(), watch::Sender::new(None));
-        let shared = Arc::new(Shared { options, counters, is_node, broker });
+        let shared =
+            Arc::new(Shared { options, counters, is_node, is_stopping: false.into(), broker });
         let (batches, waiting) = mpsc::channel(BATCHES_MAX);
-        let receiving = tokio::spawn(receive::run(socket, Arc::clone(&shared), batches));
+        let reader = Arc::clone(&shared);
+        let thread = std::thread::Builder::new().name("courant-udp".to_owned());
+        thread.spawn(move || receive::run(socket, reader, &batches))?;
         let (running, is_running) = watch::channel(());
         let delivering = deliver(waiting, Arc::clone(&shared), cluster);
         let publishing = tokio::spawn(async move {
             delivering.await;
             drop(is_running);
         });
-        Ok(Self { shared, receiving, publishing, running })
+        Ok(Self { shared, publishing, running })
     }
 
     pub(crate) fn set_broker(&self, broker: Option<Broker>) {
@@ -130,7 +135,7 @@ impl UdpListener {
 
     /// Closes the socket, and publishes what has been read from it.
     pub async fn stop(&self) {
-        self.receiving.abort();
+        self.shared.is_stopping.store(true, Ordering::Relaxed);
         let _ = tokio::time::timeout(STOP_GRACE, self.running.closed()).await;
         self.publishing.abort();
         self.shared.broker.send_replace(None);
@@ -140,7 +145,7 @@ impl UdpListener {
 
 impl Drop for UdpListener {
     fn drop(&mut self) {
-        self.receiving.abort();
+        self.shared.is_stopping.store(true, Ordering::Relaxed);
         self.publishing.abort();
     }
 }

@@ -5,12 +5,13 @@ use super::counters::Cause;
 use crate::clock;
 use courant_wire::Limits;
 use courant_wire::text::append_datagram;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{Domain, Socket, Type};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::net::UdpSocket;
 use tokio::sync::mpsc::Sender;
 use tokio::time::Instant;
 
@@ -23,6 +24,11 @@ const BATCH_BYTES: usize = 64 << 10;
 const SOCKET_BUFFER_BYTES: usize = 16 << 20;
 /// The interval between checks for drops that have to be logged.
 const TICK: Duration = Duration::from_secs(1);
+/// The pause after a batch, in which the next one collects. Waking up for each datagram would cost
+/// more than publishing it.
+const BUSY_PAUSE: Duration = Duration::from_micros(200);
+/// The longest wait for a datagram, which is also how long it takes to notice a shutdown.
+const IDLE_WAIT: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// Complete PUB commands.
 #[derive(Debug, Default)]
@@ -39,11 +45,11 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, SOCKET_BUFFER_BYTES);
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    UdpSocket::from_std(socket.into())
+    Ok(socket.into())
 }
 
-/// Reads until the task is aborted.
-pub(super) async fn run(socket: UdpSocket, shared: Arc<Shared>, batches: Sender<Batch>) {
+/// Reads until `Shared::is_stopping` is set.
+pub(super) fn run(socket: UdpSocket, shared: Arc<Shared>, batches: &Sender<Batch>) {
     let mut reader = Reader {
         socket,
         buffer: vec![0; DATAGRAM_BYTES_MAX],
@@ -51,22 +57,27 @@ pub(super) async fn run(socket: UdpSocket, shared: Arc<Shared>, batches: Sender<
         shared,
         batch: Batch::default(),
     };
-    let mut ticks = tokio::time::interval(TICK);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
+    let mut ticked = clock::now();
+    while !reader.shared.is_stopping.load(Ordering::Relaxed) {
+        let is_empty = reader.read();
         // A batch that finds no free slot keeps growing, up to its size limit.
         let has_batch = reader.batch.messages > 0;
-        tokio::select! {
-            biased;
-            Ok(slot) = batches.reserve(), if has_batch => {
-                slot.send(std::mem::take(&mut reader.batch));
-            }
-            _ = ticks.tick() => reader.shared.counters.tick(),
-            _ = reader.socket.readable() => {
-                reader.read();
-                tokio::task::yield_now().await;
-            }
+        if has_batch && let Ok(slot) = batches.try_reserve() {
+            slot.send(std::mem::take(&mut reader.batch));
         }
+        if clock::since(ticked) >= TICK {
+            reader.shared.counters.tick();
+            ticked = clock::now();
+        }
+        if is_empty && has_batch {
+            std::thread::sleep(BUSY_PAUSE);
+        } else if is_empty {
+            let _ = poll(&mut [PollFd::new(&reader.socket, PollFlags::IN)], Some(&IDLE_WAIT));
+        }
+    }
+    reader.read();
+    if reader.batch.messages > 0 {
+        let _ = batches.blocking_send(reader.batch);
     }
 }
 
@@ -79,15 +90,18 @@ struct Reader {
 }
 
 impl Reader {
-    /// Adds the datagrams that have arrived to the batch.
-    fn read(&mut self) {
+    /// Adds the datagrams that have arrived to the batch. Returns true if no more are waiting.
+    fn read(&mut self) -> bool {
         let Shared { options, counters, .. } = &*self.shared;
         let (is_overloaded, mut received) = (self.batch.commands.len() >= BATCH_BYTES, 0);
         self.rate.refill(clock::now());
-        while received < BATCH_DATAGRAMS_MAX
-            && (is_overloaded || self.batch.commands.len() < BATCH_BYTES)
-            && let Ok((bytes, source)) = self.socket.try_recv_from(&mut self.buffer)
-        {
+        let is_empty = loop {
+            if received == BATCH_DATAGRAMS_MAX
+                || !is_overloaded && self.batch.commands.len() >= BATCH_BYTES
+            {
+                break false;
+            }
+            let Ok((bytes, source)) = self.socket.recv_from(&mut self.buffer) else { break true };
             received += 1;
             let source = source.ip().to_canonical();
             if !options.from.contains(source) {
@@ -105,8 +119,9 @@ impl Reader {
                     }),
                 }
             }
-        }
+        };
         counters.received(received);
+        is_empty
     }
 }
 

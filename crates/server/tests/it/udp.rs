@@ -145,7 +145,7 @@ fn unsafe_settings_are_rejected() {
 #[test]
 fn a_follower_forwards_messages_and_counts_across_a_leader_change() {
     let mut cluster = Cluster::launched(3, |node| {
-        node.set("COURANT_UDP_ADDRESS", &node.addresses.native.clone())
+        node.set("COURANT_UDP_ADDRESS", &node.addresses.native.clone());
     });
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let socket = sender(1, cluster.nodes[follower].addresses.native).unwrap();
@@ -173,7 +173,7 @@ fn a_follower_forwards_messages_and_counts_across_a_leader_change() {
 #[test]
 fn a_leader_without_a_majority_does_not_count_messages_as_published() {
     let mut cluster = Cluster::launched(3, |node| {
-        node.set("COURANT_UDP_ADDRESS", &node.addresses.native.clone())
+        node.set("COURANT_UDP_ADDRESS", &node.addresses.native.clone());
     });
     let leader = cluster.leader();
     cluster.client(leader).line("DECLARE queue:q").unwrap();
