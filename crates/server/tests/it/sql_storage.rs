@@ -164,6 +164,15 @@ fn copy_rejects_unsuitable_sources_and_targets() {
     assert_fails(&root, "courant copy sqlite:none.db new", "does not exist");
     assert_fails(&root, "courant copy a.db new", "needs the prefix sqlite:");
     assert_fails(&root, "courant copy data oracle://courant:hunter2@localhost/db", "invalid TO");
+    assert_fails(&root, "courant copy data new.db", "as in sqlite:new.db");
+    assert_fails(
+        &root,
+        "touch e.db && courant copy sqlite:e.db new",
+        "not contain a Courant store",
+    );
+    shell(&root, "mkdir a:b@c && courant copy data a:b@c && courant check a:b@c")
+        .success()
+        .unwrap();
     assert_fails(&root, "mkdir data/raft && courant copy data new", "cluster member");
     assert!(!root.path().join("new").exists() && !root.path().join("none.db").exists());
 }
@@ -177,6 +186,50 @@ fn commands_for_directories_reject_a_url_and_suggest_copy() {
         assert_fails(&root, &format!("courant {command} {UNREACHABLE}"), "courant copy");
     }
     assert_fails(&root, "courant backup b.tar --config sql.toml", "pg_dump");
+}
+
+#[test]
+fn a_connection_string_is_neither_created_nor_printed() {
+    let root = tempfile::tempdir().unwrap();
+    for text in ["jdbc:mysql://h/w?password=hunter2", "host=h password=hunter2", "u:hunter2@h/d"] {
+        for command in ["copy a", "check", "inspect", "backup", "restore b.tar --data"] {
+            assert_fails(&root, &format!("courant {command} '{text}'"), "invalid database URL");
+        }
+        assert_fails(&root, &format!("courant config show --data '{text}'"), "storage.url");
+    }
+    let names: Vec<_> = root.path().read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
+    assert_eq!(names, ["bin"]);
+}
+
+#[test]
+fn a_broker_on_a_database_warns_of_a_store_in_its_directory() {
+    let root = tempfile::tempdir().unwrap();
+    on_directory(&root.path().join("unused")).start().unwrap().stop().unwrap();
+    let server = launch(&root, "a.db").start().unwrap();
+    until("the warning is logged", || server.stderr().contains("courant copy DIR URL"));
+}
+
+#[test]
+fn a_publisher_learns_that_the_store_has_failed() {
+    let root = tempfile::tempdir().unwrap();
+    let mut server = launch(&root, "a.db").start().unwrap();
+    publish(&server, 0..1);
+    // The transaction keeps the message from being committed.
+    let url = courant_sql::Url::parse(&format!("sqlite:{}", root.path().join("a.db").display()));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let mut other = runtime.block_on(courant_sql::Connection::connect(&url.unwrap())).unwrap();
+    runtime
+        .block_on(other.script("BEGIN IMMEDIATE; UPDATE courant_owner SET owner = 1, epoch = 0"))
+        .unwrap();
+    let address = server.address().unwrap();
+    let publisher = cli::shell(address, "courant pub q late", root.path()).unwrap();
+    until("the publisher is connected", || server.stderr().contains("courant pub"));
+    until("the outage is logged", || server.stderr().contains("cannot use the database"));
+    runtime.block_on(other.script("COMMIT")).unwrap();
+    let stderr = publisher.end().unwrap().stderr;
+    assert!(stderr.contains("log has failed") && stderr.contains("may or may not"), "{stderr}");
+    assert!(server.wait_end(Duration::from_secs(30)));
+    until("the cause is logged", || server.stderr().contains("confirmed as durable are safe"));
 }
 
 #[test]

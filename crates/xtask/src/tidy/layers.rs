@@ -20,7 +20,7 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "broker",
-        "limits threads clock stats error span backup message memory log options inspect \
+        "limits threads clock stats error span message memory log backup options inspect \
          push delivery shard access jobs session schedule admin persistent broker cluster \
          testing lib",
     ),

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use crate::cli::folder_report::{plural, print, size};
 use crate::cli::progress::Progress;
+use crate::config::names_database;
 use crate::serve::descriptors;
 
 const HELP: &str = "\
@@ -28,6 +29,11 @@ Exit codes:
   0  The copy is complete and verified
   1  The copy failed
   2  Invalid usage";
+
+/// The endings of names that are meant as SQLite files and not as directories.
+const SQLITE_ENDINGS: [&str; 4] = [".db", ".db3", ".sqlite", ".sqlite3"];
+
+const AS_PATH: &str = "If this is a path, start it with ./";
 
 /// Copy a broker's data between data directories and databases
 #[derive(Args)]
@@ -63,6 +69,9 @@ impl CopyStore {
         self.check_databases()?;
         let source = location(&self.from).context("invalid FROM")?;
         let target = location(&self.to).context("invalid TO")?;
+        if let Location::Directory(path) = &target {
+            reject_sqlite_file(path)?;
+        }
         descriptors::raise_limit();
         let (started, progress) = (Instant::now(), Progress::new());
         let copy = if self.restored { copy_restored } else { copy };
@@ -94,17 +103,46 @@ impl CopyStore {
     }
 }
 
+/// Returns an argument that is meant as a database. An invalid URL can be an existing directory.
 fn as_url(text: &OsStr) -> Option<&str> {
-    text.to_str().filter(|text| Url::is_url(text))
+    let is_database = |text: &&str| Url::parse(text).is_ok() || names_database(Path::new(text));
+    text.to_str().filter(is_database)
 }
 
 fn location(text: &OsStr) -> anyhow::Result<Location> {
-    Ok(as_url(text).map_or_else(|| Ok(Location::Directory(text.into())), Location::url)?)
+    let Some(url) = as_url(text) else { return Ok(Location::Directory(text.into())) };
+    match Url::parse(url) {
+        Err(error) if !Url::is_url(url) => Err(error.with_fix(AS_PATH).into()),
+        _ => Ok(Location::url(url)?),
+    }
+}
+
+/// Fails if a target would become a directory although it is named like a SQLite file.
+fn reject_sqlite_file(path: &Path) -> anyhow::Result<()> {
+    let name = path.to_string_lossy();
+    let lower = name.to_ascii_lowercase();
+    if !path.is_dir() && SQLITE_ENDINGS.iter().any(|ending| lower.ends_with(ending)) {
+        bail!(
+            "cannot write to {name}: a SQLite file needs the prefix sqlite:, as in sqlite:{name}. \
+             For a directory, write {name}/"
+        );
+    }
+    Ok(())
 }
 
 /// Fails if a command that works only on files was given the URL of a database.
 pub(crate) fn reject_url(command: &str, path: &Path) -> anyhow::Result<()> {
-    as_url(path.as_os_str()).map_or(Ok(()), |url| Err(needs_directory(command, url)))
+    if !names_database(path) {
+        return Ok(());
+    }
+    let text = path.to_string_lossy();
+    if Url::is_url(&text) {
+        return Err(needs_directory(command, &text));
+    }
+    bail!(
+        "invalid database URL: an argument looks like a connection string, and `courant \
+         {command}` works only on data directories. {AS_PATH}"
+    )
 }
 
 /// Returns the error of a command that cannot work on a database.
@@ -112,7 +150,9 @@ pub(crate) fn needs_directory(command: &str, url: &str) -> anyhow::Error {
     let tool = match Url::parse(url).map(|url| url.dialect()) {
         Ok(Dialect::Sqlite) => "SQLite's `VACUUM INTO`",
         Ok(Dialect::Postgres) => "pg_dump",
-        Ok(Dialect::MySql) => "`mysqldump --single-transaction`",
+        Ok(Dialect::MySql) => {
+            "`mysqldump --single-transaction --hex-blob` (on MySQL, add `--set-gtid-purged=OFF`)"
+        }
         _ => "the database's own dump tool",
     };
     let advice = match command {
