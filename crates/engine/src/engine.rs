@@ -314,6 +314,9 @@ impl Engine {
 
     fn apply_other(&mut self, record: &Record<'_>, effects: &mut Effects) -> bool {
         let loose = self.loosen(record);
+        if let Record::Defined(definition) = record {
+            self.note_push_use(definition);
+        }
         let Self { durable, queues, .. } = self;
         let has_changed = durable.apply(record, |id| queues.all.contains_key(&id));
         match *record {

@@ -10,7 +10,7 @@ pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
 /// The CRC32C that `bytes` have after something with the CRC32C `seed`: what was written for one
 /// segment does not verify in another.
 #[expect(clippy::cast_possible_truncation, reason = "a CRC32C has 32 bits")]
-pub(crate) fn crc32c_seeded(seed: u32, bytes: &[u8]) -> u32 {
+pub fn crc32c_seeded(seed: u32, bytes: &[u8]) -> u32 {
     // The register holds the complement of the finished checksum.
     let state = u64::from(!seed);
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, state);

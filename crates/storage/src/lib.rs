@@ -40,6 +40,7 @@ mod tail;
 pub mod wal;
 
 pub use batch::{Batch, OpenBatch};
+pub use checksum::crc32c_seeded;
 pub use clock_file::ClockReading;
 pub use disk::{Disk, File, RealDisk, Space};
 pub use encoded::Encoded;

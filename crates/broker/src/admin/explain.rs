@@ -116,7 +116,8 @@ impl Session {
     pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
         let queue = match self.effective_queue(name) {
             Err(Refusal::NoSuchQueue) => {
-                let notes = self.explain_components(name);
+                let mut notes = self.explain_pushes(name);
+                notes.extend(self.explain_components(name));
                 return if notes.is_empty() { Err(Refusal::NoSuchQueue) } else { Ok(notes) };
             }
             found => found?,

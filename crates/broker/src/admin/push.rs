@@ -249,7 +249,18 @@ impl Session {
     }
 
     pub(super) fn push_report(&self, listed: &ListedPush) -> Option<PushReport> {
-        Some(self.shard.pushes.report(&decode(listed)?, listed.may_read_responses))
+        let mut report = self.shard.pushes.report(&decode(listed)?, listed.may_read_responses);
+        // The sender looks for the queue only while the subscription runs.
+        if let Some(queue) = &report.queue
+            && report.paused
+            && listed.is_queue_missing
+        {
+            let reason = report.problem.map(|it| format!("{it}, and ")).unwrap_or_default();
+            report.problem = Some(format!(
+                "{reason}queue {queue:?} does not exist. Declare it, or remove the subscription"
+            ));
+        }
+        Some(report)
     }
 
     fn push_definition(&self, name: &str) -> Result<PushDefinition, Refusal> {

@@ -4,7 +4,7 @@ use crate::delivery::client_info::Client;
 use crate::message::envelope;
 use crate::stats::alarm::Alarm;
 use courant_engine::{Cause, Delivery, Header, Lease, MessageId, Properties, Refusal};
-use courant_storage::Ticket;
+use courant_storage::{Ticket, crc32c_seeded};
 use std::future::Future;
 use std::pin::Pin;
 
@@ -59,6 +59,14 @@ impl<'a> Message<'a> {
     /// Returns the publisher's user name and client ID. Either may be empty.
     pub fn publisher(&self) -> (&'a str, &'a str) {
         envelope::names_of(self.publisher)
+    }
+
+    /// Returns a checksum of the route, the publisher, the properties and the payload. It is the
+    /// same for every delivery, and tells apart messages that got the same ID before and after a
+    /// disk snapshot was restored.
+    pub fn checksum(&self) -> u32 {
+        let parts = [self.exchange, self.key, self.publisher, self.properties, self.payload];
+        parts.into_iter().filter(|part| !part.is_empty()).fold(0, crc32c_seeded)
     }
 
     /// Returns true if the message has any properties.

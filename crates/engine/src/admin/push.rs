@@ -8,7 +8,7 @@ use crate::admin::topology::valid;
 use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::limits::{PUSHES_MAX, PUSHES_PER_NAMESPACE_MAX};
-use crate::name::{Name, NamespaceId};
+use crate::name::{Name, NamespaceId, QueueId};
 use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::setting::definition::Definition;
@@ -26,6 +26,8 @@ pub struct ListedPush {
     pub push: Push,
     /// Whether the session may see the endpoint's responses, which can quote messages.
     pub may_read_responses: bool,
+    /// Whether it refers to a queue that does not exist.
+    pub is_queue_missing: bool,
 }
 
 impl Engine {
@@ -121,6 +123,35 @@ impl Engine {
         })
     }
 
+    /// Restarts the `expires` period of an unused queue if a push subscription refers to it.
+    /// Returns true if one does.
+    pub(crate) fn keep_for_push(&mut self, id: QueueId, now_ms: u64) -> bool {
+        let is_wanted = self.queues.get(id).is_some_and(|queue| {
+            let mut pushes = self.pushes_in(queue.namespace, None);
+            pushes.any(|(_, push)| push.queue.as_ref() == Some(&queue.name))
+        });
+        if is_wanted {
+            self.queues.edit(id, |queue| queue.keep(now_ms));
+        }
+        is_wanted
+    }
+
+    /// Counts it as a use of its queue that a push subscription is about to be replaced or deleted.
+    /// The queue then has its full `expires` period left.
+    pub(crate) fn note_push_use(&mut self, definition: &Definition) {
+        let (Definition::Push(namespace, name, _) | Definition::PushDeleted(namespace, name)) =
+            definition
+        else {
+            return;
+        };
+        let old = self.durable.pushes.get(&(*namespace, name.clone()));
+        let id = old.and_then(|old| self.find_queue(*namespace, old.queue.as_ref()?.as_str()));
+        if let Some(id) = id {
+            let now_ms = self.volatile.now_ms;
+            self.queues.edit(id, |queue| queue.note_use(now_ms));
+        }
+    }
+
     fn pushes_in(
         &self,
         namespace: NamespaceId,
@@ -138,11 +169,13 @@ impl Engine {
     fn listed_push(&self, session: SessionId, name: &Name, push: &Push) -> Option<ListedPush> {
         let who = self.session(session).ok()?;
         let may = |operation, name: &Name| who.may(operation, name.as_str());
+        let is_missing = |queue: &Name| self.find_queue(who.namespace, queue.as_str()).is_none();
         (may(Operation::Inspect, name) || may(Operation::Configure, name)).then(|| ListedPush {
             namespace: who.namespace_name.clone(),
             name: name.clone(),
             push: push.clone(),
             may_read_responses: push.queue.as_ref().is_none_or(|it| may(Operation::Consume, it)),
+            is_queue_missing: push.queue.as_ref().is_some_and(is_missing),
         })
     }
 }

@@ -462,7 +462,7 @@ impl Engine {
                 queue.expire((now_ms, left), &mut self.queues.lists.loads, effects);
             }
             self.queues.lists.file(queue);
-            if is_disused {
+            if is_disused && !self.keep_for_push(id, now_ms) {
                 self.mark_deleted(id);
             }
         }

@@ -1,4 +1,5 @@
 //! Deletes queues that have had no subscription, claim or declaration for their `expires` period.
+//! A queue that a push subscription refers to is kept, even if that is paused.
 //!
 //! Such a queue has an entry in the shard's timers ([`crate::state::queues`]). When the timer
 //! fires, it is reset if the queue was used in the meantime, so using a queue costs only a

@@ -43,6 +43,8 @@ pub(super) struct Head {
     pub(super) retry_after: Option<Duration>,
     /// The value of `Courant-Reject`.
     pub(super) reject: Option<String>,
+    /// The target of a redirect.
+    pub(super) location: Option<String>,
 }
 
 /// The reason why no response was received.
@@ -51,9 +53,20 @@ pub(super) enum ResponseError {
     #[error("the endpoint closed the connection without a response")]
     Dropped,
     #[error("the response is not valid HTTP/1.1: {0}")]
-    Invalid(#[from] httparse::Error),
+    Invalid(httparse::Error),
+    #[error("the response has more than {HEADERS_MAX} headers")]
+    TooManyHeaders,
     #[error("the response ended within its headers, or they exceed 64 KiB")]
     Incomplete,
+}
+
+impl From<httparse::Error> for ResponseError {
+    fn from(error: httparse::Error) -> Self {
+        match error {
+            httparse::Error::TooManyHeaders => Self::TooManyHeaders,
+            _ => Self::Invalid(error),
+        }
+    }
 }
 
 pub(super) struct Connection {
@@ -242,6 +255,10 @@ impl Head {
         (200..300).contains(&self.status)
     }
 
+    pub(super) fn is_redirect(&self) -> bool {
+        (300..400).contains(&self.status)
+    }
+
     fn of(response: &httparse::Response<'_, '_>) -> Self {
         let status = response.code.unwrap_or_default();
         let mut head = Self {
@@ -250,6 +267,7 @@ impl Head {
             keeps_alive: response.version == Some(1) && status >= 200,
             retry_after: None,
             reject: None,
+            location: None,
         };
         let mut framings = 0;
         for header in response.headers.iter() {
@@ -269,6 +287,8 @@ impl Head {
                 head.retry_after = retry_after(value());
             } else if is("courant-reject") {
                 head.reject = Some(String::from_utf8_lossy(header.value).into_owned());
+            } else if head.is_redirect() && is("location") {
+                head.location = Some(String::from_utf8_lossy(header.value).into_owned());
             }
         }
         if matches!(status, 204 | 304) {
@@ -341,6 +361,8 @@ mod tests {
         let error = async |text: String| read(text, 4096).await.unwrap_err();
         assert!(matches!(error(String::new()).await, ResponseError::Dropped));
         assert!(matches!(error("SSH-2.0".to_owned()).await, ResponseError::Invalid(_)));
+        let many = format!("HTTP/1.1 204 \r\n{}\r\n", "A: b\r\n".repeat(HEADERS_MAX + 1));
+        assert_eq!(error(many).await.to_string(), "the response has more than 128 headers");
         let endless = "HTTP/1.1 100 Continue\r\n\r\n".repeat(10_000) + "HTTP/1.1 204 \r\n\r\n";
         assert!(matches!(error(endless).await, ResponseError::Incomplete));
     }

@@ -5,7 +5,7 @@ use super::target::{Denied, Target};
 use crate::clock;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{AlertDescription as Alert, CertificateError, ClientConfig, RootCertStore};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
@@ -141,19 +141,64 @@ impl Dialer {
             self.trust.connector().await?.connect(name, stream).await
         };
         let secured = timeout_at(deadline, handshake).await;
-        secured.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())).map_err(|error| {
-            let cause = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>());
-            let unknown = rustls::Error::from(rustls::CertificateError::UnknownIssuer);
-            DialError::Unreachable(if cause == Some(&unknown) {
-                format!(
-                    "the certificate of {target} is not signed by a trusted CA. Add its CA to \
-                     push.ca_file"
-                )
-            } else {
-                format!("the TLS handshake with {target} failed: {error}")
-            })
-        })
+        let secured = secured.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
+        secured.map_err(|error| DialError::Unreachable(handshake_failure(target, &error)))
     }
+}
+
+/// Explains why the TLS handshake with an endpoint failed, and how to fix it.
+fn handshake_failure(target: &Target, error: &io::Error) -> String {
+    let cause = match error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::InvalidCertificate(cause)) => {
+            return format!("the certificate of {target} {}", invalid_certificate(cause));
+        }
+        Some(rustls::Error::InvalidMessage(_)) => {
+            "the endpoint does not use TLS. Check the port, or use http:// for a private host"
+        }
+        Some(
+            rustls::Error::PeerIncompatible(_)
+            | rustls::Error::AlertReceived(Alert::ProtocolVersion | Alert::HandshakeFailure),
+        ) => "the endpoint must support TLS 1.2 or 1.3 without requiring a client certificate",
+        Some(rustls::Error::AlertReceived(Alert::UnrecognisedName)) => {
+            "the endpoint does not serve this host name. Check the URL"
+        }
+        None if error.kind() == ErrorKind::UnexpectedEof => {
+            "the endpoint closed the connection. Check that this port uses TLS"
+        }
+        _ => &error.to_string(),
+    };
+    format!("the TLS handshake with {target} failed: {cause}")
+}
+
+/// Completes the sentence "the certificate of HOST …".
+fn invalid_certificate(cause: &CertificateError) -> String {
+    use CertificateError as Invalid;
+    // rustls exposes the errors of webpki only by name.
+    let is = |name: &str| matches!(cause, Invalid::Other(it) if format!("{it:?}").contains(name));
+    let reason = match cause {
+        Invalid::UnknownIssuer | Invalid::BadSignature => {
+            "is not signed by a trusted CA. Add its CA to push.ca_file, and restart the broker"
+        }
+        Invalid::NotValidForName | Invalid::NotValidForNameContext { .. } => {
+            "is not valid for this host. Use one of its names in the URL, or reissue it with this \
+             host in subjectAltName"
+        }
+        Invalid::Expired | Invalid::ExpiredContext { .. } => "has expired. Renew it",
+        Invalid::NotValidYet | Invalid::NotValidYetContext { .. } => {
+            "is not valid yet. Check the clocks"
+        }
+        Invalid::InvalidPurpose | Invalid::InvalidPurposeContext { .. } => {
+            "does not allow server authentication. Reissue it with extendedKeyUsage=serverAuth"
+        }
+        _ if is("CaUsedAsEndEntity") => {
+            "is a CA certificate. Reissue it with basicConstraints=CA:FALSE"
+        }
+        _ if is("UnsupportedCertVersion") => {
+            "is X.509 version 1, which is not supported. Reissue it with subjectAltName"
+        }
+        _ => return format!("is not valid ({cause}). Reissue it"),
+    };
+    reason.to_owned()
 }
 
 async fn open(address: SocketAddr) -> io::Result<TcpStream> {
@@ -164,4 +209,23 @@ async fn open(address: SocketAddr) -> io::Result<TcpStream> {
     }
     stream.set_nodelay(true)?;
     Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_handshake_names_its_cause_and_a_fix() {
+        let target = Target::parse("https://a.example/").unwrap();
+        let plain = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
+        for (cause, part) in [
+            (plain, "does not use TLS. Check the port"),
+            (CertificateError::UnknownIssuer.into(), "push.ca_file, and restart"),
+            (CertificateError::NotValidForName.into(), "in subjectAltName"),
+        ] {
+            let text = handshake_failure(&target, &io::Error::other(cause));
+            assert!(text.contains("a.example") && text.contains(part), "{text}");
+        }
+    }
 }

@@ -21,6 +21,7 @@ const BODY_TIME_MAX: Duration = Duration::from_secs(1);
 const SIGNATURE_BYTES: usize = 256;
 /// Masking a shorter header value would garble the text of a response.
 const SECRET_BYTES_MIN: usize = 6;
+const REDIRECT: &str = "redirects are not followed, so use the final URL";
 
 pub(super) struct Endpoint {
     pub(super) push: PushDefinition,
@@ -90,7 +91,6 @@ impl Endpoint {
                 return (reply, (is_sent && is_done).then_some(connection));
             }
             Ok(Err(ResponseError::Dropped)) if is_reused => (Outcome::Stale, String::new()),
-            Ok(Err(error @ ResponseError::Dropped)) => (Outcome::Dropped, error.to_string()),
             Ok(Err(error)) => (Outcome::Failed, error.to_string()),
             Err(_) => (Outcome::Failed, format!("no response within {:?}", self.push.timeout)),
         };
@@ -111,7 +111,7 @@ impl Endpoint {
         let mut head = Vec::with_capacity(self.head.len() + SIGNATURE_BYTES);
         head.extend_from_slice(&self.head);
         let keys = &self.keys[..self.push.secrets(now_ms).count().min(self.keys.len())];
-        let id = WebhookId { prefix: &self.id_prefix, number };
+        let id = WebhookId { prefix: &self.id_prefix, number, checksum: content.checksum };
         signature::write_headers(&mut head, keys, id, now_ms / 1000, content.body()).await;
         head
     }
@@ -119,13 +119,19 @@ impl Endpoint {
     /// Reads the body of a response. Returns true as well if the connection can be reused.
     async fn read_reply(&self, connection: &mut Connection, head: Head) -> (Reply, bool) {
         let (outcome, mut excerpt) = (Outcome::of(&head), Vec::new());
-        let wants_text = !matches!(outcome, Outcome::Delivered | Outcome::Rejected);
+        let is_redirect = head.is_redirect();
+        let wants_text = !is_redirect && !matches!(outcome, Outcome::Delivered | Outcome::Rejected);
         let mut is_done = false;
         if wants_text || head.keeps_alive {
             let body = connection.body(head.framing, wants_text.then_some(&mut excerpt));
             is_done = timeout(BODY_TIME_MAX.min(self.push.timeout), body).await == Ok(Some(()));
         }
-        let mut text = head.reject.unwrap_or_else(|| String::from_utf8_lossy(&excerpt).into());
+        let mut text = match (head.reject, head.location) {
+            (Some(reason), _) => reason,
+            (None, Some(location)) => format!("{REDIRECT}. Location: {location}"),
+            (None, None) if is_redirect => REDIRECT.to_owned(),
+            (None, None) => String::from_utf8_lossy(&excerpt).into(),
+        };
         if !text.is_empty() {
             // Error pages may repeat the request. The last word of `Bearer TOKEN` is the secret.
             let secrets = self.push.headers.iter().filter_map(|it| it.1.split(' ').next_back());

@@ -12,7 +12,8 @@ const THROTTLE_MAX: Duration = Duration::from_hours(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
     Delivered,
-    /// An error status, a redirect, an invalid response or a timeout.
+    /// An error status, a redirect, an invalid response, a timeout, or a new connection that was
+    /// closed without a response.
     Failed,
     Rejected,
     /// The whole subscription must wait for this long.
@@ -20,8 +21,6 @@ pub(super) enum Outcome {
     Gone,
     /// No request was sent.
     NotConnected(DialError),
-    /// The endpoint closed a new connection without a response.
-    Dropped,
     /// The endpoint closed a reused connection, probably before the request reached it.
     Stale,
 }
@@ -73,9 +72,7 @@ impl Reply {
             Outcome::Rejected => PushOutcome::Rejected,
             Outcome::Throttled(_) => PushOutcome::Throttled,
             Outcome::Gone => PushOutcome::Gone,
-            Outcome::NotConnected(_) | Outcome::Dropped | Outcome::Stale => {
-                PushOutcome::Unreachable
-            }
+            Outcome::NotConnected(_) | Outcome::Stale => PushOutcome::Unreachable,
         };
         let mut response = PushResponse::new(outcome, at_ms);
         response.status = self.status;
@@ -119,6 +116,7 @@ mod tests {
                 keeps_alive: false,
                 retry_after: retry_after_s.map(Duration::from_secs),
                 reject: reject.then(String::new),
+                location: None,
             };
             assert_eq!(Outcome::of(&head), expected, "{head:?}");
         }

@@ -121,15 +121,14 @@ impl Pace {
         self.blocked_until = self.blocked_until.max(until);
     }
 
-    /// Allows one probe at a time from now on. Returns the time until the next one.
-    pub(super) fn unreachable(&mut self, now: Instant) -> Duration {
+    /// Allows one probe at a time from now on.
+    pub(super) fn unreachable(&mut self, now: Instant) {
         // Concurrent requests fail together, which counts once.
         if !self.is_blocked(now) {
             self.outages = self.outages.saturating_add(1);
             self.blocked_until = now + probe_delay(self.outages);
         }
         self.window = 1;
-        self.blocked_until - now
     }
 }
 
@@ -158,15 +157,19 @@ mod tests {
     fn an_outage_allows_one_probe_at_a_time_with_backoff() {
         let mut now = clock::now();
         let mut pace = Pace::new(8, None, now);
+        let fail = |pace: &mut Pace, now| {
+            pace.unreachable(now);
+            pace.blocked_until - now
+        };
         for full_ms in [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000] {
-            let wait = pace.unreachable(now);
+            let wait = fail(&mut pace, now);
             assert!((MS * full_ms / 2..=MS * full_ms).contains(&wait), "{wait:?}");
-            assert_eq!((pace.unreachable(now), pace.slots(0, now)), (wait, 0));
+            assert_eq!((fail(&mut pace, now), pace.slots(0, now)), (wait, 0));
             now += wait;
             assert_eq!((pace.slots(0, now), pace.slots(1, now)), (1, 0));
         }
         pace.succeeded();
-        assert!(pace.unreachable(now) <= MS * 100);
+        assert!(fail(&mut pace, now) <= MS * 100);
     }
 
     #[test]

@@ -25,6 +25,8 @@ use tokio::task::{JoinHandle, JoinSet};
 /// The pause per subscription after a change. Every change wakes every task, so a burst of changes
 /// is applied in batches.
 const PAUSE_PER_PUSH: Duration = Duration::from_micros(100);
+/// The longest time that a check or a test waits for the addresses of the listeners.
+const LISTENING_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The options of a [`Pusher`].
 #[derive(Debug, Clone)]
@@ -71,15 +73,44 @@ impl Pusher {
     /// # Errors
     /// Fails if the CA file cannot be read or contains no valid certificate.
     pub fn start(broker: &Broker, options: PushOptions) -> io::Result<Self> {
+        let pusher = Self::prepare(broker, options)?;
+        pusher.begin(&[]);
+        Ok(pusher)
+    }
+
+    /// Registers with the broker, but connects to nothing until [`Self::begin`]. Call this before
+    /// the listeners open, so that no client can set a URL without the check of the allowlist.
+    ///
+    /// # Errors
+    /// Fails like [`Self::start`].
+    pub fn prepare(broker: &Broker, options: PushOptions) -> io::Result<Self> {
         let PushOptions { allow, ca_file, own_addresses, native } = options;
         let trust = Arc::new(Trust::load(ca_file.as_deref())?);
         let dialer = Arc::new(Dialer { allow, own: own_addresses, trust });
         let settings = watch::Sender::new(Settings { dialer, native: Arc::new(native) });
-        let shared = Arc::new(Shared { broker: broker.clone(), settings });
+        let has_begun = watch::Sender::new(false);
+        let shared = Arc::new(Shared { broker: broker.clone(), settings, has_begun });
         broker.set_push_sender(&(Arc::clone(&shared) as Arc<dyn PushSender>));
         let (stop, stopped) = oneshot::channel();
         let supervisor = tokio::spawn(supervise(Arc::clone(&shared), stopped));
         Ok(Self { shared, stop, supervisor })
+    }
+
+    /// Starts the subscriptions after [`Self::prepare`]. `own_addresses` are added to those of the
+    /// options.
+    pub fn begin(&self, own_addresses: &[SocketAddr]) {
+        self.shared.settings.send_modify(|settings| {
+            let Dialer { allow, own, trust } = &*settings.dialer;
+            let (allow, own) = (allow.clone(), [own.as_slice(), own_addresses].concat());
+            settings.dialer = Arc::new(Dialer { allow, own, trust: Arc::clone(trust) });
+        });
+        self.shared.has_begun.send_replace(true);
+    }
+
+    /// Returns the part that checks and tests URLs. The broker uses it for as long as it exists,
+    /// even after [`Self::stop`], so keep it until the listeners have closed.
+    pub fn sender(&self) -> Arc<dyn PushSender> {
+        Arc::clone(&self.shared) as Arc<dyn PushSender>
     }
 
     /// Replaces the allowlist. No request starts on a connection that the new list would not
@@ -116,11 +147,19 @@ impl Pusher {
 struct Shared {
     broker: Broker,
     settings: watch::Sender<Settings>,
+    /// Whether `settings` has the addresses of the listeners.
+    has_begun: watch::Sender<bool>,
 }
 
 impl Shared {
-    fn dialer(&self) -> Arc<Dialer> {
-        Arc::clone(&self.settings.borrow().dialer)
+    async fn begun(&self) {
+        let _ = self.has_begun.subscribe().wait_for(|has_begun| *has_begun).await;
+    }
+
+    async fn dialer(&self) -> Result<Arc<Dialer>, String> {
+        let begun = tokio::time::timeout(LISTENING_WAIT_MAX, self.begun()).await;
+        begun.map_err(|_| "the broker is still opening its listeners. Try again")?;
+        Ok(Arc::clone(&self.settings.borrow().dialer))
     }
 }
 
@@ -128,7 +167,7 @@ impl PushSender for Shared {
     fn check<'a>(&'a self, url: &'a str) -> SenderFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let target = Target::parse(url).map_err(|denied| denied.0)?;
-            self.dialer().check(&target).await.map_err(|denied| denied.0)
+            self.dialer().await?.check(&target).await.map_err(|denied| denied.0)
         })
     }
 
@@ -138,7 +177,7 @@ impl PushSender for Shared {
     ) -> SenderFuture<'a, Result<PushResponse, String>> {
         Box::pin(async move {
             let target = Target::parse(&push.url).map_err(|denied| denied.0)?;
-            let (dialer, start) = (self.dialer(), clock::now());
+            let (dialer, start) = (self.dialer().await?, clock::now());
             let reply = if push.is_dial_back() {
                 let dialed = dial_back::dial(&dialer, &target, push).await;
                 let connected = |_| Reply::without_status(Outcome::Delivered, String::new());
@@ -159,6 +198,10 @@ impl PushSender for Shared {
 
 /// Starts, updates and stops the tasks until `stop` fires or is dropped.
 async fn supervise(shared: Arc<Shared>, mut stop: oneshot::Receiver<Duration>) {
+    tokio::select! {
+        _ = &mut stop => return,
+        () = shared.begun() => {}
+    }
     let (mut changes, mut settings) = (shared.broker.push_changes(), shared.settings.subscribe());
     let (mut plans, mut tasks) = (HashMap::<String, watch::Sender<Plan>>::new(), JoinSet::new());
     let grace = loop {
@@ -208,4 +251,27 @@ fn spawn(broker: &Broker, plan: Plan, tasks: &mut JoinSet<()>) -> watch::Sender<
         tasks.spawn(webhook::run(task));
     }
     sender
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+
+    #[tokio::test]
+    async fn a_check_waits_for_the_addresses_of_the_listeners_and_outlives_the_pusher() {
+        let data = tempfile::tempdir().unwrap();
+        let broker = Broker::open(data.path(), courant::Options::default()).await.unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let own = listener.local_addr().unwrap();
+        let allow = Allowlist::parse(&[own.to_string()]).unwrap();
+        let pusher = Pusher::prepare(&broker, PushOptions::new(allow)).unwrap();
+        let (sender, url) = (pusher.sender(), format!("tcp://{own}"));
+        let mut check = sender.check(&url);
+        assert_eq!((&mut check).now_or_never(), None);
+        pusher.begin(&[own]);
+        assert!(check.await.unwrap_err().contains("own ports"));
+        pusher.stop(Duration::ZERO).await;
+        assert!(sender.check(&url).await.is_err());
+    }
 }

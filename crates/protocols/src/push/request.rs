@@ -20,6 +20,8 @@ const HEADERS_BYTES: usize = 256;
 pub(super) struct Content {
     pub(super) bytes: Vec<u8>,
     body_at: usize,
+    /// The checksum of the message, which is part of its `webhook-id`.
+    pub(super) checksum: u32,
 }
 
 impl Content {
@@ -40,7 +42,7 @@ impl Content {
         }
         let (message, mut room) = (*message, Vec::new());
         write_properties(&mut out, &message.properties(&mut room));
-        Self::with_body(out, message.payload)
+        Self { checksum: message.checksum(), ..Self::with_body(out, message.payload) }
     }
 
     /// Returns the content of a test request.
@@ -54,7 +56,7 @@ impl Content {
         let body_at = bytes.len();
         bytes.reserve_exact(body.len());
         bytes.extend_from_slice(body);
-        Self { bytes, body_at }
+        Self { bytes, body_at, checksum: 0 }
     }
 
     pub(super) fn body(&self) -> &[u8] {

@@ -26,6 +26,8 @@ impl Key {
 pub(super) struct WebhookId<'a> {
     pub(super) prefix: &'a str,
     pub(super) number: u64,
+    /// A broker that starts from a disk snapshot can use a number again for another message.
+    pub(super) checksum: u32,
 }
 
 /// Appends the three `webhook-` headers, with one signature per key.
@@ -38,7 +40,7 @@ pub(super) async fn write_headers(
 ) {
     out.extend_from_slice(b"webhook-id: ");
     let id_start = out.len();
-    let _ = write!(out, "{}{}", id.prefix, id.number);
+    let _ = write!(out, "{}{}_{:08x}", id.prefix, id.number, id.checksum);
     let id = id_start..out.len();
     out.extend_from_slice(b"\r\nwebhook-timestamp: ");
     let timestamp_start = out.len();
@@ -72,11 +74,12 @@ mod tests {
     #[tokio::test]
     async fn each_key_signs_the_id_the_timestamp_and_the_body() {
         let (mut out, keys) = (Vec::new(), [Key::new(b"new"), Key::new(b"old")]);
-        let (id, body) = (WebhookId { prefix: "msg_", number: 7 }, vec![b'x'; SLICE_BYTES + 1]);
+        let id = WebhookId { prefix: "msg_", number: 7, checksum: 10 };
+        let body = vec![b'x'; SLICE_BYTES + 1];
         write_headers(&mut out, &keys, id, 1_700_000_000, &body).await;
-        let expected = "webhook-id: msg_7\r\nwebhook-timestamp: 1700000000\r\nwebhook-signature: \
-            v1,kGTOdGG3bMTq5rXIKtLAtrNqb29UT9+BIBGJ8qfMmas= \
-            v1,S9BEjVXyqCIeLfEJ7NNgkZq674qt12lXqD4LmEMqhFo=\r\n";
+        let expected = "webhook-id: msg_7_0000000a\r\nwebhook-timestamp: 1700000000\r\n\
+            webhook-signature: v1,xxJr8bgWQJWFxW+W8W8yBcAcQgO5C7n0MtTksDYU9Gs= \
+            v1,+6JM31BQbwz86xy4QDwyxEGrc53U6oxl0DYSh3Uergo=\r\n";
         assert_eq!(String::from_utf8(out).unwrap(), expected);
     }
 }

@@ -39,7 +39,7 @@ pub(super) struct Problem(pub(super) PushState, pub(super) String);
 
 impl Problem {
     /// Describes an error from starting the session or the subscription.
-    pub(super) fn of(refusal: Refusal, push: &PushDefinition) -> Self {
+    pub(super) fn of(refusal: Refusal, broker: &Broker, push: &PushDefinition) -> Self {
         let (owner, queue) = (push.owner.as_deref().unwrap_or_default(), push.queue.as_deref());
         let fix = "or set the subscription again as another user";
         match (refusal, queue) {
@@ -51,13 +51,18 @@ impl Problem {
                 PushState::Unauthorized,
                 format!("user {owner:?} no longer exists. Restore the user, {fix}"),
             ),
-            (Refusal::NotAllowed, _) => Self(
-                PushState::Unauthorized,
-                format!(
-                    "user {owner:?} lacks the configure permission on the subscription, or the \
-                     consume permission on its queue. Grant it, {fix}"
-                ),
-            ),
+            (Refusal::NotAllowed, _) => {
+                let mut without_queue = push.clone();
+                without_queue.queue = None;
+                let missing = match queue {
+                    Some(queue) if broker.check_push_owner(&without_queue).is_ok() => {
+                        format!("consume permission on queue {queue:?}")
+                    }
+                    _ => format!("configure permission on push subscription {:?}", push.name),
+                };
+                let text = format!("user {owner:?} lacks the {missing}. Grant it, {fix}");
+                Self(PushState::Unauthorized, text)
+            }
             _ => Self(PushState::Starting, format!("cannot start: {}", refusal.summary())),
         }
     }
@@ -167,7 +172,7 @@ impl Task {
     /// Checks the owner's permissions, and the parts of the allowlist that need no DNS query.
     pub(super) fn check(&self) -> Result<Target, Problem> {
         let Plan { push, settings } = &self.plan;
-        self.broker.check_push_owner(push).map_err(|refusal| Problem::of(refusal, push))?;
+        self.broker.check_push_owner(push).map_err(|it| Problem::of(it, &self.broker, push))?;
         let target = Target::parse(&push.url).map_err(DialError::from)?;
         settings.dialer.allow.screen(&target).map_err(DialError::from)?;
         Ok(target)

@@ -18,7 +18,7 @@ use courant::{Broker, Refusal, Selector, Session, SubscribeOptions, Subscribed, 
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +37,8 @@ const HANDOVER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The wait after a 410 response if the subscription could not be paused.
 const GONE_WAIT: Duration = Duration::from_secs(10);
 const GONE: &str = "the endpoint responded with 410 Gone";
-/// The maximum number of messages whose dropped connections are remembered.
-const SUSPECTS_MAX: usize = 4096;
+/// The maximum number of messages that are remembered as needing a new connection.
+const STALE_MAX: usize = 4096;
 
 /// Delivers the messages of a webhook until the task is stopped.
 pub(super) async fn run(mut task: Task) {
@@ -46,7 +46,7 @@ pub(super) async fn run(mut task: Task) {
         let mut webhook = match Webhook::subscribe(&task.broker, &task.plan, &target).await {
             Ok(webhook) => webhook,
             Err(refusal) => {
-                task.reporter.problem(Problem::of(refusal, &task.plan.push));
+                task.reporter.problem(Problem::of(refusal, &task.broker, &task.plan.push));
                 task.sleep(RETRY_EVERY).await;
                 continue;
             }
@@ -102,11 +102,8 @@ struct Webhook {
     /// All other verdicts, with their reasons.
     returns: Vec<(Selector, Verdict, String)>,
     results: Vec<Result<u32, Refusal>>,
-    /// The number of responses so far.
-    responses: u64,
-    /// The messages whose connection was closed without a response, by sequence number. Each has
-    /// the value of `responses` at that time, unless the connection was a reused one.
-    suspects: HashMap<u64, Option<u64>>,
+    /// The sequence numbers of the messages whose reused connection closed without a response.
+    stale: HashSet<u64>,
     is_gone: bool,
 }
 
@@ -135,8 +132,7 @@ impl Webhook {
             acks: Vec::new(),
             returns: Vec::new(),
             results: Vec::new(),
-            responses: 0,
-            suspects: HashMap::new(),
+            stale: HashSet::new(),
             is_gone: false,
         })
     }
@@ -226,10 +222,10 @@ impl Webhook {
     fn start(&mut self, delivery: Delivery, started: Instant, now_ms: u64) {
         let (attempt, endpoint) = (delivery.attempt, Arc::clone(&self.endpoint));
         // On a new connection, a second loss cannot be blamed on an idle timeout.
-        let is_suspect = self.suspects.contains_key(&attempt.handle.seq);
+        let needs_new = !self.stale.is_empty() && self.stale.remove(&attempt.handle.seq);
         let pooled = std::iter::from_fn(|| self.pool.pop())
             .find_map(|(mut connection, _)| connection.is_idle().then_some(connection))
-            .filter(|_| !is_suspect);
+            .filter(|_| !needs_new);
         self.pace.started(started);
         self.running.push(Box::pin(async move {
             let posted = endpoint.post(pooled, delivery, attempt.handle.seq, now_ms);
@@ -243,12 +239,11 @@ impl Webhook {
         let (now, now_ms) = (clock::now(), task.broker.wall_clock_ms());
         let mut next = Some(first);
         while let Some(Finished { attempt, started, endpoint, reply, connection }) = next {
-            let mut delay = Duration::ZERO;
             if Arc::ptr_eq(&endpoint, &self.endpoint) {
                 self.pool.extend(connection.map(|connection| (connection, now)));
-                delay = self.adapt(task, &reply, now);
+                self.adapt(task, &reply, now);
             }
-            self.decide(attempt, &reply, delay);
+            self.decide(attempt, &reply);
             if reply.outcome != Outcome::Stale {
                 task.reporter.status.record(reply.into_response(now_ms, now - started));
             }
@@ -256,8 +251,8 @@ impl Webhook {
         }
     }
 
-    /// Adjusts the pace and the state to a reply. Returns the time until the next probe, if any.
-    fn adapt(&mut self, task: &mut Task, reply: &Reply, now: Instant) -> Duration {
+    /// Adjusts the pace and the state to a reply.
+    fn adapt(&mut self, task: &mut Task, reply: &Reply, now: Instant) {
         match &reply.outcome {
             Outcome::Delivered | Outcome::Rejected => self.pace.succeeded(),
             Outcome::Failed => self.pace.failed(),
@@ -272,46 +267,28 @@ impl Webhook {
                 task.reporter.problem(error.clone().into());
                 return self.pace.unreachable(now);
             }
-            Outcome::Dropped => {
-                task.reporter.problem(Problem(PushState::Unreachable, reply.text.clone()));
-                return self.pace.unreachable(now);
-            }
-            Outcome::Stale => return Duration::ZERO,
+            Outcome::Stale => return,
         }
         if !self.pace.is_blocked(now) {
             task.reporter.active();
         }
-        Duration::ZERO
     }
 
     /// Chooses the verdict for a message. A snooze returns it without counting an attempt.
-    fn decide(&mut self, attempt: Attempt, reply: &Reply, probe_delay: Duration) {
-        let (selector, seq) = (Selector::One(attempt.handle), attempt.handle.seq);
-        let nack = || Verdict::NackFor(millis(retry_delay(attempt.number)));
-        if reply.status.is_some() {
-            self.responses += 1;
-            if !self.suspects.is_empty() {
-                self.suspects.remove(&seq);
-            }
-        } else if self.suspects.len() >= SUSPECTS_MAX {
-            self.suspects.clear();
-        }
+    fn decide(&mut self, attempt: Attempt, reply: &Reply) {
+        let selector = Selector::One(attempt.handle);
         let verdict = match reply.outcome {
             Outcome::Delivered => return self.acks.push((selector, Verdict::Ack)),
             Outcome::Rejected => Verdict::Reject,
-            Outcome::Failed => nack(),
+            Outcome::Failed => Verdict::NackFor(millis(retry_delay(attempt.number))),
             Outcome::Throttled(_) | Outcome::Gone | Outcome::NotConnected(_) => Verdict::Snooze(0),
             Outcome::Stale => {
-                self.suspects.insert(seq, None);
+                if self.stale.len() >= STALE_MAX {
+                    self.stale.clear();
+                }
+                self.stale.insert(attempt.handle.seq);
                 Verdict::Snooze(0)
             }
-            // A proxy in front of a stopped server drops every connection, which is an outage. The
-            // message is at fault only if other requests got responses between two of its drops.
-            // It skips the next probe to give them that chance.
-            Outcome::Dropped => match self.suspects.insert(seq, Some(self.responses)) {
-                Some(Some(before)) if before < self.responses => nack(),
-                _ => Verdict::Snooze(millis(probe_delay * 2)),
-            },
         };
         let mut verdicts = [(selector, verdict)];
         self.session.prefer_retry_delay(&mut verdicts);

@@ -50,6 +50,7 @@ impl Backend {
         if !settings.access.users.is_empty() {
             broker.set_access(access);
         }
+        tasks.prepare(&broker);
         Ok(Self::Standalone { broker, tasks: Box::new(tasks) })
     }
 

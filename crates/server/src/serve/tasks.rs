@@ -2,10 +2,11 @@
 //! tasks. In a cluster, they run on the leader and end with its term.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use courant::Broker;
+use courant::push::PushSender;
 use courant_protocols::Certificate;
 use courant_protocols::otlp::{Collector, Exporter, OtlpOptions};
 use courant_protocols::push::{PushOptions, Pusher};
@@ -30,6 +31,9 @@ pub(crate) struct Tasks {
 
 struct State {
     push: PushOptions,
+    own_addresses: Vec<SocketAddr>,
+    /// The pusher of a standalone broker whose listeners are still opening.
+    prepared: Option<Pusher>,
     running: Option<Running>,
 }
 
@@ -37,6 +41,8 @@ struct State {
 struct Running {
     exporter: Option<Exporter>,
     pusher: Option<Pusher>,
+    /// Checks the URLs that clients set during the shutdown, after the pusher has stopped.
+    _sender: Option<Arc<dyn PushSender>>,
     sql: sql::Tasks,
 }
 
@@ -48,7 +54,8 @@ impl Tasks {
     ) -> Result<Self, Fault> {
         let mut push = settings.push()?;
         push.native = settings.native(certificate);
-        let state = Mutex::new(State { push, running: None });
+        let state = State { push, own_addresses: Vec::new(), prepared: None, running: None };
+        let state = Mutex::new(state);
         Ok(Self { settings: settings.clone(), export, state })
     }
 
@@ -58,19 +65,27 @@ impl Tasks {
 
     /// Sets the addresses that push subscriptions must never connect to.
     pub(crate) fn set_own_addresses(&self, addresses: Vec<SocketAddr>) {
-        self.state().push.own_addresses = addresses;
+        self.state().own_addresses = addresses;
+    }
+
+    /// Makes a broker check the URLs of push subscriptions, for listeners that accept clients
+    /// before [`Self::start`].
+    pub(crate) fn prepare(&self, broker: &Broker) {
+        let mut state = self.state();
+        state.prepared = state.prepare_pusher(broker);
     }
 
     pub(crate) fn start(&self, broker: &Broker) {
         let (settings, mut state) = (&self.settings, self.state());
-        // The file was valid at startup, but a node may become the leader much later.
-        let pusher = Pusher::start(broker, state.push.clone()).inspect_err(|error| {
-            tracing::error!(%error, "push subscriptions are stopped. Fix push.ca_file and restart");
-        });
+        let pusher = state.prepared.take().or_else(|| state.prepare_pusher(broker));
+        if let Some(pusher) = &pusher {
+            pusher.begin(&state.own_addresses);
+        }
         let (url, migrate) = (settings.storage_url(), settings.storage_migrate);
         state.running = Some(Running {
             exporter: self.export.as_ref().map(|(to, it)| Exporter::start(broker, to, it)),
-            pusher: pusher.ok(),
+            _sender: pusher.as_ref().map(Pusher::sender),
+            pusher,
             sql: sql::Tasks::start(broker, &settings.outboxes, url, migrate),
         });
     }
@@ -120,6 +135,20 @@ impl Tasks {
 }
 
 impl State {
+    fn prepare_pusher(&self, broker: &Broker) -> Option<Pusher> {
+        // The file was valid at startup, but a node may become the leader much later.
+        let prepared = Pusher::prepare(broker, self.push.clone()).or_else(|error| {
+            tracing::error!(
+                %error,
+                "webhooks trust only the system's CAs. Fix push.ca_file, and restart the broker"
+            );
+            let mut options = self.push.clone();
+            options.ca_file = None;
+            Pusher::prepare(broker, options)
+        });
+        prepared.ok()
+    }
+
     fn pusher(&self) -> Option<&Pusher> {
         self.running.as_ref()?.pusher.as_ref()
     }

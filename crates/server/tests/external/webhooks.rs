@@ -98,7 +98,7 @@ fn https_needs_a_certificate_for_the_host_from_a_trusted_ca() {
         ("127.0.0.1", "push.ca_file", None),
         ("127.0.0.1", "system", None),
         ("127.0.0.1", "nothing", Some("push.ca_file")),
-        ("other.example", "push.ca_file", Some("not valid for name")),
+        ("other.example", "push.ca_file", Some("is not valid for this host")),
     ] {
         let directory = tempfile::tempdir().unwrap();
         issue(directory.path(), host);

@@ -140,7 +140,9 @@ fn secrets_are_shown_once_and_survive_a_crash_a_snapshot_and_a_backup() {
     let url = endpoint.url();
     let set = format!("courant push set p --from q --url {url} -H 'Authorization: Bearer {TOKEN}'");
     let first = done(&site, &set);
-    assert_eq!(done(&site, &set), "");
+    let repeated = run_as(&site, ADMIN, &set);
+    assert!(repeated.stdout.is_empty(), "{repeated:?}");
+    assert!(repeated.stderr.contains("run: courant push rotate push:p"), "{repeated:?}");
     let second = done(&site, "courant push rotate p");
     assert_ne!(first, second);
     let check = |site: &Site| {
@@ -185,9 +187,9 @@ fn invalid_definitions_are_rejected_with_a_fix() {
     let error = set(&format!("--from q --url {}", other.url()), "309 target-not-allowed");
     assert!(error.contains("allow") && error.contains(&other.address.to_string()), "{error}");
     set(&format!("--from nowhere --url {url}"), "201 no-such-queue");
-    set(&format!("--url {url}"), "a new webhook needs a queue");
+    set(&format!("--url {url}"), "needs a queue. Specify it with --from");
     set("--from q", "223 no-such-push");
-    set(&format!("--from q --url tcp://{}", endpoint.address), "from does not apply");
+    set(&format!("--from q --url tcp://{}", endpoint.address), "--from does not apply");
     for (option, part) in [
         ("--concurrency 0", "concurrency must be from 1 to 1024"),
         ("--timeout 1h", "timeout must be from 100 ms to 30 minutes"),
@@ -198,7 +200,8 @@ fn invalid_definitions_are_rejected_with_a_fix() {
         assert!(!set(&format!("--from q --url {url} {option}"), part).contains("hidden"));
     }
     for command in ["show", "test", "rotate", "pause", "resume", "rm"] {
-        fails(&site, &format!("courant push {command} p"), "223 no-such-push");
+        let error = fails(&site, &format!("courant push {command} p"), "223 no-such-push");
+        assert!(error.contains("\"p\"") && error.contains("run: courant push ls"), "{error}");
     }
     assert_eq!(done(&site, "courant push ls --json"), "");
     assert!(other.requests().is_empty());
@@ -259,8 +262,42 @@ fn a_subscription_waits_for_a_deleted_queue() {
     done(&site, &format!("courant push set p --from q --url {}", endpoint.url()));
     site.declare("DELETE queue:q");
     wait_for_state(&site, "p", "no_queue");
+    done(&site, "courant push pause p");
+    for view in ["push ls", "push show p", "explain q"] {
+        let shown = done(&site, &format!("courant {view}"));
+        assert!(shown.contains("paused") && shown.contains("\"q\" does not exist"), "{shown}");
+    }
+    done(&site, "courant push resume p");
     done(&site, "courant push set p --from q --rate 10 && courant pub q again --declare");
     endpoint.wait_for("again");
+}
+
+#[test]
+fn a_dial_back_connects_and_does_not_deliver() {
+    let (site, endpoint) = start("");
+    done(&site, &format!("courant push set p --url tcp://{} --paused", endpoint.address));
+    assert!(done(&site, "courant push test p").starts_with("connected after "));
+}
+
+#[test]
+fn a_restored_disk_snapshot_repeats_message_ids_but_not_webhook_ids() {
+    let (mut site, endpoint) = start("");
+    let send = |site: &Site, body: &str| {
+        done(site, &format!("courant pub q {body}"));
+        endpoint.wait_for(body);
+        let request = endpoint.last();
+        ["courant-message-id", "webhook-id"].map(|name| request.header(name).unwrap().to_owned())
+    };
+    done(&site, &format!("courant push set p --from q --url {}", endpoint.url()));
+    site.terminate(Duration::from_secs(30));
+    done(&site, "cp -a data copy");
+    site.start_again();
+    let [message_id, webhook_id] = send(&site, "before");
+    site.terminate(Duration::from_secs(30));
+    done(&site, "mv data old && mv copy data");
+    site.start_again();
+    let after = send(&site, "after");
+    assert!(after[0] == message_id && after[1] != webhook_id, "{after:?} {webhook_id}");
 }
 
 #[test]

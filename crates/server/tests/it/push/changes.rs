@@ -85,9 +85,11 @@ fn a_webhook_follows_its_owners_permissions_and_its_queue() {
     site.http("app").call("PUT /v1/pushes/q", definition).unwrap().is(201);
     let mut client = site.text(ADMIN);
     let revocations = [with("configure = ['q']"), with("consume = ['q']"), ALLOW.to_owned()];
-    for (sent, revoked) in revocations.iter().enumerate() {
+    let causes = ["lacks the consume permission on queue", "lacks the configure", "no longer"];
+    for (sent, (revoked, cause)) in revocations.iter().zip(causes).enumerate() {
         site.reload(revoked);
-        assert!(wait_state(&site, "q", "unauthorized").contains("\"app\""));
+        let problem = wait_state(&site, "q", "unauthorized");
+        assert!(problem.starts_with(&format!("user \"app\" {cause}")), "{problem}");
         publish(&site, "q", 1);
         assert_eq!((stat(&mut client, "q", "ready"), endpoint.count()), (1, sent));
         site.reload(&with(&all_on("'q'")));
@@ -116,4 +118,20 @@ fn a_shutdown_is_no_failed_attempt_and_repeats_nothing_that_was_delivered() {
     wait_empty(&mut site.text(ADMIN), "q");
     let requests = endpoint.requests();
     assert_eq!((requests.len(), &requests[10].body[..]), (11, "0"));
+}
+
+#[test]
+fn a_paused_webhook_keeps_its_queue_until_it_is_removed() {
+    let (endpoint, mut site) = (accepting(), Site::start(ALLOW));
+    site.declare("DECLARE queue:q");
+    create(&site, "q", &endpoint, json!({"paused": true}));
+    site.declare("DELETE queue:q\nDECLARE queue:q expires:100");
+    publish(&site, "q", 1);
+    site.restart();
+    site.declare("DECLARE queue:later expires:200");
+    let mut client = site.text(ADMIN);
+    until("the other queue has expired", || client.line("STATS queue:later").is_err());
+    assert_eq!(stat(&mut client, "q", "ready"), 1);
+    site.http(ADMIN).call("DELETE /v1/pushes/q", "").unwrap().is_empty(204);
+    until("the queue has expired", || client.line("STATS queue:q").is_err());
 }

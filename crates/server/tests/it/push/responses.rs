@@ -58,6 +58,8 @@ fn a_request_has_the_properties_and_a_message_cannot_add_to_it() {
 fn failures_are_retried_and_then_dead_lettered_with_their_reasons() {
     let elsewhere = accepting();
     let location = format!("Location: {}", elsewhere.url());
+    let redirect =
+        format!("HTTP 307: redirects are not followed, so use the final URL. {location}");
     let endpoint = Endpoint::start(move |request| match &request.body[..] {
         "echo" => Response::with(401, "", &request.header("authorization")),
         "endless-200" => Response::Endless("HTTP/1.1 200 OK\r\n\r\n", "x"),
@@ -85,7 +87,7 @@ fn failures_are_retried_and_then_dead_lettered_with_their_reasons() {
         ("endless-head", "the response ended within its headers, or they exceed 64 KiB"),
         ("garbage", "the response is not valid HTTP/1.1: invalid HTTP version"),
         ("limited", "HTTP 429"),
-        ("redirect", "HTTP 307"),
+        ("redirect", &redirect),
         ("reject", "no such order"),
     ];
     let expected = expected.map(|(body, reason)| (body.to_owned(), reason.to_owned()));
@@ -162,11 +164,7 @@ fn gone_pauses_the_subscription_across_a_crash() {
 
 #[test]
 fn an_outage_creates_no_dead_letters() {
-    let is_dropping = Arc::new(AtomicBool::new(true));
-    let seen = Arc::clone(&is_dropping);
-    let mut endpoint = Endpoint::start(move |_| {
-        if seen.load(Ordering::SeqCst) { Response::Close } else { Response::status(204) }
-    });
+    let mut endpoint = accepting();
     endpoint.disappear();
     let site = Site::start(ALLOW);
     site.declare("DECLARE queue:q max_attempts:1");
@@ -175,10 +173,7 @@ fn an_outage_creates_no_dead_letters() {
     assert!(wait_state(&site, "q", "unreachable").contains("cannot connect"));
     wait_count(&site, "q", "unreachable", 3);
     assert_eq!(show(&site, "q")["current_concurrency"], 1);
-    // Now it behaves like a proxy whose server is down.
     endpoint.come_back();
-    endpoint.wait_for(2);
-    is_dropping.store(false, Ordering::SeqCst);
     wait_count(&site, "q", "delivered", 20);
     wait_state(&site, "q", "active");
     assert!(endpoint.requests().iter().all(|it| it.header("courant-attempt") == "1"));
@@ -197,20 +192,24 @@ fn a_stale_connection_is_no_failed_attempt() {
 }
 
 #[test]
-fn a_message_that_crashes_the_handler_is_dead_lettered() {
+fn messages_that_crash_the_handler_use_up_their_attempts() {
     let endpoint =
-        Endpoint::start(|it| if it.body == "0" { Response::Close } else { Response::status(204) });
+        Endpoint::start(
+            |it| if it.body == "good" { Response::status(204) } else { Response::Close },
+        );
     let site = Site::start(ALLOW);
-    site.declare("DECLARE queue:q max_attempts:1");
-    publish(&site, "q", 1);
+    site.declare("DECLARE queue:q max_attempts:2 retry_delay:1");
     create(&site, "q", &endpoint, json!({"concurrency": 1}));
     let mut client = site.text(ADMIN);
-    until("the message is dead-lettered", || {
-        client.publish("queue:q", b"harmless").unwrap();
-        stat(&mut client, "q/dead", "ready") == 1
-    });
-    let reason = "the endpoint closed the connection without a response".to_owned();
-    assert_eq!(dead_letters(&mut client, "q", 1), [("0".to_owned(), reason)]);
+    // The first crash happens on the connection that this message leaves open.
+    client.publish("queue:q", b"good").unwrap();
+    publish(&site, "q", 12);
+    let letters = dead_letters(&mut client, "q", 12);
+    let reason = "the endpoint closed the connection without a response";
+    assert!(letters.iter().all(|it| it.1 == reason), "{letters:?}");
+    client.publish("queue:q", b"good").unwrap();
+    wait_count(&site, "q", "delivered", 2);
+    assert_eq!(show(&site, "q")["counts"]["failed"], 24);
 }
 
 #[test]

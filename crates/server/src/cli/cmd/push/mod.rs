@@ -203,9 +203,20 @@ impl Set {
         if self.no_headers || !self.headers.is_empty() {
             new.headers = Some(read_headers(&self.headers)?);
         }
-        let answer = open(&self.endpoint).await?.admin(Request::SetPush(Box::new(new))).await?;
+        let session = open(&self.endpoint).await?;
+        let push = object(session.admin(Request::SetPush(Box::new(new))).await?)?;
         let note = "The endpoint uses it to verify the signature of each request.";
-        report(&object(answer)?, self.json, "set", note)
+        report(&push, self.json, "set", note)?;
+        if !self.json && push.from.is_some() && push.secret.is_none() {
+            let rotate = format!("courant push rotate {}", shell::word(&word(&push.name)));
+            let _ = writeln!(
+                std::io::stderr(),
+                "The secret is unchanged, and is not shown again. To get a new one, run: \
+                 {rotate}{}",
+                session.flags
+            );
+        }
+        Ok(())
     }
 }
 

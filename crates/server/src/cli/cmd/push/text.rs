@@ -1,5 +1,6 @@
 //! Formats push subscriptions for people.
 
+use std::fmt::Write as _;
 use std::time::Duration;
 
 use courant_wire::admin::{Push, PushResponse};
@@ -8,6 +9,7 @@ use crate::cli::destination::Escaped;
 use crate::cli::moment::moment_text;
 use crate::cli::table::{Align, Table, terminal_width};
 use crate::quantity::time_text;
+use crate::visible::one_line;
 
 /// Returns a table with a row for each subscription.
 pub(super) fn list(pushes: &[Push]) -> String {
@@ -31,7 +33,7 @@ pub(super) fn list(pushes: &[Push]) -> String {
             Escaped(&push.name).to_string(),
             push.state.clone(),
             source(push),
-            delivered.to_string(),
+            if push.from.is_some() { delivered.to_string() } else { String::new() },
             requests.saturating_sub(delivered).to_string(),
             push.responses.first().map(result).unwrap_or_default(),
             push.owner.clone().unwrap_or_default(),
@@ -40,13 +42,25 @@ pub(super) fn list(pushes: &[Push]) -> String {
     };
     let (mut table, mut text) = (Table::new(columns).fitted(terminal_width()), String::new());
     table.write(&mut text, &pushes.iter().map(row).collect::<Vec<_>>());
-    text + &table.footer()
+    text += &table.footer();
+    // Every other state implies its problem.
+    for push in pushes.iter().filter(|push| push.paused) {
+        if let Some(problem) = &push.problem {
+            let _ = writeln!(text, "{} is paused: {}", Escaped(&push.name), one_line(problem));
+        }
+    }
+    text
 }
 
 /// Returns the options, the state and the latest responses of a subscription.
 pub(super) fn details(push: &Push) -> String {
     let counts = push.counts.iter().filter(|(_, count)| **count > 0);
-    let counts: Vec<_> = counts.map(|(outcome, count)| format!("{count} {outcome}")).collect();
+    let is_dial_back = push.from.is_none();
+    let counts = counts.map(|(outcome, count)| match outcome {
+        "delivered" if is_dial_back => format!("{count} connected"),
+        _ => format!("{count} {outcome}"),
+    });
+    let counts: Vec<_> = counts.collect();
     let load = format!("{}, with a current limit of {}", push.in_flight, push.current_concurrency);
     let of_webhook = |text: String| push.from.as_ref().map(|_| text);
     let failure = |it: &PushResponse| format!("{} {}", moment_text(it.at), response(it));
@@ -63,7 +77,7 @@ pub(super) fn details(push: &Push) -> String {
         ("Rate", push.rate.map(|rate| format!("{rate} per second"))),
         ("Headers", Some(push.headers.join(", "))),
         ("Secret rotated", push.rotated.map(moment_text)),
-        ("Requests", Some(counts.join(", "))),
+        (if is_dial_back { "Attempts" } else { "Requests" }, Some(counts.join(", "))),
         ("Last failure", push.last_failure.as_ref().map(failure)),
     ];
     let rows = fields.into_iter().filter_map(|(title, value)| {
@@ -96,6 +110,8 @@ pub(super) fn response(response: &PushResponse) -> String {
 fn result(response: &PushResponse) -> String {
     match response.status {
         Some(status) => format!("{} ({status})", response.outcome),
+        // Only dial-back succeeds without a status.
+        None if response.outcome == "delivered" => "connected".to_owned(),
         None => response.outcome.clone(),
     }
 }
