@@ -13,6 +13,8 @@ use std::sync::Arc;
 /// A connection as a consumer.
 #[derive(Debug)]
 pub(crate) struct Consumer {
+    /// Whether a synced ack was written to a full disk, so that [`Consumer::pause`] is due.
+    pub(crate) must_pause: bool,
     subscriptions: Arc<Subscriptions>,
     next_tag: Tag,
     /// Results of the last batch of settles.
@@ -54,7 +56,7 @@ impl Verdicts {
 
 impl Consumer {
     pub(crate) fn new(subscriptions: Arc<Subscriptions>) -> Self {
-        Self { subscriptions, next_tag: 0, settled: Vec::new() }
+        Self { subscriptions, next_tag: 0, settled: Vec::new(), must_pause: false }
     }
 
     /// Lets the session forget the subscriptions that the broker ended.
@@ -152,6 +154,7 @@ impl Consumer {
         if !is_synced {
             return None;
         }
+        self.must_pause = session.must_pace_settles();
         match session.settles_synced() {
             Ok(ticket) => Some((ticket, ConfirmLevel::Committed)),
             Err(refusal) => {
@@ -159,6 +162,15 @@ impl Consumer {
                 None
             }
         }
+    }
+
+    /// Waits before the next command is read, if a full disk requires it. Returns true if so.
+    pub(crate) async fn pause(&mut self, session: &Session) -> bool {
+        let must_pause = std::mem::take(&mut self.must_pause);
+        if must_pause {
+            session.pace_settles().await;
+        }
+        must_pause
     }
 }
 

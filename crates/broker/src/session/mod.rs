@@ -472,6 +472,26 @@ impl Session {
         }
     }
 
+    /// Returns true if the disk is full, so that a caller of [`Self::settles_synced`] has to call
+    /// [`Self::pace_settles`] before the next one.
+    pub fn must_pace_settles(&self) -> bool {
+        self.shard.store.usage().is_full
+    }
+
+    /// Waits for the next turn to write synced acks to a full disk, for at most five seconds.
+    /// Without the pause, they would use up the reserve before compaction can reclaim space.
+    pub async fn pace_settles(&self) {
+        let start = Stopwatch::start();
+        while let Some(left_bytes) = self.shard.store.usage().left_bytes
+            && start.passed_ms() <= FULL_DISK_WAIT_MS
+        {
+            let now_ms = self.shard.clock.now_ms();
+            let wait = self.shard.lock().settle_pace.wait_for_sync(now_ms, left_bytes);
+            let Some(wait) = wait else { break };
+            tokio::time::sleep(wait).await;
+        }
+    }
+
     /// Waits until all acks, nacks and rejects so far are on disk.
     pub async fn sync_settles(&mut self) -> Result<(), Refusal> {
         let ticket = self.settles_logged().await?;

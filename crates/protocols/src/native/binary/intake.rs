@@ -43,7 +43,9 @@ impl Protocol for Handler {
 
     async fn run(&mut self, command: &[u8]) -> Next {
         if command.is_empty() {
-            self.first_use.create_missing(&mut self.session).await;
+            if !self.consumer.pause(&self.session).await {
+                self.first_use.create_missing(&mut self.session).await;
+            }
             return Next::Go;
         }
         let Decoded::Command { req, command, .. } = decode(command, &Limits::DEFAULT) else {
@@ -130,6 +132,9 @@ impl Handler {
                 Decoded::Incomplete { wanted } => return Ok((at, Stop::Incomplete(wanted))),
                 Decoded::Command { req, command, consumed } => {
                     match self.take_one((req, at), command, batches)? {
+                        Ok(true) if self.consumer.must_pause => {
+                            return Ok((at + consumed, Stop::Command(0)));
+                        }
                         Ok(true) => {
                             at += consumed;
                             continue;

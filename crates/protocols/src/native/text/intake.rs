@@ -36,7 +36,9 @@ impl Protocol for Handler {
 
     async fn run(&mut self, command: &[u8]) -> Next {
         if command.is_empty() {
-            self.first_use.create_missing(&mut self.session).await;
+            if !self.consumer.pause(&self.session).await {
+                self.first_use.create_missing(&mut self.session).await;
+            }
             return Next::Go;
         }
         let Decoded::Command { command, .. } = decode(command, &Limits::DEFAULT) else {
@@ -178,6 +180,9 @@ impl Handler {
                 Ok(true) => {
                     at += consumed;
                     publishes.note_end(at);
+                    if self.consumer.must_pause {
+                        break Stop::Command(0);
+                    }
                 }
                 Ok(false) => break Stop::Command(consumed),
                 Err(Stop::Backpressure) => {
