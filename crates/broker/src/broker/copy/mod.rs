@@ -7,7 +7,6 @@
 mod source;
 mod target;
 
-use crate::error::OpenError;
 use crate::limits::{CHUNK_BYTES_MAX, SHARD};
 use crate::log::recovery::{self, Replay, Replayed};
 use crate::log::skip::Skip;
@@ -33,7 +32,7 @@ pub enum Location {
 impl Location {
     /// Returns the database at a URL, as in [`Broker::open_url`](crate::Broker::open_url).
     #[cfg(feature = "sql")]
-    pub fn url(url: &str) -> Result<Self, OpenError> {
+    pub fn url(url: &str) -> Result<Self, crate::error::OpenError> {
         super::database::driver(url).map(Self::Tables)
     }
 
