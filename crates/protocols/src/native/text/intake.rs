@@ -162,14 +162,7 @@ impl Handler {
                 batch_start = (at, self.ordinal);
                 continue;
             }
-            let goes_on = match &command {
-                Command::Publish(publish) => settles.is_empty() && is_plain(publish),
-                Command::Ack(_) | Command::Nack(_) | Command::Reject(_) | Command::Extend(_) => {
-                    publishes.is_empty()
-                }
-                _ => false,
-            };
-            if !goes_on {
+            if !extends_batch(&command, &publishes, &settles) {
                 // Order: what came before is done before.
                 if self.finish(&mut publishes, &mut settles).is_err() {
                     return self.rewind(publishes.done().unwrap_or(batch_start));
@@ -177,12 +170,13 @@ impl Handler {
                 batch_start = (at, self.ordinal);
             }
             match self.take_one(&command, &mut publishes, &mut settles) {
+                Ok(true) if self.consumer.must_pause => {
+                    at += consumed;
+                    break Stop::Command(0);
+                }
                 Ok(true) => {
                     at += consumed;
                     publishes.note_end(at);
-                    if self.consumer.must_pause {
-                        break Stop::Command(0);
-                    }
                 }
                 Ok(false) => break Stop::Command(consumed),
                 Err(Stop::Backpressure) => {
@@ -295,6 +289,22 @@ impl Handler {
         self.publish(publishes)?;
         self.settle(settles, false);
         Ok(())
+    }
+}
+
+/// Returns true if a command can join the batch that is being collected.
+#[inline]
+fn extends_batch(
+    command: &Command<'_>,
+    publishes: &PublishBatch<'_>,
+    settles: &SettleBatch<'_>,
+) -> bool {
+    match command {
+        Command::Publish(publish) => settles.is_empty() && is_plain(publish),
+        Command::Ack(_) | Command::Nack(_) | Command::Reject(_) | Command::Extend(_) => {
+            publishes.is_empty()
+        }
+        _ => false,
     }
 }
 
