@@ -42,7 +42,7 @@ const DUE_SLOW_MS: u64 = 20_000;
 /// The pause after reclaiming space, as a multiple of the time that it took.
 const PAUSE_FACTOR: u64 = 50;
 const PAUSE_MS: u64 = 1_000;
-/// The same factor for a database, whose minimum pause is one pass.
+/// Replaces `PAUSE_FACTOR` for a database, where the minimum pause is one pass.
 const DATABASE_PAUSE_FACTOR: u64 = 10;
 /// In a database, a snapshot is not due by size until this multiple of the last one's size has
 /// been appended. Segments are small there, and a large snapshot would otherwise trigger the next.

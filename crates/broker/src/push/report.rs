@@ -1,4 +1,4 @@
-//! What users see of a push subscription: its report and its metrics.
+//! The report and the metrics of a push subscription.
 
 use super::definition::{PushDefinition, Secret};
 use super::registry::Registry;

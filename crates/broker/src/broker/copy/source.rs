@@ -13,7 +13,7 @@ use std::sync::Arc;
 const NO_STORE: &str = "the database does not contain a Courant store. Check the URL, and that the \
                         source comes before the target";
 
-/// What a store knows in addition to its frames.
+/// The metadata of a store.
 pub(super) struct Facts {
     pub(super) origins: Vec<(LaneId, Seq)>,
     pub(super) clock: Option<ClockReading>,

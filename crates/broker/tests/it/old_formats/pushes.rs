@@ -1,4 +1,4 @@
-//! What format 9 adds: push subscriptions.
+//! Opens the fixture of format 9, which has push subscriptions.
 
 use std::time::Duration;
 
