@@ -166,6 +166,8 @@ catalog! {
     705 LeaderChanged "leader-changed" Connection Later "the cluster's leader changed, so unconfirmed requests may or may not have succeeded" "reconnect, and repeat them with a deduplication key if they must not happen twice";
     706 NoSuchNode "no-such-node" Nothing Changed "node {} is not a member of the cluster" "use an address or ID from courant cluster status" | "the node is not a member of the cluster";
     707 ClusterConflict "cluster-conflict" Nothing Later "cannot change the cluster: {}" "check courant cluster status" | "cannot change the cluster in its current state";
+    708 CrossShard "cross-shard" Nothing Changed "{} would span several shards" "give the names a common prefix, such as shop/, which keeps them on one shard" | "the operation would span several shards";
+    709 ShardUnavailable "shard-unavailable" Nothing Later "the result would be incomplete, because {} did not respond" "try again, and check courant cluster status" | "the result would be incomplete, because a shard did not respond";
 }
 
 impl Refusal {

@@ -1,0 +1,117 @@
+//! Assigns names to the shards of a cluster.
+//!
+//! The assignment decides where stored data is found, so it must never change.
+
+use crate::exchange::{ALL_TOPICS, has_wildcard};
+use serde::{Deserialize, Serialize};
+
+/// The most shards in a cluster.
+pub const SHARDS_MAX: u16 = 16;
+
+/// The most bytes of a name that decide its shard.
+const PREFIX_BYTES_MAX: usize = 128;
+/// The position of the shard in a sequence number.
+const SEQ_SHIFT: u32 = 56;
+/// The prefixes of generated queue names. AMQP replaces the first with the second.
+const GENERATED: [&str; 2] = ["$q.", "amq.gen-"];
+
+/// Returns the shard, out of `count`, that owns a queue, topic or exchange.
+///
+/// Only the part before the first `/` counts, so a topic shares a shard with its subscribers and a
+/// queue with its dead letters. Shard 0 has [`ALL_TOPICS`], the names whose first part is a topic
+/// pattern, and MQTT's state.
+pub fn shard_of(namespace: &str, name: &str, count: u16) -> u16 {
+    let prefix = name.split('/').next().unwrap_or(name);
+    if count < 2
+        || matches!(prefix, "mqtt" | "$mqtt" | ALL_TOPICS)
+        || has_wildcard(prefix.as_bytes())
+    {
+        return 0;
+    }
+    let prefix = GENERATED.iter().find_map(|it| prefix.strip_prefix(it)).unwrap_or(prefix);
+    let bytes = namespace.bytes().chain([0]).chain(prefix.bytes().take(PREFIX_BYTES_MAX));
+    // FNV-1a, and then rendezvous hashing.
+    let hash = bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
+    });
+    (0..count).max_by_key(|shard| mix(hash ^ mix(u64::from(*shard) + 1))).unwrap_or(0)
+}
+
+/// The finalizer of `SplitMix64`.
+fn mix(value: u64) -> u64 {
+    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}
+
+/// Returns the shard that has assigned a sequence number.
+pub fn shard_of_seq(seq: u64) -> u16 {
+    (seq >> SEQ_SHIFT) as u16
+}
+
+/// Returns the lowest sequence number of a shard.
+pub fn first_seq(shard: u16) -> u64 {
+    u64::from(shard) << SEQ_SHIFT
+}
+
+/// A set of shards, with one bit for each.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ShardSet(pub u16);
+
+impl ShardSet {
+    /// The empty set.
+    pub const NONE: Self = Self(0);
+
+    /// Returns the set of one shard.
+    pub fn of(shard: u16) -> Self {
+        Self(1u16.checked_shl(shard.into()).unwrap_or(0))
+    }
+
+    /// Returns the shards from 0 to `count` − 1.
+    pub fn all(count: u16) -> Self {
+        Self(Self::of(count).0.wrapping_sub(1))
+    }
+
+    /// Returns true if the set has this shard.
+    pub fn has(self, shard: u16) -> bool {
+        self.0 & Self::of(shard).0 != 0
+    }
+
+    /// Returns the set with this shard added.
+    #[must_use]
+    pub fn with(self, shard: u16) -> Self {
+        self.union(Self::of(shard))
+    }
+
+    /// Returns the set with this shard removed.
+    #[must_use]
+    pub fn without(self, shard: u16) -> Self {
+        Self(self.0 & !Self::of(shard).0)
+    }
+
+    /// Returns the shards that are in either set.
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// Returns true if the set has no shard.
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Returns the number of shards.
+    pub fn len(self) -> usize {
+        self.0.count_ones() as usize
+    }
+
+    /// Returns the shards in ascending order.
+    pub fn iter(self) -> impl Iterator<Item = u16> + Clone + Send {
+        let mut left = self;
+        std::iter::from_fn(move || {
+            let shard = u16::try_from(left.0.trailing_zeros()).ok().filter(|_| !left.is_empty())?;
+            left = left.without(shard);
+            Some(shard)
+        })
+    }
+}
