@@ -46,12 +46,14 @@ pub use admin::connections::{
     ChannelReport, Listening, SessionReport, SubscriptionPlace, SubscriptionReport,
 };
 pub use admin::explain::Finding;
+pub use admin::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};
 pub use admin::metrics::{Metrics, QueueMetrics};
 pub use admin::overview::{
     Find, FoundQueue, History, Memory, Overview, SortBy, Stuck, View, Volume,
 };
 pub use admin::redrive::{Chosen, DeadGroup, Died, RedriveRequest};
 pub use admin::route_preview::Trace;
+pub use admin::routed::Routed;
 pub use admin::{
     AdminAnswer, AdminRequest, BindingRule, Collection, Item, ListRequest, Page, Resource,
 };

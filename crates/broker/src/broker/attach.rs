@@ -56,6 +56,19 @@ impl Broker {
         outlet: Box<dyn Outlet>,
         presence: Presence,
     ) -> Result<Session, Refusal> {
+        let mut session = self.attach_here(namespace, principal, outlet, presence)?;
+        session.enable_links(None);
+        Ok(session)
+    }
+
+    /// Starts a session that uses only this shard.
+    pub(super) fn attach_here(
+        &self,
+        namespace: &str,
+        principal: &Arc<Principal>,
+        outlet: Box<dyn Outlet>,
+        presence: Presence,
+    ) -> Result<Session, Refusal> {
         let client = outlet.client();
         self.let_in(outlet, |engine| {
             let current = self.inner.authenticator.access().current(principal);
@@ -83,11 +96,13 @@ impl Broker {
         first: &Session,
         outlet: Box<dyn Outlet>,
     ) -> Result<Session, Refusal> {
-        self.let_in(outlet, |engine| engine.attach_beside(first.id))
+        let mut session = self.let_in(outlet, |engine| engine.attach_beside(first.id))?;
+        session.enable_links(Some(first));
+        Ok(session)
     }
 
     /// Starts a session. `attach` admits it while the shard's lock is held.
-    fn let_in(
+    pub(super) fn let_in(
         &self,
         outlet: Box<dyn Outlet>,
         attach: impl FnOnce(&mut Engine) -> Result<SessionId, Refusal>,

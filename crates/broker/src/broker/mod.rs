@@ -9,6 +9,7 @@ pub mod copy;
 pub(crate) mod database;
 pub(crate) mod open;
 mod push;
+mod shards;
 mod status;
 
 use crate::access::{self, Access, Authenticator, Credentials, Revoked};
@@ -60,6 +61,7 @@ struct Inner {
     budget: Arc<Budget>,
     authenticator: Authenticator,
     persistent: Persistent,
+    connections: shards::Connections,
     /// In seconds since 1970, or 0 without a certificate.
     certificate_expiry_s: std::sync::atomic::AtomicU64,
     limits: Mutex<Limits>,
@@ -84,6 +86,10 @@ impl std::fmt::Debug for Broker {
 impl Broker {
     pub(crate) fn shard(&self) -> &Arc<Shard> {
         &self.inner.shard
+    }
+
+    pub(crate) fn authenticator(&self) -> &Authenticator {
+        &self.inner.authenticator
     }
 
     #[cfg(feature = "testing")]

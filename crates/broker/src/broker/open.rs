@@ -10,11 +10,14 @@ use crate::limits::SHARD;
 use crate::log::recovery::{self, Replayed};
 use crate::memory::budget::Budget;
 use crate::options::Options;
+use crate::options::partition::Partition;
 use crate::persistent::Persistent;
 use crate::schedule;
 use crate::shard::Shard;
 use crate::shard::local_log::LocalLog;
 use crate::threads;
+use courant_engine::limits::SEQ_BLOCK;
+use courant_engine::partition::{first_seq, shard_of_seq};
 use courant_engine::{Engine, Principal, Record, Refusal};
 use courant_storage::{
     CLUSTER_DIRECTORY, Disk, Memory, MemoryOptions, Progress, RealDisk, Recovered, Store, Wal,
@@ -37,6 +40,8 @@ pub(crate) struct Resumed {
     pub(crate) log: Option<Recovered>,
     /// Measures the duration of the start.
     pub(crate) watch: Stopwatch,
+    /// Set if the broker is one of several shards.
+    pub(crate) partition: Option<Partition>,
 }
 
 /// Opens the write-ahead log, and logs the progress of a long scan.
@@ -90,12 +95,23 @@ impl Broker {
 
     /// Creates a broker that keeps all data in memory until it is closed. Requires a tokio runtime.
     pub fn in_memory(options: Options) -> Result<Self, OpenError> {
+        Self::shard_in_memory(options, None)
+    }
+
+    pub(crate) fn shard_in_memory(
+        options: Options,
+        partition: Option<Partition>,
+    ) -> Result<Self, OpenError> {
         let bounds = MemoryOptions {
             in_flight_bytes_max: options.in_flight_bytes_max,
             ..MemoryOptions::default()
         };
         let store: Arc<dyn Store> = Arc::new(Memory::bounded(bounds));
-        Self::begin(&store, None, None, options)
+        Self::resume(
+            &store,
+            Resumed { partition, ..Self::recover(&store, None, None, &options)? },
+            options,
+        )
     }
 
     /// Recovers a store that has been opened. Without a `disk`, the store keeps the clock itself.
@@ -105,6 +121,15 @@ impl Broker {
         log: Option<Recovered>,
         options: Options,
     ) -> Result<Self, OpenError> {
+        Self::resume(store, Self::recover(store, disk, log, &options)?, options)
+    }
+
+    fn recover(
+        store: &Arc<dyn Store>,
+        disk: Option<Arc<dyn Disk>>,
+        log: Option<Recovered>,
+        options: &Options,
+    ) -> Result<Resumed, OpenError> {
         Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
         let watch = Stopwatch::start();
         let (engine, replayed) = recovery::replay(&**store, SHARD, options.chunk_bytes_max)?;
@@ -113,7 +138,7 @@ impl Broker {
             None => Clock::start_in(options.clocks(), Arc::clone(store), replayed.last_stamp_ms),
         };
         let was_clean = log.as_ref().is_none_or(|log| log.clean);
-        Self::resume(store, Resumed { engine, replayed, clock, was_clean, log, watch }, options)
+        Ok(Resumed { engine, replayed, clock, was_clean, log, watch, partition: None })
     }
 
     /// Starts a new term with the state that recovery or a follower has built.
@@ -124,13 +149,23 @@ impl Broker {
     ) -> Result<Self, OpenError> {
         let runtime = Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
         #[cfg_attr(not(feature = "testing"), expect(unused_mut, reason = "for the switch"))]
-        let Resumed { mut engine, replayed, clock, was_clean, log, watch } = resumed;
-        let opening = engine.opening();
+        let Resumed { mut engine, replayed, clock, was_clean, log, watch, partition } = resumed;
+        let mut opening = engine.opening();
+        if let (Record::Opened { block, .. }, Some(partition)) = (&mut opening, &partition) {
+            *block = (first_seq(partition.shard) / SEQ_BLOCK + 1).max(*block);
+            if shard_of_seq((*block + 1).saturating_mul(SEQ_BLOCK)) != partition.shard {
+                return Err(OpenError::Numbers);
+            }
+        }
         let first = Shard::first_seq(&opening).ok_or(OpenError::Numbers)?;
         #[cfg(feature = "testing")]
         let (opening, first) = options.testing.opening(&mut engine).unwrap_or((opening, first));
         let shard =
             Arc::new(Shard::new(SHARD, engine, replayed.last_seq, Arc::clone(store), clock));
+        if let Some(partition) = partition {
+            shard.lock().engine.set_partition(partition.shard, partition.count);
+            let _ = shard.partition.set(Partition { runtime: runtime.clone(), ..partition });
+        }
         {
             let mut state = shard.lock();
             state.transient.bytes_max = options.transient_bytes_max;
@@ -198,6 +233,7 @@ impl Broker {
                 budget,
                 authenticator,
                 persistent,
+                connections: super::shards::Connections::default(),
                 certificate_expiry_s: 0.into(),
                 limits,
                 options,
@@ -223,6 +259,9 @@ impl Broker {
             schedule::run(shard, shutdown, &open_session);
         })?;
         inner.shard.scheduler.register(scheduler);
+        if inner.shard.partition.get().is_some() {
+            inner.runtime.spawn(crate::admin::shared::reconcile(Arc::downgrade(&inner.shard)));
+        }
         Ok(Self { inner })
     }
 }

@@ -7,21 +7,27 @@
 //! - `store.rs` is the store that the replica's shard sees, and `local.rs` is the WAL below it.
 //! - `entry.rs` encodes what is replicated, and `export.rs` copies the data for another node.
 //! - `frontend.rs` has the traits between the protocol adapters and the Raft code.
+//! - `link/` serves the sessions of other shards.
 
 mod entry;
 mod export;
 mod frontend;
+mod link;
 mod local;
 mod replica;
 mod status;
 mod store;
 
-pub use status::{ClusterState, ClusterStatus, NodeRole, NodeStatus};
+pub use status::{
+    ClusterState, ClusterStatus, NodeRole, NodeStatus, PlacementStatus, ReplicaStatus, ShardStatus,
+};
 
 #[doc(hidden)]
 pub use {
     crate::clock::ClusterClock,
-    frontend::{Boxed, Cluster, Frontend, Logins, Origin, Route, Tunnel},
+    crate::options::partition::{Boxed, Partition, Shards, Tunnel},
+    courant_engine::partition::{SHARDS_MAX, ShardSet, first_seq, shard_of, shard_of_seq},
+    frontend::{Cluster, Frontend, Logins, Origin, Route},
     replica::{ApplyError, Promotion, Replica, ReplicaHandle},
     store::{Missing, Peers, Proposer},
 };

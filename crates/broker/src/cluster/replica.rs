@@ -19,6 +19,7 @@ use crate::limits::SHARD;
 use crate::log::recovery::{self, Replay};
 use crate::log::snapshot;
 use crate::options::Options;
+use crate::options::partition::Partition;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use crate::threads;
@@ -92,7 +93,7 @@ impl Replica {
         options: Options,
         peers: Arc<dyn Peers>,
     ) -> Result<Self, OpenError> {
-        let (local, recovered) = LocalWal::open(Arc::clone(&disk), &options)?;
+        let (local, recovered) = LocalWal::open(Arc::clone(&disk), &options, peers.shards())?;
         let (engine, replayed) = recovery::replay(&local.wal, SHARD, options.chunk_bytes_max)?;
         if replayed.is_mended {
             return Err(OpenError::CorruptSnapshot);
@@ -113,6 +114,11 @@ impl Replica {
         let follower = Some(Follower { replay, shutdown, compaction });
         let handle = ReplicaHandle { shared, shard };
         Ok(Self { handle, options, was_clean: recovered.clean, follower })
+    }
+
+    /// Makes the brokers of this replica one of several shards.
+    pub fn set_partition(&self, partition: Partition) {
+        let _ = self.handle.shard.partition.set(partition);
     }
 
     /// Returns true if the directory had been closed cleanly.
@@ -191,7 +197,8 @@ impl Replica {
         shard.clock.set(shard.clock.now_ms().max(replayed.last_stamp_ms));
         let clock = shard.clock.for_leader(clock);
         let store = ReplicatedStore::leader(Arc::clone(shared), proposer, &self.options);
-        let resumed = Resumed { engine, replayed, clock, was_clean, log: None, watch };
+        let partition = shard.partition.get().cloned();
+        let resumed = Resumed { engine, replayed, clock, was_clean, log: None, watch, partition };
         let peers = Arc::clone(&shared.peers);
         Some(Promotion { store: Arc::new(store), peers, resumed, options: self.options.clone() })
     }

@@ -1,7 +1,8 @@
 //! The location of a delivery's body, in memory or on disk.
 
+use crate::log::codec::Form;
 use courant_engine::Delivery;
-use courant_storage::{Batch, LaneId, Offset, Seq};
+use courant_storage::{Batch, FrameMeta, LaneId, Offset, OpenBatch, Seq};
 use std::sync::Arc;
 
 /// The location of the bodies of a run.
@@ -35,4 +36,30 @@ impl Placed {
 /// Returns the offset of a message in a batch.
 pub(crate) fn find(batch: &Batch, shard: u16, seq: u64) -> Option<Offset> {
     batch.find(LaneId(shard), Seq(seq))
+}
+
+/// Collects the bodies of another shard's messages in a batch.
+pub(crate) struct Bodies {
+    open: OpenBatch,
+    /// The bytes to reserve with the first body.
+    capacity: usize,
+}
+
+impl Bodies {
+    /// `bytes` estimates the size of all bodies.
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self { open: OpenBatch::new(), capacity: bytes + bytes / 8 }
+    }
+
+    /// Adds a body. Redeliveries can come in any order, so frames are numbered by their position.
+    pub(crate) fn add(&mut self, body: &[u8]) -> Offset {
+        let (Form { kind, version, .. }, seq) = (Form::PLAIN, Seq(self.open.len() as u64 + 1));
+        let meta = FrameMeta { kind, version, critical: true, lane: LaneId(0), seq, term: 0 };
+        let capacity = std::mem::take(&mut self.capacity);
+        self.open.push_with(meta, |out| out.reserve(capacity), |out| out.extend_from_slice(body))
+    }
+
+    pub(crate) fn seal(self) -> Arc<Batch> {
+        self.open.seal()
+    }
 }

@@ -2,8 +2,52 @@
 
 use crate::delivery::outlet::Tag;
 use crate::stats::losses::Party;
+use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The protocols of clients. Metrics use the name as a label, so the set is fixed.
+const PROTOCOLS: [&str; 14] = [
+    "amqp",
+    "binary",
+    "embedded",
+    "grpc",
+    "http",
+    "mqtt",
+    "outbox",
+    "push",
+    "schedule",
+    "sse",
+    "text",
+    "udp",
+    "webhook",
+    "websocket",
+];
+
+/// Returns the constant for the name of a protocol that another shard has sent.
+pub(crate) fn protocol_name(name: &str) -> &'static str {
+    PROTOCOLS.into_iter().find(|known| *known == name).unwrap_or("link")
+}
+
+/// The names of the subscriptions of a client whose home is another shard.
+#[derive(Default)]
+pub(crate) struct LinkedNames(Mutex<HashMap<Tag, Box<[u8]>>>);
+
+impl LinkedNames {
+    pub(crate) fn set(&self, tag: Tag, name: Option<&[u8]>) {
+        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(match name {
+            Some(name) => names.insert(tag, name.into()),
+            None => names.remove(&tag),
+        });
+    }
+}
+
+impl SubscriptionNames for LinkedNames {
+    fn name_of(&self, tag: Tag) -> Option<Box<[u8]>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&tag).cloned()
+    }
+}
 
 /// A description of a session's client.
 #[derive(Clone)]

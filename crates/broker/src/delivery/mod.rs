@@ -3,6 +3,8 @@
 pub(crate) mod body;
 pub(crate) mod client_info;
 pub(crate) mod encoder;
+pub(crate) mod joint;
+pub(crate) mod link;
 pub(crate) mod live_router;
 pub(crate) mod outbox;
 pub(crate) mod outlet;

@@ -56,6 +56,12 @@ impl<'a> Message<'a> {
         })
     }
 
+    /// Appends the stored form of the message.
+    pub(crate) fn put_body(&self, out: &mut Vec<u8>) {
+        let Self { exchange, key, publisher, properties, payload, is_transient, .. } = *self;
+        envelope::Envelope { exchange, key, publisher, properties, payload, is_transient }.put(out);
+    }
+
     /// Returns the publisher's user name and client ID. Either may be empty.
     pub fn publisher(&self) -> (&'a str, &'a str) {
         envelope::names_of(self.publisher)

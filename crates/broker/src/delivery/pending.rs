@@ -4,6 +4,7 @@
 //! released, it moves to the items together with all following spans that are ready too.
 
 use crate::delivery::body::{Placed, Source};
+use crate::delivery::joint::Joint;
 use crate::delivery::outlet::Tag;
 use crate::message::confirm::ConfirmLevel;
 use crate::stats::alarm::{Alarm, AlarmSet};
@@ -75,15 +76,18 @@ pub(crate) struct Inbox {
     pub(crate) failed: Option<Refusal>,
     /// The alarms that the client has been notified of since all were last clear.
     pub(crate) told: AlarmSet,
+    /// The tickets that cover other shards.
+    pub(crate) joint: Option<Box<Joint>>,
 }
 
 impl Inbox {
     pub(crate) fn reached(&self, after: Ticket, level: ConfirmLevel) -> bool {
-        match level {
+        let is_reached = match level {
             ConfirmLevel::Memory => true,
             ConfirmLevel::Written => self.written.max(self.committed) >= after,
             ConfirmLevel::Committed => self.committed >= after,
-        }
+        };
+        is_reached || self.joint.as_ref().is_some_and(|joint| joint.has_completed(after))
     }
 
     pub(crate) fn push_bytes(&mut self, bytes: &[u8]) {
@@ -96,6 +100,9 @@ impl Inbox {
 
     /// Moves the replies that need not wait any more to the items.
     pub(crate) fn release_replies(&mut self) {
+        if let Some(joint) = &mut self.joint {
+            joint.advance(self.committed);
+        }
         let mut ready = 0;
         while let Some(span) = self.spans.front()
             && self.reached(span.after, span.level)

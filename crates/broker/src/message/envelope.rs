@@ -89,12 +89,34 @@ pub(crate) fn names_of(publisher: &[u8]) -> (&str, &str) {
 /// Writes everything that precedes the payload.
 pub(crate) fn encode(
     out: &mut Vec<u8>,
-    (exchange, key): (&[u8], &[u8]),
+    name: (&[u8], &[u8]),
     publisher: &[u8],
     properties: &Properties<'_>,
 ) {
+    let write = |out: &mut Vec<u8>| encode_properties(out, properties);
+    encode_with(out, name, publisher, (properties.is_empty(), write));
+}
+
+impl Envelope<'_> {
+    /// Appends the body that this was decoded from.
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        let (start, name) = (out.len(), (self.exchange, self.key));
+        let write = |out: &mut Vec<u8>| out.extend_from_slice(self.properties);
+        encode_with(out, name, self.publisher, (self.properties.is_empty(), write));
+        out[start] |= if self.is_transient { IS_TRANSIENT } else { 0 };
+        out.extend_from_slice(self.payload);
+    }
+}
+
+#[inline]
+fn encode_with(
+    out: &mut Vec<u8>,
+    (exchange, key): (&[u8], &[u8]),
+    publisher: &[u8],
+    (has_no_properties, write_properties): (bool, impl FnOnce(&mut Vec<u8>)),
+) {
     let is_long = key.len() > usize::from(u8::MAX);
-    let plain = properties.is_empty() && publisher.is_empty() && !is_long;
+    let plain = has_no_properties && publisher.is_empty() && !is_long;
     out.push(if plain { 0 } else { HAS_PROPERTIES });
     for name in [exchange, if is_long { short_key(key) } else { key }] {
         let length = u8::try_from(name.len()).unwrap_or(u8::MAX);
@@ -112,7 +134,7 @@ pub(crate) fn encode(
     if is_long {
         put(out, tag::LONG_KEY, &[key]);
     }
-    encode_properties(out, properties);
+    write_properties(out);
     let length = u32::try_from(out.len() - at - 4).unwrap_or(u32::MAX);
     out[at..at + 4].copy_from_slice(&length.to_le_bytes());
 }

@@ -54,6 +54,9 @@ impl Session {
         settling: Settling,
         visibility_ms: Option<u64>,
     ) -> Result<Claimed, Refusal> {
+        if let Some(shard) = self.other_shard(queue) {
+            return Box::pin(self.claim_linked((shard, queue), (settling, visibility_ms))).await;
+        }
         let shard = Arc::clone(&self.shard);
         loop {
             let loaded = shard.loaded.notified();

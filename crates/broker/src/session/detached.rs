@@ -30,6 +30,8 @@ impl Session {
         };
         let (jobs, account) = (Arc::clone(&self.jobs), Arc::clone(&self.account));
         let max = self.in_flight_bytes_max;
-        Ok(Self::new(Arc::clone(shard), jobs, id, reporter, outbox, account, max))
+        let mut session = Self::new(Arc::clone(shard), jobs, id, reporter, outbox, account, max);
+        session.enable_links(None);
+        Ok(session)
     }
 }

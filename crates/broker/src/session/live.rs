@@ -7,6 +7,7 @@
 use crate::delivery::live_router::LiveTargets;
 use crate::delivery::outlet::LiveMessage;
 use crate::session::Session;
+use crate::session::linked::part::Share;
 use crate::session::publish::{Backpressure, Outgoing, PublishBuffers, Published};
 use crate::session::route_cache::CachedRoute;
 use crate::shard::{Shard, Touched, touch};
@@ -81,7 +82,7 @@ impl Session {
                 }
                 if known.route.as_ref().is_ok_and(|route| route.is_undeclared) {
                     outcomes.iter_mut().for_each(refuse_unheard);
-                } else if !is_kept && known.is_exchange() {
+                } else if !is_kept && known.is_exchange() && known.share == Share::Whole {
                     let count =
                         outcomes.iter().flatten().filter(|it| it.is_unroutable).count() as u64;
                     if count > 0 {

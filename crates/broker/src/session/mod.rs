@@ -5,13 +5,17 @@
 
 pub(crate) mod backpressure;
 mod capacity;
+pub(crate) mod change;
 pub(crate) mod claim;
 pub(crate) mod dedup;
 mod deprecated;
 mod detached;
 pub(crate) mod embedded;
 mod first_use;
+pub(crate) mod forwarded;
 pub(crate) mod in_flight;
+pub(crate) mod keyed;
+pub(crate) mod linked;
 pub(crate) mod live;
 pub(crate) mod publish;
 mod receive;
@@ -25,6 +29,7 @@ pub(crate) mod subscriber;
 pub(crate) mod transaction;
 
 use crate::clock::Stopwatch;
+use crate::delivery::link::Ending;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
 use crate::jobs::Jobs;
@@ -39,11 +44,10 @@ use crate::stats::Stats;
 use crate::stats::losses::Reporter;
 use backpressure::Hold;
 use courant_engine::{
-    Admission, BindTo, Engine, ExchangeKind, ExchangeOptions, Handle, Lease, Operation,
-    QueueCounts, QueueOptions, QueuePolicies, Refusal, Selector, SessionId, SubscriptionId,
-    Topology, Verdict,
+    BindTo, Engine, ExchangeKind, ExchangeOptions, Handle, Lease, Operation, QueueCounts,
+    QueueOptions, QueuePolicies, Refusal, Selector, SessionId, SubscriptionId, Verdict,
 };
-use courant_storage::{Purpose, Ticket, Urgency};
+use courant_storage::{Ticket, Urgency};
 use in_flight::Flight;
 use publish::{DestinationId, PublishBuffers};
 use route_cache::{CachedRoute, Destinations};
@@ -80,6 +84,8 @@ pub struct Session {
     pub(crate) is_publisher: bool,
     /// The wait for queue capacity, if a message is blocked.
     pub(crate) hold: Option<Hold>,
+    /// Set if the broker is one of several shards, unless the session itself serves a link.
+    pub(crate) links: Option<Box<linked::Links>>,
     is_open: bool,
 }
 
@@ -119,6 +125,7 @@ impl Session {
             account,
             is_publisher: false,
             hold: None,
+            links: None,
             is_open: true,
         }
     }
@@ -183,67 +190,9 @@ impl Session {
         }
     }
 
-    /// Changes the topology and waits until the change is committed. If the WAL has too much data
-    /// in flight, this first waits for capacity.
-    pub async fn change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        if let Topology::Bind { exchange, to, .. } = request {
-            self.provide(exchange).await?;
-            if let BindTo::Exchange(name) = to {
-                self.provide(name).await?;
-            }
-        }
-        self.change_one(request).await
-    }
-
-    pub(crate) async fn change_one(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        let ticket = loop {
-            match self.begin_change(request) {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                begun => break begun?,
-            }
-        };
-        match ticket {
-            Some(ticket) => self.outbox.committed(ticket).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Atomically admits a change and writes its record. Returns the ticket to wait for.
-    fn begin_change(&mut self, request: Topology<'_>) -> Result<Option<Ticket>, Refusal> {
-        let Self { shard, id, outbox, touched, .. } = self;
-        shard.update_with(touched, |state| {
-            shard.flush_settles(state);
-            let mut has_to_wait = Ok(false);
-            let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
-                let (engine, effects) = (&mut state.engine, &mut state.effects);
-                if let Topology::DeclareQueue(name, _) | Topology::DeclareQueueWith(name, _) =
-                    request
-                {
-                    shard.protect_from_migration(engine, name, open);
-                }
-                has_to_wait = engine.admit_topology(*id, request, effects).map(|admission| {
-                    if let Admission::Log(record) = &admission {
-                        shard.put(open, engine.number(), record);
-                    }
-                    !matches!(admission, Admission::Done)
-                });
-            })?;
-            let has_to_wait = has_to_wait?;
-            if has_to_wait {
-                state.wait(ticket, outbox);
-            }
-            Ok(has_to_wait.then_some(ticket))
-        })?
-    }
-
     /// Returns a description of the quota that the namespace has exhausted, if any.
     pub fn used_up(&self) -> Option<String> {
         self.shard.lock().engine.used_up(self.id)
-    }
-
-    /// Generates a queue name that is not in use and will never be generated again.
-    pub fn give_queue_name(&self) -> String {
-        self.shard.lock().engine.give_queue_name()
     }
 
     /// Returns a queue's own settings, without policies, if the operation on it is permitted.
@@ -257,35 +206,6 @@ impl Session {
         state.engine.own_settings(id).cloned().ok_or(Refusal::NoSuchQueue)
     }
 
-    /// Creates a queue, or verifies that it exists with the same settings. Returns the queue's
-    /// name. If `name` is empty, the broker generates a unique one.
-    pub async fn declare_queue(
-        &mut self,
-        name: &str,
-        options: QueueOptions,
-    ) -> Result<String, Refusal> {
-        let name = match name {
-            "" => self.shard.lock().engine.give_queue_name(),
-            name => name.to_owned(),
-        };
-        self.change(Topology::DeclareQueue(&name, options)).await?;
-        Ok(name)
-    }
-
-    /// Like `declare_queue`, but accepts all queue settings.
-    pub async fn declare_queue_with(
-        &mut self,
-        name: &str,
-        policies: &QueuePolicies,
-    ) -> Result<String, Refusal> {
-        let name = match name {
-            "" => self.shard.lock().engine.give_queue_name(),
-            name => name.to_owned(),
-        };
-        self.change(Topology::DeclareQueueWith(&name, policies)).await?;
-        Ok(name)
-    }
-
     /// Returns the name of the first setting in which an existing queue differs from `options`. Use
     /// this to explain [`Refusal::DeclaredOtherwise`].
     pub fn queue_difference(&self, name: &str, options: &QueueOptions) -> Option<&'static str> {
@@ -294,12 +214,6 @@ impl Session {
 
     pub(crate) fn difference(&self, name: &str, policies: &QueuePolicies) -> Option<&'static str> {
         self.shard.lock().engine.queue_difference(self.id, name, policies)
-    }
-
-    /// Creates a topic, or verifies that it exists.
-    pub async fn declare_topic(&mut self, name: &str) -> Result<(), Refusal> {
-        self.change(Topology::DeclareExchange(name, ExchangeOptions::of(ExchangeKind::Fanout)))
-            .await
     }
 
     /// Returns the counts of a queue. Fails if the queue does not exist.
@@ -344,11 +258,16 @@ impl Session {
     }
 
     /// Acks, nacks or rejects deliveries in order, and appends one result per verdict to `results`.
+    /// For a cluster with several shards, see [`Self::is_elsewhere`].
     pub fn settle(
         &mut self,
         verdicts: &[(Selector, Verdict)],
         results: &mut Vec<Result<u32, Refusal>>,
     ) {
+        if self.links.is_some() {
+            let verdicts: Vec<_> = verdicts.iter().map(|it| (it.0, it.1, "")).collect();
+            return self.settle_linked(&verdicts, results);
+        }
         let verdicts = verdicts.iter().map(|(selector, verdict)| (*selector, (*verdict, "")));
         self.settle_each(verdicts, results);
     }
@@ -360,6 +279,9 @@ impl Session {
         verdicts: &[(Selector, Verdict, &str)],
         results: &mut Vec<Result<u32, Refusal>>,
     ) {
+        if self.links.is_some() {
+            return self.settle_linked(verdicts, results);
+        }
         let verdicts = verdicts.iter().map(|(selector, verdict, text)| {
             (*selector, (*verdict, courant_engine::excerpt(text)))
         });
@@ -422,27 +344,28 @@ impl Session {
     /// or quorum queue, also if the session merely closes.
     pub fn count_every_return(&mut self) {
         self.shard.lock().engine.count_every_return(self.id);
+        self.count_linked_returns();
     }
 
-    /// Returns true if a delivery is still unacked.
+    /// Returns true if a delivery is still unacked, or is from another shard.
     pub fn is_unacked(&self, handle: Handle) -> bool {
-        self.shard.lock().engine.is_open(handle)
+        self.is_elsewhere(Selector::One(handle)) || self.shard.lock().engine.is_open(handle)
     }
 
     /// Returns true for an unacked delivery whose queue has been deleted.
     pub fn is_orphan(&self, handle: Handle) -> bool {
-        self.shard.lock().engine.is_orphan(handle)
+        !self.is_elsewhere(Selector::One(handle)) && self.shard.lock().engine.is_orphan(handle)
     }
 
     /// Writes all pending acks, nacks and rejects, and returns the ticket whose commit makes them
     /// durable.
     pub fn settles_synced(&mut self) -> Result<Ticket, Refusal> {
         let shard = Arc::clone(&self.shard);
-        let mut guard = shard.lock();
-        let state = &mut *guard;
-        let ticket = shard.log_settles(state, Urgency::Now)?;
+        let mut state = shard.lock();
+        let ticket = shard.log_settles(&mut state, Urgency::Now)?;
         state.wait(ticket, &self.outbox);
-        Ok(ticket)
+        drop(state);
+        Ok(if self.links.is_some() { self.sync_linked(ticket) } else { ticket })
     }
 
     /// Like [`Self::settles_synced`], but waits for capacity in the WAL. On a full disk it also
@@ -519,7 +442,10 @@ impl Session {
 
     /// Waits until all messages that this session published are committed and visible to consumers.
     pub async fn published(&self) -> Result<(), Refusal> {
-        self.outbox.committed(self.last_ticket).await
+        for ticket in [Some(self.last_ticket), self.last_joint_ticket()].into_iter().flatten() {
+            self.outbox.committed(ticket).await?;
+        }
+        Ok(())
     }
 
     /// Waits until a ticket of this session has reached a confirm level.
@@ -528,7 +454,7 @@ impl Session {
     }
 
     /// Returns the selector for the delivery that a client identifies by message ID and optional
-    /// lease. There is only one shard, so an ID from any other matches no delivery.
+    /// lease. The first part of every ID is 0, so any other matches no delivery.
     pub fn selector(shard: u16, seq: u64, lease: Option<Lease>) -> Selector {
         match lease {
             _ if shard != SHARD => Selector::One(Handle { seq, lease: Lease::NONE }),
@@ -545,6 +471,7 @@ impl Session {
         if self.is_open && self.outbox.refusal().is_none() {
             let session = self.id;
             let _ = self.step(|engine, effects| engine.lose(session, effects));
+            self.end_links(Ending::CloseLost);
         }
         self.close();
     }
@@ -554,6 +481,7 @@ impl Session {
     pub fn leave(mut self) {
         let session = self.id;
         let _ = self.step(|engine, _| engine.leave_open(session));
+        self.end_links(Ending::Leave);
         self.close();
     }
 
@@ -563,11 +491,12 @@ impl Session {
             return;
         }
         self.is_open = false;
+        self.end_links(Ending::Close);
         for (_, held) in self.held.drain() {
             match held {
                 Held::Live(id) => self.shard.router.remove(id),
                 Held::Copies(queue, id) => self.shard.router.remove_copies(queue, id),
-                Held::Queue(..) => {}
+                Held::Queue(..) | Held::Linked { .. } => {}
             }
         }
         let mut touched = Touched::new();

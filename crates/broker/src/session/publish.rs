@@ -25,7 +25,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The delay before a temporarily rejected message is retried.
-const REFUSED_PAUSE: Duration = Duration::from_millis(20);
+pub(super) const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
 /// Identifies a destination within one session. See [`Session::destination`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,7 +105,8 @@ pub(crate) struct PublishBuffers {
     pub(crate) accepts_partial: bool,
     /// The indexes of the messages of the batch for which that happened, in ascending order.
     pub(crate) partial: Vec<usize>,
-
+    /// Whether any destination's messages also go to other shards.
+    pub(crate) has_shares: bool,
     /// The live subscriber that the batch waits for.
     pub(crate) lagging: Option<Arc<Outbox>>,
 }
@@ -133,7 +134,20 @@ impl Session {
 
     /// Publishes a batch in order. [`Session::outcomes`] then has one outcome per message. If
     /// `wants_ids` is true, every accepted message gets an ID.
+    #[inline]
     pub fn publish(&mut self, batch: &[Outgoing<'_>], wants_ids: bool) -> Result<(), Backpressure> {
+        if self.links.is_some() && self.buffers.with.is_none() {
+            return self.publish_linked(batch, wants_ids);
+        }
+        self.publish_here(batch, wants_ids)
+    }
+
+    /// Publishes a batch on this shard.
+    pub(super) fn publish_here(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        wants_ids: bool,
+    ) -> Result<(), Backpressure> {
         let mut buffers = std::mem::take(&mut self.buffers);
         buffers.outcomes.clear();
         buffers.is_held = false;
@@ -162,8 +176,12 @@ impl Session {
             self.report_denials(batch, &buffers.outcomes);
         }
         if done.is_ok() && admitted > 0 {
-            Stats::add(&self.shard.stats.published, admitted as u64);
-            self.outbox.note_done(admitted as u64, 0);
+            let mut counted = admitted as u64;
+            if buffers.has_shares {
+                counted -= self.counted_elsewhere(batch, &buffers.outcomes) as u64;
+            }
+            Stats::add(&self.shard.stats.published, counted);
+            self.outbox.note_done(counted, 0);
             self.send_live(&batch[..buffers.outcomes.len()], &mut buffers);
         }
         if let Some(start_ns) = traced_ns {
@@ -198,7 +216,15 @@ impl Session {
     }
 
     /// Waits until the subscriber, queue or WAL that caused backpressure may have capacity again.
+    /// With several shards, this also waits for their outcomes.
     pub async fn room(&self) {
+        if self.links.is_some() {
+            return Box::pin(self.room_linked()).await;
+        }
+        self.room_here().await;
+    }
+
+    pub(super) async fn room_here(&self) {
         if let Some(lagging) = &self.buffers.lagging {
             return lagging.caught_up(self.shard.live_wait()).await;
         }

@@ -38,6 +38,9 @@ impl Session {
         wait: Duration,
         lease: Option<Duration>,
     ) -> Result<Vec<Claimed>, Refusal> {
+        if let Some(shard) = self.other_shard(queue) {
+            return Box::pin(self.receive_linked((shard, queue), max, (wait, lease))).await;
+        }
         let options = SubscribeOptions {
             settling: Settling::Manual,
             credit: max,

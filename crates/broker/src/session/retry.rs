@@ -12,7 +12,9 @@ impl Session {
     pub fn prefer_retry_delay(&self, verdicts: &mut [(Selector, Verdict)]) {
         let state = self.shard.lock();
         for (selector, verdict) in verdicts {
-            if let Verdict::NackFor(ms) = verdict {
+            if matches!(verdict, Verdict::NackFor(_)) && self.is_elsewhere(*selector) {
+                self.note_fallback(*selector);
+            } else if let Verdict::NackFor(ms) = verdict {
                 *ms = state.engine.retry_delay(self.id, *selector).unwrap_or(*ms);
             }
         }

@@ -9,6 +9,8 @@ use crate::delivery::live_router::LiveTargets;
 use crate::limits::{ROUTES_MIN, ROUTES_SHARED_MAX};
 use crate::message::destination::Destination;
 use crate::message::envelope;
+use crate::session::linked::owners::Owners;
+use crate::session::linked::part::Share;
 use crate::session::publish::DestinationId;
 use courant_engine::Denial;
 use courant_engine::exchange::ALL_TOPICS;
@@ -26,11 +28,11 @@ pub(crate) struct CachedRoute {
     kind: Kind,
     pub(crate) text: RouteKey,
     /// The further routing keys of its messages.
-    more_keys: Box<[Box<[u8]>]>,
+    pub(super) more_keys: Box<[Box<[u8]>]>,
     /// A queue that its messages enter in addition.
-    also_queue: Option<Box<str>>,
+    pub(super) also_queue: Option<Box<str>>,
     /// The queues that its messages enter, if they were chosen earlier.
-    pinned: Option<Arc<[QueueId]>>,
+    pub(super) pinned: Option<Arc<[QueueId]>>,
     /// The version counters that the route depends on.
     pub(crate) slots: Slots,
     /// The combined value of those counters when the route was resolved.
@@ -40,6 +42,9 @@ pub(crate) struct CachedRoute {
     pub(crate) denial: Option<Box<Denial>>,
     pub(crate) live: LiveTargets,
     pub(crate) live_version: u64,
+    pub(super) owners: Owners,
+    /// What this shard has of the current messages.
+    pub(super) share: Share,
 }
 
 /// The exchange, the key, and the envelope of a message without properties. They share one
@@ -65,6 +70,11 @@ impl RouteKey {
 
     pub(crate) fn key(&self) -> &[u8] {
         &self.bytes[self.key.0..self.key.1]
+    }
+
+    /// Returns the exchange, followed by the key.
+    pub(crate) fn name(&self) -> &[u8] {
+        &self.bytes[..self.key.1]
     }
 
     pub(crate) fn envelope_bytes(&self) -> usize {
@@ -105,6 +115,8 @@ impl CachedRoute {
             denial: None,
             live: Arc::default(),
             live_version: u64::MAX,
+            owners: Owners::default(),
+            share: Share::Whole,
         }
     }
 

@@ -3,6 +3,7 @@
 use crate::limits::SHARD;
 use crate::session::Session;
 use crate::stats::Stats;
+use courant_engine::partition::shard_of_seq;
 use courant_engine::queue::chunks::Position;
 use courant_engine::{Lease, MessageId, Operation, Refusal, Verdict};
 use std::sync::Arc;
@@ -37,6 +38,9 @@ impl Session {
         (verdict, text): (Verdict, &str),
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         let text = courant_engine::excerpt(text);
+        if let Some(shard) = self.other_shard(queue) {
+            return self.settle_in_at(shard, queue, messages.to_vec(), (verdict, text)).await?;
+        }
         let shard = Arc::clone(&self.shard);
         let mut results = vec![Err(Refusal::NoSuchMessage); messages.len()];
         let there = messages.iter().enumerate().filter(|(_, (id, _))| id.shard == SHARD);
@@ -80,6 +84,9 @@ impl Session {
         queue: &str,
         messages: &[MessageId],
     ) -> Result<Vec<bool>, Refusal> {
+        if let Some(shard) = self.other_shard(queue) {
+            return self.are_queued_at(shard, queue, messages.to_vec()).await?;
+        }
         let shard = Arc::clone(&self.shard);
         let numbers: Vec<_> = messages.iter().map(|id| id.seq).collect();
         let deadline = tokio::time::Instant::now() + PAGE_PATIENCE;
@@ -99,7 +106,11 @@ impl Session {
     /// Acknowledges every message of a queue up to and including `last`, whether or not a consumer
     /// holds it.
     pub async fn acknowledge_up_to(&mut self, queue: &str, last: MessageId) -> Result<(), Refusal> {
-        if last.shard != SHARD {
+        if let Some(shard) = self.other_shard(queue) {
+            return self.acknowledge_up_to_at(shard, queue, last).await?;
+        }
+        // A higher number from another shard would acknowledge the whole queue.
+        if last.shard != SHARD || self.is_sharded() && shard_of_seq(last.seq) > self.here() {
             return Err(Refusal::NoSuchMessage);
         }
         let shard = Arc::clone(&self.shard);

@@ -3,6 +3,7 @@
 use crate::delivery::live_router::{LiveId, LiveTarget};
 use crate::delivery::outlet::{LiveFormat, Tag};
 use crate::session::Session;
+use crate::session::linked::consume::Change;
 use courant_engine::{
     Engine, Operation, QueueId, Refusal, SessionId, SubscribeOptions, SubscriptionId,
 };
@@ -15,6 +16,11 @@ pub(crate) enum Held {
     Queue(SubscriptionId, Option<QueueId>),
     Live(LiveId),
     Copies(QueueId, LiveId),
+    /// A subscription on another shard.
+    Linked {
+        shard: u16,
+        is_live: bool,
+    },
 }
 
 /// The engine function that starts a queue subscription.
@@ -46,6 +52,19 @@ pub enum Subscribed<'a> {
     Copies(&'a str, Arc<dyn LiveFormat>),
 }
 
+impl<'a> Subscribed<'a> {
+    /// Returns the name of the queue, topic or exchange.
+    pub(super) fn name(&self) -> &'a str {
+        let (Self::Queue(name)
+        | Self::Claim(name)
+        | Self::Topic(name, _)
+        | Self::Durable(name, ..)
+        | Self::Live(name, ..)
+        | Self::Copies(name, _)) = *self;
+        name
+    }
+}
+
 impl Session {
     /// Starts a subscription, whose messages are passed to the outlet with `tag`. A topic is
     /// treated as the exchange of the same name.
@@ -56,6 +75,7 @@ impl Session {
         options: SubscribeOptions,
     ) -> Result<(), Refusal> {
         self.prepare_subscription(to, tag, options).await?;
+        self.begin_linked_deliveries();
         let mut state = self.shard.lock();
         self.begun.drain(..).for_each(|id| state.engine.offer_turn(id));
         Ok(())
@@ -71,6 +91,9 @@ impl Session {
     ) -> Result<(), Refusal> {
         if self.held.contains_key(&tag) {
             return Err(Refusal::SubscriptionExists);
+        }
+        if let Some(shard) = self.other_shard(to.name()) {
+            return Box::pin(self.subscribe_linked(shard, to, (tag, options))).await;
         }
         let held = match to {
             Subscribed::Queue(name) => {
@@ -151,6 +174,7 @@ impl Session {
 
     /// Starts deliveries to new subscriptions. Call this after adding their replies to the outbox.
     pub fn begin_deliveries(&mut self) {
+        self.begin_linked_deliveries();
         let begun = std::mem::take(&mut self.begun);
         let _ = self.step(|engine, _| begun.into_iter().for_each(|id| engine.offer_turn(id)));
     }
@@ -165,6 +189,10 @@ impl Session {
             }
             Held::Copies(queue, id) => {
                 self.shard.router.remove_copies(queue, id);
+                Ok(())
+            }
+            Held::Linked { shard, .. } => {
+                self.change_linked(shard, tag, Change::Unsubscribe);
                 Ok(())
             }
             Held::Queue(id, own) => {
@@ -182,7 +210,9 @@ impl Session {
 
     /// Releases the tag of a subscription that the broker has canceled.
     pub fn forget(&mut self, tag: Tag) {
-        self.held.remove(&tag);
+        if let Some(Held::Linked { shard, .. }) = self.held.remove(&tag) {
+            self.change_linked(shard, tag, Change::Forget);
+        }
     }
 
     /// Raises the prefetch limit of a subscription by `more` deliveries.
@@ -193,7 +223,11 @@ impl Session {
                 let id = *id;
                 self.step(|engine, _| engine.add_credit(session, id, more))?
             }
-            Some(Held::Live(_) | Held::Copies(..)) => Err(Refusal::NotSupported),
+            Some(&Held::Linked { shard, is_live: false }) => {
+                self.change_linked(shard, tag, Change::Credit(more));
+                Ok(())
+            }
+            Some(_) => Err(Refusal::NotSupported),
             None => Err(Refusal::NoSuchSubscription),
         }
     }
@@ -207,17 +241,21 @@ impl Session {
                 self.shard.lock().engine.set_priority(*id, priority);
                 Ok(())
             }
-            Some(Held::Live(_) | Held::Copies(..)) => Err(Refusal::NotSupported),
+            Some(&Held::Linked { shard, is_live: false }) => {
+                self.change_linked(shard, tag, Change::Priority(priority));
+                Ok(())
+            }
+            Some(_) => Err(Refusal::NotSupported),
             None => Err(Refusal::NoSuchSubscription),
         }
     }
 
     /// Makes a subscription the exclusive consumer of its queue until it ends. Fails if the queue
-    /// has other consumers.
+    /// has other consumers. See also [`Self::become_exclusive`].
     pub fn consume_alone(&mut self, tag: Tag) -> Result<(), Refusal> {
         match self.held.get(&tag) {
             Some(Held::Queue(id, _)) => self.shard.lock().engine.consume_alone(*id),
-            Some(Held::Live(_) | Held::Copies(..)) => Err(Refusal::NotSupported),
+            Some(_) => Err(Refusal::NotSupported),
             None => Err(Refusal::NoSuchSubscription),
         }
     }
@@ -225,8 +263,10 @@ impl Session {
     /// Sets the prefetch limits that all subscriptions of the session share, in messages and bytes.
     ///
     /// `None` means no limit. A message that is larger than the byte limit is delivered on its own.
+    /// With several shards, the limits apply to each of them.
     pub fn set_credit(&mut self, messages: Option<u32>, bytes: Option<u64>) {
         let session = self.id;
         let _ = self.step(|engine, _| engine.set_credit(session, messages, bytes));
+        self.set_linked_credit((messages, bytes));
     }
 }

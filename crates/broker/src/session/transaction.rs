@@ -34,13 +34,18 @@ pub(crate) enum With {
     /// A receipt: the route to its internal queue, and its stored form. The original of a message
     /// is deleted afterwards, so a message for an exchange must not be unroutable.
     Record(Arc<(Route, Vec<u8>)>),
+    /// A deduplication key that is not part of a message. The transaction fails if it is in use.
+    Key(courant_engine::UsedKey),
 }
 
 impl With {
     /// Returns the bytes that have to be reserved in the WAL besides those of the messages.
     pub(crate) fn bytes(&self) -> usize {
-        let Self::Record(record) = self else { return 0 };
-        codec::PUBLISHED_BYTES_MAX + record.0.durable.len() + record.1.len()
+        match self {
+            Self::Record(it) => codec::PUBLISHED_BYTES_MAX + it.0.durable.len() + it.1.len(),
+            Self::Key(_) => codec::KEY_USED_BYTES_MAX,
+            _ => 0,
+        }
     }
 }
 
@@ -66,13 +71,17 @@ impl Targets {
 
 impl Session {
     /// Returns the queues that a message would enter now. An adapter can use this to route a
-    /// message when it is added to a transaction, instead of at the commit.
+    /// message when it is added to a transaction, instead of at the commit. It fails with
+    /// [`Refusal::CrossShard`] if other shards have a say.
     pub fn find_targets(
         &self,
         to: DestinationId,
         properties: &Properties<'_>,
     ) -> Result<Targets, Refusal> {
         let known = self.known.get(to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
+        if !self.stays_here(known) {
+            return Err(Refusal::CrossShard);
+        }
         let engine = &self.shard.lock().engine;
         let route = known.resolve(engine, self.id, Some(properties));
         // A denial is reported when the message is published.
@@ -94,13 +103,17 @@ impl Session {
     ///
     /// On success, all operations are on disk. A failure or crash never leaves only some of them
     /// applied, so a consumer can acknowledge a message together with publishing its result.
-    /// [`Session::outcomes`] has the outcome of each message.
+    /// [`Session::outcomes`] has the outcome of each message. A transaction that would span two
+    /// shards fails with [`Refusal::CrossShard`].
     pub async fn commit(
         &mut self,
         batch: &[Outgoing<'_>],
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
-        self.commit_with(batch, With::Settles(verdicts.to_vec())).await
+        if self.links.is_some() {
+            return Box::pin(self.commit_linked(batch, None, verdicts)).await;
+        }
+        self.commit_here(batch, None, verdicts).await
     }
 
     /// Like `commit`, for the unacked deliveries of a queue, whichever session holds them. Requires
@@ -111,17 +124,31 @@ impl Session {
         queue: &str,
         verdicts: &[(Handle, Verdict)],
     ) -> Result<(), TransactionError> {
-        let undone = |refusal| TransactionError { place: batch.len(), refusal };
-        let id = self.shard.lock().engine.queue_of(self.id, Operation::Consume, queue);
-        let id = id.map_err(undone)?;
-        self.commit_with(batch, With::SettlesIn(id, verdicts.to_vec())).await
+        let verdicts: Vec<_> = verdicts.iter().map(|it| (Selector::One(it.0), it.1)).collect();
+        if self.links.is_some() {
+            return Box::pin(self.commit_linked(batch, Some(queue), &verdicts)).await;
+        }
+        self.commit_here(batch, Some(queue), &verdicts).await
     }
 
-    async fn commit_with(
+    /// Commits on this shard, with the deliveries of `queue` or else those of the session.
+    pub(super) async fn commit_here(
         &mut self,
         batch: &[Outgoing<'_>],
-        with: With,
+        queue: Option<&str>,
+        verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
+        let with = if let Some(queue) = queue {
+            let id = self.shard.lock().engine.queue_of(self.id, Operation::Consume, queue);
+            let id = id.map_err(|refusal| TransactionError { place: batch.len(), refusal })?;
+            let handles = verdicts.iter().filter_map(|(selector, verdict)| match selector {
+                Selector::One(handle) => Some((*handle, *verdict)),
+                _ => None,
+            });
+            With::SettlesIn(id, handles.collect())
+        } else {
+            With::Settles(verdicts.to_vec())
+        };
         self.publish_with(batch, with).await?;
         let committed = self.outbox().clone().committed(self.last_ticket).await;
         committed.map_err(|refusal| TransactionError { place: 0, refusal })
@@ -137,7 +164,7 @@ impl Session {
             if let Ok(done) = self.publish_at_once(batch, with.clone()) {
                 return done;
             }
-            let room = tokio::time::timeout(PATIENCE, self.room()).await;
+            let room = tokio::time::timeout(PATIENCE, self.room_here()).await;
             room.map_err(|_| TransactionError { place: 0, refusal: Refusal::TooManyInFlight })?;
         }
     }
@@ -200,6 +227,10 @@ impl Session {
                         may.map_err(|why| (nth, why))?;
                         Ok(nth + 1)
                     })
+                }
+                // The caller recognizes a duplicate by its key, not by this error.
+                Some(With::Key(key)) if engine.first_with(key.hash, now_ms).is_some() => {
+                    Err((0, Refusal::TooManyRequests))
                 }
                 _ => Ok(0),
             };
@@ -282,6 +313,12 @@ impl Shard {
                     Stats::add(&self.stats.settled, 1);
                 }
                 self.put_settles(state, open);
+                return;
+            }
+            With::Key(key) => {
+                let key = courant_engine::UsedKey { seq: state.engine.number(), ..key };
+                state.engine.note_key(key, now_ms, true);
+                self.put(open, key.seq, &Record::KeyUsed { key, time_ms: now_ms });
                 return;
             }
             With::Run(run) => {

@@ -28,6 +28,7 @@ use crate::limits::LIVE_WAIT_MS;
 use crate::log::codec::{self, Form};
 use crate::memory::account::MemoryBounds;
 use crate::message::confirm::ConfirmLevel;
+use crate::options::partition::Partition;
 use crate::options::quota::Limits;
 use crate::push::registry::Registry;
 use crate::shard::state::State;
@@ -43,7 +44,7 @@ use courant_storage::{
 };
 use reader::Reader;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::Notify;
 
 /// The most expiry steps in one tick. The rest wait for the next tick.
@@ -55,6 +56,8 @@ pub(crate) type Touched = Vec<Arc<Outbox>>;
 /// One shard.
 pub(crate) struct Shard {
     pub(crate) number: u16,
+    /// Set before the first record of a term, if the broker is one of several shards.
+    pub(crate) partition: OnceLock<Partition>,
     state: Mutex<State>,
     pub(crate) store: Arc<dyn Store>,
     /// The level that every confirm of a logged message waits for at least.
@@ -90,6 +93,10 @@ pub(crate) struct Shard {
     pub(crate) queue_room: Notify,
     /// Held while a subscriber group is created.
     pub(crate) joining: tokio::sync::Mutex<()>,
+    /// Held while this shard copies the policies of shard 0.
+    pub(crate) copying_policies: tokio::sync::Mutex<()>,
+    /// Held while the listeners of an exchange change.
+    pub(crate) listening: tokio::sync::Mutex<()>,
     pub(crate) rooms: AtomicU64,
     /// Wakes the job that checks deadlines and purges queues.
     pub(crate) ticks: Wakeup,
@@ -120,6 +127,7 @@ impl Shard {
         let confirm_floor = store.local().map_or(ConfirmLevel::Memory, |_| ConfirmLevel::Committed);
         Self {
             number,
+            partition: OnceLock::new(),
             confirm_floor,
             state: Mutex::new(state),
             store,
@@ -143,6 +151,8 @@ impl Shard {
             room: Notify::new(),
             queue_room: Notify::new(),
             joining: tokio::sync::Mutex::new(()),
+            copying_policies: tokio::sync::Mutex::new(()),
+            listening: tokio::sync::Mutex::new(()),
             rooms: AtomicU64::new(0),
             ticks: Wakeup::default(),
             mover: Wakeup::default(),

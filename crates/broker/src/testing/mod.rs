@@ -3,6 +3,8 @@
 
 mod fuzzing;
 mod gate;
+mod listeners;
+mod shards;
 
 use crate::broker::Broker;
 use crate::error::OpenError;
@@ -22,6 +24,8 @@ pub fn record_kinds() -> Vec<&'static str> {
 pub use crate::clock::Clocks;
 pub use fuzzing::{apply_records, restore_root};
 pub use gate::Gate;
+pub use listeners::{applied, change_listeners, leave_copy, listeners};
+pub use shards::{Network, shards};
 
 /// Replays the WAL on a disk and returns the hash of the durable state. This modifies the disk as
 /// recovery does.

@@ -23,6 +23,7 @@ mod receive;
 mod roster;
 mod routing;
 mod runtime;
+mod shards;
 mod slow_disk;
 mod storm;
 mod tables;

@@ -71,6 +71,7 @@ mod references;
 mod restart;
 mod routing;
 mod schedules;
+mod shards;
 mod shared_limits;
 mod slow;
 mod sql_storage;

@@ -22,6 +22,7 @@
 //! [`LIVE_WAIT_MS`]: crate::limits::LIVE_WAIT_MS
 
 mod flush;
+pub(crate) mod linked;
 
 use crate::clock::Clock;
 use crate::delivery::body::{Placed, Source};
@@ -100,6 +101,8 @@ pub struct Outbox {
     runtime: tokio::runtime::Handle,
     owner: OnceLock<(Weak<dyn Owner>, SessionId)>,
     pub(crate) client: Client,
+    /// Set if the session serves a link.
+    pub(crate) linked: OnceLock<Box<linked::Linked>>,
     /// The channel number, or 0 if the session is not a channel.
     pub(crate) channel: u16,
     /// The session's start time, in milliseconds since 1970.
@@ -179,6 +182,7 @@ impl Outbox {
             runtime: tokio::runtime::Handle::current(),
             owner: OnceLock::new(),
             client,
+            linked: OnceLock::new(),
             channel,
             since_ms,
             lives: AtomicU32::new(0),

@@ -1,0 +1,64 @@
+//! A broker as one of several shards: the sessions that serve links, and requests to the others.
+
+use super::Broker;
+use crate::delivery::link::{Hello, Permissions};
+use crate::delivery::outlet::{Discard, Outlet};
+use crate::session::Session;
+use courant_engine::{Presence, Principal, Refusal};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+/// The sessions that own the exclusive queues of connections with other homes. Each ends with the
+/// last link of its connection.
+#[derive(Default)]
+pub(super) struct Connections(Mutex<HashMap<(u64, u64), Weak<Session>>>);
+
+impl Broker {
+    /// Returns the number of this shard and the number of shards, if there are several.
+    pub fn partition(&self) -> Option<(u16, u16)> {
+        self.inner.shard.partition.get().map(|it| (it.shard, it.count))
+    }
+
+    pub(crate) fn runtime(&self) -> &tokio::runtime::Handle {
+        &self.inner.runtime
+    }
+
+    /// Starts the session of a link. Also returns the first session of its connection, if it has
+    /// one, which must be kept for as long.
+    pub(crate) fn attach_link(
+        &self,
+        hello: &Hello,
+        outlet: Box<dyn Outlet>,
+    ) -> Result<(Session, Option<Arc<Session>>), Refusal> {
+        let principal = self.principal_of_link(hello).ok_or(Refusal::AccessRevoked)?;
+        let attach =
+            |outlet| self.attach_here(&hello.namespace, &principal, outlet, Presence::Internal);
+        let Some(id) = hello.connection else { return Ok((attach(outlet)?, None)) };
+        let mut all = self.inner.connections.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let first = match all.get(&id).and_then(Weak::upgrade) {
+            Some(first) => first,
+            None => Arc::new(attach(Box::new(Discard(hello.client())))?),
+        };
+        if all.len() == all.capacity() {
+            all.retain(|_, first| first.strong_count() > 0);
+            let count = all.len();
+            all.reserve(count);
+        }
+        all.insert(id, Arc::downgrade(&first));
+        drop(all);
+        let session = self.let_in(outlet, |engine| engine.attach_beside(first.id))?;
+        Ok((session, Some(first)))
+    }
+
+    fn principal_of_link(&self, hello: &Hello) -> Option<Arc<Principal>> {
+        match (&hello.permissions, self.has_credentials()) {
+            (Permissions::OfUser, true) | (Permissions::Anonymous, false) => {
+                self.principal(&hello.user)
+            }
+            (Permissions::OfUser | Permissions::Anonymous, _) => None,
+            (Permissions::All | Permissions::Granted(_), _) => {
+                Some(Arc::new(hello.own_principal()))
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Remote methods. Their arguments and results are `MessagePack` with field names, so a later
+//! release can add fields.
+
+use super::Link;
+use super::hello::Hello;
+use crate::options::partition::Partition;
+use courant_engine::Refusal;
+use courant_engine::partition::ShardSet;
+use futures_util::future::join_all;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+/// The longest wait for one shard's part of a merged result.
+const GATHER_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The name and the arguments of a remote method that returns `R`.
+pub(crate) struct Request<R> {
+    pub(crate) name: &'static str,
+    /// `None` if the arguments cannot be encoded.
+    pub(crate) arguments: Option<bytes::Bytes>,
+    reply: PhantomData<fn() -> R>,
+}
+
+impl<R> Request<R> {
+    /// `arguments` is a tuple with the method's arguments, even if there is only one.
+    pub(crate) fn new(name: &'static str, arguments: &impl Serialize) -> Self {
+        Self { name, arguments: encode(arguments).map(Into::into), reply: PhantomData }
+    }
+}
+
+impl<R> Clone for Request<R> {
+    fn clone(&self) -> Self {
+        Self { name: self.name, arguments: self.arguments.clone(), reply: PhantomData }
+    }
+}
+
+/// Encodes a value. A failure is a bug, and is logged.
+pub(crate) fn encode(value: &impl Serialize) -> Option<Vec<u8>> {
+    let encoded = rmp_serde::to_vec_named(value);
+    encoded.inspect_err(|error| tracing::error!(%error, "cannot encode a value for a shard")).ok()
+}
+
+/// Decodes a value from another shard, and logs a failure.
+pub(crate) fn decode<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
+    let log = |error: &_| tracing::error!(%error, "cannot decode a value from a shard");
+    rmp_serde::from_slice(bytes).inspect_err(log).ok()
+}
+
+impl Partition {
+    /// Calls a method on another shard with all permissions, over a link of its own.
+    pub(crate) async fn call<R: DeserializeOwned>(
+        &self,
+        shard: u16,
+        namespace: &str,
+        request: Request<R>,
+    ) -> Result<R, Refusal> {
+        Link::open(self, shard, Hello::internal(namespace)).call(request).await
+    }
+
+    /// Calls a method in parallel on those of `shards` that are not this one. A shard without a
+    /// link in `open` gets a temporary one.
+    pub(crate) async fn gather<R: DeserializeOwned>(
+        &self,
+        shards: ShardSet,
+        (hello, open): (Hello, &BTreeMap<u16, Link>),
+        request: Request<R>,
+    ) -> Vec<(u16, Result<R, Refusal>)> {
+        let ask = |shard| {
+            let mut temporary = None;
+            let link = open.get(&shard).filter(|link| !link.is_broken());
+            let link = match link {
+                Some(link) => link,
+                None => temporary.insert(Link::open(self, shard, hello.clone())),
+            };
+            let reply = link.call(request.clone());
+            async move {
+                let reply = tokio::time::timeout(GATHER_TIME_MAX, reply).await;
+                drop(temporary);
+                (shard, reply.unwrap_or(Err(Refusal::NoLeader)))
+            }
+        };
+        let asked: Vec<_> = self.others().iter().filter(|it| shards.has(*it)).map(ask).collect();
+        join_all(asked).await
+    }
+}
+
+/// Defines remote methods. For each `async fn name(session, arguments) -> Reply`, it generates:
+///
+/// - `Session::name(&mut self, shard, arguments)`, which runs the body on that shard. Its future
+///   returns `Result<Reply, Refusal>`, whose error means that the link has failed.
+/// - `request::name(arguments)`, for `Session::gather` and links without a session.
+///
+/// It also generates `serve`, which `cluster/link/dispatch.rs` must list.
+macro_rules! calls {
+    ($(
+        $(#[$meta:meta])*
+        $vis:vis async fn $name:ident($session:ident $(, $argument:ident: $type:ty)* $(,)?)
+            -> $reply:ty $body:block
+    )*) => {
+        #[allow(dead_code, reason = "a method may be called only through its request")]
+        #[allow(clippy::pedantic, clippy::too_many_arguments, clippy::type_complexity)]
+        impl $crate::Session {
+            $(
+                $(#[$meta])*
+                $vis fn $name(
+                    &mut self,
+                    shard: u16,
+                    $($argument: $type),*
+                ) -> $crate::options::partition::Boxed<'_, Result<$reply, $crate::Refusal>> {
+                    self.call(shard, request::$name($($argument),*), serve)
+                }
+            )*
+        }
+
+        /// The requests for the remote methods of this file.
+        #[allow(clippy::pedantic, clippy::too_many_arguments, clippy::type_complexity)]
+        pub(crate) mod request {
+            #[allow(unused_imports, reason = "the arguments may have only primitive types")]
+            use super::*;
+            $(
+                pub(crate) fn $name($($argument: $type),*) -> $crate::delivery::link::Request<$reply> {
+                    $crate::delivery::link::Request::new(stringify!($name), &($($argument,)*))
+                }
+            )*
+        }
+
+        /// Returns the handler of a remote method of this file.
+        #[allow(clippy::pedantic, clippy::too_many_arguments, clippy::type_complexity)]
+        pub(crate) fn serve(name: &str) -> Option<$crate::delivery::link::Handler<$crate::Session>> {
+            $(
+                if name == stringify!($name) {
+                    #[allow(clippy::needless_pass_by_ref_mut, clippy::unused_unit)]
+                    async fn body_of_call(
+                        $session: &mut $crate::Session,
+                        $($argument: $type),*
+                    ) -> $reply $body
+
+                    fn handler_of_call<'a>(
+                        session: &'a mut $crate::Session,
+                        bytes: &'a [u8],
+                    ) -> $crate::options::partition::Boxed<'a, Option<Vec<u8>>> {
+                        Box::pin(async move {
+                            let ($($argument,)*): ($($type,)*) =
+                                $crate::delivery::link::decode(bytes)?;
+                            let reply = body_of_call(session, $($argument),*).await;
+                            $crate::delivery::link::encode(&reply)
+                        })
+                    }
+                    return Some(handler_of_call);
+                }
+            )*
+            None
+        }
+    };
+}
+
+pub(crate) use calls;
+
+/// Decodes the arguments of a remote method, runs it on a session, and encodes the result.
+pub(crate) type Handler<S> =
+    for<'a> fn(&'a mut S, &'a [u8]) -> crate::options::partition::Boxed<'a, Option<Vec<u8>>>;

@@ -1,0 +1,161 @@
+//! Reads the frames from the other end of a link.
+//!
+//! Reading never pauses, so a reply cannot be stuck behind deliveries. Instead, the other end
+//! counts the bytes that have not been reported back as buffered for its client, and pauses its
+//! deliveries as it does for any slow client.
+
+use super::frame::{Fields, Reader, WINDOW_STEP_BYTES, event, request};
+use super::{Shared, decode};
+use crate::delivery::body::{Bodies, Placed, Source};
+use crate::delivery::joint::Part;
+use crate::delivery::outbox::Outbox;
+use crate::delivery::outlet::{LiveMessage, Tag};
+use crate::limits::SHARD;
+use crate::message::envelope;
+use crate::stats::alarm::Alarm;
+use bytes::Bytes;
+use courant_engine::{Delivery, Lease, MessageId, Refusal};
+
+/// Handles events until the other end closes.
+pub(super) async fn run(link: &Shared, mut reader: Reader) {
+    let (mut received, mut reported) = (0, 0);
+    loop {
+        let has_room = async {
+            if let Some(outbox) = &link.outbox {
+                outbox.drained().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = has_room, if received - reported >= WINDOW_STEP_BYTES => {
+                reported = received;
+                link.writer.frame(request::WINDOW, |out| out.extend(u64::to_le_bytes(reported)));
+            }
+            frames = reader.next() => {
+                let Some(frames) = frames else { return };
+                received += frames.len() as u64;
+                if handle_all(link, &frames).is_none() {
+                    tracing::error!(shard = link.shard, "closed a link that sent an invalid frame");
+                    return;
+                }
+            }
+        }
+    }
+}
+
+fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
+    let (mut rest, mut has_replies) = (Fields(frames), false);
+    let (mut runs, mut live) = (Runs::default(), Vec::new());
+    let outbox = link.outbox.as_deref();
+    while let Some((kind, contents)) = rest.frame() {
+        let mut fields = Fields(contents);
+        if kind != event::DELIVERY {
+            runs.deliver(outbox);
+        }
+        if kind != event::LIVE {
+            send_live(outbox, &mut live);
+        }
+        match kind {
+            event::DELIVERY => runs.add(fields, rest.0.len())?,
+            event::LIVE => encode_live(link, fields, &mut live)?,
+            event::REPLY => {
+                let (id, denial) = (fields.u64()?, fields.field()?);
+                let reporter = outbox.and_then(|outbox| outbox.reporter.get());
+                if let Some(reporter) = reporter.filter(|_| !denial.is_empty()) {
+                    reporter.last.set(decode(denial)?);
+                }
+                if let Some((_, reply)) = link.lock().replies.iter_mut().find(|it| it.0 == id) {
+                    *reply = Some(frames.slice_ref(fields.0));
+                }
+                has_replies = true;
+            }
+            event::CLOSED => {
+                let (refusal, is_by_admin): (Refusal, bool) = decode(contents)?;
+                link.fail(refusal, is_by_admin);
+            }
+            _ => outbox.map_or(Some(()), |outbox| notify(outbox, link.shard, kind, fields))?,
+        }
+    }
+    runs.deliver(outbox);
+    send_live(outbox, &mut live);
+    if has_replies {
+        link.news.notify_waiters();
+    }
+    link.outbox.as_ref().inspect(|outbox| outbox.flush_news());
+    Some(())
+}
+
+/// Handles an event that concerns only the client. Unknown ones are skipped.
+fn notify(outbox: &Outbox, shard: u16, kind: u8, mut fields: Fields<'_>) -> Option<()> {
+    match kind {
+        event::DONE => {
+            let is_publish = fields.u8()? == request::PUBLISH;
+            outbox.complete(Part { shard, is_publish, id: fields.u64()? });
+        }
+        event::CANCELLED => outbox.cancel(fields.u32()?, decode(fields.0)?),
+        event::ALARM => {
+            let index = usize::from(fields.u8()?).checked_sub(1);
+            outbox.set_alarm_of(shard, index.and_then(|index| Alarm::ALL.get(index).copied()));
+        }
+        _ => {}
+    }
+    Some(())
+}
+
+fn encode_live(link: &Shared, mut fields: Fields<'_>, out: &mut Vec<u8>) -> Option<()> {
+    let (tag, seq) = (fields.u32()?, fields.u64()?);
+    let envelope::Envelope { exchange, key, properties, payload, .. } = envelope::decode(fields.0)?;
+    // The subscription may have ended while the message was on its way.
+    if let Some(format) = link.lock().formats.get(&tag) {
+        let mut headers = Vec::new();
+        let properties = &envelope::decode_properties(properties, &mut headers);
+        let id = (seq > 0).then_some(MessageId { shard: SHARD, seq });
+        format.encode_with_id(out, &LiveMessage { exchange, key, properties, payload }, id);
+    }
+    Some(())
+}
+
+fn send_live(outbox: Option<&Outbox>, frames: &mut Vec<u8>) {
+    if let Some(outbox) = outbox.filter(|it| !frames.is_empty() && !it.is_closed()) {
+        outbox.notice(frames);
+    }
+    frames.clear();
+}
+
+/// Consecutive deliveries, whose bodies share one batch.
+#[derive(Default)]
+struct Runs {
+    bodies: Option<Bodies>,
+    placed: Vec<Placed>,
+    /// The tag and the length of each run.
+    tags: Vec<(Tag, usize)>,
+}
+
+impl Runs {
+    /// `more_bytes` is the size of the frames that follow.
+    fn add(&mut self, mut fields: Fields<'_>, more_bytes: usize) -> Option<()> {
+        let (tag, seq, lease) = (fields.u32()?, fields.u64()?, Lease(fields.u64()?));
+        let (attempt, is_suspect) = (fields.u16()?, fields.u8()? != 0);
+        let size = u32::try_from(fields.0.len()).ok()?;
+        // It counts as transient, because this shard's log does not have its body.
+        let delivery = Delivery { seq, lease, size, attempt, is_suspect, durable: false };
+        let bodies = self.bodies.get_or_insert_with(|| Bodies::new(fields.0.len() + more_bytes));
+        self.placed.push(Placed { delivery, at: Some(bodies.add(fields.0)) });
+        match self.tags.last_mut() {
+            Some((last, count)) if *last == tag => *count += 1,
+            _ => self.tags.push((tag, 1)),
+        }
+        Some(())
+    }
+
+    fn deliver(&mut self, outbox: Option<&Outbox>) {
+        let Some(bodies) = self.bodies.take() else { return };
+        let (batch, mut start) = (bodies.seal(), 0);
+        for (tag, count) in self.tags.drain(..) {
+            let run = &self.placed[start..start + count];
+            outbox.inspect(|it| it.deliver(tag, Source::Memory(batch.clone()), run));
+            start += count;
+        }
+        self.placed.clear();
+    }
+}

@@ -1,0 +1,270 @@
+//! The frames of a link: a type (u8), a length (u32) and that many bytes. Integers are
+//! little-endian. Frames that are written while a chunk is on its way share the next chunk.
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::{Notify, mpsc};
+
+const HEADER_BYTES: usize = 5;
+/// The largest chunk. A larger frame spans several.
+const CHUNK_BYTES_MAX: usize = 1 << 20;
+/// The most unsent bytes, which is above the largest transaction. A link with more is broken.
+const UNSENT_BYTES_MAX: usize = 256 << 20;
+/// The received bytes after which the home reports its progress with [`request::WINDOW`].
+pub(crate) const WINDOW_STEP_BYTES: u64 = 128 << 10;
+
+/// The types of the frames that a home sends. A type is never reused with another meaning.
+pub(crate) mod request {
+    /// A `Hello`.
+    pub(crate) const HELLO: u8 = 1;
+    /// An ID (u64; 0 if no reply is wanted), a method's name as a field, and its arguments.
+    pub(crate) const CALL: u8 = 2;
+    /// The ID of a call whose caller has given up.
+    pub(crate) const CANCEL: u8 = 3;
+    /// An ID, and a batch of messages. `DONE` follows the reply once they are committed.
+    pub(crate) const PUBLISH: u8 = 4;
+    /// The seq (u64) and the lease (u64) of each delivery to acknowledge.
+    pub(crate) const ACKS: u8 = 5;
+    /// An ID, and whether `DONE` has to wait until all acks are committed (u8).
+    pub(crate) const BARRIER: u8 = 6;
+    /// The number of bytes (u64) that the home has passed on to its client.
+    pub(crate) const WINDOW: u8 = 7;
+    /// How the session ends (u8).
+    pub(crate) const END: u8 = 8;
+}
+
+/// The types of the frames that a home receives.
+pub(crate) mod event {
+    /// An ID, the last denial as a field, and the result.
+    pub(crate) const REPLY: u8 = 1;
+    /// The type (u8) and the ID of a request that has completed, as have all earlier ones of that
+    /// type.
+    pub(crate) const DONE: u8 = 2;
+    /// A tag (u32), seq (u64), lease (u64), attempt (u16), whether it is suspect (u8), and a body.
+    pub(crate) const DELIVERY: u8 = 3;
+    /// A tag, a seq or 0, and the body of a live message.
+    pub(crate) const LIVE: u8 = 4;
+    /// A tag and a `Cause`.
+    pub(crate) const CANCELLED: u8 = 5;
+    /// The alarm that blocks publishing (u8: 0 none, 1 memory, 2 disk).
+    pub(crate) const ALARM: u8 = 6;
+    /// The `Refusal` that has ended the session, and whether an administrator did that.
+    pub(crate) const CLOSED: u8 = 7;
+}
+
+/// Appends a frame.
+#[inline]
+pub(crate) fn put(out: &mut Vec<u8>, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
+    out.push(kind);
+    put_field_with(out, write);
+}
+
+/// Appends a field: a length (u32) and the bytes that `write` appends.
+#[inline]
+pub(crate) fn put_field_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = out.len();
+    out.extend_from_slice(&[0; 4]);
+    write(out);
+    let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
+    out[start..start + 4].copy_from_slice(&length.to_le_bytes());
+}
+
+/// Appends a field with these bytes.
+pub(crate) fn put_field(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_field_with(out, |out| out.extend_from_slice(bytes));
+}
+
+/// Reads the values of a frame. Each method returns `None` if the frame is too short.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
+
+impl<'a> Fields<'a> {
+    #[inline]
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (first, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(*first)
+    }
+
+    pub(crate) fn u8(&mut self) -> Option<u8> {
+        self.array().map(u8::from_le_bytes)
+    }
+
+    pub(crate) fn u16(&mut self) -> Option<u16> {
+        self.array().map(u16::from_le_bytes)
+    }
+
+    pub(crate) fn u32(&mut self) -> Option<u32> {
+        self.array().map(u32::from_le_bytes)
+    }
+
+    pub(crate) fn u64(&mut self) -> Option<u64> {
+        self.array().map(u64::from_le_bytes)
+    }
+
+    pub(crate) fn field(&mut self) -> Option<&'a [u8]> {
+        let length = self.u32()? as usize;
+        let (field, rest) = self.0.split_at_checked(length)?;
+        self.0 = rest;
+        Some(field)
+    }
+
+    pub(crate) fn text(&mut self) -> Option<&'a str> {
+        std::str::from_utf8(self.field()?).ok()
+    }
+
+    /// Returns the type and the contents of the next frame in a run of frames.
+    #[inline]
+    pub(crate) fn frame(&mut self) -> Option<(u8, &'a [u8])> {
+        let mut rest = *self;
+        let frame = (rest.u8()?, rest.field()?);
+        *self = rest;
+        Some(frame)
+    }
+}
+
+/// Collects frames from any thread, for the task that runs [`Writer::run`].
+#[derive(Debug, Default)]
+pub(crate) struct Writer {
+    unsent: Mutex<Unsent>,
+    ready: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Unsent {
+    bytes: Vec<u8>,
+    is_closed: bool,
+}
+
+impl Writer {
+    fn lock(&self) -> MutexGuard<'_, Unsent> {
+        self.unsent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a frame.
+    pub(crate) fn frame(&self, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
+        self.append(|out| put(out, kind, write));
+    }
+
+    /// Adds the frames that `write` appends, unless the writer is closed.
+    pub(crate) fn append(&self, write: impl FnOnce(&mut Vec<u8>)) {
+        let mut unsent = self.lock();
+        if unsent.bytes.len() > UNSENT_BYTES_MAX {
+            *unsent = Unsent { bytes: Vec::new(), is_closed: true };
+        }
+        if !unsent.is_closed {
+            write(&mut unsent.bytes);
+        }
+        drop(unsent);
+        self.ready.notify_one();
+    }
+
+    /// Makes [`Self::run`] return once the frames so far have been sent.
+    pub(crate) fn close(&self) {
+        self.lock().is_closed = true;
+        self.ready.notify_one();
+    }
+
+    /// Sends the frames until either side closes.
+    pub(crate) async fn run(&self, chunks: mpsc::Sender<Bytes>) {
+        loop {
+            let (mut bytes, is_closed) = {
+                let mut unsent = self.lock();
+                (Bytes::from(std::mem::take(&mut unsent.bytes)), unsent.is_closed)
+            };
+            while !bytes.is_empty() {
+                let chunk = bytes.split_to(bytes.len().min(CHUNK_BYTES_MAX));
+                if chunks.send(chunk).await.is_err() {
+                    return self.close();
+                }
+            }
+            if is_closed {
+                return;
+            }
+            self.ready.notified().await;
+        }
+    }
+}
+
+/// Joins chunks into whole frames.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    chunks: mpsc::Receiver<Bytes>,
+    /// The beginning of a frame.
+    carry: BytesMut,
+}
+
+impl Reader {
+    pub(crate) fn new(chunks: mpsc::Receiver<Bytes>) -> Self {
+        Self { chunks, carry: BytesMut::new() }
+    }
+
+    /// Returns one or more whole frames, or `None` at the end. Dropping the future loses nothing.
+    pub(crate) async fn next(&mut self) -> Option<Bytes> {
+        loop {
+            let mut chunk = self.chunks.recv().await?;
+            let frames = if self.carry.is_empty() {
+                let frames = chunk.split_to(whole_frames_bytes(&chunk));
+                self.carry.extend_from_slice(&chunk);
+                frames
+            } else {
+                self.carry.extend_from_slice(&chunk);
+                self.carry.split_to(whole_frames_bytes(&self.carry)).freeze()
+            };
+            if self.carry.is_empty() {
+                self.carry = BytesMut::new();
+            }
+            if !frames.is_empty() {
+                return Some(frames);
+            }
+        }
+    }
+}
+
+fn whole_frames_bytes(bytes: &[u8]) -> usize {
+    let mut rest = Fields(bytes);
+    while rest.frame().is_some() {}
+    bytes.len() - rest.0.len()
+}
+
+/// Removes the first frame from a run of whole frames.
+pub(crate) fn take(frames: &mut Bytes) -> Option<(u8, Bytes)> {
+    let (kind, contents) = Fields(frames).frame()?;
+    let length = contents.len();
+    frames.advance(HEADER_BYTES);
+    Some((kind, frames.split_to(length)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_has_a_type_and_a_length() {
+        let mut out = Vec::new();
+        put(&mut out, request::CALL, |out| put_field(out, b"ab"));
+        assert_eq!(out, b"\x02\x06\0\0\0\x02\0\0\0ab");
+    }
+
+    #[tokio::test]
+    async fn frames_arrive_whole_wherever_the_chunks_end() {
+        let mut sent = Vec::new();
+        for length in [0, 1, 9, 3] {
+            put(&mut sent, length, |out| out.extend(0..length));
+        }
+        for chunk_bytes in 1..=sent.len() {
+            let (sender, chunks) = mpsc::channel(sent.len());
+            for chunk in sent.chunks(chunk_bytes) {
+                sender.try_send(Bytes::copy_from_slice(chunk)).unwrap();
+            }
+            drop(sender);
+            let (mut reader, mut found) = (Reader::new(chunks), Vec::new());
+            while let Some(mut frames) = reader.next().await {
+                found.extend(std::iter::from_fn(|| take(&mut frames)));
+                assert!(frames.is_empty());
+            }
+            let expected = [0, 1, 9, 3].map(|length| (length, (0..length).collect::<Bytes>()));
+            assert_eq!(found, expected);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The first frame of a link, which describes the session to start.
+
+use crate::delivery::client_info::{Client, protocol_name};
+use courant_engine::access::Pattern;
+use courant_engine::{Grant, Name, Operations, Principal, SessionId};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// Describes the session at the other end of a link.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Hello {
+    pub(crate) namespace: String,
+    pub(crate) user: String,
+    pub(crate) permissions: Permissions,
+    pub(crate) client_id: String,
+    pub(crate) protocol: String,
+    pub(crate) source: Option<IpAddr>,
+    pub(crate) channel: u16,
+    /// The shard and the connection of a client's session.
+    pub(crate) home: Option<(u16, SessionId)>,
+    /// The links with the same value share their exclusive queues.
+    pub(crate) connection: Option<(u64, u64)>,
+}
+
+/// The source of a linked session's permissions.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) enum Permissions {
+    /// The user has logged in, and has the permissions that the other node has configured.
+    #[default]
+    OfUser,
+    /// The client connected while no credentials were configured.
+    Anonymous,
+    /// The session belongs to the broker itself.
+    All,
+    /// The process has given the session these namespaces, patterns and operations.
+    Granted(Vec<(Option<Name>, String, Operations)>),
+}
+
+impl Hello {
+    /// Describes a session with all permissions and no client.
+    pub(crate) fn internal(namespace: &str) -> Self {
+        Self { namespace: namespace.to_owned(), permissions: Permissions::All, ..Self::default() }
+    }
+
+    /// Describes the session of a client.
+    pub(crate) fn of(namespace: &str, principal: &Principal, client: &Client) -> Self {
+        use courant_engine::access::Origin;
+        let grant = |it: &Grant| (it.namespace.clone(), it.pattern.to_string(), it.operations);
+        let permissions = match principal.origin {
+            Origin::Credential(_) => Permissions::OfUser,
+            Origin::Anonymous => Permissions::Anonymous,
+            Origin::Process if *principal == Principal::unrestricted(&principal.name) => {
+                Permissions::All
+            }
+            Origin::Process => Permissions::Granted(principal.grants.iter().map(grant).collect()),
+        };
+        Self {
+            namespace: namespace.to_owned(),
+            user: principal.name.clone(),
+            permissions,
+            client_id: client.id.to_string(),
+            protocol: client.door.to_owned(),
+            source: client.source,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the principal for [`Permissions::All`] and [`Permissions::Granted`].
+    pub(crate) fn own_principal(&self) -> Principal {
+        let all = Principal::unrestricted(&self.user);
+        let Permissions::Granted(grants) = &self.permissions else { return all };
+        let grants = grants.iter().filter_map(|(namespace, pattern, operations)| {
+            let (namespace, pattern) = (namespace.clone(), Pattern::new(pattern).ok()?);
+            Some(Grant { namespace, pattern, operations: *operations })
+        });
+        Principal { grants: grants.collect(), ..all }
+    }
+
+    /// Returns the description of the client, without the names of its subscriptions.
+    pub(crate) fn client(&self) -> Client {
+        let (id, source) = (self.client_id.as_str().into(), self.source);
+        Client { id, door: protocol_name(&self.protocol), source, ..Client::default() }
+    }
+}

@@ -1,0 +1,65 @@
+//! The part of an outbox that the session's links use.
+
+use super::{Outbox, lock};
+use crate::delivery::client_info::LinkedNames;
+use crate::delivery::joint::Part;
+use crate::delivery::outlet::Tag;
+use crate::delivery::pending::{Item, Span};
+use crate::message::confirm::ConfirmLevel;
+use crate::stats::alarm::Alarm;
+use courant_engine::SessionId;
+use courant_storage::Ticket;
+use std::sync::Arc;
+
+/// Describes the client of a session that serves a link.
+pub(crate) struct Linked {
+    pub(crate) home: Option<(u16, SessionId)>,
+    pub(crate) names: Arc<LinkedNames>,
+}
+
+impl Outbox {
+    /// Returns the home shard and the connection there, if the session serves a client's link.
+    pub(crate) fn origin(&self) -> Option<(u16, SessionId)> {
+        self.linked.get()?.home
+    }
+
+    /// Sets or removes the name that the client of a link has given to a subscription.
+    pub(crate) fn name_subscription(&self, tag: Tag, name: Option<&[u8]>) {
+        self.linked.get().inspect(|linked| linked.names.set(tag, name));
+    }
+
+    /// Returns a ticket that covers a ticket of this shard, `parts` and all earlier joint tickets.
+    pub(crate) fn join(&self, here: Option<Ticket>, parts: &[Part]) -> Ticket {
+        let inbox = &mut *lock(&self.inbox);
+        let joint = inbox.joint.get_or_insert_default();
+        let ticket = joint.add(here, parts);
+        joint.advance(inbox.committed);
+        ticket
+    }
+
+    /// Notes that a request on a link has completed. The caller must flush afterward.
+    pub(crate) fn complete(&self, part: Part) {
+        lock(&self.inbox).joint.get_or_insert_default().complete(part);
+        self.note(Ticket(0), ConfirmLevel::Committed);
+    }
+
+    /// Makes all later replies wait for a ticket.
+    pub(crate) fn hold_replies(&self, after: Ticket) {
+        let (mut inbox, level) = (lock(&self.inbox), ConfirmLevel::Committed);
+        if !inbox.reached(after, level) {
+            inbox.spans.push_back(Span { after, level, bytes: 0 });
+        }
+    }
+
+    /// Tells the client that another shard blocks its messages, or that the last one has stopped.
+    pub(crate) fn set_alarm_of(&self, shard: u16, alarm: Option<Alarm>) {
+        let inbox = &mut *lock(&self.inbox);
+        let blocking = &mut inbox.joint.get_or_insert_default().blocking;
+        let was_blocked = !blocking.is_empty();
+        *blocking = if alarm.is_some() { blocking.with(shard) } else { blocking.without(shard) };
+        if was_blocked == blocking.is_empty() && inbox.told.is_empty() {
+            inbox.queue.items.push_back(alarm.map_or(Item::Unblocked, Item::Blocked));
+            self.mark();
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The place of a broker among the shards of a cluster, and its way to the other shards.
+
+use crate::error::Refused;
+use bytes::Bytes;
+use courant_engine::partition::{ShardSet, shard_of};
+use std::pin::Pin;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::{Receiver, Sender};
+
+/// The future of a trait method.
+pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The client's end of a forwarded connection. Dropping a half closes that direction.
+#[derive(Debug)]
+pub struct Tunnel {
+    /// Takes the bytes that the client has sent.
+    pub requests: Sender<Bytes>,
+    /// Returns the bytes for the client.
+    pub responses: Receiver<Bytes>,
+}
+
+/// Connects a broker to the other shards.
+pub trait Shards: Send + Sync {
+    /// Returns the result of [`Broker::accept_link`](crate::Broker::accept_link) on the leader of a
+    /// shard. Waits a few seconds if there is none. The tunnel closes when that leader's term ends
+    /// or its node stops responding.
+    fn connect(&self, shard: u16) -> Boxed<'_, Result<Tunnel, Refused>>;
+}
+
+/// One shard of a cluster that has several.
+#[derive(Clone)]
+pub struct Partition {
+    pub(crate) shard: u16,
+    pub(crate) count: u16,
+    pub(crate) shards: Arc<dyn Shards>,
+    /// Runs the links. A broker replaces it with the runtime of its sessions.
+    pub(crate) runtime: Handle,
+}
+
+impl Partition {
+    /// Describes the shard with this number, out of `count`. Requires a tokio runtime.
+    pub fn new(shard: u16, count: u16, shards: Arc<dyn Shards>) -> Self {
+        Self { shard, count, shards, runtime: Handle::current() }
+    }
+
+    /// Returns the shard that owns a name.
+    pub(crate) fn owner(&self, namespace: &str, name: &str) -> u16 {
+        shard_of(namespace, name, self.count)
+    }
+
+    /// Returns all shards except this one.
+    pub(crate) fn others(&self) -> ShardSet {
+        ShardSet::all(self.count).without(self.shard)
+    }
+}
+
+impl std::fmt::Debug for Partition {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "shard {} of {}", self.shard, self.count)
+    }
+}

@@ -1,0 +1,184 @@
+//! Encodes messages and their outcomes for a link.
+//!
+//! A message is a byte of flags, a destination unless it is that of the message before, and its
+//! body as a field. A destination is its type (u8), and fields with its exchange, its further queue
+//! and, after their number (u32), its keys.
+
+use super::part::{Outcome, Share};
+use crate::delivery::link::frame::{Fields, put_field, put_field_with};
+use crate::delivery::link::{decode, encode};
+use crate::limits::SHARD;
+use crate::message::confirm::ConfirmLevel;
+use crate::message::destination::Destination;
+use crate::message::envelope;
+use crate::session::Session;
+use crate::session::publish::{DestinationId, Outgoing, Published};
+use crate::session::route_cache::CachedRoute;
+use courant_engine::{Header, MessageId, Properties, Publish};
+use courant_storage::Ticket;
+
+const LEVELS: [ConfirmLevel; 3] =
+    [ConfirmLevel::Memory, ConfirmLevel::Written, ConfirmLevel::Committed];
+const SHARES: [Share; 3] = [Share::Whole, Share::First, Share::Further];
+
+/// The flags of a message or an outcome. The two lowest bits are the level.
+const LEVEL: u8 = 0b11;
+const IS_DURABLE: u8 = 1 << 2;
+const HAS_DESTINATION: u8 = 1 << 3;
+const SHARE_SHIFT: u8 = 4;
+const IS_UNROUTABLE: u8 = 1 << 2;
+const IS_DUPLICATE: u8 = 1 << 3;
+const IS_PARTIAL: u8 = 1 << 4;
+const WAITS: u8 = 1 << 5;
+const IS_ERROR: u8 = 1 << 7;
+
+fn flag(is_set: bool, flag: u8) -> u8 {
+    if is_set { flag } else { 0 }
+}
+
+/// Appends messages. `has_queue` tells whether the receiver owns a destination's further queue.
+pub(super) fn put_messages<'a>(
+    out: &mut Vec<u8>,
+    known: &[CachedRoute],
+    has_queue: impl Fn(&str) -> bool,
+    messages: impl Iterator<Item = (&'a Outgoing<'a>, Share)> + Clone,
+) {
+    out.reserve(messages.clone().map(|(message, _)| message.payload.len() + 32).sum());
+    let mut last = None;
+    for (message, share) in messages {
+        let is_new = last.replace(message.to) != Some(message.to);
+        let flags = flag(message.is_durable, IS_DURABLE) | flag(is_new, HAS_DESTINATION);
+        out.push(message.level as u8 | flags | (share as u8) << SHARE_SHIFT);
+        if let Some(known) = known.get(message.to.0 as usize).filter(|_| is_new) {
+            out.push(match known.publish() {
+                Publish::Queue(_) => 0,
+                Publish::Topic(_) => 1,
+                Publish::Exchange(..) => 2,
+            });
+            put_field(out, known.text.exchange());
+            let queue = known.also_queue.as_deref().filter(|name| has_queue(name));
+            put_field(out, queue.unwrap_or_default().as_bytes());
+            out.extend(u32::try_from(known.more_keys.len() + 1).unwrap_or(0).to_le_bytes());
+            put_field(out, known.text.key());
+            known.more_keys.iter().for_each(|key| put_field(out, key));
+        }
+        put_field_with(out, |out| {
+            envelope::encode(out, (b"", b""), b"", message.properties);
+            out.extend_from_slice(message.payload);
+        });
+    }
+}
+
+/// The messages that [`put_messages`] has encoded.
+#[derive(Default)]
+pub(crate) struct Received<'a> {
+    messages: Vec<Outgoing<'a>>,
+    /// The encoded properties of the messages that have any, each with its index.
+    encoded: Vec<(usize, &'a [u8])>,
+}
+
+impl<'a> Received<'a> {
+    /// Decodes messages, and adds their destinations to the session.
+    pub(crate) fn read(session: &mut Session, bytes: &'a [u8]) -> Option<Self> {
+        let (mut fields, mut all, mut to) = (Fields(bytes), Self::default(), None);
+        while let Some(flags) = fields.u8() {
+            if flags & HAS_DESTINATION != 0 {
+                let share = *SHARES.get(usize::from(flags >> SHARE_SHIFT))?;
+                to = Some(read_destination(session, &mut fields)?);
+                session.set_share(to?, share);
+            }
+            let body = envelope::decode(fields.field()?)?;
+            if !body.properties.is_empty() {
+                all.encoded.push((all.messages.len(), body.properties));
+            }
+            all.messages.push(Outgoing {
+                to: to?,
+                properties: &Properties::NONE,
+                payload: body.payload,
+                level: *LEVELS.get(usize::from(flags & LEVEL))?,
+                is_durable: flags & IS_DURABLE != 0,
+            });
+        }
+        Some(all)
+    }
+
+    /// Returns the storage that [`Self::properties`] needs.
+    pub(crate) fn header_buffers<'h>(&self) -> Vec<Vec<Header<'h>>> {
+        vec![Vec::new(); self.encoded.len()]
+    }
+
+    /// Decodes the properties of the messages that have any.
+    pub(crate) fn properties<'h>(
+        &'h self,
+        buffers: &'h mut [Vec<Header<'h>>],
+    ) -> Vec<Properties<'h>> {
+        let each = self.encoded.iter().zip(buffers);
+        each.map(|((_, bytes), headers)| envelope::decode_properties(bytes, headers)).collect()
+    }
+
+    /// Returns the messages with their properties.
+    pub(crate) fn messages<'p>(&'p self, properties: &'p [Properties<'p>]) -> Vec<Outgoing<'p>> {
+        let mut messages: Vec<Outgoing<'p>> = self.messages.clone();
+        for ((index, _), properties) in self.encoded.iter().zip(properties) {
+            messages[*index].properties = properties;
+        }
+        messages
+    }
+}
+
+fn read_destination(session: &mut Session, fields: &mut Fields<'_>) -> Option<DestinationId> {
+    let (kind, exchange, queue) = (fields.u8()?, fields.text()?, fields.text()?);
+    let (count, key) = (fields.u32()?, fields.field()?);
+    if count > 1 {
+        let more = (1..count).map(|_| fields.field());
+        let keys: Option<Vec<_>> = [Some(key)].into_iter().chain(more).collect();
+        return Some(session.destination_with_keys(exchange, &keys?));
+    }
+    if !queue.is_empty() {
+        return Some(session.destination_and_queue((exchange, key), queue));
+    }
+    Some(session.destination(match kind {
+        0 => Destination::Queue(std::str::from_utf8(key).unwrap_or_default()),
+        1 => Destination::Topic(exchange),
+        _ => Destination::Exchange(exchange, key),
+    }))
+}
+
+/// Appends outcomes. Each is a byte of flags, and either an error as a field, or a seq (u64; 0 if
+/// none) and a number of queues (u32).
+pub(crate) fn put_outcomes(out: &mut Vec<u8>, outcomes: &[Outcome]) {
+    for Outcome { result, is_partial } in outcomes {
+        match result {
+            Ok(it) => {
+                let flags = flag(it.is_unroutable, IS_UNROUTABLE)
+                    | flag(it.is_duplicate, IS_DUPLICATE)
+                    | flag(*is_partial, IS_PARTIAL)
+                    | flag(it.after.is_some(), WAITS);
+                out.push(it.level as u8 | flags);
+                out.extend_from_slice(&it.id.map_or(0, |id| id.seq).to_le_bytes());
+                out.extend_from_slice(&it.queues.to_le_bytes());
+            }
+            Err(refusal) => {
+                out.push(IS_ERROR);
+                put_field(out, &encode(refusal).unwrap_or_default());
+            }
+        }
+    }
+}
+
+/// Reads the next outcome. If its confirm has to wait, it gets a placeholder for the ticket.
+pub(super) fn read_outcome(fields: &mut Fields<'_>) -> Option<Outcome> {
+    let flags = fields.u8()?;
+    if flags & IS_ERROR != 0 {
+        return Some(Outcome { result: Err(decode(fields.field()?)?), is_partial: false });
+    }
+    let published = Published {
+        id: Some(fields.u64()?).filter(|seq| *seq > 0).map(|seq| MessageId { shard: SHARD, seq }),
+        queues: fields.u32()?,
+        level: *LEVELS.get(usize::from(flags & LEVEL))?,
+        is_unroutable: flags & IS_UNROUTABLE != 0,
+        after: (flags & WAITS != 0).then_some(Ticket(u64::MAX)),
+        is_duplicate: flags & IS_DUPLICATE != 0,
+    };
+    Some(Outcome { result: Ok(published), is_partial: flags & IS_PARTIAL != 0 })
+}

@@ -1,0 +1,123 @@
+//! Transactions of a session that can open links. A transaction is one append to one log, so all
+//! its messages and acks must concern the same shard.
+
+use super::batch::{Received, put_messages, put_outcomes, read_outcome};
+use super::part::{Outcome, Share};
+use super::settle::Sent;
+use crate::delivery::link::calls;
+use crate::delivery::link::frame::Fields;
+use crate::session::Session;
+use crate::session::publish::{Outgoing, Published};
+use crate::session::transaction::TransactionError;
+use courant_engine::partition::ShardSet;
+use courant_engine::{Refusal, Selector, Verdict};
+use serde_bytes::{ByteBuf, Bytes};
+
+calls! {
+    /// Commits a transaction, with the deliveries of `queue` or else those of the session. Returns
+    /// the encoded outcomes, and the rejected operation if there is one.
+    async fn commit_at(
+        session,
+        messages: &Bytes,
+        queue: Option<&str>,
+        verdicts: Vec<Sent<'_>>,
+        ignores_orphans: bool,
+    ) -> (ByteBuf, Result<(), (usize, Refusal)>) {
+        let Some(received) = Received::read(session, messages) else {
+            return (ByteBuf::new(), Err((0, Refusal::NotSupported)));
+        };
+        let mut headers = received.header_buffers();
+        let properties = received.properties(&mut headers);
+        let batch = received.messages(&properties);
+        let verdicts = session.with_retry_delays(verdicts).into_iter().map(|it| (it.0, it.1));
+        let is_moot = |it| matches!(it, Selector::One(handle) if session.is_orphan(handle));
+        let verdicts: Vec<_> = verdicts.filter(|it| !(ignores_orphans && is_moot(it.0))).collect();
+        let done = session.commit_here(&batch, queue, &verdicts).await;
+        let outcome = |result: &Result<Published, Refusal>| {
+            Outcome { result: result.map(|it| Published { after: None, ..it }), is_partial: false }
+        };
+        let mut encoded = Vec::new();
+        put_outcomes(&mut encoded, &session.outcomes().iter().map(outcome).collect::<Vec<_>>());
+        session.forget_destinations();
+        (encoded.into(), done.map_err(|it| (it.place, it.refusal)))
+    }
+}
+
+impl Session {
+    /// Makes a transaction on another shard skip the acks of deliveries whose queue has been
+    /// deleted. For this shard, the adapter can check that with [`Self::is_orphan`].
+    pub fn commit_ignores_orphans(&mut self) {
+        if let Some(links) = &mut self.links {
+            links.ignores_orphans = true;
+        }
+    }
+
+    /// Commits a transaction on the shard that it concerns.
+    pub(crate) async fn commit_linked(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        queue: Option<&str>,
+        verdicts: &[(Selector, Verdict)],
+    ) -> Result<(), TransactionError> {
+        let rejected = |(place, refusal)| TransactionError { place, refusal };
+        let shard = self.shard_of_transaction(batch, queue, verdicts).await.map_err(rejected)?;
+        if shard == self.here() {
+            for message in batch {
+                self.set_share(message.to, Share::Whole);
+            }
+            return self.commit_here(batch, queue, verdicts).await;
+        }
+        let mut messages = Vec::new();
+        put_messages(
+            &mut messages,
+            &self.known,
+            |_| true,
+            batch.iter().map(|it| (it, Share::Whole)),
+        );
+        let verdicts = verdicts.iter().map(|it| self.to_send((it.0, it.1, ""))).collect();
+        let ignores_orphans = self.links.as_ref().is_some_and(|links| links.ignores_orphans);
+        let reply = self.commit_at(shard, Bytes::new(&messages), queue, verdicts, ignores_orphans);
+        let (outcomes, done) = reply.await.map_err(|refusal| rejected((0, refusal)))?;
+        let mut fields = Fields(&outcomes);
+        self.buffers.partial.clear();
+        self.buffers.outcomes.clear();
+        self.buffers
+            .outcomes
+            .extend(std::iter::from_fn(|| Some(read_outcome(&mut fields)?.result)));
+        if let Err((place, Refusal::NotAllowed)) = done
+            && let Some(message) = batch.get(place)
+        {
+            self.recall_denial(message.to);
+        }
+        done.map_err(rejected)
+    }
+
+    /// Returns the one shard of a transaction, or the first operation that needs another.
+    async fn shard_of_transaction(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        queue: Option<&str>,
+        verdicts: &[(Selector, Verdict)],
+    ) -> Result<u16, (usize, Refusal)> {
+        let here = self.here();
+        if self.links.as_ref().is_none_or(|links| links.publishes_locally) {
+            return Ok(here);
+        }
+        let destinations: Vec<_> = batch.iter().map(|message| message.to).collect();
+        let messages = self.shards_of(&destinations).await.map_err(|refusal| (0, refusal))?;
+        let of_queue = queue.map(|name| self.owner(name));
+        let of_verdict = |it: &(Selector, Verdict)| {
+            ShardSet::of(of_queue.or_else(|| self.delivered_by(it.0)).unwrap_or(here))
+        };
+        // The acks come first, so that the error names a destination if there is one.
+        let acks = (batch.len()..).zip(verdicts.iter().map(of_verdict));
+        let mut all = ShardSet::NONE;
+        for (place, shards) in acks.chain(messages.into_iter().enumerate()) {
+            all = all.union(shards);
+            if all.len() > 1 {
+                return Err((place, Refusal::CrossShard));
+            }
+        }
+        Ok(all.iter().next().or(of_queue).unwrap_or(here))
+    }
+}

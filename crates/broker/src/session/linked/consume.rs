@@ -1,0 +1,269 @@
+//! Subscriptions and claims on other shards.
+
+use crate::delivery::body::Bodies;
+use crate::delivery::link::calls;
+use crate::delivery::link::frame::{event, put};
+use crate::delivery::outlet::{LiveFormat, LiveMessage, Tag};
+use crate::limits::SHARD;
+use crate::message::envelope;
+use crate::session::Session;
+use crate::session::claim::Claimed;
+use crate::session::subscribe::{Held, Subscribed};
+use courant_engine::partition::ShardSet;
+use courant_engine::{Delivery, MessageId, Refusal, Settling, SubscribeOptions};
+use serde::{Deserialize, Serialize};
+use serde_bytes::{ByteBuf, Bytes};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The number by which live routing tells the frames of links from those of protocols.
+const LINK_FORMAT: u8 = u8::MAX;
+
+/// The type of a [`Subscribed`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Source {
+    Queue,
+    Claim,
+    Topic,
+    Durable,
+    Live,
+    Copies,
+}
+
+/// A change of a subscription.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Change {
+    Credit(u32),
+    Priority(i32),
+    Exclusive,
+    Unsubscribe,
+    Forget,
+}
+
+/// A claimed message with its body.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Taken(Delivery, ByteBuf);
+
+calls! {
+    /// Applies the settings of the home's session.
+    async fn configure_at(
+        session,
+        credit: (Option<u32>, Option<u64>),
+        counts_every_return: bool,
+    ) -> () {
+        session.set_credit(credit.0, credit.1);
+        if counts_every_return {
+            session.count_every_return();
+        }
+    }
+
+    /// Prepares a subscription. `names` are its source, its key and its durable name, and
+    /// `tag` has the name that the client gave it.
+    async fn subscribe_at(
+        session,
+        source: Source,
+        names: (&str, &Bytes, &str),
+        tag: (Tag, Option<&Bytes>),
+        options: SubscribeOptions,
+    ) -> Result<(), Refusal> {
+        let (tag, label) = tag;
+        let ((name, key, durable), format) = (names, Arc::new(LinkFormat(tag.to_le_bytes())));
+        let to = match source {
+            Source::Queue => Subscribed::Queue(name),
+            Source::Claim => Subscribed::Claim(name),
+            Source::Topic => Subscribed::Topic(name, key),
+            Source::Durable => Subscribed::Durable(name, key, durable),
+            Source::Live => Subscribed::Live(name, key, format),
+            Source::Copies => Subscribed::Copies(name, format),
+        };
+        session.prepare_subscription(to, tag, options).await?;
+        session.outbox.name_subscription(tag, label.map(|it| &it[..]));
+        Ok(())
+    }
+
+    /// Starts the deliveries of new subscriptions.
+    async fn begin_deliveries_at(session) -> () {
+        session.begin_deliveries();
+    }
+
+    /// Changes a subscription.
+    async fn change_subscription_at(session, tag: Tag, change: Change) -> Result<(), Refusal> {
+        if matches!(change, Change::Unsubscribe | Change::Forget) {
+            session.outbox.name_subscription(tag, None);
+        }
+        match change {
+            Change::Credit(more) => session.credit(tag, more),
+            Change::Priority(priority) => session.set_priority(tag, priority),
+            Change::Exclusive => session.consume_alone(tag),
+            Change::Unsubscribe => session.unsubscribe(tag),
+            Change::Forget => {
+                session.forget(tag);
+                Ok(())
+            }
+        }
+    }
+
+    /// Claims one message.
+    async fn claim_at(
+        session,
+        queue: &str,
+        settling: Settling,
+        visibility_ms: Option<u64>,
+    ) -> Result<Taken, Refusal> {
+        session.claim(queue, settling, visibility_ms).await.map(|it| Taken::of(&it))
+    }
+
+    /// Receives a batch of messages.
+    async fn receive_at(
+        session,
+        queue: &str,
+        max: u32,
+        times: (Duration, Option<Duration>),
+    ) -> Result<Vec<Taken>, Refusal> {
+        Ok(session.receive(queue, max, times.0, times.1).await?.iter().map(Taken::of).collect())
+    }
+}
+
+impl Taken {
+    fn of(claimed: &Claimed) -> Self {
+        Self(claimed.delivery, claimed.batch.body(claimed.at).to_vec().into())
+    }
+
+    fn into_claimed(self) -> Claimed {
+        let (Self(delivery, body), mut bodies) = (self, Bodies::new(0));
+        let (id, at) = (MessageId { shard: SHARD, seq: delivery.seq }, bodies.add(&body));
+        Claimed { id, delivery, batch: bodies.seal(), at }
+    }
+}
+
+/// Encodes live messages for the home, which has the client's format.
+struct LinkFormat([u8; size_of::<Tag>()]);
+
+impl LiveFormat for LinkFormat {
+    fn door(&self) -> u8 {
+        LINK_FORMAT
+    }
+
+    fn prefix(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn encode(&self, out: &mut Vec<u8>, message: &LiveMessage<'_>) {
+        self.encode_with_id(out, message, None);
+    }
+
+    fn encode_with_id(&self, out: &mut Vec<u8>, message: &LiveMessage<'_>, id: Option<MessageId>) {
+        put(out, event::LIVE, |out| {
+            out.extend_from_slice(&self.0);
+            out.extend_from_slice(&id.map_or(0, |id| id.seq).to_le_bytes());
+            envelope::encode(out, (message.exchange, message.key), b"", message.properties);
+            out.extend_from_slice(message.payload);
+        });
+    }
+}
+
+impl Session {
+    /// Prepares a subscription on the owner of its source.
+    pub(crate) async fn subscribe_linked(
+        &mut self,
+        shard: u16,
+        to: Subscribed<'_>,
+        (tag, options): (Tag, SubscribeOptions),
+    ) -> Result<(), Refusal> {
+        let name = to.name();
+        let (source, key, durable, format) = match to {
+            Subscribed::Queue(_) => (Source::Queue, &[][..], "", None),
+            Subscribed::Claim(_) => (Source::Claim, &[][..], "", None),
+            Subscribed::Topic(_, key) => (Source::Topic, key, "", None),
+            Subscribed::Durable(_, key, durable) => (Source::Durable, key, durable, None),
+            Subscribed::Live(_, key, format) => (Source::Live, key, "", Some(format)),
+            Subscribed::Copies(_, format) => (Source::Copies, &[][..], "", Some(format)),
+        };
+        let is_live = format.is_some();
+        self.link(shard).inspect(|link| link.set_format(tag, format));
+        let names = (name, Bytes::new(key), durable);
+        let label = self.outbox.client.names.name_of(tag);
+        let named = (tag, label.as_deref().map(Bytes::new));
+        let subscribed = self.subscribe_at(shard, source, names, named, options).await.flatten();
+        if subscribed.is_ok() {
+            self.held.insert(tag, Held::Linked { shard, is_live });
+            if let Some(links) = &mut self.links {
+                links.begun = links.begun.with(shard);
+            }
+        } else {
+            self.link(shard).inspect(|link| link.set_format(tag, None));
+        }
+        subscribed
+    }
+
+    /// Starts the deliveries of the new subscriptions on other shards.
+    pub(crate) fn begin_linked_deliveries(&mut self) {
+        let begun = self.links.as_mut().map(|links| std::mem::take(&mut links.begun));
+        for shard in begun.unwrap_or(ShardSet::NONE).iter() {
+            self.link(shard).inspect(|link| link.notify(&request::begin_deliveries_at()));
+        }
+    }
+
+    /// Changes a subscription on another shard, without waiting.
+    pub(crate) fn change_linked(&mut self, shard: u16, tag: Tag, change: Change) {
+        let Some(link) = self.link(shard) else { return };
+        link.notify(&request::change_subscription_at(tag, change));
+        if matches!(change, Change::Unsubscribe | Change::Forget) {
+            link.set_format(tag, None);
+        }
+        if matches!(change, Change::Unsubscribe) {
+            self.hold_replies_for(shard);
+        }
+    }
+
+    /// Like [`Self::consume_alone`], for a subscription on any shard.
+    pub async fn become_exclusive(&mut self, tag: Tag) -> Result<(), Refusal> {
+        match self.held.get(&tag) {
+            Some(&Held::Linked { shard, .. }) => {
+                self.change_subscription_at(shard, tag, Change::Exclusive).await?
+            }
+            _ => self.consume_alone(tag),
+        }
+    }
+
+    /// Sets the prefetch limits that the subscriptions on each other shard share.
+    pub(crate) fn set_linked_credit(&mut self, credit: (Option<u32>, Option<u64>)) {
+        if let Some(links) = &mut self.links {
+            links.credit = credit;
+            links.configure();
+        }
+    }
+
+    /// Applies [`Self::count_every_return`] to the other shards.
+    pub(crate) fn count_linked_returns(&mut self) {
+        if let Some(links) = &mut self.links {
+            links.counts_every_return = true;
+            links.configure();
+        }
+    }
+
+    /// Claims a message on another shard.
+    pub(crate) async fn claim_linked(
+        &mut self,
+        (shard, queue): (u16, &str),
+        (settling, visibility_ms): (Settling, Option<u64>),
+    ) -> Result<Claimed, Refusal> {
+        self.claim_at(shard, queue, settling, visibility_ms).await?.map(Taken::into_claimed)
+    }
+
+    /// Receives messages on another shard.
+    pub(crate) async fn receive_linked(
+        &mut self,
+        (shard, queue): (u16, &str),
+        max: u32,
+        times: (Duration, Option<Duration>),
+    ) -> Result<Vec<Claimed>, Refusal> {
+        let outbox = Arc::clone(&self.outbox);
+        let taken = tokio::select! {
+            biased;
+            taken = self.receive_at(shard, queue, max, times) => taken??,
+            () = outbox.closed() => return outbox.refusal().map_or(Ok(Vec::new()), Err),
+        };
+        Ok(taken.into_iter().map(Taken::into_claimed).collect())
+    }
+}

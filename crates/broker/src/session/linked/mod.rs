@@ -1,0 +1,291 @@
+//! The part of a session that uses other shards.
+//!
+//! A client's session runs on its *home* shard, and opens a link to another shard when it first
+//! needs it. The session at the other end is an ordinary one that never routes further.
+//!
+//! - `spread.rs` publishes a batch on the shards that `owners.rs` finds. `part.rs` publishes one
+//!   shard's part, and `batch.rs` encodes it for a link.
+//! - `consume.rs` subscribes and claims, and `settle.rs` acknowledges.
+//! - `commit.rs` runs a transaction on the one shard that it concerns.
+
+pub(crate) mod batch;
+pub(crate) mod commit;
+pub(crate) mod consume;
+pub(crate) mod owners;
+pub(crate) mod part;
+pub(crate) mod settle;
+mod spread;
+
+use super::Session;
+use crate::delivery::joint::Part;
+use crate::delivery::link::{Ending, Handler, Hello, Link, Request, decode};
+use crate::delivery::outbox::Outbox;
+use crate::options::partition::{Boxed, Partition};
+use courant_engine::Refusal;
+use courant_engine::internal::{DELAYED, RECEIPTS};
+use courant_engine::partition::ShardSet;
+use courant_storage::Ticket;
+use serde::de::DeserializeOwned;
+use std::collections::{BTreeMap, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+/// The links of a session.
+pub(crate) struct Links {
+    partition: Partition,
+    hello: Hello,
+    open: BTreeMap<u16, Link>,
+    /// Set for the sessions of a connection that has several.
+    connection: OnceLock<Arc<Connection>>,
+    /// The last joint ticket of a publish.
+    published: Ticket,
+    /// The shards that may have acks that are not on disk.
+    unsynced: ShardSet,
+    /// The shards with subscriptions whose deliveries have not started.
+    begun: ShardSet,
+    spread: spread::Spread,
+    /// The messages whose next nack prefers the retry delay of their queue.
+    fallbacks: Mutex<HashSet<u64>>,
+    /// The settings that every link's session needs.
+    credit: (Option<u32>, Option<u64>),
+    counts_every_return: bool,
+    ignores_orphans: bool,
+    publishes_locally: bool,
+}
+
+/// What the sessions of one connection share.
+struct Connection {
+    id: (u64, u64),
+    /// The outbox of the first session.
+    outbox: Arc<Outbox>,
+    /// Idle links that keep the exclusive queues on a shard while channels come and go. `None` once
+    /// the first session has ended.
+    anchors: Mutex<Option<BTreeMap<u16, Link>>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Links {
+    /// Returns the link to a shard, which is opened if necessary.
+    fn to(&mut self, shard: u16, outbox: &Arc<Outbox>) -> &Link {
+        let Self { partition, hello, open, connection, credit, counts_every_return, .. } = self;
+        open.entry(shard).or_insert_with(|| {
+            let hello = Hello { connection: connection.get().map(|it| it.id), ..hello.clone() };
+            if let Some(connection) = connection.get()
+                && let Some(anchors) = &mut *lock(&connection.anchors)
+            {
+                let outbox = Some(Arc::clone(&connection.outbox));
+                let open = || Link::open_for(partition, shard, hello.clone(), outbox);
+                anchors.entry(shard).or_insert_with(open);
+            }
+            let link = Link::open_for(partition, shard, hello, Some(Arc::clone(outbox)));
+            if *credit != (None, None) || *counts_every_return {
+                link.notify(&consume::request::configure_at(*credit, *counts_every_return));
+            }
+            link
+        })
+    }
+
+    /// Passes changed settings on to the open links.
+    fn configure(&self) {
+        let request = consume::request::configure_at(self.credit, self.counts_every_return);
+        self.open.values().for_each(|link| link.notify(&request));
+    }
+}
+
+impl Session {
+    /// Lets the session use other shards, if there are any. `first` is the first session of its
+    /// connection, if it is a further one.
+    pub(crate) fn enable_links(&mut self, first: Option<&Self>) {
+        let Some(partition) = self.shard.partition.get().cloned() else { return };
+        let Some(mut hello) = self.hello() else { return };
+        hello.channel = self.outbox.channel;
+        let shared = first.and_then(|first| {
+            let start = || {
+                let random = RandomState::new();
+                let (id, outbox) = ((random.hash_one(0), random.hash_one(1)), first.outbox.clone());
+                Arc::new(Connection { id, outbox, anchors: Mutex::new(Some(BTreeMap::new())) })
+            };
+            Some(Arc::clone(first.links.as_ref()?.connection.get_or_init(start)))
+        });
+        self.links = Some(Box::new(Links {
+            partition,
+            hello,
+            open: BTreeMap::new(),
+            connection: shared.map_or_else(OnceLock::new, OnceLock::from),
+            published: Ticket::default(),
+            unsynced: ShardSet::NONE,
+            begun: ShardSet::NONE,
+            spread: spread::Spread::default(),
+            fallbacks: Mutex::default(),
+            credit: (None, None),
+            counts_every_return: false,
+            ignores_orphans: false,
+            publishes_locally: false,
+        }));
+    }
+
+    fn hello(&self) -> Option<Hello> {
+        let engine = &self.shard.lock().engine;
+        let (principal, _, namespace) = engine.principal_of(self.id)?;
+        let mut hello = Hello::of(namespace.as_str(), &principal, self.outbox.client());
+        hello.home = Some((self.here(), engine.connection_of(self.id)));
+        Some(hello)
+    }
+
+    /// Returns true if the broker is one of several shards.
+    pub fn is_sharded(&self) -> bool {
+        self.shard.partition.get().is_some()
+    }
+
+    /// Returns true if the session serves a link from another shard.
+    pub(crate) fn is_link(&self) -> bool {
+        self.links.is_none() && self.is_sharded()
+    }
+
+    /// Returns the number of the session's own shard.
+    pub fn here(&self) -> u16 {
+        self.shard.partition.get().map_or(0, |it| it.shard)
+    }
+
+    /// Returns all shards.
+    pub(crate) fn shards(&self) -> ShardSet {
+        ShardSet::all(self.shard.partition.get().map_or(1, |it| it.count))
+    }
+
+    /// Returns the shard that a name belongs to.
+    fn shard_of(&self, name: &str) -> u16 {
+        match self.shard.partition.get() {
+            Some(it) if name.starts_with(DELAYED) || name.starts_with(RECEIPTS) => it.shard,
+            Some(it) => it.owner(&self.reporter.party.namespace, name),
+            None => 0,
+        }
+    }
+
+    /// Returns true if a name belongs to this shard. It is false for the copy of an exchange.
+    pub fn is_own(&self, name: &str) -> bool {
+        self.shard_of(name) == self.here()
+    }
+
+    /// Returns the owner of a name if an operation on it has to be sent there.
+    #[inline]
+    pub(crate) fn other_shard(&self, name: &str) -> Option<u16> {
+        self.links.as_ref()?;
+        Some(self.shard_of(name)).filter(|shard| *shard != self.here())
+    }
+
+    /// Returns the shard on which an operation on a name runs.
+    pub fn owner(&self, name: &str) -> u16 {
+        self.other_shard(name).unwrap_or_else(|| self.here())
+    }
+
+    /// Returns the link to another shard, or `None` if the session cannot use that shard.
+    fn link(&mut self, shard: u16) -> Option<&Link> {
+        let links = self.links.as_mut().filter(|_| self.is_open)?;
+        links.partition.others().has(shard).then(|| links.to(shard, &self.outbox))
+    }
+
+    /// Runs a remote method on a shard. `serve` finds its handler if that is this shard.
+    pub(crate) fn call<R: DeserializeOwned + 'static>(
+        &mut self,
+        shard: u16,
+        request: Request<R>,
+        serve: fn(&str) -> Option<Handler<Self>>,
+    ) -> Boxed<'_, Result<R, Refusal>> {
+        if shard == self.here() {
+            return Box::pin(async move {
+                let found = serve(request.name).zip(request.arguments);
+                let (handler, arguments) = found.ok_or(Refusal::NotSupported)?;
+                let reply = handler(self, &arguments).await;
+                reply.and_then(|reply| decode(&reply)).ok_or(Refusal::NotSupported)
+            });
+        }
+        if let Some(links) = &mut self.links {
+            links.unsynced = links.unsynced.with(shard);
+        }
+        let failure = if self.is_open { Refusal::CrossShard } else { Refusal::Closing };
+        let reply = self.link(shard).map(|link| link.call(request));
+        Box::pin(async move { reply.ok_or(failure)?.await })
+    }
+
+    /// Calls a method on all other shards as this user. A shard that does not respond in time has
+    /// an error as its result, and does not close the session.
+    pub(crate) fn gather<R: DeserializeOwned + Send + 'static>(
+        &self,
+        request: Request<R>,
+    ) -> Boxed<'_, Vec<(u16, Result<R, Refusal>)>> {
+        self.gather_from(self.shards(), request)
+    }
+
+    /// Like [`Self::gather`], for those of `shards` that are not this one.
+    pub(crate) fn gather_from<R: DeserializeOwned + Send + 'static>(
+        &self,
+        shards: ShardSet,
+        request: Request<R>,
+    ) -> Boxed<'_, Vec<(u16, Result<R, Refusal>)>> {
+        Box::pin(async move {
+            let Some(Links { partition, hello, open, .. }) = self.links.as_deref() else {
+                return Vec::new();
+            };
+            let hello = Hello { home: None, ..hello.clone() };
+            partition.gather(shards, (hello, open), request).await
+        })
+    }
+
+    /// Waits until the other shards have handled all requests so far, and have sent the deliveries
+    /// that came before. It returns early if the session ends.
+    pub async fn sync_links(&mut self) {
+        let Some(links) = &self.links else { return };
+        let barrier = |(&shard, link): (&u16, &Link)| Part {
+            shard,
+            is_publish: false,
+            id: link.barrier(false),
+        };
+        let parts: Vec<_> = links.open.iter().filter(|it| !it.1.is_broken()).map(barrier).collect();
+        if self.is_open && !parts.is_empty() {
+            let _ = Box::pin(self.outbox.committed(self.outbox.join(None, &parts))).await;
+        }
+    }
+
+    /// Returns the last ticket of the messages that went to other shards.
+    pub(super) fn last_joint_ticket(&self) -> Option<Ticket> {
+        self.links.as_ref().map(|links| links.published)
+    }
+
+    /// Makes later replies wait until a shard has sent all that it has for this session.
+    fn hold_replies_for(&mut self, shard: u16) {
+        if let Some(id) = self.link(shard).map(|link| link.barrier(false)) {
+            let part = Part { shard, is_publish: false, id };
+            self.outbox.hold_replies(self.outbox.join(None, &[part]));
+        }
+    }
+
+    /// Ends the sessions on other shards.
+    pub(super) fn end_links(&mut self, ending: Ending) {
+        let Some(links) = &self.links else { return };
+        links.open.values().for_each(|link| link.end(ending));
+        drop(self.take_anchors());
+    }
+
+    /// Takes the links that keep the exclusive queues, if this is the connection's first session.
+    fn take_anchors(&self) -> Option<BTreeMap<u16, Link>> {
+        let connection = self.links.as_ref()?.connection.get()?;
+        Arc::ptr_eq(&connection.outbox, &self.outbox).then(|| lock(&connection.anchors).take())?
+    }
+
+    /// Like [`Self::close`], but also waits until other shards have released what the session held.
+    pub async fn close_and_wait(&mut self) {
+        let anchors = self.take_anchors().unwrap_or_default();
+        self.close();
+        let Some(links) = &self.links else { return };
+        for link in anchors.values() {
+            link.end(Ending::Close);
+        }
+        let all: Vec<_> = links.open.values().chain(anchors.values()).collect();
+        for link in all {
+            Box::pin(link.ended()).await;
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! One shard's part of a batch, and the combination of the outcomes on several shards.
+
+use crate::session::Session;
+use crate::session::publish::{DestinationId, Outgoing, Published, REFUSED_PAUSE};
+use courant_engine::Refusal;
+
+/// What a shard has of a message.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Share {
+    /// It goes to this shard only.
+    #[default]
+    Whole,
+    /// It also goes to other shards, so only its home can tell whether it is unroutable.
+    First,
+    /// Like `First`, and another shard counts it as published.
+    Further,
+}
+
+/// The outcome of a message on one or more shards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    pub(crate) result: Result<Published, Refusal>,
+    /// Whether some queue has rejected a message that was accepted.
+    pub(crate) is_partial: bool,
+}
+
+/// The reason why a shard has not taken all of its part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Capacity,
+    Alarm,
+}
+
+impl Outcome {
+    /// Combines the outcomes on two shards into what one shard would have reported. The ID and the
+    /// error of `self` take precedence.
+    pub(super) fn and(self, other: Self, accepts_partial: bool) -> Self {
+        use Refusal::{
+            MessageTooLargeForQueue, NoSuchExchange, NoSuchQueue, NoSuchTopic, QueueFull,
+        };
+        let is_partial = self.is_partial || other.is_partial;
+        match (self.result, other.result) {
+            (Ok(one), Ok(next)) => Self { result: Ok(combine(one, next)), is_partial },
+            // Each shard has only some of the names.
+            (_, Err(NoSuchQueue | NoSuchTopic | NoSuchExchange)) => self,
+            (Err(NoSuchQueue | NoSuchTopic | NoSuchExchange), _) => other,
+            (Ok(published), Err(QueueFull | MessageTooLargeForQueue))
+            | (Err(QueueFull | MessageTooLargeForQueue), Ok(published))
+                if accepts_partial && !published.is_unroutable =>
+            {
+                Self { result: Ok(published), is_partial: true }
+            }
+            (Err(_), _) => self,
+            (_, Err(_)) => other,
+        }
+    }
+}
+
+fn combine(one: Published, next: Published) -> Published {
+    let is_new = |it: Published| !it.is_duplicate && it.queues > 0;
+    // A consumer should find the ID, so prefer one that is in a queue.
+    let (main, rest) = if one.queues == 0 && next.queues > 0 { (next, one) } else { (one, next) };
+    Published {
+        id: main.id.or(rest.id),
+        level: one.level.max(next.level),
+        queues: one.queues.saturating_add(next.queues),
+        is_unroutable: one.is_unroutable && next.is_unroutable,
+        after: one.after.or(next.after),
+        is_duplicate: (one.is_duplicate || next.is_duplicate) && !is_new(one) && !is_new(next),
+    }
+}
+
+impl Session {
+    /// Notes what this shard has of the next messages for a destination.
+    pub(super) fn set_share(&mut self, to: DestinationId, share: Share) {
+        if let Some(known) = self.known.get_mut(to.0 as usize) {
+            known.share = share;
+            self.buffers.has_shares |= share != Share::Whole;
+        }
+    }
+
+    /// Returns how many accepted messages of a batch another shard counts as published.
+    #[cold]
+    pub(crate) fn counted_elsewhere(
+        &self,
+        batch: &[Outgoing<'_>],
+        outcomes: &[Result<Published, Refusal>],
+    ) -> usize {
+        let share = |to: DestinationId| self.known.get(to.0 as usize).map(|known| known.share);
+        let each = batch.iter().zip(outcomes);
+        each.filter(|(it, outcome)| outcome.is_ok() && share(it.to) == Some(Share::Further)).count()
+    }
+
+    /// Publishes messages on this shard, and adds the outcomes that are final. The other messages
+    /// have to be offered again after [`Self::wait_here`].
+    pub(crate) fn publish_part(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        wants_ids: bool,
+        outcomes: &mut Vec<Outcome>,
+    ) -> Result<(), Wait> {
+        let _ = self.publish_here(batch, wants_ids);
+        let found = &self.buffers.outcomes;
+        let is_final = |outcome: &Result<Published, Refusal>| {
+            use Refusal::{DiskFull, MemoryAlarm, MemoryFull};
+            !self.buffers.blocks_when_full
+                || !matches!(outcome, Err(MemoryAlarm | MemoryFull | DiskFull))
+        };
+        let count = found.iter().rposition(is_final).map_or(0, |last| last + 1);
+        let outcome = |(index, result): (usize, &Result<Published, Refusal>)| Outcome {
+            result: *result,
+            is_partial: self.is_partial(index),
+        };
+        outcomes.extend(found[..count].iter().enumerate().map(outcome));
+        match count {
+            _ if count == batch.len() => Ok(()),
+            _ if count < found.len() => Err(Wait::Alarm),
+            _ => Err(Wait::Capacity),
+        }
+    }
+
+    /// Waits until this shard may take more of its part.
+    pub(crate) async fn wait_here(&self, wait: Wait) {
+        match wait {
+            Wait::Alarm => tokio::time::sleep(REFUSED_PAUSE).await,
+            Wait::Capacity => self.room_here().await,
+        }
+    }
+
+    /// Returns the settings that a link's session needs for a batch, as bits.
+    pub(super) fn modes(&self, wants_ids: bool) -> u8 {
+        let it = &self.buffers;
+        let modes = [wants_ids, it.never_holds, it.blocks_when_full, it.accepts_partial];
+        modes.into_iter().rev().fold(0, |bits, is_set| bits << 1 | u8::from(is_set))
+    }
+
+    /// Applies the result of [`Self::modes`], and returns `wants_ids`.
+    pub(crate) fn set_modes(&mut self, bits: u8) -> bool {
+        let [wants_ids, never_holds, blocks, accepts] =
+            [0, 1, 2, 3].map(|nth| bits >> nth & 1 == 1);
+        let it = &mut self.buffers;
+        (it.never_holds, it.blocks_when_full, it.accepts_partial) = (never_holds, blocks, accepts);
+        wants_ids
+    }
+}

@@ -1,0 +1,204 @@
+//! Acks, nacks and rejects on other shards. A message's sequence number names its shard.
+
+use super::lock;
+use crate::delivery::joint::Part;
+use crate::delivery::link::calls;
+use crate::delivery::link::frame::{self, Fields};
+use crate::session::Session;
+use courant_engine::partition::{ShardSet, shard_of_seq};
+use courant_engine::{Handle, Lease, MessageId, Refusal, Selector, Verdict};
+use courant_storage::Ticket;
+
+/// The most nacks that can wait to be sent with the retry delay of their queue.
+const FALLBACKS_MAX: usize = 100_000;
+
+/// A verdict, its reason, and whether it prefers the retry delay of its queue.
+pub(crate) type Sent<'a> = (Selector, Verdict, &'a str, bool);
+
+calls! {
+    /// Applies verdicts in order.
+    async fn settle_at(session, verdicts: Vec<Sent<'_>>) -> Vec<Result<u32, Refusal>> {
+        let mut results = Vec::new();
+        session.settle_with_reason(&session.with_retry_delays(verdicts), &mut results);
+        results
+    }
+
+    /// Applies a verdict to messages of a queue by their IDs.
+    pub(crate) async fn settle_in_at(
+        session,
+        queue: &str,
+        messages: Vec<(MessageId, Option<Lease>)>,
+        verdict: (Verdict, &str),
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        session.settle_in_with_reason(queue, &messages, verdict).await
+    }
+
+    /// Tells which messages are still in a queue.
+    pub(crate) async fn are_queued_at(
+        session,
+        queue: &str,
+        messages: Vec<MessageId>,
+    ) -> Result<Vec<bool>, Refusal> {
+        session.are_queued(queue, &messages).await
+    }
+
+    /// Acknowledges the messages of a queue up to `last`.
+    pub(crate) async fn acknowledge_up_to_at(
+        session,
+        queue: &str,
+        last: MessageId,
+    ) -> Result<(), Refusal> {
+        session.acknowledge_up_to(queue, last).await
+    }
+}
+
+fn seq_of(selector: Selector) -> u64 {
+    match selector {
+        Selector::One(handle) | Selector::UpTo(handle) => handle.seq,
+        Selector::Message(seq) => seq,
+    }
+}
+
+impl Session {
+    /// Returns the other shard that has delivered a message to this session.
+    pub(super) fn delivered_by(&self, selector: Selector) -> Option<u16> {
+        let shard = shard_of_seq(seq_of(selector));
+        self.links.as_ref()?.open.contains_key(&shard).then_some(shard)
+    }
+
+    /// Returns true if a delivery is from another shard. [`Self::settle`] then reports success
+    /// without waiting for the result, which [`Self::settle_checked`] does.
+    #[inline]
+    pub fn is_elsewhere(&self, selector: Selector) -> bool {
+        self.links.is_some() && self.delivered_by(selector).is_some()
+    }
+
+    /// Notes that a nack for another shard prefers the retry delay of its queue.
+    pub(crate) fn note_fallback(&self, selector: Selector) {
+        let Some(mut fallbacks) = self.links.as_ref().map(|it| lock(&it.fallbacks)) else { return };
+        if fallbacks.len() >= FALLBACKS_MAX {
+            fallbacks.clear();
+        }
+        fallbacks.insert(seq_of(selector));
+    }
+
+    /// Prepares a verdict for another shard.
+    pub(super) fn to_send<'a>(
+        &self,
+        (selector, verdict, text): (Selector, Verdict, &'a str),
+    ) -> Sent<'a> {
+        let links = self.links.as_ref().filter(|_| matches!(verdict, Verdict::NackFor(_)));
+        let is_fallback = links.is_some_and(|it| lock(&it.fallbacks).remove(&seq_of(selector)));
+        (selector, verdict, text, is_fallback)
+    }
+
+    /// Completes the verdicts that a link has brought.
+    pub(super) fn with_retry_delays<'a>(
+        &self,
+        sent: Vec<Sent<'a>>,
+    ) -> Vec<(Selector, Verdict, &'a str)> {
+        let complete = |(selector, verdict, text, is_fallback)| {
+            let mut one = [(selector, verdict)];
+            if is_fallback {
+                self.prefer_retry_delay(&mut one);
+            }
+            (selector, one[0].1, text)
+        };
+        sent.into_iter().map(complete).collect()
+    }
+
+    /// Applies the verdicts for this shard. The others get a successful result for now, and their
+    /// shards are returned.
+    fn settle_own(
+        &mut self,
+        verdicts: &[(Selector, Verdict, &str)],
+        results: &mut Vec<Result<u32, Refusal>>,
+    ) -> ShardSet {
+        let (mut own, mut others, mut own_results) = (Vec::new(), ShardSet::NONE, Vec::new());
+        for (selector, verdict, text) in verdicts {
+            match self.delivered_by(*selector) {
+                Some(shard) => others = others.with(shard),
+                None => own.push((*selector, (*verdict, courant_engine::excerpt(text)))),
+            }
+        }
+        if !own.is_empty() {
+            self.settle_each(own.into_iter(), &mut own_results);
+        }
+        let mut own_results = own_results.into_iter();
+        results.extend(verdicts.iter().map(|(selector, ..)| {
+            if self.is_elsewhere(*selector) { None } else { own_results.next() }.unwrap_or(Ok(1))
+        }));
+        if let Some(links) = &mut self.links {
+            links.unsynced = links.unsynced.union(others);
+        }
+        others
+    }
+
+    /// Does the work of [`Self::settle_with_reason`] for a session that can open links.
+    pub(crate) fn settle_linked(
+        &mut self,
+        verdicts: &[(Selector, Verdict, &str)],
+        results: &mut Vec<Result<u32, Refusal>>,
+    ) {
+        for shard in self.settle_own(verdicts, results).iter() {
+            let Some(link) = self.links.as_ref().and_then(|it| it.open.get(&shard)) else {
+                continue;
+            };
+            let part = verdicts.iter().filter(|it| shard_of_seq(seq_of(it.0)) == shard);
+            if part.clone().all(|it| matches!(it, (Selector::One(_), Verdict::Ack, _))) {
+                link.send(frame::request::ACKS, |out| {
+                    for (selector, ..) in part {
+                        let Selector::One(Handle { seq, lease }) = selector else { continue };
+                        out.extend_from_slice(&seq.to_le_bytes());
+                        out.extend_from_slice(&lease.0.to_le_bytes());
+                    }
+                });
+            } else {
+                link.notify(&request::settle_at(part.map(|it| self.to_send(*it)).collect()));
+            }
+        }
+    }
+
+    /// Applies the acks that a link has brought.
+    pub(crate) fn acknowledge_all(&mut self, mut fields: Fields<'_>) {
+        let next = || Some(Handle { seq: fields.u64()?, lease: Lease(fields.u64()?) });
+        let verdicts = std::iter::from_fn(next).map(|it| (Selector::One(it), (Verdict::Ack, "")));
+        self.settle_each(verdicts, &mut Vec::new());
+    }
+
+    /// Like [`Self::settle_with_reason`], but waits for the results on other shards.
+    pub async fn settle_checked(
+        &mut self,
+        verdicts: &[(Selector, Verdict, &str)],
+        results: &mut Vec<Result<u32, Refusal>>,
+    ) {
+        let start = results.len();
+        let others = self.settle_own(verdicts, results);
+        let mut replies = Vec::new();
+        for shard in others.iter() {
+            let part = verdicts.iter().filter(|it| shard_of_seq(seq_of(it.0)) == shard);
+            let request = request::settle_at(part.map(|it| self.to_send(*it)).collect());
+            let link = self.links.as_ref().and_then(|links| links.open.get(&shard));
+            replies.extend(link.map(|link| (shard, Box::pin(link.call(request)))));
+        }
+        for (shard, reply) in replies {
+            let mut reply = reply.await.map(Vec::into_iter);
+            for ((selector, ..), result) in verdicts.iter().zip(&mut results[start..]) {
+                if shard_of_seq(seq_of(*selector)) == shard {
+                    let next = reply.as_mut().map_err(|refusal| *refusal).map(Iterator::next);
+                    *result = next.and_then(|it| it.unwrap_or(Err(Refusal::LeaderChanged)));
+                }
+            }
+        }
+    }
+
+    /// Returns a ticket that covers `here` and the acks that were sent to other shards.
+    pub(crate) fn sync_linked(&mut self, here: Ticket) -> Ticket {
+        let Some(links) = &mut self.links else { return here };
+        let unsynced = std::mem::take(&mut links.unsynced);
+        let open = links.open.iter().filter(|(shard, _)| unsynced.has(**shard));
+        let parts =
+            open.map(|(&shard, link)| Part { shard, is_publish: false, id: link.barrier(true) });
+        self.outbox.join(Some(here), &parts.collect::<Vec<_>>())
+    }
+}

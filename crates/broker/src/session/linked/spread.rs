@@ -1,0 +1,325 @@
+//! Publishes a batch on several shards, without making `Session::publish` asynchronous.
+//!
+//! The first offer of a batch sends its messages and reports backpressure. The adapter waits in
+//! `Session::room`, and offers the same messages again, until it gets their outcomes. A batch has
+//! three stages: its owners name their listeners, the other shards admit their parts, and this
+//! shard admits its own. The next batch starts only afterward, which keeps the order from a
+//! publisher to each queue.
+
+use super::batch::{put_messages, read_outcome};
+use super::owners::Question;
+use super::part::{Outcome, Share, Wait};
+use crate::delivery::joint::Part;
+use crate::delivery::link::Pending;
+use crate::delivery::link::frame::{Fields, request};
+use crate::session::Session;
+use crate::session::publish::{Backpressure, DestinationId, Outgoing, Published};
+use courant_engine::partition::ShardSet;
+use courant_engine::{Denial, Refusal};
+use courant_storage::{Ticket, crc32c_seeded};
+
+/// The batch that is on its way.
+#[derive(Default)]
+pub(super) struct Spread {
+    /// Its messages whose outcomes have not been returned.
+    entries: Vec<Entry>,
+    /// The shards of each run of messages with the same destination, while owners are being asked.
+    runs: Vec<ShardSet>,
+    questions: Vec<Question>,
+    sent: Vec<(u16, Pending)>,
+    /// The publishes on links whose commit the confirms wait for.
+    parts: Vec<Part>,
+    /// Set while this shard has not taken all of its part.
+    wait: Option<Wait>,
+    /// Whether the last offer ended early only because its batch on the links had.
+    has_rest: bool,
+}
+
+struct Entry {
+    /// A checksum of the destination and the payload. It keeps an adapter that has given up on a
+    /// batch from taking its outcomes for those of other messages.
+    checksum: u32,
+    /// Its index in [`Spread::runs`].
+    run: usize,
+    first: u16,
+    shards: ShardSet,
+    /// The shards that have not reported an outcome.
+    left: ShardSet,
+    outcome: Option<Outcome>,
+}
+
+impl Entry {
+    fn share(&self, shard: u16) -> Share {
+        match self.shards.len() {
+            1 => Share::Whole,
+            _ if shard == self.first => Share::First,
+            _ => Share::Further,
+        }
+    }
+
+    fn add(&mut self, shard: u16, outcome: Outcome, accepts_partial: bool) {
+        self.left = self.left.without(shard);
+        self.outcome = Some(match self.outcome {
+            None => outcome,
+            Some(other) if shard == self.first => outcome.and(other, accepts_partial),
+            Some(other) => other.and(outcome, accepts_partial),
+        });
+    }
+}
+
+fn destinations(batch: &[Outgoing<'_>]) -> Vec<DestinationId> {
+    batch.chunk_by(|one, next| one.to == next.to).map(|run| run[0].to).collect()
+}
+
+impl Session {
+    /// Does the work of [`Self::publish`] for a session that can open links.
+    pub(crate) fn publish_linked(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        wants_ids: bool,
+    ) -> Result<(), Backpressure> {
+        let Some(links) = self.links.as_mut().filter(|it| !it.publishes_locally && self.is_open)
+        else {
+            return self.publish_whole(batch, wants_ids);
+        };
+        let mut spread = std::mem::take(&mut links.spread);
+        let done = self.advance(&mut spread, batch, wants_ids).unwrap_or_else(|refusal| {
+            // The outcomes are unknown, so the client must get no reply other than this error.
+            spread = Spread::default();
+            self.outbox.close(refusal);
+            self.buffers.partial.clear();
+            self.buffers.outcomes = vec![Err(refusal); batch.len()];
+            self.outbox.hold_replies(Ticket(u64::MAX));
+            Ok(())
+        });
+        if let Some(links) = &mut self.links {
+            links.spread = spread;
+        }
+        done
+    }
+
+    /// Publishes a batch that concerns no other shard.
+    fn publish_whole(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        wants_ids: bool,
+    ) -> Result<(), Backpressure> {
+        if std::mem::take(&mut self.buffers.has_shares) {
+            self.known.iter_mut().for_each(|known| known.share = Share::Whole);
+        }
+        let done = self.publish_here(batch, wants_ids);
+        self.join_outcomes(&[]);
+        done
+    }
+
+    /// Replaces the tickets in the outcomes with one joint ticket.
+    fn join_outcomes(&mut self, parts: &[Part]) {
+        let published = self.buffers.outcomes.iter_mut().flatten();
+        let mut afters = published.filter_map(|it| it.after.as_mut()).peekable();
+        if afters.peek().is_none() && parts.is_empty() {
+            return;
+        }
+        let ticket = self.outbox.join(Some(self.last_ticket), parts);
+        afters.for_each(|after| *after = ticket);
+        if let Some(links) = &mut self.links {
+            links.published = ticket;
+        }
+    }
+
+    /// Takes the next steps that need no waiting. Fails if a link has broken.
+    fn advance(
+        &mut self,
+        spread: &mut Spread,
+        batch: &[Outgoing<'_>],
+        wants_ids: bool,
+    ) -> Result<Result<(), Backpressure>, Refusal> {
+        spread.has_rest = false;
+        self.collect(spread)?;
+        if spread.questions.is_empty() && spread.sent.is_empty() {
+            self.check_offer(spread, batch);
+            if spread.entries.is_empty() && !self.begin(spread, batch) {
+                return Ok(self.publish_whole(batch, wants_ids));
+            }
+            self.send_parts(spread, batch, wants_ids);
+        }
+        let mut count = 0;
+        if spread.questions.is_empty() && spread.sent.is_empty() {
+            self.publish_own_part(spread, batch, wants_ids);
+            let offered = spread.entries.iter().take(batch.len());
+            count = offered.take_while(|entry| entry.left.is_empty()).count();
+        }
+        self.finish(spread, &batch[..count]);
+        let rest = &batch[count..];
+        // Starting on the rest at once saves the adapter from decoding it once more.
+        if !rest.is_empty() && spread.entries.is_empty() && self.begin(spread, rest) {
+            self.send_parts(spread, rest, wants_ids);
+        }
+        spread.has_rest = !rest.is_empty();
+        Ok(if rest.is_empty() { Ok(()) } else { Err(Backpressure) })
+    }
+
+    fn checksum(&self, message: &Outgoing<'_>) -> u32 {
+        let name = self.known.get(message.to.0 as usize).map(|known| known.text.name());
+        crc32c_seeded(crc32c_seeded(0, name.unwrap_or_default()), message.payload)
+    }
+
+    /// Forgets a batch if the adapter offers other messages. It has to start over, too, if it
+    /// offers fewer before they have been sent.
+    fn check_offer(&self, spread: &mut Spread, batch: &[Outgoing<'_>]) {
+        let is_unsent = !spread.runs.is_empty();
+        let mut each = spread.entries.iter().zip(batch);
+        if is_unsent && batch.len() < spread.entries.len()
+            || each.any(|(entry, message)| entry.checksum != self.checksum(message))
+        {
+            *spread = Spread::default();
+        }
+    }
+
+    /// Starts a batch. Returns false, having done nothing, if it concerns no other shard.
+    fn begin(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>]) -> bool {
+        let (runs, questions) = self.ask_owners(&destinations(batch));
+        let here = ShardSet::of(self.here());
+        if questions.is_empty() && runs.iter().all(|shards| *shards == here) {
+            return false;
+        }
+        let mut run = 0;
+        for (index, message) in batch.iter().enumerate() {
+            run += usize::from(index > 0 && batch[index - 1].to != message.to);
+            let (checksum, first) = (self.checksum(message), self.owners(message.to).first);
+            // `left` must not be empty before the message has been sent.
+            let (shards, left) = (ShardSet::NONE, ShardSet::of(first));
+            spread.entries.push(Entry { checksum, run, first, shards, left, outcome: None });
+        }
+        (spread.runs, spread.questions) = (runs, questions);
+        true
+    }
+
+    /// Takes the replies that have arrived.
+    fn collect(&self, spread: &mut Spread) -> Result<(), Refusal> {
+        while let Some(question) = spread.questions.last()
+            && question.collect(&mut spread.runs)?
+        {
+            spread.questions.pop();
+        }
+        while let Some((shard, pending)) = spread.sent.last()
+            && let Some(reply) = pending.take().transpose()?
+        {
+            let (shard, mut fields) = (*shard, Fields(&reply));
+            for entry in spread.entries.iter_mut().filter(|it| it.left.has(shard)) {
+                let outcome = read_outcome(&mut fields).ok_or(Refusal::LeaderChanged)?;
+                entry.add(shard, outcome, self.buffers.accepts_partial);
+            }
+            spread.parts.push(Part { shard, is_publish: true, id: pending.id() });
+            spread.sent.pop();
+        }
+        Ok(())
+    }
+
+    /// Sends the other shards their parts once the listeners are known.
+    fn send_parts(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>], wants_ids: bool) {
+        if !spread.questions.is_empty() {
+            return;
+        }
+        let (here, modes, mut all) = (self.here(), self.modes(wants_ids), ShardSet::NONE);
+        let runs = std::mem::take(&mut spread.runs);
+        for entry in spread.entries.iter_mut().filter(|_| !runs.is_empty()) {
+            (entry.shards, entry.left) = (runs[entry.run], runs[entry.run]);
+            all = all.union(entry.shards);
+        }
+        let entries = &spread.entries;
+        let part_of = |shard| {
+            let each = batch.iter().zip(entries).filter(move |(_, it)| it.left.has(shard));
+            each.map(move |(message, entry)| (message, entry.share(shard)))
+        };
+        let Some(links) = &mut self.links else { return };
+        for shard in all.without(here).iter() {
+            let (partition, namespace) = (links.partition.clone(), &self.reporter.party.namespace);
+            let has_queue = |name: &str| partition.owner(namespace, name) == shard;
+            let pending = links.to(shard, &self.outbox).start(request::PUBLISH, |out| {
+                out.push(modes);
+                put_messages(out, &self.known, has_queue, part_of(shard));
+            });
+            spread.sent.push((shard, pending));
+        }
+    }
+
+    /// Publishes this shard's part. It comes last, in the offer that returns its outcomes.
+    fn publish_own_part(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>], wants_ids: bool) {
+        let (here, mut own, mut outcomes) = (self.here(), Vec::new(), Vec::new());
+        for (message, entry) in batch.iter().zip(&spread.entries).filter(|it| it.1.left.has(here)) {
+            self.set_share(message.to, entry.share(here));
+            own.push(*message);
+        }
+        spread.wait = None;
+        if !own.is_empty() {
+            spread.wait = self.publish_part(&own, wants_ids, &mut outcomes).err();
+        }
+        let waiting = spread.entries.iter_mut().filter(|it| it.left.has(here));
+        for (entry, outcome) in waiting.zip(outcomes) {
+            entry.add(here, outcome, self.buffers.accepts_partial);
+        }
+    }
+
+    /// Makes the outcomes of these first messages the session's outcomes.
+    fn finish(&mut self, spread: &mut Spread, done: &[Outgoing<'_>]) {
+        self.buffers.outcomes.clear();
+        self.buffers.partial.clear();
+        if spread.wait.is_none() {
+            self.buffers.lagging = None;
+        }
+        if done.is_empty() {
+            return;
+        }
+        for (index, (entry, message)) in spread.entries.drain(..done.len()).zip(done).enumerate() {
+            let outcome = entry.outcome.map(|it| (it.result, it.is_partial));
+            let (result, is_partial) = outcome.unwrap_or((Err(Refusal::Closing), false));
+            match result {
+                Ok(Published { is_unroutable: true, .. }) if entry.shards.len() > 1 => {
+                    let known = self.known.get(message.to.0 as usize).filter(|it| it.is_exchange());
+                    known.inspect(|it| self.reporter.dropped("unroutable", it.name(), 1));
+                }
+                Err(Refusal::NotAllowed) => self.recall_denial(message.to),
+                _ => {}
+            }
+            self.buffers.outcomes.push(result);
+            self.buffers.partial.extend(is_partial.then_some(index));
+        }
+        self.join_outcomes(&std::mem::take(&mut spread.parts));
+    }
+
+    /// Finds the permission that another shard has missed, and has already reported.
+    #[cold]
+    pub(super) fn recall_denial(&mut self, to: DestinationId) {
+        let Some(known) = self.known.get_mut(to.0 as usize) else { return };
+        known.refresh(&self.shard.lock().engine, self.id);
+        if let Some(denial) = known.denial.as_deref() {
+            self.reporter.last.set(Denial { is_reported: true, ..denial.clone() });
+        }
+    }
+
+    /// Returns true if the backpressure only means that other shards have not answered yet. The
+    /// messages without an outcome may have been sent, so they must be offered again.
+    pub fn waits_for_shards(&self) -> bool {
+        self.links.as_ref().is_some_and(|links| !links.spread.entries.is_empty())
+    }
+
+    /// Does the work of [`Self::room`] for a session that can open links.
+    pub(crate) async fn room_linked(&self) {
+        let Some(spread) = self.links.as_ref().map(|links| &links.spread) else { return };
+        if spread.entries.is_empty() {
+            if !spread.has_rest {
+                self.room_here().await;
+            }
+            return;
+        }
+        for question in &spread.questions {
+            question.ready().await;
+        }
+        for (_, pending) in &spread.sent {
+            pending.ready().await;
+        }
+        if let Some(wait) = spread.wait {
+            self.wait_here(wait).await;
+        }
+    }
+}
