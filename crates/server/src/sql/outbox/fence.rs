@@ -176,6 +176,13 @@ impl Fence {
         Ok(())
     }
 
+    /// Returns the condition of [`Self::verify`] for the end of a `WHERE`, and its parameters. A
+    /// query with it finds nothing after another relay has taken over, without a second round trip.
+    pub(super) fn condition(&self) -> (String, Vec<Value>) {
+        let holder = format!("SELECT r.run_id FROM {} r WHERE r.table_name = ?", self.relays);
+        (format!(" AND ({holder}) = ?"), self.identity().into())
+    }
+
     /// Lets a broker with another store take the table. No published row may remain in it.
     pub(super) async fn release(&self, db: &mut Connection) -> Result<()> {
         let relays = &self.relays;

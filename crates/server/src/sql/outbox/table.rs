@@ -76,6 +76,8 @@ pub(super) struct Table {
     name: String,
     /// The start of the query for a page.
     select: String,
+    /// The condition under which this relay may read rows, and its parameters.
+    pub(super) fence: (String, Vec<Value>),
     row_bytes_max: usize,
     /// The number of rows to request. It shrinks while rows are large.
     page_rows: usize,
@@ -97,7 +99,8 @@ impl Table {
         }
         let name = dialect.quote(&settings.table)?;
         let select = select_sql(dialect, &name);
-        let mut table = Self { db, name, select, row_bytes_max, page_rows: PAGE_ROWS_MAX };
+        let fence = Default::default();
+        let mut table = Self { db, name, select, fence, row_bytes_max, page_rows: PAGE_ROWS_MAX };
         table.select(&[], 0, 0).await?;
         Ok(table)
     }
@@ -165,8 +168,9 @@ impl Table {
             };
             others = format!(" AND {destination} NOT IN ({})", vec!["?"; count].join(", "));
         }
-        params.push(number(limit));
-        let sql = format!("{} WHERE {PENDING}{others} ORDER BY o.id LIMIT ?", self.select);
+        params.extend(self.fence.1.iter().cloned().chain([number(limit)]));
+        let (select, fence) = (&self.select, &self.fence.0);
+        let sql = format!("{select} WHERE {PENDING}{others}{fence} ORDER BY o.id LIMIT ?");
         let rows = self.db.query(&dialect.bind(&sql), &params).await.map_err(|error| {
             if !matches!(error.kind(), ErrorKind::MissingTable | ErrorKind::MissingColumn) {
                 return error;
