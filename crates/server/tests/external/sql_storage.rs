@@ -108,7 +108,9 @@ fn check_removal(server: &DbServer) {
     let exit = broker.wait_exit(ENDS_WITHIN).unwrap();
     assert_eq!(exit.status.code(), Some(1), "{}", exit.stderr);
     let log = exit.stderr;
-    assert!(log.contains(cause) && !log.contains(&database.password), "{log}");
+    // MySQL reports the missing table, or the missing database if the broker has reconnected.
+    let has_cause = log.contains(cause) || log.contains("Unknown database");
+    assert!(has_cause && !log.contains(&database.password), "{log}");
 }
 
 fn check_login_errors(server: &DbServer, denied: &str) {

@@ -27,6 +27,8 @@ const RECOVERY_SECONDS_MAX: f64 = 5.0;
 
 /// A million larger messages would cause a snapshot, which shortens recovery.
 const RECOVERY_BODY_BYTES: usize = 128;
+/// So would smaller segments.
+const RECOVERY_SEGMENT_BYTES: u64 = 1 << 30;
 
 /// The parts of the benchmark.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
@@ -116,7 +118,7 @@ fn throughput(plan: &Plan, server: &DbServer, figures: &mut Figures) -> Result<(
 /// Measures the time until a broker is ready after `kill -9`, without the wait for the lease.
 fn recovery(records: u64, server: &DbServer, figures: &mut Figures) -> Result<()> {
     let (kind, database) = (server.kind(), server.database()?);
-    let broker = database.launch()?.start()?;
+    let broker = database.launch()?.segments(RECOVERY_SEGMENT_BYTES).start()?;
     Client::connect(broker.address()?)?.line("DECLARE queue:backlog")?;
     let mut publisher = Publisher::new(broker.address()?, "queue:backlog", RECOVERY_BODY_BYTES)?;
     publish(&mut publisher, records)?;
