@@ -1,5 +1,5 @@
-//! Runs the first part of the cluster guide as it is written, with `HAProxy`. The guide uses the
-//! default ports, so the test has a network namespace of its own. This requires root.
+//! Runs the cluster and sharding guides as they are written, with `HAProxy`. They use the default
+//! ports, so each test has a network namespace of its own. This requires root.
 
 use std::fmt::Write as _;
 use std::process::Command;
@@ -26,17 +26,19 @@ fn script(command: &str) -> String {
     } else if command.starts_with("haproxy") {
         let wait = "until courant health --cluster --http 127.0.0.10; do sleep 0.1; done";
         format!("{command} >&2 &\n{wait}")
-    } else if command.starts_with("courant sub orders") {
+    } else if command == "courant sub orders -n 1" {
         format!("kill -INT $first_node\nwait $first_node\n{command}")
     } else {
         command.to_owned()
     }
 }
 
-#[test]
-fn three_nodes_run_on_one_machine() {
-    let page = std::fs::read_to_string(binary::workspace().join("docs/guides/cluster.md")).unwrap();
-    let (page, _) = page.split_once(END).unwrap();
+fn guide(name: &str) -> String {
+    std::fs::read_to_string(binary::workspace().join("docs/guides").join(name)).unwrap()
+}
+
+/// Runs the commands of a page, and checks that their output has these lines.
+fn run(page: &str, expected: &[&str]) {
     let directory = tempfile::tempdir().unwrap();
     let configuration = markdown::fenced(page, "haproxy").concat();
     std::fs::write(directory.path().join("haproxy.cfg"), configuration).unwrap();
@@ -50,7 +52,18 @@ fn three_nodes_run_on_one_machine() {
     command.args(["--net", "--pid", "--kill-child", "bash", "-c", &text]);
     command.arg(binary::path().unwrap()).current_dir(directory.path());
     let output = cli::start_command(command).and_then(Running::end).unwrap().success().unwrap();
-    for line in ["healthy, 3 of 3 nodes online\n", "\nreplicated\n", "\nbalanced\n"] {
+    for line in expected {
         assert!(output.contains(line), "{line:?} is missing from: {output}");
     }
+}
+
+#[test]
+fn three_nodes_run_on_one_machine() {
+    let expected = ["healthy, 3 of 3 nodes online\n", "\nreplicated\n", "\nbalanced\n"];
+    run(guide("cluster.md").split_once(END).unwrap().0, &expected);
+}
+
+#[test]
+fn six_shards_run_on_one_machine() {
+    run(&guide("sharding.md"), &["healthy, 3 of 3 nodes online\n", "\nsharded\n"]);
 }

@@ -4,7 +4,7 @@
 //! `steps.rs` defines which parts of a page are run. Each test lists the commands that its page
 //! cannot run here, and supplies what the page leaves to the reader. The programs of
 //! the worker tutorials need client libraries, so `cargo xtask external clients sdk` runs them.
-//! `cluster.md` needs a network namespace, so its test is in `tests/external/cluster_guide.rs`.
+//! `cluster.md` and `sharding.md` need a network namespace: see `tests/external/cluster_guide.rs`.
 
 mod page;
 mod sandbox;
@@ -17,7 +17,7 @@ use page::{Page, STOP};
 fn every_guide_has_a_test() {
     for entry in std::fs::read_dir(binary::workspace().join("docs/guides")).unwrap() {
         let path = entry.unwrap().path();
-        let is_external = path.ends_with("cluster.md");
+        let is_external = path.ends_with("cluster.md") || path.ends_with("sharding.md");
         if path.extension().is_some_and(|extension| extension == "md") && !is_external {
             let call =
                 format!("Page::read(\"docs/guides/{}\")", path.file_name().unwrap().display());
