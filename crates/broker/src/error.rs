@@ -2,6 +2,7 @@
 //! [`Refusal`](crate::Refusal).
 
 use courant_engine::Refusal;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
 
@@ -115,7 +116,7 @@ pub enum CodecError {
 }
 
 /// An error together with a message that names the affected object.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
     /// The error from the catalog.
     pub refusal: Refusal,

@@ -15,6 +15,8 @@
 //! prefetches messages, and those still in its buffer when it disconnects, crashes or hangs were
 //! never attempted, so they must not be dropped for that reason.
 
+use serde::{Deserialize, Serialize};
+
 /// The effect that a verdict has on a delivered message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
@@ -27,7 +29,7 @@ pub enum Outcome {
 }
 
 /// The reason why a message was requeued. The numbers are part of the storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum ReturnCause {
     /// Its consumer nacked it.
@@ -74,7 +76,9 @@ impl ReturnCause {
 }
 
 /// The delivery history of a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct Attempts {
     /// The number of times it was delivered.
     pub deliveries: u16,
@@ -106,7 +110,7 @@ impl Attempts {
 }
 
 /// A consumer's response to a delivery.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
     /// The message was processed.
     Ack,
@@ -125,7 +129,7 @@ pub enum Verdict {
 
 /// The reason why a message left a queue or a subscription ended. The numbers are part of the
 /// storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Cause {
     /// A consumer acknowledged it.
@@ -225,7 +229,7 @@ pub fn outcome(verdict: Verdict) -> Outcome {
 ///
 /// It consists of the term of the current run (16 bits), the slot's generation (24 bits) and the
 /// slot (24 bits). Together with the message's sequence number, it identifies a delivery uniquely.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Lease(pub u64);
 
 impl Lease {
@@ -254,7 +258,7 @@ impl Lease {
 }
 
 /// The handle with which a client acks, nacks or rejects a delivery.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handle {
     /// The message's sequence number in its shard.
     pub seq: u64,
@@ -263,7 +267,7 @@ pub struct Handle {
 }
 
 /// Selects the unacked deliveries of a session to which a verdict applies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Selector {
     /// Only this delivery.
     One(Handle),

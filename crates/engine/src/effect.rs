@@ -6,9 +6,10 @@ use crate::id::SubscriptionId;
 use crate::name::QueueId;
 use crate::name::{Name, NamespaceId};
 use crate::slab::Key;
+use serde::{Deserialize, Serialize};
 
 /// One message handed over to one subscription.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
     /// The message's number in its shard.
     pub seq: u64,

@@ -1,7 +1,9 @@
 //! The ID, headers and properties of a message. Its body and storage location are not defined here.
 
+use serde::{Deserialize, Serialize};
+
 /// The permanent ID of a message: the shard that admitted it and its sequence number there.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MessageId {
     /// The shard that admitted it.
     pub shard: u16,
@@ -11,7 +13,7 @@ pub struct MessageId {
 }
 
 /// A typed header value.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Value<'a> {
     /// A header that is present but has no value.
     Null,
@@ -24,17 +26,18 @@ pub enum Value<'a> {
     /// A UTF-8 string.
     Text(&'a str),
     /// A byte string.
-    Bytes(&'a [u8]),
+    Bytes(#[serde(with = "serde_bytes")] &'a [u8]),
     /// A timestamp, in milliseconds since the Unix epoch.
     Time(u64),
 }
 
 /// A message header. A name may occur more than once, and the order of headers is preserved.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Header<'a> {
     /// The header's name.
     pub name: &'a str,
     /// The header's value.
+    #[serde(borrow)]
     pub value: Value<'a>,
 }
 

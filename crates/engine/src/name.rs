@@ -3,6 +3,7 @@
 //! A name is 1 to 255 bytes of UTF-8 without control characters. It is never used as a file path.
 
 use crate::limits::NAME_BYTES_MAX;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 use thiserror::Error;
@@ -74,18 +75,18 @@ impl fmt::Debug for Name {
 }
 
 /// The ID of a namespace. IDs are never reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NamespaceId(pub u32);
 
 /// The ID of an exchange. IDs are never reused, and 0 is the default exchange.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ExchangeId(pub u32);
 
 /// The ID of a queue.
 ///
 /// IDs below 2³¹ belong to durable queues and are never reused. The others belong to the transient
 /// queues of the current run and are never written to a record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct QueueId(pub u32);
 
 impl NamespaceId {

@@ -8,6 +8,7 @@ use crate::id::WorkerId;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::setting::QueuePolicies;
 use crate::setting::definition::Definition;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Sequence numbers `first..=last` of one queue. Every message of the queue in between is meant.
@@ -325,7 +326,7 @@ impl<'a> Targets<'a> {
 }
 
 /// What a worker does. The numbers are part of the log's format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum WorkerKind {
     /// Takes the ready messages out of a queue.

@@ -1,7 +1,9 @@
 //! A slab with generational keys. The key of a removed value never finds a later value in its slot.
 
+use serde::{Deserialize, Serialize};
+
 /// Where a value lives in a [`Slab`], and which of the values that lived there it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
     /// The slot.
     pub index: u32,

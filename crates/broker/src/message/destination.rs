@@ -2,16 +2,17 @@
 
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{Publish, Refusal};
+use serde::{Deserialize, Serialize};
 
 /// The destination of a published message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Destination<'a> {
     /// A queue.
     Queue(&'a str),
     /// A topic.
     Topic(&'a str),
     /// An exchange and a routing key.
-    Exchange(&'a str, &'a [u8]),
+    Exchange(&'a str, #[serde(with = "serde_bytes")] &'a [u8]),
 }
 
 /// Describes an error that is about one of the queues behind a topic or an exchange, or returns

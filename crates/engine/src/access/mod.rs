@@ -8,13 +8,14 @@ mod pattern;
 
 use crate::exchange::steps;
 use crate::name::Name;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 pub use pattern::Pattern;
 pub(crate) use pattern::Scope;
 
 /// An operation on a queue, topic or exchange that requires a permission.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Declare, delete, bind or change settings.
     Configure = 1,
@@ -48,7 +49,7 @@ impl Operation {
 }
 
 /// A set of operations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operations(u8);
 
 impl Operations {

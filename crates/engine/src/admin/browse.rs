@@ -10,10 +10,11 @@ use crate::name::QueueId;
 use crate::queue::Queue;
 use crate::queue::chunks::{Entry, Next, Position};
 use crate::refusal::Refusal;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The state of a message in a queue. Future releases may add states.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum MessageState {
     /// It is waiting for a consumer.
@@ -52,7 +53,7 @@ impl MessageState {
 }
 
 /// A message as it lies in its queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
     /// Its number.
     pub seq: u64,

@@ -1,5 +1,6 @@
 //! Admits and lists push subscriptions.
 
+use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::setting::push::Push;
 use crate::state::session::check_name;
 
 /// A push subscription that a session may see.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListedPush {
     /// The name of its namespace.
     pub namespace: Name,

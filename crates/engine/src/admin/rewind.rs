@@ -9,9 +9,10 @@ use crate::queue::Queue;
 use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::state::topology::Admission;
+use serde::{Deserialize, Serialize};
 
 /// The point from which a rewind or fork starts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Since {
     /// The oldest retained message.
     Beginning,

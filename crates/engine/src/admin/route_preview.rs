@@ -10,9 +10,10 @@ use crate::message::Header;
 use crate::name::Name;
 use crate::refusal::Refusal;
 use crate::state::route::{Publish, Route};
+use serde::{Deserialize, Serialize};
 
 /// The way of a message, as far as a session may look at it.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Trace {
     /// What leads it on, in the order of the way; at most a thousand. One without a key may stand
     /// for an alternate.

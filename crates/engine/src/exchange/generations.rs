@@ -14,12 +14,13 @@ use crate::exchange::ExchangeKind;
 use crate::exchange::hash::{hash, mix};
 use crate::exchange::trie::{first_literal, first_segment};
 use crate::name::{ExchangeId, NamespaceId};
+use serde::{Deserialize, Serialize};
 
 /// How many counters there are.
 pub const GENERATIONS: usize = 256;
 
 /// The counters that a route hangs on; those of most routes are two, and the second counts twice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Slots(pub [u8; 3]);
 
 impl Slots {

@@ -16,13 +16,14 @@ use crate::exchange::{Endpoint, Key};
 use crate::message::{Header, Value};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The maximum size of an encoded filter.
 pub const FILTER_BYTES_MAX: usize = 8192;
 
 /// Selects which headers of a filter must match.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum HeaderMode {
     /// All headers must match, ignoring those that start with `x-`.
@@ -73,11 +74,12 @@ impl HeaderMode {
 }
 
 /// The filter of a binding on a headers exchange.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HeaderFilter<'a> {
     /// Whether all headers or only one must match.
     pub mode: HeaderMode,
     /// The headers, in any order.
+    #[serde(borrow)]
     pub headers: Vec<Header<'a>>,
 }
 

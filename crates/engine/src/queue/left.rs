@@ -1,10 +1,11 @@
 //! Counts the messages that leave a queue, by cause, so that none is dropped silently.
 
 use crate::delivery::Cause;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Message counts by cause, since the broker started. Acknowledged messages are not included.
-#[derive(Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Left([u64; Cause::COUNT]);
 
 impl fmt::Debug for Left {

@@ -49,12 +49,13 @@ use fair::Fair;
 pub use left::Left;
 use ready::{Rank, Ready};
 use retention::Retention;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use stored::{Appended, Past, Stored};
 use totals::Totals;
 
 /// The message and subscription counts of a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct QueueCounts {
     /// The number of messages that are waiting for a consumer.
     pub ready: u64,

@@ -1,7 +1,9 @@
 //! Running totals of one queue, from which rates are calculated.
 
+use serde::{Deserialize, Serialize};
+
 /// What a queue did since the opening.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Totals {
     /// Messages that came into it; what it had at the opening is among them.
     pub published: u64,

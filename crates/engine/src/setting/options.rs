@@ -1,9 +1,10 @@
 //! The basic settings of a queue, as struct fields. `policy/table.rs` describes each setting.
 
 use crate::limits::VISIBILITY_MS_DEFAULT;
+use serde::{Deserialize, Serialize};
 
 /// What a full queue does with a new message. The numbers are part of the storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Overflow {
     /// The message is rejected.
@@ -43,7 +44,7 @@ impl Overflow {
 }
 
 /// The basic settings of a queue. `None` means that a limit or feature is off.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueOptions {
     /// Whether the queue and its messages survive a restart.
     pub durable: bool,

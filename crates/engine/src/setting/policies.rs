@@ -2,11 +2,12 @@
 
 use crate::limits::PRIORITY_DEFAULT_MAX;
 use crate::setting::QueueOptions;
+use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 use std::sync::Arc;
 
 /// How the delay before a retry grows. The numbers are part of the storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Backoff {
     /// The delay is constant.
@@ -17,7 +18,7 @@ pub enum Backoff {
 }
 
 /// The rules that a queue follows. The numbers are part of the storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 #[repr(u8)]
 pub enum QueueType {
@@ -31,7 +32,7 @@ pub enum QueueType {
 }
 
 /// The `x-overflow` argument of a queue. The numbers are part of the storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 #[repr(u8)]
 pub enum AmqpOverflow {
@@ -60,7 +61,7 @@ pub const DEDUP_WINDOW_MS: u64 = 300_000;
 /// let mut policies = QueuePolicies::from(QueueOptions::default());
 /// policies.retry_delay_ms = Some(1000);
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "each is a policy")]
 pub struct QueuePolicies {

@@ -1,12 +1,13 @@
 //! A push subscription, as the engine stores it.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
 use crate::name::Name;
 
 /// A stored push subscription. The `Debug` output omits the settings, which contain secrets.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Push {
     /// The name of the queue that it consumes, which need not exist. It is `None` for dial-back.
     pub queue: Option<Name>,

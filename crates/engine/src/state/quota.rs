@@ -10,9 +10,10 @@ use crate::name::NamespaceId;
 use crate::refusal::Refusal;
 use crate::state::session::Session;
 use crate::state::volatile::VolatileState;
+use serde::{Deserialize, Serialize};
 
 /// What is allowed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quotas {
     /// Sessions in one namespace at a time.
     pub sessions_per_namespace_max: usize,

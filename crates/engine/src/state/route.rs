@@ -4,17 +4,18 @@ use crate::exchange::generations::Slots;
 use crate::limits::TARGETS_MAX;
 use crate::message::Properties;
 use crate::name::{ExchangeId, QueueId};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Where a publisher wants a message to go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Publish<'a> {
     /// To one queue, through the default exchange.
     Queue(&'a str),
     /// To a topic.
     Topic(&'a str),
     /// To an exchange, with a routing key.
-    Exchange(&'a str, &'a [u8]),
+    Exchange(&'a str, #[serde(with = "serde_bytes")] &'a [u8]),
 }
 
 /// Everything besides its destination that decides the route of a message.
@@ -30,7 +31,7 @@ pub struct RouteBy<'a> {
 }
 
 /// Where messages for one destination go, as long as nobody changes the topology.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Route {
     pub(crate) slots: Slots,

@@ -3,11 +3,13 @@
 //! Only the broker interprets the timing and the message. The engine keeps the recorded state, so
 //! that no due time is lost or counted twice.
 
+use serde::{Deserialize, Serialize};
+
 /// Schedules of one shard.
 pub const SCHEDULES_MAX: usize = 100_000;
 
 /// What records say of a schedule.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Schedule {
     /// When and where, in the shell's words.
     pub definition: Box<str>,

@@ -2,6 +2,7 @@
 
 use crate::access::Scope;
 use crate::queue::QueuePolicies;
+use serde::{Deserialize, Serialize};
 
 use crate::access::{Operation, Principal};
 use crate::exchange::{ALL_TOPICS, BindTo, ExchangeOptions, provided};
@@ -17,7 +18,7 @@ use crate::state::topology::{Topology, is_generated};
 use std::sync::Arc;
 
 /// How a session appears in lists and limits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Presence {
     /// A client's connection, which is listed and counts toward the session limits.
     Connection,

@@ -7,10 +7,11 @@ use crate::queue::leases::OpenList;
 use crate::slab::Key;
 use crate::state::credit::Credit;
 use crate::state::session::Session;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The acknowledgment mode of a subscription.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Settling {
     /// The client acks, nacks or rejects each delivery.
     #[default]
@@ -20,7 +21,7 @@ pub enum Settling {
 }
 
 /// The options of a subscription.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscribeOptions {
     /// The prefetch limit: the maximum number of unacked deliveries.
     pub credit: u32,

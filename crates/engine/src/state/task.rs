@@ -11,6 +11,7 @@
 pub use crate::id::WorkerId;
 use crate::name::{Name, QueueId};
 pub use crate::record::WorkerKind;
+use serde::{Deserialize, Serialize};
 
 /// What is to be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -38,7 +39,7 @@ impl Worker {
 }
 
 /// How far a worker has come.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// Which.
     pub id: WorkerId,

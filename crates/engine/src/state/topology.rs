@@ -3,9 +3,10 @@
 use crate::exchange::{BindTo, ExchangeOptions};
 use crate::queue::{QueueOptions, QueuePolicies};
 use crate::record::Record;
+use serde::{Deserialize, Serialize};
 
 /// A request to create, change or delete a namespace, exchange, queue or binding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Topology<'a> {
     /// Creates a namespace.
     DeclareNamespace(&'a str),
@@ -21,8 +22,10 @@ pub enum Topology<'a> {
     /// Creates a queue, or verifies that it exists with the same settings.
     DeclareQueue(&'a str, QueueOptions),
     /// Like `DeclareQueue`, but accepts all queue settings.
+    #[serde(skip)]
     DeclareQueueWith(&'a str, &'a QueuePolicies),
     /// Replaces the settings of a queue. `durable` and `exclusive` do not change.
+    #[serde(skip)]
     ChangeQueue(&'a str, &'a QueuePolicies),
     /// Deletes a queue and its messages.
     DeleteQueue {
@@ -40,6 +43,7 @@ pub enum Topology<'a> {
         /// The destination.
         to: BindTo<'a>,
         /// The binding key.
+        #[serde(with = "serde_bytes")]
         key: &'a [u8],
     },
     /// Removes a binding.
@@ -49,6 +53,7 @@ pub enum Topology<'a> {
         /// The destination.
         to: BindTo<'a>,
         /// The binding key.
+        #[serde(with = "serde_bytes")]
         key: &'a [u8],
     },
 }

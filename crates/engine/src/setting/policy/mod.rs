@@ -7,6 +7,7 @@ mod table;
 
 use crate::limits::PRIORITY_DEFAULT_MAX;
 use crate::setting::policies::{Backoff, QueuePolicies, weights_in};
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
@@ -58,7 +59,7 @@ enum Access {
 }
 
 /// The value of a queue setting.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PolicyValue {
     /// A number, whose meaning depends on the setting's `form`.
     Number(u64),
