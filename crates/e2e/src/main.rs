@@ -13,7 +13,7 @@ use anyhow::Result;
 use clap::Parser;
 use courant_e2e::campaign;
 use courant_e2e::figures::Figures;
-use courant_e2e::scenario::cluster::{self, join, sandbox};
+use courant_e2e::scenario::cluster::{self, join, resize, sandbox, upgrade};
 use courant_e2e::scenario::{
     abuse, backlog, backup, fulldisk, outages, scale, udp, volume, webhook,
 };
@@ -44,6 +44,10 @@ enum Campaign {
     ClusterBugs(cluster::BugPlan),
     /// Memory of a node that joins a cluster with a long backlog, while clients keep working
     ClusterJoin(join::Plan),
+    /// A cluster with 12 shards grows from 3 nodes to 6 and shrinks to 5, under load
+    ClusterResize(resize::Plan),
+    /// A rolling upgrade of a cluster from an earlier release, under load
+    ClusterUpgrade(upgrade::Plan),
     /// Kills, takeovers, cut connections and outages of brokers that keep their WAL in a database
     Sql(sql::faults::Plan),
     /// Throughput, recovery time and database size of brokers that keep their WAL in a database
@@ -115,6 +119,7 @@ impl Campaign {
             Self::Outages(plan) => Some(plan.seed),
             Self::Cluster(plan) => Some(plan.seed),
             Self::ClusterBugs(plan) => Some(plan.seed),
+            Self::ClusterResize(plan) => Some(plan.seed),
             Self::Sql(plan) => Some(plan.seed),
             Self::Outbox(plan) => Some(plan.seed),
             _ => None,
@@ -140,6 +145,8 @@ impl Campaign {
             Self::Sql(plan) => sql::faults::run(plan, &bar("faults")),
             Self::SqlBench(plan) => sql::bench::run(plan, &bar("benchmark")),
             Self::ClusterJoin(plan) => join::run(plan, &bar("messages")),
+            Self::ClusterResize(plan) => resize::run(plan),
+            Self::ClusterUpgrade(plan) => upgrade::run(plan),
             Self::Outbox(plan) => campaign::outbox::run(plan, folder, &bar("databases")),
             Self::UdpBench(plan) => udp::run(plan),
             Self::WebhookBench(plan) => webhook::run(plan, folder),

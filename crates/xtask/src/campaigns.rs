@@ -21,6 +21,8 @@ const NAMES: &[&str] = &[
     "cluster",
     "cluster-bugs",
     "cluster-join",
+    "cluster-resize",
+    "cluster-upgrade",
     "sql",
     "sql-bench",
     "outbox",

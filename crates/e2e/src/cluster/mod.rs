@@ -6,6 +6,7 @@
 pub mod corrupt;
 mod node;
 mod ports;
+pub mod shards;
 
 use std::net::Ipv4Addr;
 use std::ops::{Index, IndexMut};
@@ -102,6 +103,12 @@ impl Cluster {
 
     /// Returns a directory for the test's own files.
     pub fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Keeps the directory after the cluster is dropped, and returns it.
+    pub fn keep(&mut self) -> &Path {
+        self.directory.disable_cleanup(true);
         self.directory.path()
     }
 

@@ -70,6 +70,16 @@ pub(crate) const STEPS: &[Step] = &[
         about: "a node joins a cluster with 10 million messages",
         run: |_| campaign("cluster-join"),
     },
+    Step {
+        name: "cluster-shards",
+        about: "60 kills, 30 partitions and disk faults on 3 and 5 nodes with 6 shards",
+        run: |_| campaign("cluster --shards 6 --kills 60 --partitions 30 --others 34 --rolling 2"),
+    },
+    Step {
+        name: "cluster-resize",
+        about: "a cluster with 12 shards grows from 3 nodes to 6 and shrinks to 5",
+        run: |_| campaign("cluster-resize"),
+    },
     Step { name: "sql", about: "the storage and outbox campaigns on databases", run: sql::soak },
     Step { name: "fuzz", about: "every fuzz target, for a few seconds", run: |_| fuzz::check() },
     Step { name: "doc", about: "rustdoc, without warnings", run: doc },

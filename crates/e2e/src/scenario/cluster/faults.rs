@@ -1,6 +1,8 @@
 //! The faults of the campaign. Each one starts on a healthy cluster, and the caller repairs the
 //! network and restarts the nodes afterward.
 //!
+//! With several shards, "the leader" is that of shard 0, and the other nodes lead shards too.
+//!
 //! At most one node loses data at a time, because the guarantees cover only a minority of disks.
 
 use std::time::Instant;
@@ -9,7 +11,6 @@ use anyhow::{Result, ensure};
 
 use super::bugs::{self, Bug};
 use super::history::{MARKER, Outcome};
-use super::load::LIVE;
 use super::network::Cut;
 use super::publisher::Protocol;
 use super::session::with_session;
@@ -28,9 +29,9 @@ const LOW_BYTES: u64 = 48 << 20;
 pub(super) enum Victims {
     Leader,
     Follower,
-    /// The largest minority, including the leader.
+    /// The most nodes that every shard can lose, including the leader.
     Minority,
-    /// The smallest majority.
+    /// All nodes except that many.
     Majority,
     All,
 }
@@ -203,13 +204,13 @@ fn kill(
     victims: Victims,
     end: fn(&mut Testbed, &[usize]) -> Result<()>,
 ) -> Result<()> {
-    let (nodes, rest) = victims.split(bed, leader);
+    let (nodes, _) = victims.split(bed, leader);
     // After a partition, a deposed leader may not have noticed yet. Killing it is no failover.
     bed.wait_confirms(1)?;
     let is_failover = nodes.contains(&leader) && bed.nodes[leader].is_leader();
     let started = Instant::now();
     end(bed, &nodes)?;
-    if rest.len() > nodes.len() {
+    if nodes.len() <= bed.minority() {
         let failover = started.elapsed() + bed.wait_confirms(1)?;
         if is_failover {
             bed.note(&format!("publishing resumed after {failover:.3?}"));
@@ -241,7 +242,10 @@ fn pause(bed: &mut Testbed, leader: usize, victims: Victims) -> Result<()> {
 fn flip(bed: &mut Testbed, place: Place) -> Result<()> {
     let node = bed.others(&[])[0];
     bed.kill(&[node])?;
-    let (data, choice) = (bed.nodes[node].data.clone(), bed.random.index(1 << 20));
+    let directories = (0..bed.load.layout().shards).map(|it| bed.nodes[node].shard_directory(it));
+    let mut directories: Vec<_> = directories.filter(|it| it.is_dir()).collect();
+    let choice = bed.random.index(1 << 20);
+    let data = directories.swap_remove(choice % directories.len());
     let flipped = match place {
         Place::Body => flip_after(&data, MARKER.as_bytes(), choice),
         Place::BatchHeader => flip_after(&data, BATCH_MAGIC, choice),
@@ -272,7 +276,9 @@ fn fill_all_disks(bed: &mut Testbed) -> Result<()> {
         (bed.load.history().answers(since, Outcome::Rejected).len() >= 10).then_some(())
     })?;
     with_session(&bed.addresses(), |session| {
-        ensure!(session.is_empty(LIVE)?, "a full cluster cannot be drained");
+        for route in &bed.load.layout().routes {
+            ensure!(session.is_empty(&route.live)?, "a full cluster cannot be drained");
+        }
         Ok(())
     })?;
     for disk in &bed.disks {

@@ -3,7 +3,8 @@
 //! Every operation publishes one message, or several in a transaction, and is never retried. Each
 //! message goes to two queues. One is consumed during the faults, and the other only at the end, so
 //! that an early delivery cannot hide a loss. An operation without a definite response may or may
-//! not have happened.
+//! not have happened. A publish that spans shards is not atomic, so after an error it may be in
+//! some of its queues.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -21,6 +22,8 @@ const RUN_INTERVAL_MS: u64 = 1000;
 pub(super) enum Outcome {
     Confirmed,
     Rejected,
+    /// A publish that spans shards failed, and some shards may have stored it.
+    Partial,
     Unknown,
 }
 
@@ -44,6 +47,7 @@ pub(super) enum Kind {
     Duplicated,
     AckLost,
     Corrupt,
+    Misrouted,
     RunTwice,
     RunMissed,
     RunEarly,
@@ -52,13 +56,14 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) const ALL: [(Self, &'static str); 11] = [
+    pub(super) const ALL: [(Self, &'static str); 12] = [
         (Self::Lost, "confirmed but lost"),
         (Self::RejectedButDelivered, "rejected but delivered"),
         (Self::Torn, "torn transactions"),
         (Self::Duplicated, "stored twice"),
         (Self::AckLost, "redelivered after a synced ack"),
         (Self::Corrupt, "corrupt or unknown messages"),
+        (Self::Misrouted, "messages in the wrong queue"),
         (Self::RunTwice, "schedule runs repeated"),
         (Self::RunMissed, "schedule runs missed"),
         (Self::RunEarly, "schedule runs too early"),
@@ -85,6 +90,10 @@ struct Part {
 #[derive(Debug)]
 struct Operation {
     publisher: &'static str,
+    /// The index of the route.
+    route: usize,
+    /// One bit for each shard that a confirm waits for.
+    shards: u16,
     outcome: Outcome,
     sent: Instant,
     answered: Instant,
@@ -104,13 +113,31 @@ pub(super) fn body(operation: usize, part: usize) -> String {
     format!("{operation}/{part}{MARKER}{}", format!("{filler:016x}").repeat(12))
 }
 
+/// Returns the operation and the part that a body names.
+fn parse(bytes: &[u8]) -> Option<(usize, usize)> {
+    let mut words = std::str::from_utf8(bytes).ok()?.split('/');
+    Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?))
+}
+
 impl History {
     /// Records an operation before it is sent, and returns its number.
     pub(super) fn begin(&mut self, publisher: &'static str, parts: usize) -> usize {
-        let (now, parts) = (Instant::now(), vec![Part::default(); parts]);
-        let outcome = Outcome::Unknown;
-        self.operations.push(Operation { publisher, outcome, sent: now, answered: now, parts });
+        let now = Instant::now();
+        self.operations.push(Operation {
+            publisher,
+            route: 0,
+            shards: 1,
+            outcome: Outcome::Unknown,
+            sent: now,
+            answered: now,
+            parts: vec![Part::default(); parts],
+        });
         self.operations.len() - 1
+    }
+
+    pub(super) fn set_route(&mut self, operation: usize, route: usize, shards: u16) {
+        let operation = &mut self.operations[operation];
+        (operation.route, operation.shards) = (route, shards);
     }
 
     pub(super) fn end(&mut self, operation: usize, outcome: Outcome) {
@@ -131,6 +158,16 @@ impl History {
         // During the faults, a deposed leader may deliver once more.
         if source == Source::LiveRest && part.is_acked {
             self.report(Kind::AckLost, format!("message {id}"));
+        }
+    }
+
+    /// Checks that a message from a queue of this route was published to it.
+    pub(super) fn check_route(&mut self, route: usize, bytes: &[u8]) {
+        let Some((number, _)) = parse(bytes) else { return };
+        if let Some(sent_to) = self.operations.get(number).map(|it| it.route)
+            && sent_to != route
+        {
+            self.report(Kind::Misrouted, format!("operation {number}: {route}, not {sent_to}"));
         }
     }
 
@@ -160,17 +197,17 @@ impl History {
         }
     }
 
-    /// Checks the state hashes of all nodes.
-    pub(super) fn check_hashes(&mut self, hashes: &[String]) {
+    /// Checks the state hashes of all replicas of a shard.
+    pub(super) fn check_hashes(&mut self, shard: u16, hashes: &[String]) {
         if hashes.iter().any(|hash| *hash != hashes[0]) {
-            self.report(Kind::HashesDiffer, hashes.join(", "));
+            self.report(Kind::HashesDiffer, format!("shard {shard}: {}", hashes.join(", ")));
         }
     }
 
     /// Checks every operation. Both queues must have been drained.
     pub(super) fn check_operations(&mut self) {
         for (number, operation) in self.operations.iter().enumerate() {
-            let Operation { publisher, outcome, parts, .. } = operation;
+            let Operation { publisher, route, outcome, parts, .. } = operation;
             let kept = parts.iter().filter(|part| !part.kept.is_empty()).count();
             let live = parts.iter().filter(|part| part.is_delivered_live).count();
             let checks = [
@@ -182,8 +219,8 @@ impl History {
             for (kind, _) in checks.into_iter().filter(|(_, is_broken)| *is_broken) {
                 let age = operation.sent.duration_since(self.operations[0].sent);
                 let detail = format!(
-                    "operation {number} ({publisher}, at {age:.3?}): {outcome:?}, {kept} of {} \
-                     messages kept, {live} delivered live",
+                    "operation {number} ({publisher}, route {route}, at {age:.3?}): {outcome:?}, \
+                     {kept} of {} messages kept, {live} delivered live",
                     parts.len()
                 );
                 self.violations.push(Violation { kind, detail });
@@ -207,6 +244,17 @@ impl History {
         recent.filter(|it| it.outcome == outcome).map(|it| it.answered).collect()
     }
 
+    /// Returns when each of these shards had confirmed an operation sent after `since`.
+    pub(super) fn confirmed_by(&self, since: Instant, mut shards: u16) -> Option<Instant> {
+        let recent = self.operations.iter().rev().take_while(|it| it.sent >= since);
+        let mut confirmed: Vec<_> = recent.filter(|it| it.outcome == Outcome::Confirmed).collect();
+        confirmed.sort_by_key(|it| it.answered);
+        confirmed.into_iter().find_map(|operation| {
+            shards &= !operation.shards;
+            (shards == 0).then_some(operation.answered)
+        })
+    }
+
     /// Returns the longest time without a confirm that a publisher has seen since `since`.
     pub(super) fn longest_pause(&self, publisher: &str, since: Instant) -> Duration {
         let confirmed = self.operations.iter().filter(|it| it.outcome == Outcome::Confirmed);
@@ -220,9 +268,7 @@ impl History {
     }
 
     fn part(&mut self, bytes: &[u8]) -> Option<&mut Part> {
-        let mut words = std::str::from_utf8(bytes).ok()?.split('/');
-        let (operation, part): (usize, usize) =
-            (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let (operation, part) = parse(bytes)?;
         let found = self.operations.get_mut(operation)?.parts.get_mut(part)?;
         (body(operation, part).as_bytes() == bytes).then_some(found)
     }
@@ -230,7 +276,7 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use super::Outcome::{Confirmed, Rejected, Unknown};
+    use super::Outcome::{Confirmed, Partial, Rejected, Unknown};
     use super::Source::{Kept, Live, LiveRest};
     use super::*;
 
@@ -265,6 +311,26 @@ mod tests {
     }
 
     #[test]
+    fn a_failure_across_shards_may_reach_some_queues_once() {
+        assert_eq!(verdict(Partial, 1, &[]), []);
+        assert_eq!(verdict(Partial, 1, &[(Live, 0, 1)]), []);
+        assert_eq!(verdict(Partial, 1, &[(Kept, 0, 1), (Kept, 0, 2)]), [Kind::Duplicated]);
+    }
+
+    #[test]
+    fn a_message_belongs_to_its_route_and_confirms_to_their_shards() {
+        let (mut history, since) = (History::default(), Instant::now());
+        let operation = history.begin("test", 1);
+        history.set_route(operation, 4, 0b101);
+        history.end(operation, Confirmed);
+        assert!(history.confirmed_by(since, 0b101).is_some());
+        assert!(history.confirmed_by(since, 0b111).is_none());
+        history.check_route(4, body(operation, 0).as_bytes());
+        history.check_route(5, body(operation, 0).as_bytes());
+        assert_eq!(kinds(&history), [Kind::Misrouted]);
+    }
+
+    #[test]
     fn an_unknown_outcome_allows_all_or_nothing() {
         let all = [(Live, 0, 1), (Live, 1, 2), (Kept, 0, 1), (Kept, 1, 2)];
         assert_eq!(verdict(Unknown, 2, &[]), []);
@@ -295,10 +361,10 @@ mod tests {
     fn each_due_time_has_one_run_and_hashes_are_equal() {
         let mut history = History::default();
         history.check_runs(vec![2000, 1000, 3000], 3000);
-        history.check_hashes(&["a".into(), "a".into()]);
+        history.check_hashes(0, &["a".into(), "a".into()]);
         assert_eq!(kinds(&history), []);
         history.check_runs(vec![1000, 2000, 1000, 4000], 3000);
-        history.check_hashes(&["a".into(), "a".into(), "b".into()]);
+        history.check_hashes(0, &["a".into(), "a".into(), "b".into()]);
         let expected = [Kind::RunTwice, Kind::RunMissed, Kind::RunEarly, Kind::HashesDiffer];
         assert_eq!(kinds(&history), expected);
     }

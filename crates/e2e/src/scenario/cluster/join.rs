@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use indicatif::ProgressBar;
 
-use super::history::{Kind, Outcome};
-use super::load::{self, Load};
-use super::publisher::Protocol;
+use super::history::Outcome;
+use super::load::Load;
 use super::session::with_session;
-use super::verify;
+use super::{loopback, verify};
 use crate::broker::site::{ADMIN, all_on, user};
 use crate::client::Client;
 use crate::cluster::{Cluster, Node, poll};
@@ -53,15 +52,14 @@ fn measure(messages: u64, cluster: &mut Cluster, progress: &ProgressBar) -> Resu
     figures.count("messages", messages, None);
     figures.time("until two nodes were ready", wait_joined(&mut cluster[1])?, None);
     let members: Vec<_> = cluster.nodes.iter().map(|node| node.addresses).collect();
-    with_session(&members, load::declare)?;
-    let mut load = Load::new(members);
+    let mut load = Load::new(members, 1);
+    load.declare()?;
     let since = Instant::now();
     load.start(1);
     let new = cluster.add();
     cluster[new].spawn()?;
     figures.time("until the third node was ready", wait_joined(&mut cluster[new])?, None);
-    let pause = Protocol::ALL.map(|it| load.history().longest_pause(it.name(), since));
-    let pause = pause.into_iter().max().unwrap_or_default();
+    let pause = loopback::longest_pause(&load, since);
     figures.time("longest pause of a publisher", pause, Some(PAUSE_MAX));
     figures.count("confirmed meanwhile", load.history().count(None, Outcome::Confirmed), None);
     check_backlog(&cluster[new], messages)?;
@@ -72,12 +70,7 @@ fn measure(messages: u64, cluster: &mut Cluster, progress: &ProgressBar) -> Resu
     // The schedule must run at least once.
     std::thread::sleep(Duration::from_secs(1));
     verify::messages(&cluster.nodes, &mut load)?;
-    for (kind, name) in Kind::ALL {
-        let count = load.history().violations().iter().filter(|it| it.kind == kind).count();
-        if count > 0 || kind == Kind::Lost {
-            figures.count(name, count as u64, Some(0));
-        }
-    }
+    loopback::count_violations(&load, &mut figures);
     Ok(figures)
 }
 

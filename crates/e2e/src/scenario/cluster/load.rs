@@ -1,54 +1,32 @@
 //! The clients that run during the faults: one publisher for each protocol, and one consumer.
 //!
 //! Each client has one operation in flight and pauses after it, so the load is light. After any
-//! failure, a client connects to another node at once.
+//! failure, a client connects to another node at once. A publisher picks a random route for each
+//! operation, so its connection uses all shards.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{JoinHandle, sleep};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
 use super::history::{History, Outcome, Source, body};
-use super::publisher::{PATIENCE, Protocol, Publisher, TOPIC};
-use super::session::Session;
+use super::layout::Layout;
+use super::publisher::{PATIENCE, Protocol, Publisher};
+use super::session::{Session, with_session};
 use crate::broker::site::Addresses;
 use crate::client::Message;
 use crate::random::Random;
-
-/// The queue that is consumed during the faults.
-pub(super) const LIVE: &str = "live";
-/// The queue that is consumed only at the end.
-pub(super) const KEPT: &str = "kept";
-/// The name of the schedule, and of the queue that it publishes to.
-pub(super) const TICKS: &str = "ticks";
 
 const PUBLISH_PAUSE: Duration = Duration::from_millis(50);
 const CONSUME_PAUSE: Duration = Duration::from_millis(100);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 
-/// Declares the topic, its queues, and a schedule that runs every second.
-///
-/// The kept messages expire after six hours, so a day of clock skew must not affect them.
-pub(super) fn declare(session: &mut Session) -> Result<()> {
-    for command in [
-        format!("DECLARE topic:{TOPIC}"),
-        format!("DECLARE queue:{LIVE}"),
-        format!("DECLARE queue:{KEPT} message_ttl:21600000"),
-        format!("DECLARE queue:{TICKS}"),
-        format!("BIND exchange:{TOPIC} queue:{LIVE}"),
-        format!("BIND exchange:{TOPIC} queue:{KEPT}"),
-        format!("DECLARE schedule:{TICKS} cron:*%20*%20*%20*%20*%20* to:queue:{TICKS} missed:all"),
-    ] {
-        session.call(&command)?;
-    }
-    Ok(())
-}
-
 #[derive(Debug)]
 struct Shared {
     nodes: Vec<Addresses>,
+    layout: Layout,
     history: Mutex<History>,
     /// One bit for each node that clients may use.
     allowed: AtomicU32,
@@ -64,10 +42,20 @@ pub(super) struct Load {
 
 impl Load {
     /// Prepares the clients without starting them.
-    pub(super) fn new(nodes: Vec<Addresses>) -> Self {
+    pub(super) fn new(nodes: Vec<Addresses>, shards: u16) -> Self {
         let (allowed, is_stopped) = (AtomicU32::new(u32::MAX), AtomicBool::new(false));
-        let shared = Arc::new(Shared { nodes, history: Mutex::default(), allowed, is_stopped });
+        let (layout, history) = (Layout::new(shards), Mutex::default());
+        let shared = Arc::new(Shared { nodes, layout, history, allowed, is_stopped });
         Self { shared, threads: Vec::new() }
+    }
+
+    pub(super) fn layout(&self) -> &Layout {
+        &self.shared.layout
+    }
+
+    /// Declares the topics, queues and schedules.
+    pub(super) fn declare(&self) -> Result<()> {
+        with_session(&self.shared.nodes, |session| self.layout().declare(session))
     }
 
     pub(super) fn start(&mut self, seed: u64) {
@@ -83,9 +71,17 @@ impl Load {
         self.shared.history()
     }
 
-    /// Records deliveries.
-    pub(super) fn received(&self, source: Source, messages: &[Message]) {
-        self.shared.received(source, messages);
+    /// Returns the time by which every shard had confirmed an operation sent after `since`, once
+    /// that has happened and there are `count` such confirms.
+    pub(super) fn resumed(&self, since: Instant, count: usize) -> Option<Instant> {
+        let history = self.history();
+        let is_enough = history.answers(since, Outcome::Confirmed).len() >= count;
+        history.confirmed_by(since, self.layout().all_shards()).filter(|_| is_enough)
+    }
+
+    /// Records deliveries from a queue of the route with this index.
+    pub(super) fn received(&self, source: Source, route: usize, messages: &[Message]) {
+        self.shared.received(source, route, messages);
     }
 
     /// Moves all clients to these nodes.
@@ -117,10 +113,11 @@ impl Shared {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn received(&self, source: Source, messages: &[Message]) {
+    fn received(&self, source: Source, route: usize, messages: &[Message]) {
         let mut history = self.history();
         for message in messages {
             let id = message.handle.map_or(0, |handle| handle.id.seq);
+            history.check_route(route, &message.body);
             history.received(source, id, &message.body);
         }
     }
@@ -142,13 +139,18 @@ impl Shared {
         }
     }
 
-    fn publish(&self, protocol: Protocol, random: Random) {
+    fn publish(&self, protocol: Protocol, mut random: Random) {
+        let mut choices = Random::new(random.number());
+        let mut routes: Vec<_> = self.layout.routes.iter().enumerate().collect();
+        routes.retain(|(_, route)| protocol.parts() == 1 || !route.is_split());
         self.visit(random, |node| {
             let mut publisher = Publisher::connect(protocol, &self.nodes[node])?;
             while self.may_use(node) {
+                let (index, route) = routes[choices.index(routes.len())];
                 let operation = self.history().begin(protocol.name(), protocol.parts());
+                self.history().set_route(operation, index, route.shards);
                 let bodies: Vec<_> = (0..protocol.parts()).map(|it| body(operation, it)).collect();
-                let outcome = publisher.publish(&bodies);
+                let outcome = publisher.publish(route, &bodies);
                 self.history().end(operation, outcome);
                 if outcome != Outcome::Confirmed {
                     break;
@@ -163,8 +165,12 @@ impl Shared {
         self.visit(random, |node| {
             let mut session = Session::open(self.nodes[node].native, PATIENCE)?;
             while self.may_use(node) {
-                let messages = session.get(LIVE, 256)?;
-                self.received(Source::Live, &messages);
+                let mut messages = Vec::new();
+                for (index, route) in self.layout.routes.iter().enumerate() {
+                    let more = session.get(&route.live, 256)?;
+                    self.received(Source::Live, index, &more);
+                    messages.extend(more);
+                }
                 // The delay lets faults find unacked messages.
                 sleep(CONSUME_PAUSE);
                 session.ack(&messages)?;

@@ -2,8 +2,8 @@
 //!
 //! Each node has its own network namespace and a disk that can lose unsynced writes. The faults are
 //! shuffled and dealt to the clusters, which run at the same time. After each fault, the cluster
-//! must become healthy and confirm messages again. At the end, all nodes must have the same state
-//! hash, and the queues must hold exactly what the history allows.
+//! must become healthy and confirm messages again. At the end, all replicas of a shard must have
+//! the same state hash, and the queues must hold exactly what the history allows.
 //!
 //! A seed reproduces the sequence of faults, but not the timing. The file `journal` in a cluster's
 //! directory lists what happened.
@@ -12,13 +12,17 @@ pub mod bugs;
 mod faults;
 mod history;
 pub mod join;
+mod layout;
 mod load;
+mod loopback;
 mod network;
 mod publisher;
 mod report;
+pub mod resize;
 pub mod sandbox;
 mod session;
 mod testbed;
+pub mod upgrade;
 mod verify;
 
 use std::path::Path;
@@ -41,6 +45,9 @@ pub struct Plan {
     #[arg(long, value_delimiter = ',', default_value = "3,5")]
     #[arg(value_parser = clap::value_parser!(u8).range(3..=9))]
     pub nodes: Vec<u8>,
+    /// The number of shards in each cluster
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=16))]
+    pub shards: u16,
     /// Times that one or more nodes are killed
     #[arg(long, default_value_t = 200)]
     pub kills: usize,
@@ -79,7 +86,8 @@ pub fn run(plan: &Plan, directory: &Path, progress: &ProgressBar) -> Result<Figu
     let clusters: Vec<_> = (1..=u8::MAX).zip(&plan.nodes).zip(hands).collect();
     let reports = at_once(&clusters, |((subnet, size), faults)| {
         let seed = Random::part(plan.seed, u64::from(*subnet)).number();
-        let setup = Setup { size: usize::from(**size), subnet: *subnet, seed, bug: None };
+        let (size, shards) = (usize::from(**size), plan.shards);
+        let setup = Setup { size, shards, subnet: *subnet, seed, bug: None };
         run_cluster(setup, faults, &directory.join(format!("cluster-{subnet}")), progress)
     })?;
     progress.finish_and_clear();
@@ -92,7 +100,8 @@ pub fn find_bugs(plan: &BugPlan, directory: &Path) -> Result<Figures> {
     let bugs = if plan.bugs.is_empty() { Bug::value_variants() } else { &plan.bugs };
     let clusters: Vec<_> = (1..=u8::MAX).zip(bugs).collect();
     let reports = at_once(&clusters, |(subnet, bug)| {
-        let setup = Setup { size: 3, subnet: *subnet, seed: plan.seed, bug: Some(bug.name()) };
+        let (subnet, seed) = (*subnet, plan.seed);
+        let setup = Setup { size: 3, shards: 1, subnet, seed, bug: Some(bug.name()) };
         expose(setup, **bug, &directory.join(bug.name()))
     })?;
     let mut figures = Figures::default();
@@ -161,7 +170,7 @@ fn run_cluster(
         anyhow::Ok(())
     });
     let compared = injected.and_then(|()| {
-        bed.wait_healthy()?;
+        bed.wait_balanced()?;
         bed.note("compare the state hashes");
         verify::hashes(&mut bed.nodes, &mut bed.load)
     });

@@ -10,15 +10,13 @@ use courant_wire::amqp::{Basic, MethodId};
 use courant_wire::mqtt::Version;
 
 use super::history::Outcome;
+use super::layout::Route;
 use super::session::{Session, login};
 use crate::amqp::Amqp;
 use crate::broker::site::{ADMIN, Addresses, PASSWORD};
 use crate::client::ClientError;
 use crate::http::Http;
 use crate::mqtt::{Hello, Mqtt};
-
-/// The topic that all publishers use.
-pub(super) const TOPIC: &str = "load";
 
 /// How long a client waits for a response before it tries another node.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
@@ -28,6 +26,9 @@ const HTTP_PATIENCE: Duration = Duration::from_secs(6);
 
 /// The errors that leave the outcome open: `log-poisoned`, `closing` and `leader-changed`.
 const INDEFINITE: [u64; 3] = [700, 701, 705];
+
+/// The error `no-leader`, which promises that no shard has stored the message.
+const NO_LEADER: u64 = 704;
 
 /// A way to publish.
 #[derive(Clone, Copy, Debug)]
@@ -105,57 +106,65 @@ impl Publisher {
     }
 
     /// Publishes the messages of one operation, and waits for the response.
-    pub(super) fn publish(&mut self, bodies: &[String]) -> Outcome {
+    pub(super) fn publish(&mut self, route: &Route, bodies: &[String]) -> Outcome {
         let body = &bodies[0];
         let outcome = match self {
-            Self::Amqp(client) => over_amqp(client, body),
+            Self::Amqp(client) => over_amqp(client, route, body),
             Self::Mqtt(client) => client
-                .publish_acked((TOPIC, body), false, &[])
-                .map(|reason| if reason < 0x80 { Outcome::Confirmed } else { Outcome::Rejected }),
-            Self::Http(client) => over_http(client, body),
-            Self::Binary(stream) => over_binary(stream, body),
-            Self::Transaction(session) => Ok(in_transaction(session, bodies)),
+                .publish_acked((&route.topic, body), false, &[])
+                .map(|reason| if reason < 0x80 { Outcome::Confirmed } else { rejection(route) }),
+            Self::Http(client) => over_http(client, route, body),
+            Self::Binary(stream) => over_binary(stream, route, body),
+            Self::Transaction(session) => Ok(in_transaction(session, route, bodies)),
         };
         outcome.unwrap_or(Outcome::Unknown)
     }
 }
 
-fn of_error(number: u64) -> Outcome {
-    if INDEFINITE.contains(&number) { Outcome::Unknown } else { Outcome::Rejected }
+fn rejection(route: &Route) -> Outcome {
+    if route.is_split() { Outcome::Partial } else { Outcome::Rejected }
+}
+
+fn of_error(route: &Route, number: u64) -> Outcome {
+    match number {
+        NO_LEADER => Outcome::Rejected,
+        _ if INDEFINITE.contains(&number) => Outcome::Unknown,
+        _ => rejection(route),
+    }
 }
 
 /// The message has no delivery mode, because a cluster must replicate it anyway.
-fn over_amqp(client: &mut Amqp, body: &str) -> Result<Outcome> {
-    client.publish((TOPIC, ""), Basic::default(), body.as_bytes())?;
+fn over_amqp(client: &mut Amqp, route: &Route, body: &str) -> Result<Outcome> {
+    client.publish((&route.topic, ""), Basic::default(), body.as_bytes())?;
     loop {
         match client.hear()?.id {
             id::ACK => return Ok(Outcome::Confirmed),
-            id::NACK => return Ok(Outcome::Rejected),
+            id::NACK => return Ok(rejection(route)),
             id::BLOCKED | id::UNBLOCKED => {}
             other => bail!("received {other}"),
         }
     }
 }
 
-fn over_http(client: &mut Http, body: &str) -> Result<Outcome> {
-    let response = client.call(&format!("POST /v1/topics/{TOPIC}/messages"), body)?;
+fn over_http(client: &mut Http, route: &Route, body: &str) -> Result<Outcome> {
+    let response = client.call(&format!("POST /v1/topics/{}/messages", route.topic), body)?;
     if response.status == 200 {
         return Ok(Outcome::Confirmed);
     }
     let problem: serde_json::Value = serde_json::from_str(&response.body)?;
-    Ok(of_error(problem["number"].as_u64().context("no error number")?))
+    Ok(of_error(route, problem["number"].as_u64().context("no error number")?))
 }
 
-fn over_binary(stream: &mut TcpStream, body: &str) -> Result<Outcome> {
+fn over_binary(stream: &mut TcpStream, route: &Route, body: &str) -> Result<Outcome> {
     // Request 2, no flags, and a topic.
-    let head = [0, 0, 0, 2, 0, 2, u8::try_from(TOPIC.len())?];
+    let head = [0, 0, 0, 2, 0, 2, u8::try_from(route.topic.len())?];
     let length = u32::try_from(body.len())?.to_be_bytes();
-    let parts: [&[u8]; 5] = [&head, TOPIC.as_bytes(), &[0], &length, body.as_bytes()];
+    let parts: [&[u8]; 5] = [&head, route.topic.as_bytes(), &[0], &length, body.as_bytes()];
     let (kind, reply) = exchange(stream, 0x01, &parts)?;
     match (kind, &reply[..]) {
         (0x81, _) => Ok(Outcome::Confirmed),
         (0x8f, [0, 0, 0, 2, _, _, _, _, _, _, _, _, high, low, ..]) => {
-            Ok(of_error(u16::from_be_bytes([*high, *low]).into()))
+            Ok(of_error(route, u16::from_be_bytes([*high, *low]).into()))
         }
         _ => bail!("received frame {kind:#x}"),
     }
@@ -180,8 +189,9 @@ fn exchange(stream: &mut TcpStream, command: u8, parts: &[&[u8]]) -> Result<(u8,
     }
 }
 
-fn in_transaction(session: &mut Session, bodies: &[String]) -> Outcome {
-    let publishes = bodies.iter().map(|body| format!("PUB topic:{TOPIC} {}\n{body}", body.len()));
+fn in_transaction(session: &mut Session, route: &Route, bodies: &[String]) -> Outcome {
+    let topic = &route.topic;
+    let publishes = bodies.iter().map(|body| format!("PUB topic:{topic} {}\n{body}", body.len()));
     let mut commands = std::iter::once("BEGIN".to_owned()).chain(publishes);
     // A transaction that never got its COMMIT must have no effect.
     if commands.any(|command| session.call(&command).is_err()) {
@@ -189,7 +199,7 @@ fn in_transaction(session: &mut Session, bodies: &[String]) -> Outcome {
     }
     match session.call("COMMIT") {
         Ok(_) => Outcome::Confirmed,
-        Err(ClientError::Refused(error)) => of_error(error.number.into()),
+        Err(ClientError::Refused(error)) => of_error(route, error.number.into()),
         Err(_) => Outcome::Unknown,
     }
 }

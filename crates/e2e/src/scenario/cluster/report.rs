@@ -58,6 +58,10 @@ impl Report {
             self.operations.insert(format!("confirmed, {name}"), confirmed);
         }
         self.operations.insert("rejected".into(), history.count(None, Outcome::Rejected));
+        if bed.is_sharded() {
+            let partial = history.count(None, Outcome::Partial);
+            self.operations.insert("rejected by some shards".into(), partial);
+        }
         self.operations.insert("unknown outcome".into(), history.count(None, Outcome::Unknown));
         self.violations = history.violations().to_vec();
         self.failovers.clone_from(&bed.failovers);

@@ -88,9 +88,9 @@ impl Session {
         Ok(())
     }
 
-    /// Returns true if a queue has neither ready nor unacked messages.
+    /// Returns true if a queue has no messages, including dead letters that have not left it yet.
     pub(super) fn is_empty(&mut self, queue: &str) -> Result<bool, ClientError> {
         let counts = self.call(&format!("STATS queue:{queue}"))?;
-        Ok(counts.field("ready") == Some("0") && counts.field("open") == Some("0"))
+        Ok(["ready", "open", "bytes"].iter().all(|name| counts.field(name) == Some("0")))
     }
 }

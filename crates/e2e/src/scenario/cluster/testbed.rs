@@ -8,23 +8,25 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use courant_faultfs::{Keep, Mount};
 
-use super::history::Outcome;
-use super::load::{self, Load};
+use super::load::Load;
 use super::network::{FIRST_PORT, Network};
-use super::session::with_session;
 use crate::broker::site::{ADMIN, Addresses, all_on, user};
+use crate::cluster::shards::is_balanced;
 use crate::cluster::{Node, WITHIN};
 use crate::random::Random;
 
 const DISK_BYTES: u64 = 1 << 30;
 /// Small segments make compaction and snapshots frequent.
 const SEGMENT_BYTES: u64 = 1 << 20;
+/// The number of replicas of each shard other than shard 0.
+const REPLICAS: usize = 3;
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 /// What is needed to build a testbed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Setup<'a> {
     pub(super) size: usize,
+    pub(super) shards: u16,
     pub(super) subnet: u8,
     pub(super) seed: u64,
     /// The value of `COURANT_CLUSTER_BUG`.
@@ -61,6 +63,9 @@ impl Testbed {
             node.user = Some(ADMIN.to_owned());
             node.unset("COURANT_DRAIN");
             node.set("COURANT_STORAGE_SEGMENT_BYTES", &SEGMENT_BYTES);
+            if setup.shards > 1 {
+                node.set_shards(setup.shards);
+            }
             if let Some(bug) = setup.bug {
                 node.set_testing("COURANT_CLUSTER_BUG", bug)?;
             }
@@ -72,7 +77,7 @@ impl Testbed {
             node.peers.clone_from(&peers);
         }
         let mut bed = Self {
-            load: Load::new(nodes.iter().map(|node| node.addresses).collect()),
+            load: Load::new(nodes.iter().map(|node| node.addresses).collect(), setup.shards),
             nodes,
             disks,
             network,
@@ -84,8 +89,8 @@ impl Testbed {
             started: Instant::now(),
         };
         bed.repair()?;
-        bed.wait_healthy()?;
-        with_session(&bed.addresses(), load::declare)?;
+        bed.wait_balanced()?;
+        bed.load.declare()?;
         bed.started = Instant::now();
         bed.load.start(setup.seed);
         bed.wait_confirms(20)?;
@@ -108,9 +113,14 @@ impl Testbed {
         others
     }
 
-    /// Returns the number of nodes that can fail without losing the majority.
+    /// Returns the number of nodes that can fail without any shard losing its majority.
     pub(super) fn minority(&self) -> usize {
-        (self.nodes.len() - 1) / 2
+        let replicas = if self.is_sharded() { REPLICAS } else { self.nodes.len() };
+        (replicas - 1) / 2
+    }
+
+    pub(super) fn is_sharded(&self) -> bool {
+        self.load.layout().shards > 1
     }
 
     /// Lets the load run for a random time in this range.
@@ -192,14 +202,19 @@ impl Testbed {
         Ok(leader)
     }
 
-    /// Waits until `count` new operations are confirmed. Returns the time to the first confirm.
+    /// Waits until the cluster is healthy, and no replica or leader remains to be moved.
+    pub(super) fn wait_balanced(&mut self) -> Result<()> {
+        self.wait_healthy()?;
+        self.wait("the shards are balanced", |bed| {
+            bed.nodes.iter().all(|it| it.status().is_ok_and(|it| is_balanced(&it))).then_some(())
+        })
+    }
+
+    /// Waits until `count` new operations are confirmed. Returns the time until every shard had
+    /// taken part in one.
     pub(super) fn wait_confirms(&mut self, count: usize) -> Result<Duration> {
         let since = Instant::now();
-        let first = self.wait("publishing resumes", |bed| {
-            let confirms = bed.load.history().answers(since, Outcome::Confirmed);
-            confirms.iter().min().copied().filter(|_| confirms.len() >= count)
-        })?;
-        Ok(first - since)
+        Ok(self.wait("publishing resumes", |bed| bed.load.resumed(since, count))? - since)
     }
 
     pub(super) fn addresses(&self) -> Vec<Addresses> {

@@ -1,0 +1,67 @@
+//! A cluster of an earlier release is upgraded one node at a time, while clients keep working.
+//!
+//! After each step, every node leads in turn, so that each version replicates and forwards to the
+//! other. The nodes run on the loopback interface and on the real disk.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+
+use super::load::Load;
+use super::loopback::{self, wait_confirms};
+use crate::binary;
+use crate::cluster::{Cluster, Node, WITHIN, poll};
+use crate::figures::Figures;
+
+const NODES: usize = 3;
+
+/// The options of the campaign.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+pub struct Plan {
+    /// The `courant` binary of the earlier release
+    #[arg(long)]
+    pub from: PathBuf,
+}
+
+/// Runs the campaign.
+pub fn run(plan: &Plan) -> Result<Figures> {
+    loopback::with_nodes(NODES, |cluster| upgrade(plan, cluster))
+}
+
+fn upgrade(plan: &Plan, cluster: &mut Cluster) -> Result<Figures> {
+    for node in &mut cluster.nodes {
+        node.binary.clone_from(&plan.from);
+        node.spawn()?;
+    }
+    cluster.nodes.iter_mut().try_for_each(Node::wait_ready)?;
+    let mut load = Load::new(cluster.nodes.iter().map(|node| node.addresses).collect(), 1);
+    load.declare()?;
+    let since = Instant::now();
+    load.start(1);
+    for index in 0..NODES {
+        wait_confirms(&load, 50)?;
+        cluster[index].stop()?;
+        cluster[index].binary = binary::path()?;
+        cluster[index].spawn()?;
+        cluster[index].wait_ready()?;
+        for node in &cluster.nodes {
+            lead(node)?;
+            wait_confirms(&load, 50)?;
+        }
+    }
+    let mut figures = Figures::default();
+    figures.count("nodes upgraded", NODES as u64, None);
+    figures.time("longest pause of a publisher", loopback::longest_pause(&load, since), None);
+    loopback::verify(&mut cluster.nodes, &mut load, &mut figures)?;
+    Ok(figures)
+}
+
+fn lead(node: &Node) -> Result<()> {
+    let request = format!(r#"{{"node":"{}"}}"#, node.cluster_address);
+    let leads = poll(WITHIN, || {
+        let _ = node.call("POST /v1/cluster/lead", &request);
+        node.is_leader().then_some(())
+    });
+    leads.with_context(|| format!("{} did not become the leader", node.cluster_address))
+}
