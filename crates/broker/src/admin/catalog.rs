@@ -1,5 +1,6 @@
 //! Paginated lists of resources (see `crates/engine/src/admin/list.rs`). Sessions and subscriptions
-//! are listed in `connections.rs`.
+//! are listed in `connections.rs`. In a cluster with several shards, these methods cover only the
+//! session's own shard, and `merged/` covers all of them.
 
 use crate::jobs::report::WorkerReport;
 use crate::session::Session;

@@ -9,15 +9,19 @@ use crate::delivery::live_router::{ListedLive, LiveId};
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
 use crate::session::Session;
+use crate::shard::state::State;
 use courant_engine::exchange::{Key, Target};
 use courant_engine::{
     BindTo, ListedSession, ListedSubscription, Name, Operation, Refusal, SessionId, slab,
 };
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The most live subscriptions that are examined for one page.
 const LOOKED_AT_MAX: usize = 1000;
+/// The position of the home shard in the slot of a listed connection.
+const SLOT_SHIFT: u32 = 28;
 
 /// A description of a connection and its client. The figures include all of its channels.
 #[derive(Debug, Clone)]
@@ -50,7 +54,7 @@ impl SessionReport {
 }
 
 /// A description of one AMQP channel of a connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ChannelReport {
     /// The channel number that the client chose.
@@ -66,7 +70,7 @@ pub struct ChannelReport {
 }
 
 /// The source of a listed subscription.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Listening {
     /// A queue.
     Queue(ListedSubscription),
@@ -112,12 +116,32 @@ pub enum SubscriptionPlace {
 /// The details of a subscription that are collected under the lock.
 type Found = (SessionId, Arc<Outbox>, Tag, Listening);
 
-fn parse_id(id: &str) -> Option<SessionId> {
-    let (index, generation) = id.split_once('.')?;
-    Some(SessionId(slab::Key { index: index.parse().ok()?, generation: generation.parse().ok()? }))
+/// Returns the ID under which a session of a shard is listed. It is unique in the cluster.
+pub(crate) fn listed_id(shard: u16, SessionId(key): SessionId) -> SessionId {
+    SessionId(slab::Key { index: key.index | (u32::from(shard) << SLOT_SHIFT), ..key })
+}
+
+/// Parses a listed ID into the connection's home shard and its ID there.
+fn parse_id(id: &str) -> Option<(u16, SessionId)> {
+    let (slot, generation) = id.split_once('.')?;
+    let (slot, generation): (u32, u32) = (slot.parse().ok()?, generation.parse().ok()?);
+    let key = slab::Key { index: slot % (1 << SLOT_SHIFT), generation };
+    Some((u16::try_from(slot >> SLOT_SHIFT).ok()?, SessionId(key)))
 }
 
 impl Session {
+    /// Returns the listed ID of the connection that a session of this shard works for. With one
+    /// shard, this is `id` itself.
+    pub(crate) fn connection_id(&self, state: &State, id: SessionId) -> SessionId {
+        if !self.is_sharded() {
+            return id;
+        }
+        match state.outbox_of(id).and_then(|outbox| outbox.origin()) {
+            Some((home, connection)) => listed_id(home, connection),
+            None => listed_id(self.here(), state.engine.connection_of(id)),
+        }
+    }
+
     /// Lists the connections whose slots follow `after`. Returns at most `count`, and never more
     /// than 1,000.
     ///
@@ -184,16 +208,25 @@ impl Session {
         reports
     }
 
+    /// Like [`Self::close_connection`], for a connection whose home is any shard.
+    pub async fn close_any_connection(&mut self, id: &str) -> Result<bool, Refusal> {
+        self.shard.lock().engine.allow_all(self.id, Operation::Configure)?;
+        let home = parse_id(id).map(|(home, _)| home).filter(|home| self.shards().has(*home));
+        self.close_connection_at(home.unwrap_or(self.here()), id).await?
+    }
+
     /// Closes the connection whose ID is `id`, as the lists print it (`SLOT.GENERATION`). Returns
-    /// false if this namespace has no such connection.
+    /// false if this namespace has no such connection on the session's own shard.
     ///
     /// Requires the configure permission for the whole namespace. The connection ends shortly after
     /// the call. Its unacked messages are requeued and its exclusive queues are deleted.
     pub fn close_connection(&self, id: &str) -> Result<bool, Refusal> {
         let mut state = self.shard.lock_intact()?;
         state.engine.allow_all(self.id, Operation::Configure)?;
-        let found = parse_id(id).filter(|found| state.engine.has_connection(self.id, *found));
-        let Some(connection) = found else { return Ok(false) };
+        let found = parse_id(id).filter(|(home, found)| {
+            *home == self.here() && state.engine.has_connection(self.id, *found)
+        });
+        let Some((_, connection)) = found else { return Ok(false) };
         let Some(first) = state.outbox_of(connection) else { return Ok(false) };
         let ids: Vec<_> = state.engine.channels_of(connection).collect();
         let channels: Vec<_> = ids.iter().filter_map(|id| state.outbox_of(*id)).collect();

@@ -15,12 +15,13 @@ use courant_engine::{
     BindTo, BindingPlace, ExchangeId, ListedBinding, ListedExchange, ListedQueue, MessageId, Name,
     Part, QueueId, Refusal,
 };
+use serde::{Deserialize, Serialize};
 
 /// The most batches of messages that one request searches for matching dead letters.
 const SEARCHED_MAX: usize = 10;
 
 /// A type of resource that can be listed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum Collection {
     Queues,
@@ -70,6 +71,23 @@ impl ListRequest<'_> {
             with_internal: false,
         }
     }
+
+    /// Rejects a filter that does not apply to the collection.
+    pub(super) fn check(&self) -> Result<(), Refused> {
+        if self.is_slow && !matches!(self.what, Collection::Subscriptions | Collection::Sessions) {
+            return Err(Refused::bad_option("slow: applies only to subscriptions and sessions"));
+        }
+        Ok(())
+    }
+
+    /// Returns an error that names the part of the request that it is about.
+    pub(super) fn error(&self, refusal: Refusal) -> Refused {
+        match (refusal, self.of) {
+            (Refusal::BadOption, _) => Refused::about(refusal, "after:"),
+            (_, Some(of)) => Refused::at(of, refusal),
+            _ => Refused::about(refusal, self.what.name()),
+        }
+    }
 }
 
 /// One page of a list.
@@ -108,14 +126,11 @@ pub enum Item {
 }
 
 impl Session {
-    pub(super) fn list(&self, wanted: &ListRequest<'_>) -> Result<Page, Refused> {
-        let (what, after, count) = (wanted.what, wanted.after, wanted.count);
-        let is_about_clients = matches!(what, Collection::Subscriptions | Collection::Sessions);
-        if wanted.is_slow && !is_about_clients {
-            return Err(Refused::bad_option("slow: applies only to subscriptions and sessions"));
-        }
+    /// Returns one page of this shard's items.
+    pub(super) fn list(&self, wanted: &ListRequest<'_>) -> Result<Page, Refusal> {
+        let (after, count) = (wanted.after, wanted.count);
         let of = wanted.of.map(Resource::bind_to);
-        let page = match what {
+        match wanted.what {
             Collection::Queues => {
                 let part = if wanted.with_internal {
                     self.shard.lock().engine.list_all_queues(self.id, after, count)
@@ -141,12 +156,7 @@ impl Session {
             }),
             // Messages are listed by [`Self::list_messages`].
             Collection::Messages => Err(Refusal::BadOption),
-        };
-        page.map_err(|refusal| match (refusal, wanted.of) {
-            (Refusal::BadOption, _) => Refused::about(refusal, "after:"),
-            (_, Some(of)) => Refused::at(of, refusal),
-            _ => Refused::about(refusal, what.name()),
-        })
+        }
     }
 
     pub(super) async fn list_messages(
@@ -287,7 +297,7 @@ fn read_subscription_place(text: &str) -> Option<SubscriptionPlace> {
 
 /// Encodes a binding cursor: the exchange, key and target, separated by newlines, which no name
 /// contains. An exchange on its own is the position after all of its bindings.
-fn write_place(place: &BindingPlace) -> String {
+pub(super) fn write_place(place: &BindingPlace) -> String {
     let Some((key, target)) = &place.at else { return place.exchange.to_string() };
     let hex: String = key.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
     let (word, number) = match target {
@@ -297,7 +307,7 @@ fn write_place(place: &BindingPlace) -> String {
     format!("{}\n{hex}\n{word}{number}", place.exchange)
 }
 
-fn read_place(text: &str) -> Option<BindingPlace> {
+pub(super) fn read_place(text: &str) -> Option<BindingPlace> {
     let mut parts = text.split('\n');
     let exchange = Name::new(parts.next()?.as_bytes()).ok()?;
     let Some(hex) = parts.next() else { return Some(BindingPlace { exchange, at: None }) };

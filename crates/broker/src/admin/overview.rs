@@ -12,16 +12,28 @@ use crate::stats::Stats;
 use crate::stats::alarm::Alarm;
 use courant_engine::{Denial, LastDenial};
 use courant_engine::{Name, NamespaceId, Operation, Operations, Principal, QueueCounts, Refusal};
+use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The most stuck queues that an overview lists.
-const STUCK_MAX: usize = 10;
+pub(super) const STUCK_MAX: usize = 10;
+
+const LOG_FAILED: &str = "the write-ahead log has failed: check the server's log for the cause, \
+                          then restart the server";
+const DATABASE_UNAVAILABLE: &str =
+    "the database is unavailable, so publishers wait: check the server's log for the cause";
+const MEMORY_LOW: &str = "memory is low: consume messages, or raise limits.memory_max_bytes";
+const DISK_LOW: &str = "the disk is nearly full: consume messages, or free some space";
+const SHUTTING_DOWN: &str = "the broker is shutting down";
+/// All problems that a shard can have.
+pub(super) const PROBLEMS: [&str; 5] =
+    [LOG_FAILED, DATABASE_UNAVAILABLE, MEMORY_LOW, DISK_LOW, SHUTTING_DOWN];
 
 /// The disk usage of the data directory's volume.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Volume {
     /// The size of the write-ahead log, in bytes.
     pub log_bytes: u64,
@@ -32,7 +44,7 @@ pub struct Volume {
 }
 
 /// The broker's memory usage.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Memory {
     /// The memory in use, in bytes.
     pub used_bytes: u64,
@@ -41,7 +53,7 @@ pub struct Memory {
 }
 
 /// A queue that makes no progress, and the reason.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stuck {
     /// The queue's name.
     pub queue: String,
@@ -51,13 +63,14 @@ pub struct Stuck {
 
 /// A summary of the broker's state. Queue figures cover only the queues that the session may
 /// inspect.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Overview {
     /// The broker's start time, in milliseconds since 1970.
     pub started_ms: u64,
     /// The broker's current time, in milliseconds since 1970.
     pub now_ms: u64,
     /// The current problems, each with a suggested fix.
+    #[serde(skip)]
     pub problems: Vec<&'static str>,
     /// The number of queues.
     pub queues: u64,
@@ -90,7 +103,7 @@ pub struct Overview {
 }
 
 /// The sort key for a list of queues.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum SortBy {
     /// The queue's name.
     #[default]
@@ -120,6 +133,21 @@ impl SortBy {
         ("published", Self::Published),
         ("delivered", Self::Delivered),
     ];
+
+    /// Returns the number by which a queue is sorted.
+    pub(super) fn rank(self, counts: &QueueCounts, rates: &Rates, oldest_ms: Option<u64>) -> u64 {
+        match self {
+            Self::Name => 0,
+            Self::Ready => counts.ready,
+            Self::Open => counts.leased,
+            Self::Bytes => counts.bytes,
+            // The longest wait ranks highest.
+            Self::Oldest => oldest_ms.map_or(0, |since_ms| u64::MAX - since_ms),
+            // Floats that are not negative are in the order of their bits.
+            Self::Published => rates.published.to_bits(),
+            Self::Delivered => rates.delivered.to_bits(),
+        }
+    }
 }
 
 /// A query for queues.
@@ -138,7 +166,7 @@ pub struct Find<'a> {
 }
 
 /// The state of a queue in the latest sample.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FoundQueue {
     /// The queue's name.
     pub name: Name,
@@ -162,30 +190,22 @@ impl Shard {
     pub(crate) fn problems(&self) -> Vec<&'static str> {
         let mut problems = Vec::new();
         if self.is_poisoned.load(Ordering::Acquire) {
-            problems.push(
-                "the write-ahead log has failed: check the server's log for the cause, then \
-                 restart the server",
-            );
+            problems.push(LOG_FAILED);
         } else if self.store.problem().is_some() {
-            problems.push(
-                "the database is unavailable, so publishers wait: check the server's log for the \
-                 cause",
-            );
+            problems.push(DATABASE_UNAVAILABLE);
         }
         let on = self.alarms.on();
         problems.extend(Alarm::ALL.into_iter().filter(|alarm| on.has(*alarm)).map(|alarm| {
             match alarm {
-                Alarm::Memory => {
-                    "memory is low: consume messages, or raise limits.memory_max_bytes"
-                }
-                Alarm::Disk => "the disk is nearly full: consume messages, or free some space",
+                Alarm::Memory => MEMORY_LOW,
+                Alarm::Disk => DISK_LOW,
             }
         }));
         let state = self.lock();
         let is_ending = state.is_closing || state.engine.is_draining();
         drop(state);
         if is_ending {
-            problems.push("the broker is shutting down");
+            problems.push(SHUTTING_DOWN);
         }
         problems
     }
@@ -273,18 +293,7 @@ impl View {
             search.is_empty() || row.queue.name.as_str().to_lowercase().contains(&search)
         };
         let mut rows: Vec<_> = self.rows().filter(fits).collect();
-        let counts = |row: &Row| row.queue.counts;
-        let number = |row: &Row| match find.sort {
-            SortBy::Name => 0,
-            SortBy::Ready => counts(row).ready,
-            SortBy::Open => counts(row).leased,
-            SortBy::Bytes => counts(row).bytes,
-            // What waits longest counts most.
-            SortBy::Oldest => row.since_ms.map_or(0, |since_ms| u64::MAX - since_ms),
-            // Floats that are not negative are in the order of their bits.
-            SortBy::Published => row.rates.published.to_bits(),
-            SortBy::Delivered => row.rates.delivered.to_bits(),
-        };
+        let number = |row: &Row| find.sort.rank(&row.queue.counts, &row.rates, row.since_ms);
         // They come in order of their names, and what is alike stays so.
         match (find.sort, find.descending) {
             (SortBy::Name, true) => rows.reverse(),
@@ -299,7 +308,7 @@ impl View {
 }
 
 /// The history of the broker or a queue over the last hour.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// The interval between points, in milliseconds.
     pub step_ms: u64,
@@ -377,6 +386,7 @@ impl Session {
     }
 
     /// Returns a summary of the broker's state, based on a sample that may be a few seconds old.
+    /// It covers the session's own shard. [`Self::merged_overview`] covers all of them.
     pub async fn overview(&mut self) -> Result<Overview, Refusal> {
         let view = self.view()?;
         let mut overview = Overview {

@@ -11,6 +11,7 @@ use crate::stats::Stats;
 use courant_engine::internal::is_internal;
 use courant_engine::{Name, NamespaceId, QueueId, Record, Round, SampledQueue, Totals};
 use courant_storage::{LaneId, Seq};
+use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -31,7 +32,7 @@ const IDLE_MAX: usize = 100_000;
 const LOOKUPS_MAX: usize = 32;
 
 /// Message rates, in messages per second.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub struct Rates {
     /// The publish rate.
     pub published: f64,

@@ -8,6 +8,7 @@ pub(crate) mod timeline;
 
 use crate::clock;
 use courant_engine::Cause;
+use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! stats {
@@ -17,7 +18,8 @@ macro_rules! stats {
         pub struct Stats { $($(#[doc = $doc])* pub(crate) $name: AtomicU64,)* }
 
         /// The values of all counters at one moment.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+        #[serde(default)]
         pub struct StatsSnapshot { $($(#[doc = $doc])* pub $name: u64,)* }
 
         impl Stats {
@@ -38,8 +40,20 @@ macro_rules! stats {
             pub fn explained(&self) -> impl Iterator<Item = (&'static str, u64, &'static str)> {
                 [$((stringify!($name), self.$name, concat!($($doc),*)),)*].into_iter()
             }
+
+            /// Adds the counters of another shard.
+            pub(crate) fn add(&mut self, more: &Self) {
+                $(self.$name = combine(stringify!($name), self.$name, more.$name);)*
+            }
         }
     };
+}
+
+/// Returns the sum of two values of a counter. For the start of an alarm and for the free disk
+/// space, it returns the lower one that is known.
+fn combine(name: &str, left: u64, right: u64) -> u64 {
+    let is_lowest = name.ends_with("_since") || name == "disk_free_bytes";
+    if is_lowest && left > 0 && right > 0 { left.min(right) } else { left.saturating_add(right) }
 }
 
 stats! {

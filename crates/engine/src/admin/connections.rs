@@ -15,9 +15,10 @@ use crate::refusal::Refusal;
 use crate::slab;
 use crate::state::session::Session;
 use crate::state::subscription::{Settling, Subscription};
+use serde::{Deserialize, Serialize};
 
 /// An entry in the list of sessions.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedSession {
     /// The session's ID.
     pub id: SessionId,
@@ -34,7 +35,7 @@ pub struct ListedSession {
 }
 
 /// An entry in the list of queue subscriptions.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedSubscription {
     /// The subscription's ID.
     pub id: SubscriptionId,
@@ -96,10 +97,24 @@ impl Engine {
 
     /// Describes a connection, with the sums of all its channels.
     fn listed_session(&self, id: SessionId, first: &Session) -> ListedSession {
+        let channels = first.channels.iter().filter_map(|key| self.volatile.sessions.get(*key));
+        self.summed(id, first, channels)
+    }
+
+    /// Describes a session that serves a link, without its channels. This checks no permission.
+    pub fn list_link(&self, id: SessionId) -> Option<ListedSession> {
+        Some(self.summed(id, self.volatile.sessions.get(id.0)?, std::iter::empty()))
+    }
+
+    fn summed<'a>(
+        &self,
+        id: SessionId,
+        first: &'a Session,
+        channels: impl Iterator<Item = &'a Session>,
+    ) -> ListedSession {
         let user = first.principal.name.clone();
         let mut listed =
             ListedSession { id, user, subscriptions: 0, open: 0, open_bytes: 0, is_stalled: false };
-        let channels = first.channels.iter().filter_map(|key| self.volatile.sessions.get(*key));
         for there in channels.chain([first]) {
             listed.is_stalled |= there.is_stalled;
             for id in &there.subscriptions {

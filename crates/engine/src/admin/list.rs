@@ -14,11 +14,12 @@ use crate::limits::LOOKED_AT_MAX;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::{Queue, QueueCounts, QueueOptions, QueuePolicies};
 use crate::refusal::Refusal;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// An entry in the list of queues.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedQueue {
     /// The queue's own basic settings, before policies are applied.
     pub options: QueueOptions,
@@ -31,7 +32,7 @@ pub struct ListedQueue {
 }
 
 /// An entry in the list of exchanges.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedExchange {
     /// Its options.
     pub spec: ExchangeSpec,
@@ -42,7 +43,7 @@ pub struct ListedExchange {
 }
 
 /// An entry in the list of bindings.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedBinding {
     /// The source exchange.
     pub exchange: Name,
@@ -57,7 +58,7 @@ pub struct ListedBinding {
 }
 
 /// A cursor in the list of bindings.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BindingPlace {
     /// The source exchange.
     pub exchange: Name,
@@ -74,7 +75,7 @@ impl ListedQueue {
 }
 
 /// A part of a list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part<T> {
     /// What the session may see of it, in order.
     pub items: Vec<(Name, T)>,
@@ -202,14 +203,26 @@ impl Engine {
         after: Option<&BindingPlace>,
         count: usize,
     ) -> Result<(Vec<ListedBinding>, Option<BindingPlace>), Refusal> {
+        self.list_bindings_from(session, of, (after, false), count)
+    }
+
+    /// Like [`Self::list_bindings`]. If `is_included`, a cursor that has only an exchange is before
+    /// that exchange's bindings instead of after them.
+    pub fn list_bindings_from(
+        &self,
+        session: SessionId,
+        of: Option<BindTo<'_>>,
+        (after, is_included): (Option<&BindingPlace>, bool),
+        count: usize,
+    ) -> Result<(Vec<ListedBinding>, Option<BindingPlace>), Refusal> {
         let of = of.map(|of| self.target_of(session, of)).transpose()?;
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let Some(space) = self.durable.namespaces.get(&who.namespace) else {
             return Err(Refusal::NoSuchNamespace);
         };
         let first = after.map_or(Bound::Unbounded, |after| match after.at {
-            Some(_) => Bound::Included(after.exchange.as_str()),
-            None => Bound::Excluded(after.exchange.as_str()),
+            None if !is_included => Bound::Excluded(after.exchange.as_str()),
+            _ => Bound::Included(after.exchange.as_str()),
         });
         let mut found = Vec::new();
         let (mut last, mut left) = (None, LOOKED_AT_MAX);

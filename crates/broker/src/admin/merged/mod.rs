@@ -1,0 +1,132 @@
+//! Reads that cover all shards of a cluster. With one shard, they return its own results.
+//!
+//! `lists.rs` merges pages, and `figures.rs` adds up counters, overviews and histories. `entry.rs`
+//! has the items of a list with their details, and `sent.rs` the form in which shards exchange
+//! them. `position.rs` has the cursors, `usage.rs` joins connections with their links, and
+//! `calls.rs` defines the requests.
+
+pub(crate) mod calls;
+mod entry;
+mod figures;
+mod lists;
+mod position;
+mod sent;
+mod usage;
+
+pub use entry::{Details, Entry, EntryPage, QueueActivity};
+pub use figures::StoredTotals;
+
+use crate::error::Refused;
+use courant_engine::Refusal;
+use courant_engine::partition::ShardSet;
+
+/// The response of a shard to a request that can fail. The outer error is that of the link.
+type Response<T> = Result<Result<T, Refusal>, Refusal>;
+
+/// A result that covers the shards that responded.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Merged<T> {
+    /// The combined results.
+    pub value: T,
+    /// The shards that did not respond in time. It is always empty with one shard.
+    pub missing: ShardSet,
+}
+
+impl<T> Merged<T> {
+    /// Wraps a result from which no shard is missing.
+    pub fn whole(value: T) -> Self {
+        Self { value, missing: ShardSet::NONE }
+    }
+
+    /// Returns the numbers of the missing shards, in ascending order.
+    pub fn missing_shards(&self) -> Vec<u16> {
+        self.missing.iter().collect()
+    }
+
+    /// Converts the value.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Merged<U> {
+        Merged { value: convert(self.value), missing: self.missing }
+    }
+
+    /// Returns the value if every shard responded, and otherwise an error that names the others.
+    pub fn complete(self) -> Result<T, Refused> {
+        if self.missing.is_empty() { Ok(self.value) } else { Err(unavailable(self.missing)) }
+    }
+}
+
+impl<T> Merged<Vec<(u16, T)>> {
+    /// Sorts this shard's result and the responses of the others by shard.
+    fn of(
+        own: Option<(u16, T)>,
+        others: impl IntoIterator<Item = (u16, Result<T, Refusal>)>,
+    ) -> Self {
+        let mut merged = Self::whole(Vec::from_iter(own));
+        for (shard, response) in others {
+            match response {
+                Ok(value) => merged.value.push((shard, value)),
+                Err(_) => merged.missing = merged.missing.with(shard),
+            }
+        }
+        merged.value.sort_by_key(|(shard, _)| *shard);
+        merged
+    }
+
+    /// Like [`Self::of`], for a request that has succeeded on this shard. Another shard that
+    /// rejects it, for example because its term is ending, counts as missing.
+    fn of_checked(own: (u16, T), others: Vec<(u16, Response<T>)>) -> Self {
+        Self::of(Some(own), others.into_iter().map(|(shard, it)| (shard, it.flatten())))
+    }
+}
+
+/// Returns the error for a result that would lack these shards.
+pub(crate) fn unavailable(shards: ShardSet) -> Refused {
+    let numbers: Vec<_> = shards.iter().map(|shard| shard.to_string()).collect();
+    let noun = if numbers.len() == 1 { "shard" } else { "shards" };
+    Refused::about(Refusal::ShardUnavailable, &format!("{noun} {}", numbers.join(", ")))
+}
+
+/// Sorted items with their keys, and the key after which the list continues, if it does.
+type Sorted<K, T> = (Vec<(K, T)>, Option<K>);
+
+/// Merges one page from each shard into a page of up to `count` items.
+///
+/// The result ends where the first of the pages ends, because that shard's next items are unknown.
+/// Items with equal keys stay on one page, even if it then exceeds `count`.
+pub(crate) fn merge_by_name<K: Ord + Clone, T>(
+    parts: Vec<Sorted<K, T>>,
+    count: usize,
+) -> Sorted<K, T> {
+    let end = parts.iter().filter_map(|(_, more)| more.as_ref()).min().cloned();
+    let mut all: Vec<_> = parts.into_iter().flat_map(|(items, _)| items).collect();
+    all.retain(|(key, _)| end.as_ref().is_none_or(|end| key <= end));
+    all.sort_by(|(left, _), (right, _)| left.cmp(right));
+    let Some(last) = all.get(count.max(1) - 1).map(|(key, _)| key.clone()) else {
+        return (all, end);
+    };
+    let kept = all.partition_point(|(key, _)| *key <= last);
+    if kept == all.len() {
+        return (all, end);
+    }
+    all.truncate(kept);
+    (all, Some(last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn merged(parts: &[(&[u8], Option<u8>)], count: usize) -> (Vec<u8>, Option<u8>) {
+        let part = |(keys, more): &(&[u8], _)| (keys.iter().map(|key| (*key, ())).collect(), *more);
+        let (items, next) = merge_by_name(parts.iter().map(part).collect(), count);
+        (items.into_iter().map(|(key, ())| key).collect(), next)
+    }
+
+    #[test]
+    fn a_page_ends_at_its_count_or_where_a_shard_stopped() {
+        assert_eq!(merged(&[(&[1, 4], None), (&[2, 3], None)], 4), (vec![1, 2, 3, 4], None));
+        assert_eq!(merged(&[(&[1, 4], None), (&[2, 3], None)], 3), (vec![1, 2, 3], Some(3)));
+        assert_eq!(merged(&[(&[1, 4], None), (&[], Some(2))], 3), (vec![1], Some(2)));
+        assert_eq!(merged(&[(&[1, 4], None), (&[1], None)], 1), (vec![1, 1], Some(1)));
+    }
+}
