@@ -2,7 +2,7 @@
 
 use super::{input, object};
 use crate::refusal::Refused;
-use courant::{AdminAnswer, AdminRequest, Item, ListRequest, Session, View};
+use courant::{Entry, EntryPage, Item, ListRequest, Merged, Session, View};
 use courant_wire::admin::{Answer, Collection, List, Message, Namespace, Page};
 use std::ops::Range;
 
@@ -13,20 +13,31 @@ const PREVIEW_BYTES_MAX: usize = 1024;
 /// The most bytes of a payload that a list with `offset` shows.
 const PART_BYTES_MAX: usize = 1 << 20;
 
+/// Returns a page, or fails if a shard does not respond.
 pub(super) async fn page(session: &mut Session, list: &List) -> Result<Answer, Refused> {
-    let page = fetch(session, list).await?;
+    let page = fetch(session, list).await?.complete()?;
+    convert(session, list, page).await
+}
+
+/// Returns a page with the items of the shards that respond.
+pub(super) async fn partial(session: &mut Session, list: &List) -> Result<Merged<Answer>, Refused> {
+    let mut merged = fetch(session, list).await?;
+    let answer = convert(session, list, std::mem::take(&mut merged.value)).await?;
+    Ok(merged.map(|_| answer))
+}
+
+async fn convert(session: &mut Session, list: &List, page: EntryPage) -> Result<Answer, Refused> {
     let part = list.offset.map(|offset| offset..offset.saturating_add(PART_BYTES_MAX));
     if let (Collection::Schedules, Some(part)) = (list.what, part.clone()) {
-        return schedules_with_messages(session, page, part).await;
+        return schedules_with_messages(session, page.into(), part).await;
     }
     if list.what == Collection::Messages && part.is_none() {
-        return Ok(messages_with_times(session, page).await);
+        return Ok(messages_with_times(session, page.into()).await);
     }
-    let session = &*session;
     macro_rules! page {
-        ($answer:ident, $item:pat => $object:expr) => {{
-            let items = page.items.into_iter().filter_map(|item| match item {
-                $item => Some($object),
+        ($answer:ident, $item:pat, $details:pat => $object:expr) => {{
+            let items = page.entries.into_iter().filter_map(|entry| match entry {
+                Entry { item: $item, details: $details, .. } => Some($object),
                 _ => None,
             });
             Answer::$answer(Page { items: items.collect(), next: page.next })
@@ -34,26 +45,28 @@ pub(super) async fn page(session: &mut Session, list: &List) -> Result<Answer, R
     }
     let view = view(session)?;
     Ok(match list.what {
-        Collection::Queues => page!(Queues, Item::Queue(name, queue) => {
+        Collection::Queues => page!(Queues, Item::Queue(name, queue), details => {
             let mut queue = object::queue(name, &queue);
-            object::complete_queue(&mut queue, session, &view);
+            object::complete_queue(&mut queue, details, &view);
             queue
         }),
-        Collection::Exchanges => page!(Exchanges, Item::Exchange(name, exchange) => {
+        Collection::Exchanges => page!(Exchanges, Item::Exchange(name, exchange), details => {
             let mut exchange = object::exchange(name, &exchange);
-            object::complete_exchange(&mut exchange, session);
+            object::complete_exchange(&mut exchange, details, &view);
             exchange
         }),
-        Collection::Bindings => page!(Bindings, Item::Binding(it) => object::binding(&it)),
+        Collection::Bindings => page!(Bindings, Item::Binding(it), _ => object::binding(&it)),
         Collection::Subscriptions => {
-            page!(Subscriptions, Item::Subscription(it) => object::consumer(&it))
+            page!(Subscriptions, Item::Subscription(it), _ => object::consumer(&it))
         }
-        Collection::Sessions => page!(Sessions, Item::Session(it) => object::session(&it, session)),
-        Collection::Workers => page!(Workers, Item::Worker(it) => object::worker(it)),
-        Collection::Namespaces => page!(Namespaces, Item::Namespace(name) => Namespace { name }),
-        Collection::Schedules => page!(Schedules, Item::Schedule(it) => object::schedule(*it)),
-        Collection::Policies => page!(Policies, Item::Policy(it) => object::policy(&it)),
-        Collection::Messages => page!(Messages, Item::Message(it) => {
+        Collection::Sessions => {
+            page!(Sessions, Item::Session(it), details => object::session(&it, &details.channels))
+        }
+        Collection::Workers => page!(Workers, Item::Worker(it), _ => object::worker(it)),
+        Collection::Namespaces => page!(Namespaces, Item::Namespace(name), _ => Namespace { name }),
+        Collection::Schedules => page!(Schedules, Item::Schedule(it), _ => object::schedule(*it)),
+        Collection::Policies => page!(Policies, Item::Policy(it), _ => object::policy(&it)),
+        Collection::Messages => page!(Messages, Item::Message(it), _ => {
             object::message(&it, part.clone().unwrap_or(0..PREVIEW_BYTES_MAX))
         }),
     })
@@ -63,7 +76,7 @@ pub(super) fn view(session: &Session) -> Result<View, Refused> {
     session.view().map_err(|refusal| Refused::about(refusal, ""))
 }
 
-async fn fetch(session: &mut Session, list: &List) -> Result<courant::Page, Refused> {
+async fn fetch(session: &mut Session, list: &List) -> Result<Merged<EntryPage>, Refused> {
     let count = match (list.offset, list.what) {
         (None, _) => input::count(list.count)?.unwrap_or(COUNT_DEFAULT),
         (Some(_), Collection::Messages | Collection::Schedules) => 1,
@@ -81,15 +94,14 @@ async fn fetch(session: &mut Session, list: &List) -> Result<courant::Page, Refu
         Collection::Namespaces => courant::Collection::Namespaces,
         Collection::Schedules => courant::Collection::Schedules,
         Collection::Messages => courant::Collection::Messages,
-        Collection::Policies => return Ok(session.policy_page(list.after.as_deref(), count)),
+        Collection::Policies => {
+            return Ok(Merged::whole(session.policy_page(list.after.as_deref(), count).into()));
+        }
     });
     wanted.of = list.of.as_deref().map(|of| input::resource(of, None)).transpose()?;
     (wanted.after, wanted.count) = (list.after.as_deref(), count);
     (wanted.is_slow, wanted.with_internal) = (list.slow, list.internal);
-    match session.admin(AdminRequest::List(wanted)).await? {
-        AdminAnswer::Listed(page) => Ok(page),
-        _ => Ok(courant::Page { items: Vec::new(), next: None }),
-    }
+    Ok(session.merged_list(&wanted).await?)
 }
 
 async fn messages_with_times(session: &Session, page: courant::Page) -> Answer {

@@ -12,7 +12,7 @@ pub(crate) mod settings;
 
 use crate::refusal::Refused;
 use courant::{
-    AdminAnswer, AdminRequest, Died, ExchangeKind, ExchangeOptions, Item, MessageId, Missed,
+    AdminAnswer, AdminRequest, Died, Entry, ExchangeKind, ExchangeOptions, Item, MessageId, Missed,
     PolicyRule, RedriveRequest, Refusal, Resource, ScheduleChange, Session, SortBy,
     subscriber_queue,
 };
@@ -41,6 +41,7 @@ pub(crate) fn parse(json: &[u8]) -> Result<Request, Refused> {
 pub(crate) async fn run(session: &mut Session, request: &Request) -> Result<Answer, Refused> {
     let done = match request {
         Request::List(list) => return list::page(session, list).await,
+        Request::Partial { request } => return Box::pin(partial(session, request)).await,
         Request::Redrive(wanted) => return redrive(session, wanted).await,
         Request::SetSchedule(new) => return set_schedule(session, new).await,
         Request::SetPolicy(new) => return set_policy(session, new).await,
@@ -62,7 +63,50 @@ pub(crate) async fn run(session: &mut Session, request: &Request) -> Result<Answ
         (Request::DeclareSubscriber { topic, name, .. }, Ok(_)) => {
             Answer::Named { name: subscriber_queue(topic, name) }
         }
-        (_, done) => answer(session, done?)?,
+        (_, Ok(AdminAnswer::Shown(item))) => {
+            let entry = session.describe(*item).await?;
+            shown(session, entry)?
+        }
+        (_, done) => answer(session, done?),
+    })
+}
+
+/// Runs a request that reads from all shards, and names those that do not respond.
+async fn partial(session: &mut Session, request: &Request) -> Result<Answer, Refused> {
+    let merged = match request {
+        Request::List(list) => list::partial(session, list).await?,
+        Request::Stats => session.merged_stats().await?.map(|stats| counters(&stats)),
+        Request::Overview { sort, count } => {
+            let (sort, count) = (sort_key(sort.as_deref())?, count.unwrap_or(QUEUES_SHOWN));
+            let merged = session.merged_overview(sort, count).await?;
+            merged.map(|(it, top)| Answer::Overview(Box::new(object::overview(it, &top))))
+        }
+        _ => {
+            return Err(Refused::bad_option("partial applies only to list, stats and overview"));
+        }
+    };
+    Ok(Answer::Partial { missing_shards: merged.missing_shards(), answer: Box::new(merged.value) })
+}
+
+fn counters(stats: &courant::StatsSnapshot) -> Answer {
+    Answer::Stats { counters: stats.iter().map(|(name, value)| (name.to_owned(), value)).collect() }
+}
+
+/// Converts the response to a `show` request.
+fn shown(session: &Session, Entry { item, details, .. }: Entry) -> Result<Answer, Refused> {
+    let view = list::view(session)?;
+    Ok(match item {
+        Item::Queue(name, queue) => {
+            let mut queue = object::queue(name, &queue);
+            object::complete_queue(&mut queue, details, &view);
+            Answer::Queue(Box::new(queue))
+        }
+        Item::Exchange(name, exchange) => {
+            let mut exchange = object::exchange(name, &exchange);
+            object::complete_exchange(&mut exchange, details, &view);
+            Answer::Exchange(Box::new(exchange))
+        }
+        _ => Answer::Done,
     })
 }
 
@@ -154,8 +198,8 @@ fn sort_key(word: Option<&str>) -> Result<SortBy, Refused> {
 }
 
 /// Converts the broker's response.
-fn answer(session: &Session, answer: AdminAnswer) -> Result<Answer, Refused> {
-    Ok(match answer {
+fn answer(session: &Session, answer: AdminAnswer) -> Answer {
+    match answer {
         AdminAnswer::Named(name) => Answer::Named { name },
         AdminAnswer::Purged(messages) | AdminAnswer::Messages(messages) => {
             Answer::Count { messages }
@@ -175,22 +219,7 @@ fn answer(session: &Session, answer: AdminAnswer) -> Result<Answer, Refused> {
             let messages = chosen.messages.len() as u64;
             Answer::Redriven(model::Redriven { messages, to: to.collect(), worker })
         }
-        AdminAnswer::Shown(item) => match *item {
-            Item::Queue(name, queue) => {
-                let mut queue = object::queue(name, &queue);
-                object::complete_queue(&mut queue, session, &list::view(session)?);
-                Answer::Queue(Box::new(queue))
-            }
-            Item::Exchange(name, exchange) => {
-                let mut exchange = object::exchange(name, &exchange);
-                object::complete_exchange(&mut exchange, session);
-                Answer::Exchange(Box::new(exchange))
-            }
-            _ => Answer::Done,
-        },
-        AdminAnswer::Stats(stats) => Answer::Stats {
-            counters: stats.iter().map(|(name, value)| (name.to_owned(), value)).collect(),
-        },
+        AdminAnswer::Stats(stats) => counters(&stats),
         AdminAnswer::Overview(overview, top) => {
             Answer::Overview(Box::new(object::overview(*overview, &top)))
         }
@@ -206,7 +235,7 @@ fn answer(session: &Session, answer: AdminAnswer) -> Result<Answer, Refused> {
         }
         AdminAnswer::PushResponse(response) => Answer::PushResponse(push::response(response)),
         _ => Answer::Done,
-    })
+    }
 }
 
 fn not_moved((id, refusal): &(MessageId, Refusal)) -> model::NotMoved {
@@ -226,7 +255,7 @@ async fn redrive(session: &mut Session, wanted: &Redrive) -> Result<Answer, Refu
     (request.messages, request.rate) = (named.as_deref(), wanted.rate);
     (request.is_dry_run, request.waits) = (wanted.dry_run, wanted.wait);
     let done = session.admin(AdminRequest::Redrive(request)).await?;
-    answer(session, done)
+    Ok(answer(session, done))
 }
 
 async fn set_schedule(session: &mut Session, new: &NewSchedule) -> Result<Answer, Refused> {

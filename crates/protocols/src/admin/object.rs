@@ -3,9 +3,9 @@
 use super::settings;
 use crate::publish::{trace_header, value_out};
 use courant::{
-    AppliedPolicies, BrowsedMessage, ChannelReport, ExchangeKind, FoundQueue, Header, HeaderFilter,
-    ListedBinding, ListedExchange, ListedQueue, Listening, MessageId, MessageState, Operation,
-    Operations, PolicyRule, Properties, ScheduleReport, Session, SessionId, SessionReport,
+    AppliedPolicies, BrowsedMessage, ChannelReport, Details, ExchangeKind, FoundQueue, Header,
+    HeaderFilter, ListedBinding, ListedExchange, ListedQueue, Listening, MessageId, MessageState,
+    Operation, Operations, PolicyRule, Properties, ScheduleReport, SessionId, SessionReport,
     Settling, SubscriptionReport, Target, Value, View, WorkerReport,
 };
 use courant_wire::Handle;
@@ -34,10 +34,10 @@ pub(crate) fn queue(name: String, queue: &ListedQueue) -> model::Queue {
 }
 
 /// Adds the policies, the sampled figures and the user's permissions.
-pub(crate) fn complete_queue(queue: &mut model::Queue, session: &Session, view: &View) {
-    queue.applied = session.applied_policies(&queue.name).ok().and_then(applied);
-    if let Some(found) = view.queue(&queue.name) {
-        (queue.oldest, queue.rates) = (found.oldest_ms, rates(found.rates));
+pub(crate) fn complete_queue(queue: &mut model::Queue, details: Details, view: &View) {
+    queue.applied = details.applied.and_then(|it| applied(*it));
+    if let Some(activity) = details.activity {
+        (queue.oldest, queue.rates) = (activity.oldest_ms, rates(activity.rates));
     }
     queue.may = permissions(view.operations(&queue.name));
 }
@@ -71,11 +71,9 @@ pub(crate) fn exchange(name: String, exchange: &ListedExchange) -> model::Exchan
 }
 
 /// Adds the matching policy, the AMQP options and the user's permissions.
-pub(crate) fn complete_exchange(exchange: &mut model::Exchange, session: &Session) {
-    if let Ok(view) = session.view() {
-        exchange.may = permissions(view.operations(&exchange.name));
-    }
-    let (extras, rule) = session.probe_exchange(&exchange.name).unwrap_or_default();
+pub(crate) fn complete_exchange(exchange: &mut model::Exchange, details: Details, view: &View) {
+    exchange.may = permissions(view.operations(&exchange.name));
+    let (extras, rule) = (details.extras, details.policy);
     exchange.delayed = extras.is_delayed;
     (exchange.hash_header, exchange.hash_property) = (extras.hash_header, extras.hash_property);
     exchange.policy = rule.as_ref().map(|rule| rule.name.clone());
@@ -115,8 +113,7 @@ pub(crate) fn header_value(value: &Value<'_>) -> Json {
     }
 }
 
-/// Converts a connection. `viewer` is the session that lists it.
-pub(crate) fn session(report: &SessionReport, viewer: &Session) -> model::Session {
+pub(crate) fn session(report: &SessionReport, channels: &[ChannelReport]) -> model::Session {
     let SessionReport { listed, client, .. } = report;
     let channel = |report: &ChannelReport| {
         let ChannelReport { number, consumers, unacked, published, settled, .. } = *report;
@@ -136,7 +133,7 @@ pub(crate) fn session(report: &SessionReport, viewer: &Session) -> model::Sessio
         dropped: report.dropped,
         published: report.published,
         settled: report.settled,
-        channels: viewer.channels(listed.id).iter().map(channel).collect(),
+        channels: channels.iter().map(channel).collect(),
         open_bytes: Some(listed.open_bytes),
     }
 }

@@ -8,8 +8,8 @@ use crate::clock::wall_ms;
 use crate::mqtt::handshake::NAMESPACE;
 use courant::Client;
 use courant::{
-    ConfirmLevel, Destination, ExchangeKind, ExchangeOptions, Outgoing, Principal, Properties,
-    Refusal, Session, Topology,
+    ConfirmLevel, Destination, EmbeddedSession, ExchangeKind, ExchangeOptions, Merged, Outgoing,
+    Principal, Properties, Refusal, Session, Topology,
 };
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -44,9 +44,7 @@ pub(super) async fn listen(door: &Arc<MqttDoor>) -> Result<Arc<Listener>, Refusa
     if let Some(listener) = there.upgrade() {
         return Ok(listener);
     }
-    let publisher = Arc::new(Principal::unrestricted("mqtt"));
-    let mut session =
-        door.door.gate.broker.internal_session(NAMESPACE, &publisher, Client::default())?;
+    let mut session = internal_session(door)?;
     let options = ExchangeOptions::of(ExchangeKind::Topic);
     session.session().change(Topology::DeclareExchange(EXCHANGE, options)).await?;
     let listener = Arc::new(Listener);
@@ -85,31 +83,43 @@ async fn publish(door: &MqttDoor, session: &mut Session) -> Result<(), Refusal> 
 
 /// The topics below `$SYS/` and their values, by the names that Mosquitto made usual.
 pub(super) async fn values(door: &MqttDoor) -> Result<Vec<(&'static str, String)>, Refusal> {
-    let (broker, retained) = (&door.door.gate.broker, door.state().retained().await?.count());
-    let (stats, sessions) = (broker.stats(), door.state().session_totals());
-    let (mut messages, mut bytes) = (sessions.messages, sessions.bytes);
-    for (_, counts) in broker.queues() {
-        messages += counts.ready + counts.delayed + counts.leased;
-        bytes += counts.bytes;
-    }
+    let (retained, sessions) =
+        (door.state().retained().await?.count(), door.state().session_totals());
     let (connected, persistent) = door.state().client_ids().connected();
     let away = sessions.persistent.saturating_sub(persistent);
-    let sent = stats.delivered + stats.live_delivered;
-    let dropped = stats.live_dropped_slow + stats.live_dropped_crowded + stats.live_dropped_closed;
     let uptime_s = wall_ms().saturating_sub(door.sys.started_ms) / 1000;
-    Ok(vec![
-        ("broker/version", concat!("courant ", env!("CARGO_PKG_VERSION")).to_owned()),
-        ("broker/uptime", format!("{uptime_s} seconds")),
-        ("broker/clients/connected", connected.to_string()),
-        ("broker/clients/disconnected", away.to_string()),
-        ("broker/clients/total", (connected + away).to_string()),
-        ("broker/messages/received", stats.published.to_string()),
-        ("broker/messages/sent", sent.to_string()),
-        ("broker/publish/messages/received", stats.published.to_string()),
-        ("broker/publish/messages/sent", sent.to_string()),
-        ("broker/publish/messages/dropped", dropped.to_string()),
-        ("broker/retained messages/count", retained.to_string()),
-        ("broker/store/messages/count", messages.to_string()),
-        ("broker/store/messages/bytes", bytes.to_string()),
-    ])
+    let mut session = internal_session(door)?;
+    let session = &*session.session();
+    let (stats, stored) = tokio::join!(session.merged_stats(), session.merged_totals());
+    // A sum is left out while a shard does not respond.
+    let stats = stats.and_then(Merged::complete).ok();
+    let stored = stored?.complete().ok();
+    let received = stats.map(|it| it.published.to_string());
+    let sent = stats.map(|it| (it.delivered + it.live_delivered).to_string());
+    let dropped = stats.map(|it| {
+        (it.live_dropped_slow + it.live_dropped_crowded + it.live_dropped_closed).to_string()
+    });
+    let messages = stored.map(|it| (it.messages + sessions.messages).to_string());
+    let bytes = stored.map(|it| (it.bytes + sessions.bytes).to_string());
+    let values = [
+        ("broker/version", Some(concat!("courant ", env!("CARGO_PKG_VERSION")).to_owned())),
+        ("broker/uptime", Some(format!("{uptime_s} seconds"))),
+        ("broker/clients/connected", Some(connected.to_string())),
+        ("broker/clients/disconnected", Some(away.to_string())),
+        ("broker/clients/total", Some((connected + away).to_string())),
+        ("broker/messages/received", received.clone()),
+        ("broker/messages/sent", sent.clone()),
+        ("broker/publish/messages/received", received),
+        ("broker/publish/messages/sent", sent),
+        ("broker/publish/messages/dropped", dropped),
+        ("broker/retained messages/count", Some(retained.to_string())),
+        ("broker/store/messages/count", messages),
+        ("broker/store/messages/bytes", bytes),
+    ];
+    Ok(values.into_iter().filter_map(|(topic, value)| Some((topic, value?))).collect())
+}
+
+fn internal_session(door: &MqttDoor) -> Result<EmbeddedSession, Refusal> {
+    let principal = Arc::new(Principal::unrestricted("mqtt"));
+    door.door.gate.broker.internal_session(NAMESPACE, &principal, Client::default())
 }

@@ -7,9 +7,10 @@ use crate::native::option::{OwnedHeader, not_text, text};
 use crate::native::{item, option, policy, schedule};
 use crate::refusal::Refused;
 use courant::{
-    AdminAnswer, AdminRequest, BadValue, BindingRule, Collection, Destination, ExchangeExtras,
-    ExchangeKind, ExchangeOptions, HeaderFilter, HeaderMode, Item, ListRequest, MessageId, Page,
-    Policy, PolicyValue, QueuePolicies, Refusal, Resource, Session, Since, SortBy,
+    AdminAnswer, AdminRequest, BadValue, BindingRule, Collection, Destination, EntryPage,
+    ExchangeExtras, ExchangeKind, ExchangeOptions, HeaderFilter, HeaderMode, Item, ListRequest,
+    Merged, MessageId, Policy, PolicyValue, QueuePolicies, Refusal, Resource, Session, Since,
+    SortBy,
 };
 use courant_wire::text::{Command, DestinationKind, Key, Line, Listed, Options, Verb, WireError};
 use courant_wire::{Excerpt, Handle};
@@ -28,16 +29,42 @@ pub(crate) struct Words {
 #[derive(Debug)]
 pub(crate) enum Response {
     Admin(AdminAnswer),
-    /// A page of a LIST with `offset:`, which is already encoded.
-    Part(Words),
+    /// The response to a LIST or STATS, which is already encoded.
+    Encoded(Words),
 }
 
 /// Runs an administrative command. Other commands have an empty response.
 pub(crate) async fn ask(session: &mut Session, command: &Command<'_>) -> Result<Response, Refused> {
-    match command.options().number(Key::Offset) {
-        Some(offset) => list_part(session, command, offset).await.map(Response::Part),
-        None => run(session, command).await.map(Response::Admin),
-    }
+    let encoded = match (command.options().number(Key::Offset), command) {
+        (Some(offset), _) => Box::pin(list_part(session, command, offset)).await?,
+        (None, Command::List { what: Listed::Overview, options, .. }) => {
+            Box::pin(overview(session, options)).await?
+        }
+        (None, Command::List { .. }) => {
+            let page = Box::pin(list(session, command)).await?;
+            let items = page.value.entries.iter();
+            let items =
+                items.map(|it| fields(|line| policy::details(item::listed(line, &it.item), it)));
+            Words { items: items.collect(), ok: end_of_page(&page) }
+        }
+        (None, Command::Stats { destination: None, .. }) => {
+            let stats = session.merged_stats().await?;
+            let ok = fields(|line| {
+                let line = stats.value.iter().fold(line, |line, (name, it)| line.number(name, it));
+                missing_shards(line, &stats)
+            });
+            Words { items: Vec::new(), ok }
+        }
+        (None, _) => match run(session, command).await? {
+            AdminAnswer::Shown(shown) => {
+                let it = session.describe(*shown).await?;
+                let ok = fields(|line| policy::details(item::shown(line, &it.item), &it));
+                Words { items: Vec::new(), ok }
+            }
+            answer => return Ok(Response::Admin(answer)),
+        },
+    };
+    Ok(Response::Encoded(encoded))
 }
 
 /// Lists one message or schedule, with the part of its payload that begins at `offset`.
@@ -50,12 +77,10 @@ async fn list_part(
         return Err(Refused::bad_option("offset: applies only to messages and schedules"));
     }
     let offset = Some(usize::try_from(offset).unwrap_or(usize::MAX));
-    let AdminAnswer::Listed(page) = list(session, command).await? else {
-        return Ok(Words::default());
-    };
+    let page = list(session, command).await?;
     let mut items = Vec::new();
-    for one in &page.items {
-        match one {
+    for entry in &page.value.entries {
+        match &entry.item {
             Item::Message(message) => {
                 items.push(fields(|line| item::message(line, message, offset)));
             }
@@ -113,14 +138,12 @@ async fn run(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswer
         Command::Purge { .. } | Command::Move { .. } | Command::Explain { .. } => {
             return ask_of_messages(session, command).await;
         }
-        Command::List { .. } => return list(session, command).await,
         Command::Rewind { .. } | Command::Fork { .. } => {
             return go_back(session, command, subscriber).await;
         }
         Command::Run { destination, .. } => {
             session.admin(AdminRequest::RunSchedule(destination.name(&mut buffer)?)).await
         }
-        Command::Stats { destination: None, .. } => session.admin(AdminRequest::Stats).await,
         Command::Stats { destination: Some(destination), .. } => {
             let what = resource(destination, None, &mut buffer)?;
             session.admin(AdminRequest::Show(what)).await
@@ -130,41 +153,42 @@ async fn run(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswer
     Ok(done?)
 }
 
-/// Runs LIST.
-async fn list(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswer, Refused> {
-    let mut buffer = Vec::new();
-    let done = match command {
-        Command::List { what: Listed::Overview, options, .. } => {
-            let word = options.get(Key::Sort).map(|word| word.raw());
-            let sort = SortBy::ALL.into_iter().find(|(name, _)| Some(name.as_bytes()) == word);
-            let sort = sort.map_or(SortBy::Ready, |(_, sort)| sort);
-            let count = options.number(Key::Count).unwrap_or(QUEUES_SHOWN);
-            let count = usize::try_from(count).unwrap_or(usize::MAX);
-            session.admin(AdminRequest::Overview(sort, count)).await
-        }
-        Command::List { what, of, options } => {
-            if options.get(Key::Sort).is_some() {
-                return Err(Refused::bad_option("sort: does not apply to this list"));
-            }
-            let of = of.as_ref().map(|of| resource(of, None, &mut buffer)).transpose()?;
-            let after = text(options, Key::After)?;
-            let count =
-                options.number(Key::Count).map(|it| usize::try_from(it).unwrap_or(usize::MAX));
-            let Some(what) = collection(*what) else {
-                let page = session.policy_page(after.as_deref(), count.unwrap_or(usize::MAX));
-                return Ok(AdminAnswer::Listed(page));
-            };
-            let mut wanted = ListRequest::new(what);
-            (wanted.of, wanted.after) = (of, after.as_deref());
-            wanted.is_slow = options.yes_no(Key::Slow) == Some(true);
-            wanted.with_internal = options.yes_no(Key::Internal) == Some(true);
-            let has_offset = options.get(Key::Offset).is_some();
-            wanted.count = if has_offset { 1 } else { count.unwrap_or(wanted.count) };
-            session.admin(AdminRequest::List(wanted)).await
-        }
-        _ => Ok(AdminAnswer::Done),
+/// Runs `LIST overview`.
+async fn overview(session: &mut Session, options: &Options<'_>) -> Result<Words, Refused> {
+    let word = options.get(Key::Sort).map(|word| word.raw());
+    let sort = SortBy::ALL.into_iter().find(|(name, _)| Some(name.as_bytes()) == word);
+    let sort = sort.map_or(SortBy::Ready, |(_, sort)| sort);
+    let count = options.number(Key::Count).unwrap_or(QUEUES_SHOWN);
+    let merged =
+        session.merged_overview(sort, usize::try_from(count).unwrap_or(usize::MAX)).await?;
+    let items = item::overview(&merged.value.0, &merged.value.1);
+    let ok = fields(|line| missing_shards(line.number("count", items.len() as u64), &merged));
+    Ok(Words { items, ok })
+}
+
+/// Runs any other LIST.
+async fn list(session: &mut Session, command: &Command<'_>) -> Result<Merged<EntryPage>, Refused> {
+    let Command::List { what, of, options } = command else {
+        return Ok(Merged::whole(EntryPage::default()));
     };
-    Ok(done?)
+    if options.get(Key::Sort).is_some() {
+        return Err(Refused::bad_option("sort: does not apply to this list"));
+    }
+    let mut buffer = Vec::new();
+    let of = of.as_ref().map(|of| resource(of, None, &mut buffer)).transpose()?;
+    let after = text(options, Key::After)?;
+    let count = options.number(Key::Count).map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+    let Some(what) = collection(*what) else {
+        let page = session.policy_page(after.as_deref(), count.unwrap_or(usize::MAX));
+        return Ok(Merged::whole(page.into()));
+    };
+    let mut wanted = ListRequest::new(what);
+    (wanted.of, wanted.after) = (of, after.as_deref());
+    wanted.is_slow = options.yes_no(Key::Slow) == Some(true);
+    wanted.with_internal = options.yes_no(Key::Internal) == Some(true);
+    let has_offset = options.get(Key::Offset).is_some();
+    wanted.count = if has_offset { 1 } else { count.unwrap_or(wanted.count) };
+    Ok(session.merged_list(&wanted).await?)
 }
 
 /// Runs REWIND or FORK.
@@ -279,10 +303,10 @@ fn queue<'a>(
 }
 
 /// Encodes a response.
-pub(crate) fn words(session: &Session, response: &Response) -> Words {
+pub(crate) fn words(_: &Session, response: &Response) -> Words {
     let answer = match response {
         Response::Admin(answer) => answer,
-        Response::Part(words) => return words.clone(),
+        Response::Encoded(words) => return words.clone(),
     };
     let ok = |ok| Words { items: Vec::new(), ok };
     match answer {
@@ -299,42 +323,32 @@ pub(crate) fn words(session: &Session, response: &Response) -> Words {
                 line.token("refused", format!("{handle},{}", refusal.name()).as_bytes())
             })
         })),
-        AdminAnswer::Shown(shown) => {
-            ok(fields(|line| policy::details(item::shown(line, shown), session, shown)))
-        }
-        AdminAnswer::Stats(stats) => ok(fields(|line| {
-            stats.iter().fold(line, |line, (name, value)| line.number(name, value))
-        })),
-        AdminAnswer::Overview(overview, queues) => {
-            let items = item::overview(overview, queues);
-            let ok = fields(|line| line.number("count", items.len() as u64));
-            Words { items, ok }
-        }
         AdminAnswer::Explained(found) => Words {
             items: found.iter().map(|one| fields(|line| item::finding(line, one))).collect(),
             ok: fields(|line| line.number("count", found.len() as u64)),
-        },
-        AdminAnswer::Listed(page) => Words {
-            items: page
-                .items
-                .iter()
-                .map(|one| fields(|line| policy::details(item::listed(line, one), session, one)))
-                .collect(),
-            ok: end_of_page(page),
         },
         _ => Words::default(),
     }
 }
 
 /// Returns the fields of the OK that ends a page.
-fn end_of_page(page: &Page) -> Vec<u8> {
+fn end_of_page(page: &Merged<EntryPage>) -> Vec<u8> {
     fields(|line| {
-        let line = line.number("count", page.items.len() as u64);
-        match &page.next {
+        let line = missing_shards(line.number("count", page.value.entries.len() as u64), page);
+        match &page.value.next {
             Some(after) => line.yes_no("more", true).text("after", after.as_bytes()),
             None => line,
         }
     })
+}
+
+/// Writes the shards that did not respond, if there are any.
+fn missing_shards<'o, T>(line: Line<'o>, merged: &Merged<T>) -> Line<'o> {
+    if merged.missing.is_empty() {
+        return line;
+    }
+    let numbers: Vec<_> = merged.missing.iter().map(|shard| shard.to_string()).collect();
+    line.token("missing_shards", numbers.join(",").as_bytes())
 }
 
 pub(crate) fn fields(fill: impl for<'o> FnOnce(Line<'o>) -> Line<'o>) -> Vec<u8> {
@@ -404,7 +418,8 @@ async fn declare_with_extras(
     extras: &ExchangeExtras,
 ) -> Result<AdminAnswer, Refused> {
     if !session.declare_exchange_with(name, options, extras).await? {
-        let (mut there, _) = session.probe_exchange(name).map_err(|it| Refused::about(it, name))?;
+        let found = session.routed().probe_exchange(name).await;
+        let (mut there, _) = found.map_err(|it| Refused::about(it, name))?;
         there.durable = extras.durable;
         if there != *extras {
             return Err(Refused::about(Refusal::DeclaredOtherwise, name));

@@ -1,8 +1,8 @@
 //! Policies, and the AMQP options of exchanges, in the text protocol.
 
 use courant::{
-    AdminAnswer, AppliedPolicies, ApplyTo, ExchangeExtras, ExchangeKind, Item, ListedQueue, Name,
-    Policy, PolicyRule, PolicyValue, QueuePolicies, QueueType, Refusal, Session,
+    AdminAnswer, AppliedPolicies, ApplyTo, Entry, ExchangeExtras, ExchangeKind, Item, ListedQueue,
+    Name, Policy, PolicyRule, PolicyValue, QueuePolicies, QueueType, Refusal, Session,
 };
 use courant_wire::Excerpt;
 use courant_wire::text::{Key, Line, Options};
@@ -104,16 +104,15 @@ pub(super) fn report<'o>(line: Line<'o>, rule: &PolicyRule) -> Line<'o> {
 }
 
 /// Writes the policies of a queue or an exchange, and the AMQP options of an exchange.
-pub(super) fn details<'o>(line: Line<'o>, session: &Session, item: &Item) -> Line<'o> {
+pub(super) fn details<'o>(line: Line<'o>, Entry { item, details, .. }: &Entry) -> Line<'o> {
     match item {
-        Item::Queue(name, queue) => match session.applied_policies(name) {
-            Ok(applied) => queue_details(line, queue, &applied),
-            Err(_) => line,
+        Item::Queue(_, queue) => match &details.applied {
+            Some(applied) => queue_details(line, queue, applied),
+            None => line,
         },
-        Item::Exchange(name, exchange) => {
-            let (extras, rule) = session.probe_exchange(name).unwrap_or_default();
-            let line = report_extras(line, &extras);
-            let Some(rule) = rule else { return line };
+        Item::Exchange(_, exchange) => {
+            let line = report_extras(line, &details.extras);
+            let Some(rule) = &details.policy else { return line };
             let line = line.text("policy", rule.name.as_bytes());
             match rule.alternate.as_ref().filter(|_| exchange.alternate.is_none()) {
                 Some(alternate) => line.text("policy.alternate", alternate.as_bytes()),

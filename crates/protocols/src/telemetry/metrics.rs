@@ -2,6 +2,9 @@
 //!
 //! Label cardinality is limited. Each queue has one sample per metric, and if there are more than
 //! [`QUEUES_MAX`] queues, only those with the most messages get their own samples.
+//!
+//! In a cluster with several shards, a node reports the shards that it leads. Their samples have a
+//! `shard` label, except those that describe the process.
 
 use courant::cluster::{ClusterStatus, NodeRole, NodeStatus};
 use courant::{Alarm, Broker};
@@ -15,6 +18,16 @@ const QUEUES_MAX: usize = 10_000;
 /// The protocols whose connections are reported even if there are none.
 const PROTOCOLS: [&str; 6] = ["amqp", "binary", "grpc", "http", "mqtt", "text"];
 
+/// The metrics that all shards of a node have in common.
+const OF_PROCESS: [&str; 6] = [
+    "courant_build_info",
+    "courant_cpu_seconds_total",
+    "courant_disk_free_bytes",
+    "courant_memory_bytes",
+    "courant_resident_bytes",
+    "courant_tls_certificate_expiry_timestamp_seconds",
+];
+
 const BUILD_INFO: &str = "Always 1. The label is the version of Courant.";
 
 /// Label names and values. All metrics of a queue share one list.
@@ -27,28 +40,45 @@ pub(crate) struct Metric {
     /// The power of ten by which values are divided to get the unit in the metric's name.
     pub(crate) scale: u64,
     pub(crate) samples: Vec<(Labels, u64)>,
-    /// A histogram has this instead of samples.
-    pub(crate) histogram: Option<Histogram>,
+    /// A histogram has these instead of samples.
+    pub(crate) histograms: Vec<(Labels, Histogram)>,
 }
 
 impl Metric {
-    fn new(name: &str, help: &str, samples: impl IntoIterator<Item = (Labels, u64)>) -> Self {
+    pub(crate) fn new(
+        name: &str,
+        help: &str,
+        samples: impl IntoIterator<Item = (Labels, u64)>,
+    ) -> Self {
         let samples = samples.into_iter().collect();
         Self {
             name: format!("courant_{name}"),
             help: help.to_owned(),
             scale: 1,
             samples,
-            histogram: None,
+            histograms: Vec::new(),
         }
     }
 
-    fn single(name: &str, help: &str, value: u64) -> Self {
+    pub(crate) fn single(name: &str, help: &str, value: u64) -> Self {
         Self::new(name, help, [(Labels::default(), value)])
     }
 
     fn histogram(name: &str, help: &str, histogram: Histogram) -> Self {
-        Self { scale: 1_000_000, histogram: Some(histogram), ..Self::new(name, help, []) }
+        let histograms = vec![(Labels::default(), histogram)];
+        Self { scale: 1_000_000, histograms, ..Self::new(name, help, []) }
+    }
+
+    /// Returns true if the metric describes the process and not a shard.
+    pub(crate) fn is_of_process(&self) -> bool {
+        OF_PROCESS.contains(&self.name.as_str())
+    }
+
+    fn add_label(&mut self, name: &'static str, value: &str) {
+        let samples = self.samples.iter_mut().map(|(labels, _)| labels);
+        for labels in samples.chain(self.histograms.iter_mut().map(|(labels, _)| labels)) {
+            *labels = labels.iter().cloned().chain([(name, value.to_owned())]).collect();
+        }
     }
 
     /// Returns true for a counter, and false for a gauge or a histogram.
@@ -99,9 +129,35 @@ pub(crate) fn of_cluster(status: &ClusterStatus) -> Vec<Metric> {
     ]
 }
 
-/// Reads all metrics, with the queues of the namespaces for which `is_visible` returns true. This
-/// is slow if there are many queues.
-pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<Metric> {
+/// Reads all metrics of a node's brokers, with the queues of the namespaces for which `is_visible`
+/// returns true. This is slow if there are many queues.
+pub(crate) fn gather(brokers: &[Broker], is_visible: impl Fn(&str) -> bool) -> Vec<Metric> {
+    let mut all = Vec::<Metric>::new();
+    let queues_max = QUEUES_MAX / brokers.len().max(1);
+    for broker in brokers {
+        let shard = broker.partition().map(|(shard, _)| shard.to_string());
+        for mut metric in of_broker(broker, &is_visible, queues_max) {
+            if let Some(shard) = shard.as_ref().filter(|_| !metric.is_of_process()) {
+                metric.add_label("shard", shard);
+            }
+            match all.iter_mut().find(|known| known.name == metric.name) {
+                None => all.push(metric),
+                Some(known) if known.is_of_process() => {}
+                Some(known) => {
+                    known.samples.append(&mut metric.samples);
+                    known.histograms.append(&mut metric.histograms);
+                }
+            }
+        }
+    }
+    all
+}
+
+fn of_broker(
+    broker: &Broker,
+    is_visible: &impl Fn(&str) -> bool,
+    queues_max: usize,
+) -> Vec<Metric> {
     let label = |name, value: &str| Labels::from([(name, value.to_owned())]);
     let version = label("version", env!("CARGO_PKG_VERSION"));
     let mut all = vec![Metric::new("build_info", BUILD_INFO, [(version, 1)])];
@@ -167,8 +223,8 @@ pub(crate) fn gather(broker: &Broker, is_visible: impl Fn(&str) -> bool) -> Vec<
         ),
     ]);
     metrics.queues.retain(|queue| is_visible(queue.namespace.as_str()));
-    queues(&mut all, metrics.queues);
-    all.extend(of_components(broker, &is_visible));
+    queues(&mut all, metrics.queues, queues_max);
+    all.extend(of_components(broker, is_visible));
     all
 }
 
@@ -227,11 +283,11 @@ const PER_QUEUE: [PerQueue; 9] = [
     ("queue_oldest_message_age_seconds", "Age of the oldest ready message.", |it| it.oldest_age_ms),
 ];
 
-fn queues(all: &mut Vec<Metric>, mut queues: Vec<QueueMetrics>) {
+fn queues(all: &mut Vec<Metric>, mut queues: Vec<QueueMetrics>, queues_max: usize) {
     all.push(Metric::single("queues", "Number of queues.", queues.len() as u64));
-    if queues.len() > QUEUES_MAX {
+    if queues.len() > queues_max {
         queues.sort_unstable_by_key(|it| std::cmp::Reverse(it.counts.ready + it.counts.leased));
-        queues.truncate(QUEUES_MAX);
+        queues.truncate(queues_max);
     }
     let labels = |it: &QueueMetrics| {
         Labels::from([("namespace", it.namespace.to_string()), ("queue", it.name.to_string())])

@@ -70,6 +70,13 @@ pub enum Answer {
     Pushes(Page<Push>),
     /// An endpoint's response to a test request.
     PushResponse(PushResponse),
+    /// The result of a `partial` request.
+    Partial {
+        /// The answer, which covers the shards that responded.
+        answer: Box<Answer>,
+        /// The shards that did not respond.
+        missing_shards: Vec<u16>,
+    },
     /// An answer from a newer broker.
     #[serde(other)]
     Unknown,

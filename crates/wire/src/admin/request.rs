@@ -228,6 +228,12 @@ pub enum Request {
         /// The name of the subscription.
         name: String,
     },
+    /// Runs a `list`, `stats` or `overview` request even if some shards of a cluster do not
+    /// respond. On its own, such a request fails in that case.
+    Partial {
+        /// The request.
+        request: Box<Request>,
+    },
 }
 
 /// The type of an exchange.

@@ -15,7 +15,7 @@ use utoipa::{PartialSchema, ToSchema};
 const OPERATIONS: &str = "declare_queue change_queue declare_topic declare_exchange \
     declare_subscriber declare_namespace delete bind unbind purge remove move redrive show stats \
     overview list explain rewind fork set_schedule run_schedule delete_schedule set_policy \
-    delete_policy set_push show_push list_pushes test_push rotate_push delete_push";
+    delete_policy set_push show_push list_pushes test_push rotate_push delete_push partial";
 
 /// The schema of a request.
 pub(crate) struct AdminRequest;

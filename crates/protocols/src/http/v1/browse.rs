@@ -40,8 +40,8 @@ pub(crate) struct Part {
 }
 
 impl Listed for BrowsedMessage {
-    fn new(item: Item, _: &courant::Session) -> Option<Self> {
-        match item {
+    fn new(entry: courant::Entry, _: &courant::View) -> Option<Self> {
+        match entry.item {
             Item::Message(message) => Some(*message),
             _ => None,
         }
@@ -67,7 +67,7 @@ pub(crate) async fn browse(
     let died = Died { queue: original_queue(part.from.as_deref())?, cause, error };
     let has_any = died.queue.or(cause).or(error).is_some();
     let listed = list_of(&caller, Collection::Messages, &place, has_any.then_some(died));
-    let Answer(Page::<BrowsedMessage> { items, next, total }) = listed.await?;
+    let Answer(Page::<BrowsedMessage> { items, next, .. }) = listed.await?;
     let session = caller.session()?;
     let times = session.arrival_times(&items).await;
     let items = items.iter().zip(times).map(|(message, time)| {
@@ -75,7 +75,7 @@ pub(crate) async fn browse(
         shown.enqueued = time;
         shown
     });
-    Ok(Answer(Page { items: items.collect(), next, total }))
+    Ok(Answer(Page::new(items.collect(), next)))
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -177,7 +177,8 @@ pub(crate) async fn route(
     let headers = probe.headers.iter();
     let headers = headers.map(|(name, value)| Ok(Header { name, value: header(name, value)? }));
     let headers = headers.collect::<Result<Vec<_>, Problem>>()?;
-    let traced = caller.session()?.trace(destination(&probe.to, &probe.key)?, &headers);
+    let mut session = caller.session()?;
+    let traced = session.routed().trace(destination(&probe.to, &probe.key)?, &headers).await;
     let name = probe.to.split_once(':').map_or("", |(_, name)| name);
     let traced = traced.map_err(|refusal| Problem::about(refusal, name))?;
     Ok(Answer(Way {

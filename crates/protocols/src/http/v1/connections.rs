@@ -40,7 +40,7 @@ pub(crate) async fn close_connection(
     caller: Caller,
     Path(session): Path<String>,
 ) -> Result<StatusCode, Problem> {
-    if caller.session()?.close_connection(&session)? {
+    if caller.session()?.close_any_connection(&session).await? {
         return Ok(StatusCode::NO_CONTENT);
     }
     let detail = format!(

@@ -7,7 +7,7 @@ use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::browse::Found;
 use crate::http::v1::view::Rates;
 use axum::Json as Answer;
-use courant::{Operation, Point, Session, UserReport};
+use courant::{Operation, Point, Session, SortBy, UserReport};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -92,6 +92,11 @@ pub(crate) struct User {
 pub(crate) struct Users {
     /// The users, sorted by name.
     items: Vec<User>,
+    /// The shards of a cluster that did not respond, so that their connections are not counted. It
+    /// is absent if all responded.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    missing_shards: Vec<u16>,
 }
 
 /// List users
@@ -102,12 +107,16 @@ pub(crate) struct Users {
     responses((status = 200, body = Users), (status = "default", response = Refusals))
 )]
 pub(crate) async fn users(caller: Caller) -> Result<Answer<Users>, Problem> {
-    let allowed = caller.session()?.view()?.allow_everywhere();
-    allowed.map_err(|refusal| Problem::about(refusal, "users"))?;
-    let users = caller.connection.gate.broker.users().into_iter();
+    let (session, users) = (caller.session()?, caller.connection.gate.broker.users());
+    let counts = session.merged_connections(users.iter().map(|it| it.name.clone()).collect()).await;
+    let counts = counts.map_err(|refusal| Problem::about(refusal, "users"))?;
+    let missing_shards = counts.missing_shards();
     let user =
-        |user: UserReport| User { name: user.name, roles: user.roles, sessions: user.connections };
-    Ok(Answer(Users { items: users.map(user).collect() }))
+        |(user, sessions): (UserReport, _)| User { name: user.name, roles: user.roles, sessions };
+    Ok(Answer(Users {
+        items: users.into_iter().zip(counts.value).map(user).collect(),
+        missing_shards,
+    }))
 }
 
 /// The oldest ready message.
@@ -193,6 +202,20 @@ pub(crate) struct Overview {
     /// Up to ten queues that make no progress, the longest first. If ten are listed, there may be
     /// more.
     stuck: Vec<Stuck>,
+    /// The shards of a cluster that did not respond, so that the figures leave them out. It is
+    /// absent if all responded.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    missing_shards: Vec<u16>,
+}
+
+/// The response that [`Overview`] describes.
+#[derive(Debug, Serialize)]
+pub(crate) struct MergedOverview {
+    #[serde(flatten)]
+    overview: courant_wire::admin::Overview,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing_shards: Vec<u16>,
 }
 
 /// Get the broker's status
@@ -202,10 +225,10 @@ pub(crate) struct Overview {
     get, path = "/v1/overview", tag = "overview",
     responses((status = 200, body = Overview), (status = "default", response = Refusals))
 )]
-pub(crate) async fn overview(
-    caller: Caller,
-) -> Result<Answer<courant_wire::admin::Overview>, Problem> {
-    Ok(Answer(object::overview(caller.session()?.overview().await?, &[])))
+pub(crate) async fn overview(caller: Caller) -> Result<Answer<MergedOverview>, Problem> {
+    let merged = caller.session()?.merged_overview(SortBy::Name, 0).await?;
+    let missing_shards = merged.missing_shards();
+    Ok(Answer(MergedOverview { overview: object::overview(merged.value.0, &[]), missing_shards }))
 }
 
 /// Samples of the last hour, oldest first. All lists have the same length, and contain null where
@@ -226,6 +249,11 @@ pub(crate) struct History {
     waiting: Vec<Option<u64>>,
     /// The total size of all messages, in bytes.
     bytes: Vec<Option<u64>>,
+    /// The shards of a cluster that did not respond, so that the sums leave them out. It is
+    /// absent if all responded.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    missing_shards: Vec<u16>,
 }
 
 impl From<courant::History> for History {
@@ -247,6 +275,7 @@ impl From<courant::History> for History {
             settled: rates(|point| point.settled),
             waiting: counts(|point| point.waiting),
             bytes: counts(|point| point.bytes),
+            missing_shards: Vec::new(),
         }
     }
 }
@@ -257,7 +286,8 @@ impl From<courant::History> for History {
     responses((status = 200, body = History), (status = "default", response = Refusals))
 )]
 pub(crate) async fn history(caller: Caller) -> Result<Answer<History>, Problem> {
-    Ok(Answer(caller.session()?.history()?.into()))
+    let merged = caller.session()?.merged_history().await?;
+    Ok(Answer(History { missing_shards: merged.missing_shards(), ..merged.value.into() }))
 }
 
 /// Get a queue's history for the last hour
@@ -270,6 +300,6 @@ pub(crate) async fn history_of_queue(
     caller: Caller,
     Path(queue): Path<String>,
 ) -> Result<Answer<History>, Problem> {
-    let history = caller.session()?.history_of(&queue);
+    let history = caller.session()?.queue_history(&queue).await;
     Ok(Answer(history.map_err(|refusal| Problem::about(refusal, &queue))?.into()))
 }

@@ -84,7 +84,7 @@ pub(crate) fn no_such_policy(name: &str, is_operator: bool) -> Problem {
 )]
 pub(crate) async fn list_policies(caller: Caller) -> Result<Answer<Page<model::Policy>>, Problem> {
     let items = caller.session()?.policies()?.iter().map(|rule| view::policy(rule)).collect();
-    Ok(Answer(Page { items, next: None, total: None }))
+    Ok(Answer(Page::new(items, None)))
 }
 
 /// Get a policy

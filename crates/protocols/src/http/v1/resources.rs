@@ -7,14 +7,14 @@ use crate::http::input::{Json, Path, Query};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
 use crate::http::v1::publish::destination;
+use crate::http::v1::view;
 use crate::http::v1::view::{
     Binding, Consumer, Exchange, Kind, Listed, Namespace, Policies, Queue, Rule, Session, Worker,
-    complete_exchange,
 };
 use axum::Json as Answer;
 use axum::http::StatusCode;
 use courant::{
-    AdminAnswer, AdminRequest, Collection, Destination, Died, ExchangeKind, ExchangeOptions,
+    AdminAnswer, AdminRequest, Collection, Destination, Died, ExchangeKind, ExchangeOptions, Item,
     ListRequest, Refusal, Resource, subscriber_queue,
 };
 use courant_wire::admin as model;
@@ -58,6 +58,18 @@ pub(crate) struct Page<T> {
     /// The number of items on all pages. It is present only for a search or a sorted list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) total: Option<usize>,
+    /// The shards of a cluster that did not respond, so that their items are missing. It is absent
+    /// if the page is complete.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub(crate) missing_shards: Vec<u16>,
+}
+
+impl<T> Page<T> {
+    /// Returns a complete page without a total.
+    pub(crate) fn new(items: Vec<T>, next: Option<String>) -> Self {
+        Self { items, next, total: None, missing_shards: Vec::new() }
+    }
 }
 
 pub(crate) async fn list<T: Listed>(
@@ -89,16 +101,13 @@ pub(crate) async fn list_of<T: Listed>(
         wanted.count = count;
     }
     let mut session = caller.session()?;
-    let page = match session.admin(AdminRequest::List(wanted)).await.map_err(Problem::from) {
-        Ok(AdminAnswer::Listed(page)) => page,
-        Ok(_) => return Err(Refusal::Closing.into()),
-        Err(problem) if problem.number == Refusal::BadOption.number() => {
-            return Err(no_page());
-        }
-        Err(problem) => return Err(problem),
+    let page = match session.merged_list(&wanted).await.map_err(Problem::from) {
+        Err(problem) if problem.number == Refusal::BadOption.number() => return Err(no_page()),
+        page => page?,
     };
-    let items = page.items.into_iter().filter_map(|item| T::new(item, &session)).collect();
-    Ok(Answer(Page { items, next: page.next, total: None }))
+    let (view, missing_shards) = (session.view()?, page.missing_shards());
+    let items = page.value.entries.into_iter().filter_map(|entry| T::new(entry, &view)).collect();
+    Ok(Answer(Page { missing_shards, ..Page::new(items, page.value.next) }))
 }
 
 /// The conditions of a deletion.
@@ -123,13 +132,18 @@ async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
+async fn item(session: &mut courant::Session, what: Resource<'_>) -> Result<Item, Problem> {
+    match session.admin(AdminRequest::Show(what)).await? {
+        AdminAnswer::Shown(item) => Ok(*item),
+        _ => Err(Refusal::Closing.into()),
+    }
+}
+
 async fn show<T: Listed>(caller: &Caller, what: Resource<'_>) -> Result<Answer<T>, Problem> {
     let mut session = caller.session()?;
-    let shown = match session.admin(AdminRequest::Show(what)).await? {
-        AdminAnswer::Shown(item) => T::new(*item, &session),
-        _ => None,
-    };
-    Ok(Answer(shown.ok_or(Refusal::Closing)?))
+    let item = item(&mut session, what).await?;
+    let entry = session.describe(item).await?;
+    Ok(Answer(T::new(entry, &session.view()?).ok_or(Refusal::Closing)?))
 }
 
 /// The definition of an exchange.
@@ -217,10 +231,7 @@ pub(crate) async fn list_exchanges(
     caller: Caller,
     Query(place): Query<Place>,
 ) -> Result<Answer<Page<model::Exchange>>, Problem> {
-    let Answer(mut page) = list::<model::Exchange>(&caller, Collection::Exchanges, &place).await?;
-    let session = caller.session()?;
-    page.items.iter_mut().for_each(|exchange| complete_exchange(exchange, &session));
-    Ok(Answer(page))
+    list(&caller, Collection::Exchanges, &place).await
 }
 
 /// List bindings
@@ -374,10 +385,7 @@ pub(crate) async fn queue(
     caller: Caller,
     Path(queue): Path<String>,
 ) -> Result<Answer<model::Queue>, Problem> {
-    let Answer(mut shown) = show::<model::Queue>(&caller, Resource::Queue(&queue)).await?;
-    let session = caller.session()?;
-    object::complete_queue(&mut shown, &session, &session.view()?);
-    Ok(Answer(shown))
+    show(&caller, Resource::Queue(&queue)).await
 }
 
 /// Delete a queue
@@ -449,9 +457,7 @@ pub(crate) async fn exchange(
     caller: Caller,
     Path(exchange): Path<String>,
 ) -> Result<Answer<model::Exchange>, Problem> {
-    let Answer(mut shown) = show::<model::Exchange>(&caller, Resource::Exchange(&exchange)).await?;
-    complete_exchange(&mut shown, &caller.session()?);
-    Ok(Answer(shown))
+    show(&caller, Resource::Exchange(&exchange)).await
 }
 
 /// Delete an exchange
@@ -497,7 +503,10 @@ pub(crate) async fn topic(
     caller: Caller,
     Path(topic): Path<String>,
 ) -> Result<Answer<model::Exchange>, Problem> {
-    show(&caller, Resource::Topic(&topic)).await
+    match item(&mut caller.session()?, Resource::Topic(&topic)).await? {
+        Item::Exchange(name, exchange) => Ok(Answer(object::exchange(name, &exchange))),
+        _ => Err(Refusal::Closing.into()),
+    }
 }
 
 /// Delete a topic
@@ -552,7 +561,10 @@ pub(crate) async fn subscriber(
     caller: Caller,
     Path((topic, subscriber)): Path<(String, String)>,
 ) -> Result<Answer<model::Queue>, Problem> {
-    show(&caller, Resource::Subscriber(&topic, &subscriber)).await
+    match item(&mut caller.session()?, Resource::Subscriber(&topic, &subscriber)).await? {
+        Item::Queue(name, queue) => Ok(Answer(view::queue(name, &queue))),
+        _ => Err(Refusal::Closing.into()),
+    }
 }
 
 /// Delete a durable subscriber
@@ -605,7 +617,8 @@ pub(crate) async fn end_binding(
 
 /// Get the broker's counters
 ///
-/// Returns the counters by name. They start at zero when the broker starts.
+/// Returns the counters by name. They start at zero when the broker starts. In a cluster with
+/// several shards, they are the sums of all shards, and the request fails if one does not respond.
 #[utoipa::path(
     get, path = "/v1/stats", tag = "overview",
     responses(

@@ -1,15 +1,15 @@
 //! Lists queues, with optional searching and sorting.
 
-use crate::admin::object::complete_queue;
 use crate::http::caller::Caller;
 use crate::http::input::Query;
 use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::resources::{Page, Place, count, list, no_page};
-use crate::http::v1::view::{self, Queue};
+use crate::http::v1::view::{Listed as _, Queue};
 use axum::Json as Answer;
-use courant::{Collection, Find, SortBy};
+use courant::{Collection, Find, Item, SortBy};
 use courant_wire::admin as model;
 use serde::Deserialize;
+use std::collections::HashMap;
 use utoipa::{IntoParams, ToSchema};
 
 /// The page, filter and order of a list of queues.
@@ -88,39 +88,43 @@ pub(crate) async fn list_queues(
     Query(search): Query<Listing>,
 ) -> Result<Answer<Page<model::Queue>>, Problem> {
     if search.search.is_some() || search.sort.is_some() || search.descending {
-        return find_queues(&caller, &search);
+        return find_queues(&caller, &search).await;
     }
     let place =
         Place { after: search.after, count: search.count, of: None, internal: search.internal };
-    let Answer(mut page) = list::<model::Queue>(&caller, Collection::Queues, &place).await?;
-    let session = caller.session()?;
-    let view = session.view()?;
-    page.items.iter_mut().for_each(|queue| complete_queue(queue, &session, &view));
-    Ok(Answer(page))
+    list(&caller, Collection::Queues, &place).await
 }
 
-fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Answer<Page<model::Queue>>, Problem> {
+async fn find_queues(
+    caller: &Caller,
+    wanted: &Listing,
+) -> Result<Answer<Page<model::Queue>>, Problem> {
     let count = count(wanted.count)?.unwrap_or(100);
     let skip = wanted.after.as_deref().map(str::parse).transpose();
     let skip: usize = skip.map_err(|_| no_page())?.unwrap_or(0);
     let session = caller.session()?;
-    let view = session.view()?;
-    let (found, total) = view.find(&Find {
+    let find = Find {
         search: wanted.search.as_deref().unwrap_or_default(),
         sort: wanted.sort.map(SortBy::from).unwrap_or_default(),
         descending: wanted.descending,
         skip,
         count,
+    };
+    let ranked = session.merged_find(&find).await?;
+    let (found, total) = &ranked.value;
+    let counts: HashMap<_, _> = found.iter().map(|it| (it.name.as_str(), it.counts)).collect();
+    // This skips a queue that has been deleted.
+    let queues =
+        session.merged_queues(found.iter().map(|it| it.name.to_string()).collect()).await?;
+    let missing_shards = ranked.missing.union(queues.missing).iter().collect();
+    let view = session.view()?;
+    let items = queues.value.into_iter().filter_map(|mut entry| {
+        // Report the counts that were used for sorting.
+        let Item::Queue(name, queue) = &mut entry.item else { return None };
+        queue.counts = *counts.get(name.as_str())?;
+        model::Queue::new(entry, &view)
     });
     let after = skip.saturating_add(found.len());
-    let items = found.into_iter().filter_map(|found| {
-        // Skip a queue that has been deleted, and report the counts that were used for sorting.
-        let mut queue = session.queue(found.name.as_str()).ok()?;
-        queue.counts = found.counts;
-        let mut queue = view::queue(found.name.to_string(), &queue);
-        complete_queue(&mut queue, &session, &view);
-        Some(queue)
-    });
-    let next = (after < total).then(|| after.to_string());
-    Ok(Answer(Page { items: items.collect(), next, total: Some(total) }))
+    let next = (after < *total).then(|| after.to_string());
+    Ok(Answer(Page { items: items.collect(), next, total: Some(*total), missing_shards }))
 }

@@ -3,7 +3,8 @@
 //! Metrics have the same names as in `/metrics`. Spans use OpenTelemetry's messaging attributes,
 //! and otherwise the names that the log and the metric labels use.
 
-use crate::telemetry::metrics::Metric;
+use crate::telemetry::metrics::{Labels, Metric};
+use courant::Histogram;
 use courant::span::{Span, Step};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -102,7 +103,7 @@ pub(super) fn metrics(
     all: Vec<Metric>,
     period_ms: (u64, u64),
 ) -> ExportMetricsServiceRequest {
-    let all = all.into_iter().filter(|one| !one.samples.is_empty() || one.histogram.is_some());
+    let all = all.into_iter().filter(|one| !one.samples.is_empty() || !one.histograms.is_empty());
     let metrics = all.map(|one| metric(one, period_ms)).collect();
     let scoped = metrics::ScopeMetrics { scope: Some(scope()), metrics, ..Default::default() };
     let (resource, scope_metrics) = (Some(resource), vec![scoped]);
@@ -124,8 +125,9 @@ fn metric(metric: Metric, (start_ms, now_ms): (u64, u64)) -> metrics::Metric {
     });
     let data_points = points.collect();
     let aggregation_temporality = metrics::AggregationTemporality::Cumulative.into();
-    let data = Some(if let Some(histogram) = &metric.histogram {
-        let point = metrics::HistogramDataPoint {
+    let data = Some(if !metric.histograms.is_empty() {
+        let point = |(labels, histogram): &(Labels, Histogram)| metrics::HistogramDataPoint {
+            attributes: labels.iter().map(|(key, value)| text((key, value))).collect(),
             start_time_unix_nano: start_ms.saturating_mul(1_000_000),
             time_unix_nano: now_ms.saturating_mul(1_000_000),
             count: histogram.count(),
@@ -138,7 +140,7 @@ fn metric(metric: Metric, (start_ms, now_ms): (u64, u64)) -> metrics::Metric {
             ..Default::default()
         };
         metric::Data::Histogram(metrics::Histogram {
-            data_points: vec![point],
+            data_points: metric.histograms.iter().map(point).collect(),
             aggregation_temporality,
         })
     } else if metric.is_counter() {

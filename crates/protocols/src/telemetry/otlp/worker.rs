@@ -12,6 +12,7 @@ use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceResp
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -27,6 +28,19 @@ const RETRY_SECONDS: [u64; 5] = [1, 2, 4, 8, 16];
 const PAUSE_MAX: Duration = Duration::from_hours(1);
 /// While exports keep failing, a new reason is logged at most this often.
 const LOG_EVERY: Duration = Duration::from_secs(10);
+
+/// The exporter that reports the metrics of the process. Each shard that a node leads has an
+/// exporter, and another one takes over when this one stops.
+static REPORTER_OF_PROCESS: Mutex<Weak<()>> = Mutex::new(Weak::new());
+
+/// Returns true if the exporter that holds `token` reports the metrics of the process.
+fn reports_process(token: &Arc<()>) -> bool {
+    let mut reporter = REPORTER_OF_PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
+    if reporter.strong_count() == 0 {
+        *reporter = Arc::downgrade(token);
+    }
+    reporter.ptr_eq(&Arc::downgrade(token))
+}
 
 /// Exports until it is stopped or dropped.
 #[derive(Debug)]
@@ -157,11 +171,14 @@ impl Export {
     /// Metrics are cumulative, so the next request makes up for one that is dropped.
     async fn metrics(mut self, every: Duration) {
         let (start_ms, mut is_stopped) = (clock::wall_ms(), false);
+        let token = Arc::new(());
         while !is_stopped {
             is_stopped = self.pause(every).await;
+            let with_process = self.broker.partition().is_none() || reports_process(&token);
             let (broker, resource) = (self.broker.clone(), self.resource.clone());
             let body = spawn_blocking(move || {
-                let all = metrics::gather(&broker, |_| true);
+                let mut all = metrics::gather(&[broker], |_| true);
+                all.retain(|metric| with_process || !metric.is_of_process());
                 pack(&translate::metrics(resource, all, (start_ms, clock::wall_ms())))
             });
             let Ok(body) = body.await else { return };

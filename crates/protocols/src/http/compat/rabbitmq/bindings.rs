@@ -1,6 +1,7 @@
 //! Bindings, including the implicit ones from the default exchange to every queue.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -49,11 +50,9 @@ impl Binding {
     }
 
     /// Returns the bindings that the broker stores as one, because they route alike.
-    fn of(session: &Session, listed: &ListedBinding) -> Vec<Self> {
+    fn of(listed: &ListedBinding, mut labels: Vec<Arc<[u8]>>) -> Vec<Self> {
         let is_to_queue = matches!(listed.target, Target::Queue(_));
         let ends = Self::new(listed.exchange.as_str(), listed.to.as_str(), is_to_queue);
-        let rule = BindingRule::Key(&listed.key);
-        let mut labels = session.binding_labels(ends.with(&rule)).unwrap_or_default();
         if labels.is_empty() {
             labels.push([].into());
         }
@@ -107,7 +106,7 @@ impl Binding {
         amqp::declare::binding(session, (source, binding.target()), rule, true).await?;
         let to =
             if is_to_queue { BindTo::Queue(destination) } else { BindTo::Exchange(destination) };
-        if session.exchange_kind(source, to) == Some(ExchangeKind::Headers) {
+        if session.routed().exchange_kind(source, to).await == Some(ExchangeKind::Headers) {
             let arguments = &mut binding.arguments;
             for value in arguments.values_mut().filter(|it| it.is_array() || it.is_object()) {
                 *value = value.to_string().into();
@@ -175,9 +174,9 @@ pub(super) async fn explicit(
     of: Option<Resource<'_>>,
 ) -> Result<Vec<Binding>, Problem> {
     let found = all(session, Collection::Bindings, of).await?;
-    let bindings = found.iter().flat_map(|item| match item {
+    let bindings = found.into_iter().flat_map(|entry| match entry.item {
         Item::Binding(it) if !it.exchange.as_str().starts_with(STAND_IN) => {
-            Binding::of(session, it)
+            Binding::of(&it, entry.details.labels)
         }
         _ => Vec::new(),
     });
@@ -186,7 +185,7 @@ pub(super) async fn explicit(
 
 async fn implicit(session: &mut Session) -> Result<Vec<Binding>, Problem> {
     let queues = queues::of_vhost(session).await?;
-    Ok(queues.iter().map(|(name, _)| Binding::implicit(name)).collect())
+    Ok(queues.iter().map(|(name, ..)| Binding::implicit(name)).collect())
 }
 
 fn respond(listing: &Listing, vhost: &str, bindings: Vec<Binding>) -> Reply {
@@ -228,9 +227,10 @@ pub(super) async fn list_of_exchange(
     listing: Listing,
 ) -> Reply {
     let (mut session, exchange) = (caller.session_in(&vhost)?, from_path(&exchange));
+    let is_unused = unused(&mut session, &vhost, exchange).await.is_some();
     let mut found = match exchange {
         "" => implicit(&mut session).await?,
-        name if unused(&session, &vhost, name).is_some() => Vec::new(),
+        _ if is_unused => Vec::new(),
         name => explicit(&mut session, Some(Resource::Exchange(name))).await?,
     };
     found.retain(|binding| match end {

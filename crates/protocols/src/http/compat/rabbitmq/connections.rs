@@ -42,7 +42,7 @@ fn peer_host(report: &SessionReport) -> String {
 /// Returns the connections of a namespace that the session may see.
 pub(super) async fn reports(session: &mut Session) -> Result<Vec<SessionReport>, Problem> {
     let found = all(session, Collection::Sessions, None).await?;
-    let reports = found.into_iter().filter_map(|item| match item {
+    let reports = found.into_iter().filter_map(|entry| match entry.item {
         Item::Session(report) => Some(report),
         _ => None,
     });
@@ -118,12 +118,12 @@ pub(super) async fn close(caller: Caller, Path(name): Path<String>) -> Result<St
         Some((vhost, _)) => (Some(caller.session_in(vhost)?), name.rsplit('-').next()),
         None => (caller.any_session()?, None),
     };
-    match session {
-        Some(session) if session.close_connection(id.unwrap_or_default())? => {
-            Ok(StatusCode::NO_CONTENT)
-        }
-        _ => Err(not_found("connection", &name)),
+    if let Some(mut session) = session
+        && session.close_any_connection(id.unwrap_or_default()).await?
+    {
+        return Ok(StatusCode::NO_CONTENT);
     }
+    Err(not_found("connection", &name))
 }
 
 pub(super) async fn list_channels(caller: Caller, scope: Scope, listing: Listing) -> Reply {
@@ -149,7 +149,7 @@ pub(super) async fn consumers(
     let found = all(session, Collection::Subscriptions, queue.map(Resource::Queue)).await?;
     let reports = if found.is_empty() { Vec::new() } else { reports(session).await? };
     let by_id: HashMap<_, _> = reports.iter().map(|report| (report.listed.id, report)).collect();
-    let consumers = found.iter().filter_map(|item| match item {
+    let consumers = found.iter().filter_map(|entry| match &entry.item {
         Item::Subscription(it) => render_consumer(vhost, it, by_id.get(&it.session).copied()),
         _ => None,
     });

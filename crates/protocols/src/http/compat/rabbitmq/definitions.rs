@@ -36,8 +36,8 @@ async fn sections(caller: &Caller, vhost: &str) -> Result<[Vec<Value>; 5], Probl
     let mut found = queues::of_vhost(session).await?;
     // The broker chooses these names, so an import could not create them.
     let is_generated = |name: &str| name.starts_with('$') || name.starts_with("amq.");
-    found.retain(|(name, queue)| !queue.policies.exclusive && !is_generated(name));
-    let queues = found.iter().map(|(name, queue)| {
+    found.retain(|(name, queue, _)| !queue.policies.exclusive && !is_generated(name));
+    let queues = found.iter().map(|(name, queue, _)| {
         let fields = translate::queue(&queue.policies);
         let mut entry = pick(&fields, &["durable", "auto_delete", "arguments"]);
         (entry["name"], entry["vhost"]) = (json!(name), json!(vhost));
@@ -45,7 +45,7 @@ async fn sections(caller: &Caller, vhost: &str) -> Result<[Vec<Value>; 5], Probl
     });
     let queues = queues.collect();
     let mut bindings = bindings::explicit(session, None).await?;
-    let is_exported = |name: &String| found.binary_search_by(|(it, _)| it.cmp(name)).is_ok();
+    let is_exported = |name: &String| found.binary_search_by(|(it, ..)| it.cmp(name)).is_ok();
     bindings.retain(|binding| !binding.is_to_queue || is_exported(&binding.destination));
     let bindings = bindings.iter().map(|binding| binding.definition(vhost)).collect();
     Ok([parameters, policies, exchanges, queues, bindings])

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use courant::{Collection, Item, Refusal, Resource, Session};
+use courant::{Collection, Entry, Item, Refusal, Resource, Session};
 use serde_json::{Value, json};
 
 use super::error::declared;
@@ -37,38 +37,41 @@ const BUILT_IN: [(&str, &str); 6] = [
 
 /// Creates a built-in exchange if it has not been used yet.
 pub(super) async fn provide(session: &mut Session, name: &str) -> Result<(), Problem> {
-    if session.has_exchange(name) {
+    if session.routed().has_exchange(name).await {
         return Ok(());
     }
     session.provide(name).await.map_err(|refusal| Problem::about(refusal, name))
 }
 
 /// Renders a built-in exchange that the broker has not created.
-pub(super) fn unused(session: &Session, vhost: &str, name: &str) -> Option<Value> {
-    let (_, kind) = BUILT_IN.iter().find(|(it, _)| *it == name)?;
-    (name.is_empty() || session.inspect_exchange(name) == Err(Refusal::NoSuchExchange)).then(|| {
+pub(super) async fn unused(session: &mut Session, vhost: &str, name: &str) -> Option<Value> {
+    let kind = BUILT_IN.iter().find(|(it, _)| *it == name)?.1;
+    let is_unused = name.is_empty()
+        || session.routed().inspect_exchange(name).await == Err(Refusal::NoSuchExchange);
+    is_unused.then(|| {
         json!({"name": name, "vhost": vhost, "type": kind, "durable": true, "auto_delete": false,
                "internal": false, "arguments": {}})
     })
 }
 
-fn render(session: &Session, vhost: &str, name: &str, it: &courant::ListedExchange) -> Value {
+fn render(vhost: &str, Entry { item, details, .. }: &Entry) -> Option<Value> {
+    let Item::Exchange(name, exchange) = item else { return None };
     let mut object = json!({"name": name, "vhost": vhost});
-    merge(&mut object, translate::exchange(session, name, it));
-    object
+    merge(&mut object, translate::exchange(exchange, details));
+    Some(object)
 }
 
 /// Renders the exchanges of a virtual host that the session may inspect.
 pub(super) async fn of_vhost(session: &mut Session, vhost: &str) -> Result<Vec<Value>, Problem> {
-    let found = all(session, Collection::Exchanges, None).await?;
-    let rendered = found.iter().filter_map(|item| match item {
-        Item::Exchange(name, it) if !name.starts_with(STAND_IN) => {
-            Some(render(session, vhost, name, it))
+    let mut found = all(session, Collection::Exchanges, None).await?;
+    found.retain(|it| matches!(&it.item, Item::Exchange(name, _) if !name.starts_with(STAND_IN)));
+    let mut exchanges: Vec<_> = found.iter().filter_map(|entry| render(vhost, entry)).collect();
+    for (name, _) in BUILT_IN {
+        if name.is_empty() || exchanges.iter().all(|it| it["name"] != name) {
+            let unused = unused(session, vhost, name).await;
+            exchanges.splice(..0, unused);
         }
-        _ => None,
-    });
-    let unused = BUILT_IN.iter().filter_map(|(name, _)| unused(session, vhost, name));
-    let mut exchanges: Vec<_> = unused.chain(rendered).collect();
+    }
     exchanges.sort_by(|left, right| left["name"].as_str().cmp(&right["name"].as_str()));
     Ok(exchanges)
 }
@@ -86,12 +89,14 @@ pub(super) async fn show(
     Path((vhost, name)): Path<(String, String)>,
     listing: Listing,
 ) -> Answer {
-    let session = caller.session_in(&vhost)?;
-    if let Some(exchange) = unused(&session, &vhost, from_path(&name)) {
+    let mut session = caller.session_in(&vhost)?;
+    if let Some(exchange) = unused(&mut session, &vhost, from_path(&name)).await {
         return Ok(Json(listing.select(exchange)));
     }
-    let exchange = session.exchange(&name).map_err(|refusal| Problem::about(refusal, &name))?;
-    Ok(Json(listing.select(render(&session, &vhost, &name, &exchange))))
+    let exchange = session.routed().exchange(&name).await;
+    let exchange = exchange.map_err(|refusal| Problem::about(refusal, &name))?;
+    let entry = session.describe(Item::Exchange(name, exchange)).await?;
+    Ok(Json(listing.select(render(&vhost, &entry).ok_or(Refusal::Closing)?)))
 }
 
 pub(super) async fn declare(

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Json, Router};
-use courant::Alarm;
+use courant::{Alarm, Client, Principal};
 use serde_json::json;
 
 use super::{Listener, Reply};
@@ -63,8 +63,25 @@ async fn alarms(caller: Caller) -> Response {
     if broker.is_poisoned() {
         return result(Some("the write-ahead log cannot be written".to_owned()));
     }
-    let on: Vec<_> = broker.alarms().map(Alarm::as_str).collect();
+    let on: Vec<_> = match alarms_on(&caller).await {
+        Ok(on) => on.into_iter().map(Alarm::as_str).collect(),
+        Err(problem) => return result(Some(problem.detail)),
+    };
     result((!on.is_empty()).then(|| format!("resource alarms in effect: {}", on.join(", "))))
+}
+
+/// Returns the alarms that are active on any shard.
+pub(super) async fn alarms_on(caller: &Caller) -> Result<Vec<Alarm>, Problem> {
+    let broker = &caller.connection.gate.broker;
+    if broker.partition().is_none() {
+        return Ok(broker.alarms().collect());
+    }
+    // Any user may know the alarms, but the counters require a permission.
+    let principal = Arc::new(Principal::unrestricted("health"));
+    let mut session = broker.internal_session("/", &principal, Client::default())?;
+    let stats = session.session().merged_stats().await?.complete()?;
+    let all = [(Alarm::Memory, stats.memory_alarm_since), (Alarm::Disk, stats.disk_alarm_since)];
+    Ok(all.into_iter().filter(|(_, since)| *since > 0).map(|(alarm, _)| alarm).collect())
 }
 
 async fn is_in_service(caller: Caller) -> Response {

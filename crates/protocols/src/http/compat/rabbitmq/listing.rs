@@ -6,9 +6,7 @@ use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::IntoResponse as _;
-use courant::{
-    AdminAnswer, AdminRequest, Collection, Item, ListRequest, Refusal, Resource, Session,
-};
+use courant::{Collection, Entry, Item, ListRequest, Refusal, Resource, Session};
 use fancy_regex::RegexBuilder;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -29,20 +27,19 @@ const BACKTRACKS_MAX: usize = 10_000;
 const COLUMNS_MAX: usize = 100;
 const COLUMN_DEPTH_MAX: usize = 8;
 
-/// Returns all items of a collection, or all that belong to the resource `of`.
+/// Returns all items of a collection, or all that belong to the resource `of`. The API cannot mark
+/// a list as incomplete, so this fails if a shard does not respond.
 pub(super) async fn all(
     session: &mut Session,
     what: Collection,
     of: Option<Resource<'_>>,
-) -> Result<Vec<Item>, Problem> {
+) -> Result<Vec<Entry>, Problem> {
     let (mut found, mut after) = (Vec::new(), None::<String>);
     loop {
         let mut wanted = ListRequest::new(what);
         (wanted.of, wanted.after, wanted.count) = (of, after.as_deref(), BATCH);
-        let AdminAnswer::Listed(page) = session.admin(AdminRequest::List(wanted)).await? else {
-            return Err(Refusal::Closing.into());
-        };
-        found.extend(page.items);
+        let page = session.merged_list(&wanted).await?.complete()?;
+        found.extend(page.entries);
         after = page.next;
         if after.is_none() {
             return Ok(found);
@@ -73,7 +70,7 @@ impl Scope {
         }
         let Some(mut session) = caller.any_session()? else { return Ok(Vec::new()) };
         let found = all(&mut session, Collection::Namespaces, None).await?;
-        let names = found.into_iter().filter_map(|item| match item {
+        let names = found.into_iter().filter_map(|entry| match entry.item {
             Item::Namespace(name) => Some(name),
             _ => None,
         });

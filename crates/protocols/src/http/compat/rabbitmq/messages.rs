@@ -123,10 +123,10 @@ pub(super) async fn get(
             Err(Refusal::TooManyDeliveries) if !ids.is_empty() => break,
             claimed => claimed.map_err(about)?,
         };
+        let probed = session.routed().probe_queue(&queue).await;
         let message = claimed.message().ok_or_else(|| about(Refusal::BodyUnreadable))?;
         let mut object = render(&message, truncate, is_base64);
-        object["message_count"] =
-            session.probe_queue(&queue).map_or(0, |(counts, _)| counts.ready).into();
+        object["message_count"] = probed.map_or(0, |(counts, _)| counts.ready).into();
         bytes += message.payload.len().min(truncate) + object["properties"].to_string().len();
         ids.push((message.id, Some(message.lease)));
         messages.push(object);

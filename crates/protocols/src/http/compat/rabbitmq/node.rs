@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use axum::{Extension, Json};
-use courant::{Alarm, Operation};
+use courant::{Alarm, Operation, SortBy};
 use serde_json::{Value, json};
 
 use super::error::not_found;
 use super::listing::{Listing, Scope, merge};
 use super::queues::Totals;
-use super::{Answer, Listener, NODE, Reply, VERSION, connections, exchanges};
+use super::{Answer, Listener, NODE, Reply, VERSION, connections, exchanges, health};
 use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
@@ -47,8 +47,9 @@ pub(super) async fn overview(
         && let Some(mut session) = caller.any_session()?
     {
         // The sums of the queues would count a message once for each queue that it reaches.
-        totals.activity.published = session.stats()?.published;
-        totals.activity.rates.published = session.overview().await?.rates.published;
+        totals.activity.published = session.merged_stats().await?.complete()?.published;
+        let (overview, _) = session.merged_overview(SortBy::Name, 0).await?.complete()?;
+        totals.activity.rates.published = overview.rates.published;
     }
     let listeners =
         listeners.iter().map(|it| json!({"node": NODE, "protocol": it.protocol, "port": it.port}));
@@ -85,7 +86,8 @@ pub(super) async fn overview(
 /// Describes the node. Its memory and disk figures require `inspect` on a whole namespace.
 async fn render(caller: &Caller) -> Result<Value, Problem> {
     let broker = &caller.connection.gate.broker;
-    let has = |alarm| broker.alarms().any(|on| on == alarm);
+    let alarms = health::alarms_on(caller).await?;
+    let has = |alarm| alarms.contains(&alarm);
     let mut node = json!({
         "name": NODE,
         "type": "disc",
@@ -97,7 +99,8 @@ async fn render(caller: &Caller) -> Result<Value, Problem> {
     });
     let vhosts = Scope(None).vhosts(caller).await?;
     let Some(vhost) = vhosts.iter().find(|it| caller.may_inspect_all(it)) else { return Ok(node) };
-    let overview = caller.session_in(vhost)?.overview().await?;
+    let mut session = caller.session_in(vhost)?;
+    let (overview, _) = session.merged_overview(SortBy::Name, 0).await?.complete()?;
     let (memory, disk) = (overview.memory.unwrap_or_default(), overview.disk.unwrap_or_default());
     let figures = json!({
         "os_pid": std::process::id().to_string(),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use axum::Json;
 use axum::http::StatusCode;
 use courant::{
-    AdminRequest, Collection, Item, ListedQueue, PolicyRule, QueueCounts, Rates, Resource, Session,
-    View,
+    AdminRequest, Collection, Details, Entry, Item, ListedQueue, PolicyRule, QueueCounts, Rates,
+    Refusal, Resource, Session,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -52,8 +52,12 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    fn add(&mut self, view: &View, queue: &str) {
-        let Some(([published, delivered, acked], rates)) = view.activity(queue) else { return };
+    fn add(&mut self, details: &Details) {
+        let Some(courant::QueueActivity { published, delivered, acked, rates, .. }) =
+            details.activity
+        else {
+            return;
+        };
         self.published += published;
         self.delivered += delivered;
         self.acked += acked;
@@ -88,40 +92,42 @@ pub(super) struct Totals {
 
 impl Totals {
     pub(super) async fn add_vhost(&mut self, session: &mut Session) -> Result<(), Problem> {
-        let view = session.view()?;
-        for (name, queue) in of_vhost(session).await? {
+        for (_, queue, details) in of_vhost(session).await? {
             self.queues += 1;
             self.consumers += u64::from(queue.counts.subscriptions);
             self.backlog.add(&queue.counts);
-            self.activity.add(&view, &name);
+            self.activity.add(&details);
         }
         Ok(())
     }
 }
 
-/// Returns the queues of a namespace that the session may inspect.
-pub(super) async fn of_vhost(
-    session: &mut Session,
-) -> Result<Vec<(String, Box<ListedQueue>)>, Problem> {
-    let found = all(session, Collection::Queues, None).await?;
-    let queues = found.into_iter().filter_map(|item| match item {
-        Item::Queue(name, queue) => Some((name, queue)),
+/// A queue with its name and its details.
+pub(super) type Queue = (String, Box<ListedQueue>, Details);
+
+fn queue_of(Entry { item, details, .. }: Entry) -> Option<Queue> {
+    match item {
+        Item::Queue(name, queue) => Some((name, queue, details)),
         _ => None,
-    });
-    Ok(queues.collect())
+    }
+}
+
+/// Returns the queues of a namespace that the session may inspect.
+pub(super) async fn of_vhost(session: &mut Session) -> Result<Vec<Queue>, Problem> {
+    Ok(all(session, Collection::Queues, None).await?.into_iter().filter_map(queue_of).collect())
 }
 
 /// The policy and the operator policy of a queue.
 pub(super) type Applied = [Option<Arc<PolicyRule>>; 2];
 
-fn applied(session: &Session, queue: &str) -> Applied {
-    session.applied_policies(queue).map(|it| [it.policy, it.operator_policy]).unwrap_or_default()
+fn applied(details: &Details) -> Applied {
+    let applied = details.applied.as_ref();
+    applied.map(|it| [it.policy.clone(), it.operator_policy.clone()]).unwrap_or_default()
 }
 
 /// The state of a virtual host that its queues are rendered with.
 struct Context {
     vhost: String,
-    view: View,
     consumers: HashMap<String, Vec<Value>>,
 }
 
@@ -135,13 +141,13 @@ impl Context {
         for (queue, consumer) in connections::consumers(session, &vhost, queue).await? {
             consumers.entry(queue).or_default().push(consumer);
         }
-        Ok(Self { vhost, view: session.view()?, consumers })
+        Ok(Self { vhost, consumers })
     }
 
-    fn render(&self, name: &str, queue: &ListedQueue, policies: &Applied) -> Value {
+    fn render(&self, (name, queue, details): &Queue) -> Value {
         let (mut backlog, mut activity) = (Backlog::default(), Activity::default());
         backlog.add(&queue.counts);
-        activity.add(&self.view, name);
+        activity.add(details);
         let mut object = json!({
             "name": name,
             "vhost": self.vhost,
@@ -155,7 +161,7 @@ impl Context {
         });
         merge(&mut object, backlog.render());
         merge(&mut object, translate::queue(&queue.policies));
-        merge(&mut object, translate::applied_policies(policies));
+        merge(&mut object, translate::applied_policies(&applied(details)));
         if object["type"] == "quorum" {
             merge(&mut object, json!({"leader": NODE, "members": [NODE], "online": [NODE]}));
         }
@@ -167,16 +173,14 @@ pub(super) async fn list(caller: Caller, scope: Scope, listing: Listing) -> Repl
     let (mut contexts, mut found) = (Vec::new(), Vec::new());
     for vhost in scope.vhosts(&caller).await? {
         let mut session = caller.session_in(&vhost)?;
-        for (name, queue) in of_vhost(&mut session).await? {
-            let policies = applied(&session, &name);
-            found.push((name, contexts.len(), queue, policies));
-        }
+        let queues = of_vhost(&mut session).await?;
+        found.extend(queues.into_iter().map(|queue| (queue, contexts.len())));
         contexts.push(Context::new(&mut session, vhost, None).await?);
     }
     listing.items(
         found,
-        |(name, ..)| name,
-        |(name, context, queue, policies)| contexts[*context].render(name, queue, policies),
+        |((name, ..), _)| name,
+        |(queue, context)| contexts[*context].render(queue),
     )
 }
 
@@ -186,9 +190,12 @@ pub(super) async fn show(
     listing: Listing,
 ) -> Answer {
     let mut session = caller.session_in(&vhost)?;
-    let queue = session.queue(&name).map_err(|refusal| Problem::about(refusal, &name))?;
+    let queue = session.routed().queue(&name).await;
+    let queue = Box::new(queue.map_err(|refusal| Problem::about(refusal, &name))?);
+    let entry = session.describe(Item::Queue(name.clone(), queue)).await?;
+    let queue = queue_of(entry).ok_or(Refusal::Closing)?;
     let context = Context::new(&mut session, vhost, Some(&name)).await?;
-    Ok(Json(listing.select(context.render(&name, &queue, &applied(&session, &name)))))
+    Ok(Json(listing.select(context.render(&queue))))
 }
 
 pub(super) async fn declare(

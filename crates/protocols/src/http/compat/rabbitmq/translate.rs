@@ -1,8 +1,8 @@
 //! Translates between the JSON of queues, exchanges, bindings and policies and the AMQP adapter.
 
 use courant::{
-    ExchangeKind, ListedExchange, Name, Overflow, PolicyRule, QueuePolicies, QueueType, Refusal,
-    Session,
+    Details, ExchangeKind, ListedExchange, Name, Overflow, PolicyRule, QueuePolicies, QueueType,
+    Refusal, Session,
 };
 use courant_wire::amqp::Table;
 use serde_json::{Map, Value, json};
@@ -95,7 +95,7 @@ pub(super) async fn declare_queue(
     let arguments = Encoded::new(&fields.object("arguments")?)?;
     let is_new = declare::queue(session, (name, false), flags, arguments.table()?).await?;
     // As over AMQP, a declaration counts as a use of a queue that can expire.
-    let _ = session.probe_queue(name);
+    let _ = session.routed().probe_queue(name).await;
     Ok(is_new)
 }
 
@@ -123,8 +123,8 @@ pub(super) async fn declare_exchange(
 }
 
 /// Returns the fields with which an exchange was declared, and its policy.
-pub(super) fn exchange(session: &Session, name: &str, exchange: &ListedExchange) -> Value {
-    let (extras, policy) = session.probe_exchange(name).unwrap_or_default();
+pub(super) fn exchange(exchange: &ListedExchange, details: &Details) -> Value {
+    let Details { extras, policy, .. } = details;
     let kind = match exchange.spec.kind {
         ExchangeKind::Hash => "x-consistent-hash",
         kind => kind.as_str(),

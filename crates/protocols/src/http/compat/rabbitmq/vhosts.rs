@@ -66,8 +66,8 @@ pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
     let exchanges = all(&mut session, Collection::Exchanges, None).await?;
     let delete = |what| Conditions::default().delete(what);
     let mut requests = Vec::new();
-    for item in schedules.iter().chain(&exchanges) {
-        match item {
+    for entry in schedules.iter().chain(&exchanges) {
+        match &entry.item {
             Item::Schedule(schedule) => requests.push(AdminRequest::EndSchedule(&schedule.name)),
             Item::Exchange(name, _) if !exchanges::is_built_in(name) => {
                 requests.push(delete(Resource::Exchange(name)));
@@ -75,8 +75,8 @@ pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
             _ => {}
         }
     }
-    let shared = queues.iter().filter(|(_, queue)| !queue.policies.exclusive);
-    requests.extend(shared.map(|(name, _)| delete(Resource::Queue(name))));
+    let shared = queues.iter().filter(|(_, queue, _)| !queue.policies.exclusive);
+    requests.extend(shared.map(|(name, ..)| delete(Resource::Queue(name))));
     for request in requests {
         // One deletion can cause others, such as that of an auto-delete exchange.
         match session.admin(request).await.map_err(Problem::from) {

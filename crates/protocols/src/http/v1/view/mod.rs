@@ -12,7 +12,7 @@ mod settings;
 
 use crate::admin::object;
 pub(crate) use activity::{Consumer, Session, Worker};
-use courant::Item;
+use courant::{Details, Entry, Item, View};
 use courant_wire::admin as model;
 pub(crate) use queue::Queue;
 pub(crate) use routing::{Binding, Exchange, Kind, Rule};
@@ -40,16 +40,16 @@ pub(crate) struct Rates {
 
 /// An object that can appear in a list.
 pub(crate) trait Listed: Sized {
-    /// Returns `None` for an item of another type. `viewer` is the session of the request.
-    fn new(item: Item, viewer: &courant::Session) -> Option<Self>;
+    /// Returns `None` for an item of another type. `view` has the user's permissions.
+    fn new(entry: Entry, view: &View) -> Option<Self>;
 }
 
 macro_rules! listed {
-    ($($kind:ident: $pattern:pat, $viewer:pat => $value:expr;)*) => {$(
+    ($($kind:ident: $pattern:pat, $details:pat, $view:pat => $value:expr;)*) => {$(
         impl Listed for model::$kind {
-            fn new(item: Item, $viewer: &courant::Session) -> Option<Self> {
-                match item {
-                    $pattern => Some($value),
+            fn new(entry: Entry, $view: &View) -> Option<Self> {
+                match entry {
+                    Entry { item: $pattern, details: $details, .. } => Some($value),
                     _ => None,
                 }
             }
@@ -58,18 +58,22 @@ macro_rules! listed {
 }
 
 listed! {
-    Queue: Item::Queue(name, listed), _ => queue(name, &listed);
-    Exchange: Item::Exchange(name, exchange), _ => object::exchange(name, &exchange);
-    Binding: Item::Binding(listed), _ => binding(&listed);
-    Session: Item::Session(report), viewer => {
-        Self { open_bytes: None, ..object::session(&report, viewer) }
+    Queue: Item::Queue(name, listed), details, view => {
+        let mut queue = queue(name, &listed);
+        object::complete_queue(&mut queue, details, view);
+        queue
     };
-    Consumer: Item::Subscription(report), _ => {
+    Exchange: Item::Exchange(name, listed), details, view => exchange(name, &listed, details, view);
+    Binding: Item::Binding(listed), _, _ => binding(&listed);
+    Session: Item::Session(report), details, _ => {
+        Self { open_bytes: None, ..object::session(&report, &details.channels) }
+    };
+    Consumer: Item::Subscription(report), _, _ => {
         Self { sub_id: None, open_bytes: None, credit_bytes: None, ..object::consumer(&report) }
     };
-    Worker: Item::Worker(report), _ => object::worker(report);
-    Namespace: Item::Namespace(name), _ => Self { name };
-    Schedule: Item::Schedule(report), _ => object::schedule(*report);
+    Worker: Item::Worker(report), _, _ => object::worker(report);
+    Namespace: Item::Namespace(name), _, _ => Self { name };
+    Schedule: Item::Schedule(report), _, _ => object::schedule(*report);
 }
 
 /// Converts a queue, without the fields that [`object::complete_queue`] adds.
@@ -79,10 +83,16 @@ pub(crate) fn queue(name: String, listed: &courant::ListedQueue) -> model::Queue
     queue
 }
 
-/// Adds the policy that matches an exchange, and the user's permissions.
-pub(crate) fn complete_exchange(exchange: &mut model::Exchange, viewer: &courant::Session) {
-    object::complete_exchange(exchange, viewer);
-    (exchange.delayed, exchange.hash_header, exchange.hash_property) = (false, None, None);
+/// Converts an exchange, with its policy and the user's permissions.
+fn exchange(
+    name: String,
+    listed: &courant::ListedExchange,
+    details: Details,
+    view: &View,
+) -> model::Exchange {
+    let mut exchange = object::exchange(name, listed);
+    object::complete_exchange(&mut exchange, details, view);
+    model::Exchange { delayed: false, hash_header: None, hash_property: None, ..exchange }
 }
 
 pub(crate) fn binding(listed: &courant::ListedBinding) -> model::Binding {
