@@ -4,6 +4,7 @@
 //! the broker was unavailable. `courant sub` keeps running, so it reconnects.
 
 use std::io::ErrorKind;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::anyhow;
 use courant_client::{Client, ConnectError, Lost, Options, RequestError, TlsError};
@@ -29,6 +30,8 @@ pub(crate) struct Session {
     pub(crate) flags: String,
     /// The name of the command that has opened the session, such as `purge`.
     pub(crate) command: String,
+    /// Whether a shard has failed to respond, after which [`Self::read`] asks for partial results.
+    accepts_partial: AtomicBool,
 }
 
 impl Session {
@@ -47,8 +50,8 @@ impl Session {
         let command = client_id.trim_start_matches("courant ").to_owned();
         match Client::connect(options).await {
             Ok(client) => {
-                let address = client.address().to_owned();
-                Ok(Self { client, address, flags: endpoint.flags(), command })
+                let (address, accepts_partial) = (client.address().to_owned(), false.into());
+                Ok(Self { client, address, flags: endpoint.flags(), command, accepts_partial })
             }
             Err(error) => Err(unconnected(error, endpoint)),
         }
@@ -75,13 +78,47 @@ impl Session {
     pub(crate) async fn admin(&self, request: Request) -> anyhow::Result<Answer> {
         match self.client.admin(request).await {
             Ok(answer) => Ok(answer),
-            Err(RequestError::Refused(refusal)) if refusal.name == "unknown-verb" => Err(anyhow!(
+            Err(error) => Err(self.admin_failed(error).await),
+        }
+    }
+
+    async fn admin_failed(&self, error: RequestError) -> anyhow::Error {
+        match error {
+            RequestError::Refused(refusal) if refusal.name == "unknown-verb" => anyhow!(
                 "the broker at {} is older than this command. Upgrade or restart the broker, or \
                  use the courant binary of its version",
                 self.address
-            )),
-            Err(error) => Err(self.with_suggestion(self.failed(error)).await),
+            ),
+            error => self.with_suggestion(self.failed(error)).await,
         }
+    }
+
+    /// Runs a list, stats or overview request for display. If some shards of a cluster do not
+    /// respond, returns the result of the others and the numbers of the missing ones.
+    pub(crate) async fn read(&self, request: Request) -> anyhow::Result<(Answer, Vec<u16>)> {
+        if !self.accepts_partial.load(Ordering::Relaxed) {
+            match self.client.admin(request.clone()).await {
+                Ok(answer) => return Ok((answer, Vec::new())),
+                Err(RequestError::Refused(refusal)) if refusal.name == "shard-unavailable" => {
+                    self.accepts_partial.store(true, Ordering::Relaxed);
+                }
+                Err(error) => return Err(self.admin_failed(error).await),
+            }
+        }
+        match self.admin(Request::Partial { request: Box::new(request) }).await? {
+            Answer::Partial { answer, missing_shards } => Ok((*answer, missing_shards)),
+            _ => Err(RequestError::UnexpectedAnswer.into()),
+        }
+    }
+
+    /// Describes a result that lacks these shards.
+    pub(crate) fn incomplete(missing_shards: &[u16]) -> String {
+        let numbers: Vec<_> = missing_shards.iter().map(u16::to_string).collect();
+        format!(
+            "the result is incomplete, because {} {} did not respond. Check courant cluster status",
+            if numbers.len() == 1 { "shard" } else { "shards" },
+            numbers.join(", ")
+        )
     }
 
     /// Runs a purge, rewind or fork, and returns the number of messages.

@@ -4,6 +4,7 @@
 //! follow the columns as `key:value`. A narrow terminal shows only the most important columns.
 
 use clap::{Args, ValueEnum};
+use courant_client::RequestError;
 use courant_wire::admin::{self, Collection, Page};
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
@@ -12,6 +13,7 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::cli::heading::{heading, message_heading};
 use crate::cli::item::{Item, align, shown};
+use crate::cli::record;
 use crate::cli::session::Session;
 use crate::cli::table::{self, Align, Table, terminal_width};
 
@@ -175,7 +177,7 @@ impl List {
         let mut columns: Option<Columns> = None;
         let width = terminal_width();
         let mut is_empty = true;
-        while let Some(items) = pages.next(&session).await? {
+        while let Some(items) = pages.next_partial(&session).await? {
             let items = items.iter().map(|item| item.effective(false));
             let items: Vec<_> = match self.what {
                 What::Topics => items.filter_map(Item::into_topic).collect(),
@@ -193,6 +195,9 @@ impl List {
             print(&text)?;
         }
         print(&columns.as_ref().map(Columns::footer).unwrap_or_default())?;
+        if !pages.missing_shards.is_empty() {
+            anyhow::bail!(Session::incomplete(&pages.missing_shards));
+        }
         if is_empty && self.of.is_none() {
             session.warn_if_restricted(&self.endpoint).await;
         }
@@ -213,12 +218,15 @@ pub(crate) struct Pages<'a> {
     with_internal: bool,
     after: Option<String>,
     is_done: bool,
+    /// The shards that [`Self::next_partial`] has left out, in ascending order.
+    missing_shards: Vec<u16>,
 }
 
 impl<'a> Pages<'a> {
     /// Lists all objects of one type, or only those that belong to `of`.
     pub(crate) fn of(what: Collection, of: Option<&'a Destination>) -> Self {
-        Self { what, of, is_slow: false, with_internal: false, after: None, is_done: false }
+        let (is_slow, with_internal, missing_shards) = (false, false, Vec::new());
+        Self { what, of, is_slow, with_internal, after: None, is_done: false, missing_shards }
     }
 
     /// Lists the connections that are or were too slow.
@@ -237,6 +245,23 @@ impl<'a> Pages<'a> {
             return Ok(None);
         }
         let Page { items, next } = session.page(self.request(None)).await?;
+        self.advance(next);
+        Ok(Some(items))
+    }
+
+    /// Like [`Self::next`], but leaves out the shards that do not respond.
+    pub(crate) async fn next_partial(
+        &mut self,
+        session: &Session,
+    ) -> anyhow::Result<Option<Vec<Item>>> {
+        if self.is_done {
+            return Ok(None);
+        }
+        let (answer, missing) = session.read(admin::Request::List(self.request(None))).await?;
+        let Page { items, next } = record::page(answer).ok_or(RequestError::UnexpectedAnswer)?;
+        self.missing_shards.extend(missing);
+        self.missing_shards.sort_unstable();
+        self.missing_shards.dedup();
         self.advance(next);
         Ok(Some(items))
     }

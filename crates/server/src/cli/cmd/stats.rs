@@ -7,15 +7,17 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
+use courant_client::RequestError;
 use courant_wire::admin::Request;
 use serde_json::Value;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::{print, print_verbatim, size};
+use crate::cli::folder_report::{print, print_verbatim, size, warn};
 use crate::cli::heading::heading;
 use crate::cli::item::{self, Item, align};
+use crate::cli::record;
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table, terminal_width};
 use crate::clock;
@@ -65,7 +67,8 @@ impl Stats {
         let session = Session::open(&self.endpoint, "courant stats").await?;
         let mut before: Option<Item> = None;
         loop {
-            let counters = session.object(Request::Stats).await?;
+            let (answer, missing_shards) = session.read(Request::Stats).await?;
+            let counters = record::object(&answer).ok_or(RequestError::UnexpectedAnswer)?;
             let mut text = self.page(before.as_ref(), &counters);
             if !self.json {
                 let slow = slow_sessions(&session).await?;
@@ -76,10 +79,16 @@ impl Stats {
                 print_verbatim(if io::stdout().is_terminal() { "\x1b[H\x1b[J" } else { "\n" })?;
             }
             print(&text)?;
+            let incomplete =
+                (!missing_shards.is_empty()).then(|| Session::incomplete(&missing_shards));
             let Some(seconds) = self.watch else {
-                return Ok(());
+                return incomplete.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)));
             };
-            before = Some(counters);
+            // The increase since incomplete counters would be wrong.
+            before = Some(if incomplete.is_some() { Item::default() } else { counters });
+            if let Some(why) = &incomplete {
+                warn(why);
+            }
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_secs(seconds)) => {}
                 () = session.ended() => return Err(session.lost()),
@@ -101,7 +110,7 @@ impl Stats {
 async fn slow_sessions(session: &Session) -> anyhow::Result<Vec<Item>> {
     let mut pages = Pages::of_slow_sessions();
     let mut found = Vec::new();
-    while let Some(page) = pages.next(session).await? {
+    while let Some(page) = pages.next_partial(session).await? {
         found.extend(page);
     }
     Ok(found)

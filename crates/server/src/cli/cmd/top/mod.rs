@@ -7,6 +7,8 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use courant_client::RequestError;
+use courant_wire::admin::{Answer, Request};
 use serde_json::{Value, json};
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
@@ -103,6 +105,7 @@ struct Overview {
     stuck: Vec<Item>,
     queues: Vec<Item>,
     suggestions: Suggestions,
+    missing_shards: Vec<u16>,
 }
 
 impl Overview {
@@ -112,9 +115,13 @@ impl Overview {
         sort: Sort,
         count: usize,
     ) -> anyhow::Result<Self> {
-        let items = record::overview(&session.overview(sort.as_str(), count).await?);
+        let request =
+            Request::Overview { sort: Some(sort.as_str().to_owned()), count: Some(count) };
+        let (Answer::Overview(overview), missing_shards) = session.read(request).await? else {
+            return Err(RequestError::UnexpectedAnswer.into());
+        };
         let suggestions = Suggestions::of(endpoint);
-        Ok(Self { suggestions, ..Self::of(items) })
+        Ok(Self { suggestions, missing_shards, ..Self::of(record::overview(&overview)) })
     }
 
     fn of(items: Vec<Item>) -> Self {
@@ -138,6 +145,9 @@ impl Overview {
         object["problems"] = json!(problems);
         object["stuck"] = json!(all(&self.stuck));
         object["queues_shown"] = json!(all(&self.queues));
+        if !self.missing_shards.is_empty() {
+            object["missing_shards"] = json!(self.missing_shards);
+        }
         format!("{object}\n")
     }
 
@@ -146,6 +156,10 @@ impl Overview {
         let mut text = self.head(now);
         for problem in &self.problems {
             let _ = writeln!(text, "! {}", one_line(problem.get("problem").unwrap_or_default()));
+        }
+        if !self.missing_shards.is_empty() {
+            let numbers: Vec<_> = self.missing_shards.iter().map(u16::to_string).collect();
+            let _ = writeln!(text, "! missing shards: {}", numbers.join(", "));
         }
         if !self.stuck.is_empty() {
             text.push_str("\nStuck queues\n");

@@ -137,7 +137,7 @@ impl Export {
                 topology.schedules = Some(schedules).filter(|schedules| !schedules.is_empty());
             }
             // A partial table would make `--delete` remove the other schedules.
-            Err(error) if error.is::<Refused>() => {
+            Err(error) if error.downcast_ref().is_some_and(is_permanent) => {
                 warn(&format!("no schedules are exported, because one is unreadable: {error}"));
             }
             Err(error) => return Err(error),
@@ -152,6 +152,11 @@ impl Export {
         topology.pushes = Some(pushes).filter(|pushes| !pushes.is_empty());
         print_verbatim(&topology.toml())
     }
+}
+
+/// Returns false for the error of a shard that does not respond, which must not shorten an export.
+fn is_permanent(refused: &Refused) -> bool {
+    refused.number() != courant::Refusal::ShardUnavailable.number()
 }
 
 impl Compare {
