@@ -13,18 +13,32 @@ const EXPLAINED_MAX: usize = 10;
 
 impl Session {
     /// Describes the push subscriptions of a queue that this session may see.
-    pub(super) fn explain_pushes(&self, queue: &str) -> Vec<Finding> {
-        let is_of_queue =
-            |it: &ListedPush| it.push.queue.as_ref().is_some_and(|name| name.as_str() == queue);
-        let listed = self.listed_pushes(None, EXPLAINED_MAX, is_of_queue).unwrap_or_default();
+    pub(super) async fn explain_pushes(&self, queue: &str) -> Vec<Finding> {
+        let (mut pushes, mut findings) = (self.pushes_of(queue), Vec::new());
+        if self.is_sharded() {
+            let missing = Box::pin(self.add_remote_pushes_of(queue, &mut pushes)).await;
+            findings.extend(missing.iter().map(|shard| {
+                let sentence = format!(
+                    "Shard {shard} did not respond, so its push subscriptions are not listed."
+                );
+                Finding::new(sentence, "courant cluster status")
+            }));
+        }
         let now_ms = self.shard.clock.wall_ms();
-        let mut findings = Vec::new();
-        for push in listed.iter().filter_map(|it| self.push_report(it)) {
+        for push in pushes.into_iter().take(EXPLAINED_MAX) {
             let place = self.typed("push", &push.name);
             findings.push(of_state(&push, &place));
             findings.extend(of_responses(&push, &place, now_ms));
         }
         findings
+    }
+
+    /// Returns the first visible subscriptions of a queue among those that this shard stores.
+    pub(super) fn pushes_of(&self, queue: &str) -> Vec<PushReport> {
+        let is_of_queue =
+            |it: &ListedPush| it.push.queue.as_ref().is_some_and(|name| name.as_str() == queue);
+        let listed = self.listed_pushes(None, EXPLAINED_MAX, is_of_queue).unwrap_or_default();
+        listed.iter().filter_map(|it| self.push_report(it)).collect()
     }
 }
 

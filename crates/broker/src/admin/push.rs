@@ -19,14 +19,14 @@ use crate::push::{
 use crate::session::Session;
 
 /// The most subscriptions on a page. Each can have a long URL and several responses.
-const PAGE_MAX: usize = 100;
+pub(super) const PAGE_MAX: usize = 100;
 /// The longest wait for a test request, which is shorter than the read timeout of clients.
 const TEST_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 /// The right to change definitions. See `Registry::writing`.
 type Turn = OwnedMutexGuard<bool>;
 
-fn failed(refusal: Refusal, action: &str, name: &str, problem: &str) -> Refused {
+pub(super) fn failed(refusal: Refusal, action: &str, name: &str, problem: &str) -> Refused {
     let sentence = format!("cannot {action} push subscription \"{name}\": {problem}");
     Refused { refusal, sentence }
 }
@@ -35,9 +35,31 @@ fn decode(listed: &ListedPush) -> Option<PushDefinition> {
     stored::decode(&listed.namespace, &listed.name, &listed.push)
 }
 
+/// Adds to the report of a paused subscription that its queue does not exist. The sender looks for
+/// the queue only while the subscription runs.
+pub(super) fn note_missing_queue(report: &mut PushReport) {
+    if let Some(queue) = report.queue.as_ref().filter(|_| report.paused) {
+        let reason = report.problem.take().map(|it| format!("{it}, and ")).unwrap_or_default();
+        report.problem = Some(format!(
+            "{reason}queue {queue:?} does not exist. Declare it, or remove the subscription"
+        ));
+    }
+}
+
 impl Session {
     /// Runs the requests for push subscriptions.
     pub(super) async fn carry_out_push(
+        &mut self,
+        request: AdminRequest<'_>,
+    ) -> Result<AdminAnswer, Refused> {
+        if self.is_sharded() {
+            return Box::pin(self.route_push(request)).await;
+        }
+        self.carry_out_push_here(request).await
+    }
+
+    /// Runs a request for the push subscriptions that this shard stores.
+    pub(super) async fn carry_out_push_here(
         &mut self,
         request: AdminRequest<'_>,
     ) -> Result<AdminAnswer, Refused> {
@@ -69,7 +91,13 @@ impl Session {
     ) -> Result<(PushReport, bool), Refused> {
         // The check of a URL may resolve its host, so it follows all other checks, and it does not
         // hold up other changes.
-        self.changed_push(name, change)?;
+        let (old, _) = self.changed_push(name, change)?;
+        let old_queue = old.and_then(|old| old.queue);
+        if let Some(queue) = change.queue.filter(|queue| !self.is_own(queue))
+            && old_queue.as_deref() != Some(queue)
+        {
+            Box::pin(self.check_remote_push_queue(name, queue)).await?;
+        }
         if let Some((url, sender)) = change.url.zip(self.shard.pushes.sender()) {
             let checked = sender.check(url).await;
             checked.map_err(|why| failed(Refusal::TargetNotAllowed, "set", name, &why))?;
@@ -127,7 +155,9 @@ impl Session {
         }
         let new = change.apply(old.as_ref());
         let mut new = new.map_err(|problem| failed(Refusal::BadPush, "set", name, &problem))?;
-        if let Some(queue) = change.queue.filter(|queue| Some(*queue) != old_queue) {
+        if let Some(queue) = change.queue.filter(|queue| Some(*queue) != old_queue)
+            && self.is_own(queue)
+        {
             let checked = self.shard.lock().engine.check_push_queue(namespace, queue);
             checked.map_err(|refusal| Refused::about(refusal, queue))?;
         }
@@ -198,7 +228,7 @@ impl Session {
     async fn delete_push(&mut self, name: &str) -> Result<(), Refusal> {
         let (id, mut turn) = (self.id, self.push_turn().await?);
         *turn = true;
-        self.write(|engine, _| Ok(vec![engine.admit_push_deletion(id, name)?])).await?;
+        self.write_records(|engine, _| Ok(vec![engine.admit_push_deletion(id, name)?])).await?;
         *turn = false;
         Ok(())
     }
@@ -250,15 +280,8 @@ impl Session {
 
     pub(super) fn push_report(&self, listed: &ListedPush) -> Option<PushReport> {
         let mut report = self.shard.pushes.report(&decode(listed)?, listed.may_read_responses);
-        // The sender looks for the queue only while the subscription runs.
-        if let Some(queue) = &report.queue
-            && report.paused
-            && listed.is_queue_missing
-        {
-            let reason = report.problem.map(|it| format!("{it}, and ")).unwrap_or_default();
-            report.problem = Some(format!(
-                "{reason}queue {queue:?} does not exist. Declare it, or remove the subscription"
-            ));
+        if listed.is_queue_missing && report.queue.as_ref().is_some_and(|it| self.is_own(it)) {
+            note_missing_queue(&mut report);
         }
         Some(report)
     }
@@ -280,7 +303,7 @@ impl Session {
     async fn push_turn(&mut self) -> Result<Turn, Refusal> {
         let mut turn = Arc::clone(&self.shard.pushes.writing).lock_owned().await;
         if *turn {
-            self.write(|_, _| Ok(Vec::new())).await?;
+            self.write_records(|_, _| Ok(Vec::new())).await?;
             *turn = false;
         }
         Ok(turn)
@@ -296,7 +319,7 @@ impl Session {
         let (id, encoded) = (self.id, stored::encode(push).ok_or(Refusal::BadName)?);
         let named = (push.name.as_str(), &encoded);
         **turn = true;
-        self.write(|engine, _| Ok(vec![engine.admit_push(id, named, keeps)?])).await?;
+        self.write_records(|engine, _| Ok(vec![engine.admit_push(id, named, keeps)?])).await?;
         **turn = false;
         Ok(())
     }

@@ -5,17 +5,19 @@
 //! after the requester disconnects, and ends when the broker stops.
 
 use crate::admin::browse::Part;
-use crate::admin::request::{AdminAnswer, Resource};
+use crate::admin::request::AdminAnswer;
 use crate::error::Refused;
 use crate::jobs::Jobs;
+use crate::jobs::parcel::Address;
 use crate::jobs::redrive::Deaths;
 use crate::message::dead_letter::LastDeath;
 use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::threads;
-use courant_engine::{MessageId, MessageState, Refusal, Seen};
-use std::collections::BTreeMap;
+use courant_engine::{MessageId, MessageState, Properties, Refusal, RouteBy, Seen};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +25,8 @@ use std::time::Duration;
 const GROUPED_MAX: usize = 10_000;
 /// The most groups that are returned.
 const GROUPS_MAX: usize = 1_000;
+/// The most dead-letter destinations that the shards resolve for each other in one call.
+const DESTINATIONS_MAX: usize = 10_000;
 /// The most dead letters in one redrive.
 const CHOSEN_MAX: usize = 100_000;
 /// The number of messages that are looked up per step.
@@ -35,9 +39,10 @@ const RATE_MAX: u32 = 1_000_000;
 const WAIT_SECONDS_MAX: u64 = 60;
 
 /// A filter for dead letters. A field that is `None` matches any value.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Died<'a> {
     /// The queue that most recently dead-lettered the message.
+    #[serde(borrow)]
     pub queue: Option<&'a str>,
     /// The name of the cause, such as `max-attempts`.
     pub cause: Option<&'a str>,
@@ -53,7 +58,7 @@ impl Died<'_> {
 }
 
 /// A group of dead letters in one queue that have the same source queue, cause and reason.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadGroup {
     /// The queue that holds them.
     pub queue: String,
@@ -72,7 +77,7 @@ pub struct DeadGroup {
 }
 
 /// The dead letters that were selected for a redrive.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Chosen {
     /// The message IDs.
     pub messages: Vec<MessageId>,
@@ -109,6 +114,30 @@ impl<'a> RedriveRequest<'a> {
     }
 }
 
+crate::delivery::link::calls! {
+    /// Runs [`Session::choose_dead_letters`] on the queue's shard.
+    async fn choose_dead_letters_at(
+        session,
+        queue: &str,
+        died: Died<'_>,
+        messages: Option<Vec<MessageId>>,
+    ) -> Result<Chosen, Refusal> {
+        session.choose_here(queue, &died, messages.as_deref()).await
+    }
+
+    /// Returns the destinations of one shard's dead letters.
+    async fn dead_letter_destinations_at(session, max: usize) -> Vec<Address> {
+        session.dead_letter_destinations(max)
+    }
+
+    /// Groups the dead letters of one shard.
+    async fn dead_letters_at(session, destinations: Vec<Address>)
+        -> Result<(Vec<DeadGroup>, bool), Refusal>
+    {
+        session.dead_letters_here(&destinations).await
+    }
+}
+
 impl Session {
     pub(super) async fn run_redrive(
         &mut self,
@@ -129,7 +158,7 @@ impl Session {
                 return self.redrive_now(wanted, named).await;
             }
             // The queue is checked even if no messages are selected.
-            _ => self.check(Resource::Queue(queue))?,
+            _ => self.routed().inspect(queue).await.map_err(refused)?,
         };
         let chosen = self.choose_dead_letters(queue, &died, messages).await.map_err(refused)?;
         if waits && !is_dry_run {
@@ -189,10 +218,72 @@ impl Session {
     }
 
     /// Groups the dead letters that the session may consume. Also returns whether the result is
-    /// complete, because at most 10,000 messages are examined.
+    /// complete, because at most 10,000 messages of each shard are examined, and a shard may be
+    /// unavailable.
     pub async fn dead_letters(&mut self) -> Result<(Vec<DeadGroup>, bool), Refusal> {
+        if self.is_sharded() {
+            return Box::pin(self.dead_letters_of_all()).await;
+        }
+        self.dead_letters_here(&[]).await
+    }
+
+    async fn dead_letters_of_all(&mut self) -> Result<(Vec<DeadGroup>, bool), Refusal> {
+        // A queue does not know that it receives the dead letters of another shard.
+        let max = DESTINATIONS_MAX + 1;
+        let mut all: BTreeSet<_> = self.dead_letter_destinations(max).into_iter().collect();
+        let mut is_complete = true;
+        for (_, found) in self.gather(request::dead_letter_destinations_at(max)).await {
+            is_complete &= found.is_ok();
+            all.extend(found.unwrap_or_default());
+        }
+        is_complete &= all.len() <= DESTINATIONS_MAX;
+        let destinations: Vec<_> = all.into_iter().take(DESTINATIONS_MAX).collect();
+        let (mut groups, has_all) = self.dead_letters_here(&destinations).await?;
+        is_complete &= has_all;
+        for (_, found) in self.gather(request::dead_letters_at(destinations)).await {
+            let (found, has_all) = found.flatten().unwrap_or_default();
+            groups.extend(found);
+            is_complete &= has_all;
+        }
+        // The groups of a queue come from one shard, and are in order.
+        groups.sort_by(|one, other| one.queue.cmp(&other.queue));
+        is_complete &= groups.len() <= GROUPS_MAX;
+        groups.truncate(GROUPS_MAX);
+        Ok((groups, is_complete))
+    }
+
+    fn dead_letter_destinations(&self, max: usize) -> Vec<Address> {
+        let state = self.shard.lock();
+        let all = state.engine.dead_letter_destinations(self.id).into_iter().map(Address::from);
+        let distinct: BTreeSet<_> = all.collect();
+        distinct.into_iter().take(max).collect()
+    }
+
+    /// Returns the names of this shard's queues that a dead letter for `to` would enter.
+    fn dead_letter_queues_behind(&self, to: &Address) -> Vec<String> {
+        let state = self.shard.lock();
+        let by = RouteBy { properties: Some(&Properties::NONE), ..RouteBy::default() };
+        let Ok(route) = state.engine.route_from_shard(self.id, to.publish(), by, &[]) else {
+            return Vec::new();
+        };
+        let names = route.queues().filter_map(|id| state.engine.queue_name(id));
+        names.map(|(_, name)| name.to_string()).collect()
+    }
+
+    /// Groups the dead letters of this shard, including those behind `destinations`.
+    async fn dead_letters_here(
+        &mut self,
+        destinations: &[Address],
+    ) -> Result<(Vec<DeadGroup>, bool), Refusal> {
+        let mut queues: BTreeSet<String> =
+            destinations.iter().flat_map(|to| self.dead_letter_queues_behind(to)).collect();
+        if !queues.is_empty() {
+            queues.retain(|queue| self.inspect(queue).is_ok());
+            self.reporter.last.take();
+        }
+        queues.extend(self.view()?.dead_letter_queues());
         let (mut groups, mut left, mut is_complete) = (BTreeMap::new(), GROUPED_MAX, true);
-        for queue in self.view()?.dead_letter_queues() {
+        for queue in queues {
             let (found, has_more) = match self.deaths_in(&queue, left).await {
                 Err(Refusal::NotAllowed | Refusal::NoSuchQueue) => continue,
                 found => found?,
@@ -227,6 +318,18 @@ impl Session {
     /// Selects up to 100,000 dead letters of a queue that match `died`. If `messages` is given,
     /// only those are considered.
     pub async fn choose_dead_letters(
+        &mut self,
+        queue: &str,
+        died: &Died<'_>,
+        messages: Option<&[MessageId]>,
+    ) -> Result<Chosen, Refusal> {
+        let Some(shard) = self.other_shard(queue) else {
+            return self.choose_here(queue, died, messages).await;
+        };
+        self.choose_dead_letters_at(shard, queue, *died, messages.map(<[_]>::to_vec)).await?
+    }
+
+    async fn choose_here(
         &mut self,
         queue: &str,
         died: &Died<'_>,
@@ -304,7 +407,8 @@ impl Session {
     ) -> Result<u32, Refusal> {
         let namespace = self.shard.lock().engine.owner_of(self.id).ok_or(Refusal::Closing)?.1;
         let redrives = &self.jobs.redrives;
-        let id = redrives.begin(namespace.to_string(), queue, messages.len() as u64)?;
+        let id =
+            redrives.begin((self.here(), namespace.to_string()), queue, messages.len() as u64)?;
         drop(tokio::spawn(self.send_back(id, queue.to_owned(), messages, rate)));
         Ok(id)
     }

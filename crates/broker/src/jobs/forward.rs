@@ -6,7 +6,8 @@ use crate::message::envelope;
 use crate::shard::Shard;
 use crate::shard::state::State;
 use courant_engine::{
-    Header, Leaving, NoRoom, Origin, Properties, Publish, QueueId, Refusal, Route, RouteBy,
+    Engine, Header, Leaving, NoRoom, Origin, Properties, Publish, QueueId, Record, Refusal, Route,
+    RouteBy, UsedKey,
 };
 use courant_storage::{OpenBatch, Purpose, Urgency};
 
@@ -32,6 +33,38 @@ pub(crate) struct Forwarding<'a> {
     pub(crate) headers: Option<&'a [Header<'a>]>,
     /// Whether full queues are left out, provided that another queue remains.
     pub(crate) skips_full: bool,
+    /// Whether a queue of another shard takes the message.
+    pub(crate) is_routed: bool,
+}
+
+impl Moved<'_> {
+    /// Passes the data that decides the route of this message to `resolve`.
+    pub(crate) fn route<T>(
+        &self,
+        how: Forwarding<'_>,
+        resolve: impl FnOnce(RouteBy<'_>) -> T,
+    ) -> T {
+        let headers = how.headers.unwrap_or(self.properties.headers);
+        let seen = Properties { headers, ..*self.properties };
+        resolve(RouteBy { more_keys: how.more_keys, properties: Some(&seen), is_forwarded: true })
+    }
+
+    /// Returns the envelope, the total size, and the size of the payload.
+    fn encode(&self) -> Result<(Vec<u8>, (u32, u32)), Refusal> {
+        let mut envelope = Vec::new();
+        envelope::encode(&mut envelope, self.name, self.publisher, self.properties);
+        let size = size_of_message(envelope.len(), self.payload.len())?;
+        Ok((envelope, (size, u32::try_from(self.payload.len()).unwrap_or(size))))
+    }
+}
+
+/// What keeps a moved message from arriving twice.
+#[derive(Clone, Copy)]
+pub(crate) enum Once {
+    /// The record also removes it from its old queue, if that is durable.
+    Origin(Option<Origin>),
+    /// The hash of a deduplication key, for a message from another shard.
+    Key(u128),
 }
 
 impl Shard {
@@ -43,65 +76,106 @@ impl Shard {
         moved: &Moved<'_>,
         how: Forwarding<'_>,
     ) -> Result<(), Refusal> {
-        self.update(|state| self.forward_in(state, leaving, moved, how))?
+        let Leaving { queue, seq, cause, .. } = *leaving;
+        let origin = queue.is_durable().then_some(Origin { queue, seq, cause });
+        self.update(|state| {
+            let route =
+                moved.route(how, |by| state.engine.route_from(queue, moved.to, by, how.barred))?;
+            let is_logged = self.put_moved(state, (route, Once::Origin(origin)), moved, how)?;
+            if !is_logged || origin.is_none() {
+                state.engine.end_leaving(leaving, &mut state.effects);
+            }
+            Ok(())
+        })?
     }
 
-    fn forward_in(
+    /// Returns `None` if a leaving message goes to no queue of this shard, and otherwise whether
+    /// one of those queues has capacity for it.
+    pub(crate) fn local_capacity(
+        &self,
+        leaving: &Leaving,
+        moved: &Moved<'_>,
+        how: Forwarding<'_>,
+    ) -> Option<bool> {
+        let state = self.lock();
+        let engine = &state.engine;
+        let route =
+            moved.route(how, |by| engine.route_from(leaving.queue, moved.to, by, how.barred));
+        let route = route.ok().filter(|route| route.reach() > 0)?;
+        let fits = |(_, bytes)| engine.without_full(&route, bytes).route.reach() > 0;
+        Some(!route.is_limited || moved.encode().is_ok_and(fits))
+    }
+
+    /// Adds a moved message to the queues of a route. Returns true if it was written to the WAL.
+    pub(crate) fn put_moved(
         &self,
         state: &mut State,
-        leaving: &Leaving,
-        Moved { to, name, publisher, is_transient, properties, payload }: &Moved<'_>,
+        (route, once): (Route, Once),
+        moved: &Moved<'_>,
         how: Forwarding<'_>,
-    ) -> Result<(), Refusal> {
-        let seen =
-            Properties { headers: how.headers.unwrap_or(properties.headers), ..**properties };
-        let by = RouteBy { more_keys: how.more_keys, properties: Some(&seen), is_forwarded: true };
-        let route = state.engine.route_from(leaving.queue, *to, by, how.barred)?;
+    ) -> Result<bool, Refusal> {
         if route.reach() == 0 {
             return Err(Refusal::NoSuchTopic);
         }
         if self.alarms.is_disk_short() && !route.durable.is_empty() {
             return Err(Refusal::DiskFull);
         }
-        let mut envelope = Vec::new();
-        envelope::encode(&mut envelope, *name, publisher, properties);
-        let size = size_of_message(envelope.len(), payload.len())?;
-        let bytes = (size, u32::try_from(payload.len()).unwrap_or(size));
-        let (route, rejecting) = with_capacity((self, state), route, bytes, how.skips_full)?;
-        let mut conditions = conditions_of(self.clock.now_ms(), properties)?;
+        let (envelope, bytes) = moved.encode()?;
+        let (size, now_ms) = (bytes.0, self.clock.now_ms());
+        let (route, rejecting) = with_capacity((self, state), route, bytes, how)?;
+        let mut conditions = conditions_of(now_ms, moved.properties)?;
         conditions.head_bytes = if route.counts_bodies { size - bytes.1 } else { 0 };
-        let Leaving { queue, seq, cause, .. } = *leaving;
-        let origin = queue.is_durable().then_some(Origin { queue, seq, cause });
-        let write = |out: &mut Vec<u8>| {
-            envelope::put_envelope(out, &envelope, *is_transient);
-            out.extend_from_slice(payload);
+        let (origin, key) = match once {
+            Once::Origin(origin) => (origin, None),
+            Once::Key(hash) => (None, hidden_key(&state.engine, &route, hash, now_ms)),
         };
-        let mut admitted = Err(Refusal::Closing);
-        if route.durable.is_empty() {
-            admitted = state.engine.admit(size);
-        } else {
-            let purpose = Purpose::Messages { bytes: envelope.len() + payload.len() };
+        let write = |out: &mut Vec<u8>| {
+            envelope::put_envelope(out, &envelope, moved.is_transient);
+            out.extend_from_slice(moved.payload);
+        };
+        let (mut admitted, is_logged) = (Err(Refusal::Closing), !route.durable.is_empty());
+        if is_logged {
+            let purpose = Purpose::Messages { bytes: envelope.len() + moved.payload.len() };
             self.append(Urgency::Soon, purpose, &mut |open| {
                 admitted = state.engine.admit(size);
                 let Ok(seq) = admitted else { return };
                 self.put_message(open, seq, (&route, &conditions, origin), write);
                 state.engine.note_in_flight(size - conditions.head_bytes, &route.durable);
+                if let Some(key) = key {
+                    let record = Record::KeyUsed { key: UsedKey { seq, ..key }, time_ms: now_ms };
+                    self.put(open, state.engine.number(), &record);
+                }
             })?;
+        } else {
+            admitted = state.engine.admit(size);
         }
         let seq = admitted?;
+        if let Some(key) = key {
+            state.engine.note_key(UsedKey { seq, ..key }, now_ms, is_logged);
+        }
         state.engine.expect_rejected(seq, &rejecting);
-        if !route.transient.is_empty() {
+        if let Some(first) = route.transient.first() {
             let mut open = OpenBatch::new();
             open.push_with(self.meta(Form::PLAIN, seq), |_| {}, write);
+            let account = state.accounts.of(&state.engine.namespace_of(*first));
             let copies = state.engine.place(seq, size, conditions, &route.transient);
-            let account = state.accounts.of(&state.engine.namespace_of(queue));
             state.transient.keep(self.number, open.seal(), (copies.into(), &account));
         }
-        if route.durable.is_empty() || origin.is_none() {
-            state.engine.end_leaving(leaving, &mut state.effects);
-        }
-        Ok(())
+        Ok(is_logged)
     }
+}
+
+/// Returns the entry for the deduplication key of a message from another shard, without a sequence
+/// number. Returns `None` if the queues on its route do not deduplicate.
+pub(crate) fn hidden_key(
+    engine: &Engine,
+    route: &Route,
+    hash: u128,
+    now_ms: u64,
+) -> Option<UsedKey> {
+    let window_ms = engine.dedup_window_ms(route);
+    let (hash, until_ms) = (engine.charge_key(hash, route), now_ms.saturating_add(window_ms));
+    (window_ms > 0).then_some(UsedKey { hash, seq: 0, until_ms })
 }
 
 /// Returns the route of a moved message, without the full queues that it may skip, and the queues
@@ -110,7 +184,7 @@ fn with_capacity(
     (shard, state): (&Shard, &mut State),
     route: Route,
     bytes: (u32, u32),
-    skips_full: bool,
+    how: Forwarding<'_>,
 ) -> Result<(Route, Vec<QueueId>), Refusal> {
     let refusal = match state.engine.find_room(&route, bytes, false) {
         Ok(()) => return Ok((route, Vec::new())),
@@ -118,9 +192,13 @@ fn with_capacity(
         Err(NoRoom::Held) => Refusal::QueueFull,
     };
     let partial = state.engine.without_full(&route, bytes);
-    if !skips_full || partial.route.reach() == 0 {
+    let is_empty = partial.route.reach() == 0;
+    if !how.skips_full || is_empty && !how.is_routed {
         return Err(refusal);
     }
     state.report_full(shard, &partial);
+    if is_empty {
+        return Err(Refusal::NoSuchTopic);
+    }
     Ok((partial.route, partial.dead_lettering))
 }

@@ -8,14 +8,16 @@
 //! | `courant-folder` | Checks that the data directory or the database is still there |
 //! | `courant-sampler` | Samples all queues for the dashboard (`sample.rs`) |
 //! | `courant-ticks` | Checks deadlines and purges queues (`ticks.rs`) |
-//! | `courant-mover` | Moves dead letters (`mover.rs`) |
+//! | `courant-mover` | Moves dead letters (`mover.rs`), also to other shards (`crossing.rs`) |
 //! | `courant-schedules` | Publishes scheduled messages (`schedule/`, through [`Jobs::spawn`]) |
 
 pub(crate) mod alarm_watch;
 pub(crate) mod compaction;
+mod crossing;
 pub(crate) mod forward;
 pub(crate) mod history;
 pub(crate) mod mover;
+pub(crate) mod parcel;
 pub(crate) mod redrive;
 pub(crate) mod report;
 pub(crate) mod sample;
@@ -29,9 +31,11 @@ use crate::shard::Shard;
 use crate::threads;
 use alarm_watch::Watch;
 use compaction::{Bounds, Upkeep};
+use courant_engine::Route;
 use redrive::{Deaths, Redrives};
 use sample::{Sampler, Samples};
 use shutdown::Shutdown;
+use std::collections::HashMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{JoinHandle, Thread};
@@ -56,6 +60,9 @@ pub(crate) struct Jobs {
     pub(crate) samples: Arc<Samples>,
     pub(crate) redrives: Redrives,
     pub(crate) deaths: Deaths,
+    /// For each queue of receipts, the token of the outbox relay that may write to it and the route
+    /// to it. Only a cluster with several shards uses this.
+    pub(crate) relays: tokio::sync::Mutex<HashMap<String, (u64, Route)>>,
 }
 
 impl Jobs {
@@ -83,6 +90,7 @@ impl Jobs {
             samples,
             redrives: Redrives::default(),
             deaths: Deaths::default(),
+            relays: tokio::sync::Mutex::default(),
         });
         jobs.start_reader()?;
         let compaction = Arc::clone(&jobs.compaction);

@@ -4,7 +4,9 @@
 //! that adds it to the new queues is applied. After a crash it is still there, and the same cause
 //! dead-letters it again. If the destination has no capacity, the message waits in its old queue.
 
+use crate::jobs::crossing::Crossing;
 use crate::jobs::forward::{Forwarding, Moved};
+use crate::jobs::parcel::may_pass;
 use crate::jobs::shutdown::Shutdown;
 use crate::log::snapshot::fetch;
 use crate::message::amqp_extension::AmqpExtension;
@@ -21,7 +23,7 @@ use courant_storage::{Purpose, ReadError, Urgency};
 use std::time::{Duration, Instant};
 
 /// The delay before retrying a move whose destination had no capacity.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The longest sleep while there is nothing to move.
 const IDLE: Duration = Duration::from_millis(500);
 /// The most messages that this job holds for retries. Further ones wait in their queues.
@@ -30,22 +32,31 @@ const WAITING_MAX: usize = 65_536;
 /// Moves dead letters until the shutdown.
 pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
     let (mut waiting, mut tried) = (Vec::new(), Instant::now());
-    let mut is_behind = true;
-    while !shutdown.park(if is_behind || !waiting.is_empty() { PAUSE } else { IDLE }) {
+    let (mut is_behind, mut pause) = (true, PAUSE);
+    let mut crossing = shard.partition.get().cloned().map(Crossing::new);
+    while !shutdown.park(pause) {
         is_behind = is_behind && shard.find_dead();
 
         if !waiting.is_empty() && tried.elapsed() >= PAUSE {
             tried = Instant::now();
             let again = std::mem::take(&mut waiting);
-            shard.move_dead_letters(again, &mut waiting);
+            shard.move_dead_letters(again, &mut waiting, crossing.as_mut());
         }
-        while waiting.len() < WAITING_MAX && !shutdown.is_requested() {
-            let dead = shard.take_dead();
+        while !shutdown.is_requested() {
+            if let Some(crossing) = &mut crossing {
+                crossing.advance(shard, &mut waiting);
+            }
+            if waiting.len() >= WAITING_MAX {
+                break;
+            }
+            let dead = shard.take_dead(crossing.as_ref());
             if dead.is_empty() {
                 break;
             }
-            shard.move_dead_letters(dead, &mut waiting);
+            shard.move_dead_letters(dead, &mut waiting, crossing.as_mut());
         }
+        let is_crossing = crossing.as_ref().is_some_and(Crossing::is_busy);
+        pause = if is_behind || is_crossing || !waiting.is_empty() { PAUSE } else { IDLE };
     }
 }
 
@@ -56,14 +67,20 @@ impl Shard {
         self.update(|state| state.engine.find_dead(&mut state.effects)).unwrap_or(false)
     }
 
-    fn take_dead(&self) -> Vec<Leaving> {
+    fn take_dead(&self, crossing: Option<&Crossing>) -> Vec<Leaving> {
         let Ok(mut state) = self.lock_intact() else { return Vec::new() };
-        if state.is_closing { Vec::new() } else { state.engine.take_dead() }
+        let waits = |queue| crossing.is_some_and(|it| it.is_full(queue));
+        if state.is_closing { Vec::new() } else { state.engine.take_dead_except(&waits) }
     }
 
     /// Moves dead letters, and the due messages of delayed exchanges. Those that have to wait are
     /// added to `waiting`.
-    fn move_dead_letters(&self, dead: Vec<Leaving>, waiting: &mut Vec<Leaving>) {
+    fn move_dead_letters(
+        &self,
+        dead: Vec<Leaving>,
+        waiting: &mut Vec<Leaving>,
+        mut crossing: Option<&mut Crossing>,
+    ) {
         for leaving in dead {
             if leaving.cause == Cause::Moved {
                 match self.route_delayed(&leaving) {
@@ -74,15 +91,25 @@ impl Shard {
                 continue;
             }
             let Some(death) = self.death_of(&leaving) else { continue };
-            match self.move_dead_letter(&leaving, &death) {
-                Ok(()) => Stats::add(&self.stats.dead_lettered, 1),
-                Err(refusal) if may_pass(refusal) => waiting.push(leaving),
-                Err(_) => {
-                    Stats::add(&self.stats.dead_letters_lost, 1);
-                    self.drop_leaving(&leaving, "dead-letter-unroutable");
+            let moved = self.with_dead_letter(&leaving, &death, |moved, how| {
+                let crossing = crossing.as_deref_mut().filter(|_| !death.is_own);
+                if crossing.is_some_and(|it| it.take(self, (&leaving, &death), moved, how)) {
+                    return Ok(false);
                 }
+                self.move_dead_letter(&leaving, &death, moved, how).map(|()| true)
+            });
+            match moved.flatten() {
+                Ok(true) => Stats::add(&self.stats.dead_lettered, 1),
+                Ok(false) => {}
+                Err(refusal) if may_pass(refusal) => waiting.push(leaving),
+                Err(_) => self.lose_dead_letter(&leaving),
             }
         }
+    }
+
+    pub(super) fn lose_dead_letter(&self, leaving: &Leaving) {
+        Stats::add(&self.stats.dead_letters_lost, 1);
+        self.drop_leaving(leaving, "dead-letter-unroutable");
     }
 
     /// Routes a message that a delayed exchange has held until now.
@@ -112,7 +139,7 @@ impl Shard {
 
     /// Returns the details for moving a dead letter, or `None` if its queue has been deleted or no
     /// longer has a dead-letter destination.
-    fn death_of(&self, leaving: &Leaving) -> Option<Death> {
+    pub(super) fn death_of(&self, leaving: &Leaving) -> Option<Death> {
         let death = {
             let state = self.lock();
             let (queue, policies) = state.engine.policies_of(leaving.queue)?;
@@ -133,7 +160,13 @@ impl Shard {
         death
     }
 
-    fn move_dead_letter(&self, leaving: &Leaving, death: &Death) -> Result<(), Refusal> {
+    /// Reads a dead letter, and passes its new form to `send`.
+    pub(super) fn with_dead_letter<T>(
+        &self,
+        leaving: &Leaving,
+        death: &Death,
+        send: impl FnOnce(&Moved<'_>, Forwarding<'_>) -> T,
+    ) -> Result<T, Refusal> {
         let body = self.body_of(leaving.seq, leaving.queue.is_durable())?;
         let mut headers = Vec::new();
         let letter = Letter::read(&body, &mut headers).ok_or(Refusal::BodyUnreadable)?;
@@ -157,14 +190,24 @@ impl Shard {
             more_keys: &more_keys,
             headers: Some(&routing_headers),
             skips_full: death.skips_full,
+            is_routed: false,
         };
         let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
         let (name, properties) = (name_of(to), &properties);
-        let moved = Moved { to, name, publisher, is_transient, properties, payload };
-        match self.forward(leaving, &moved, how) {
+        Ok(send(&Moved { to, name, publisher, is_transient, properties, payload }, how))
+    }
+
+    fn move_dead_letter(
+        &self,
+        leaving: &Leaving,
+        death: &Death,
+        moved: &Moved<'_>,
+        how: Forwarding<'_>,
+    ) -> Result<(), Refusal> {
+        match self.forward(leaving, moved, how) {
             Err(Refusal::NoSuchQueue) if death.is_own => {
                 self.declare_dead_letter_queue(leaving)?;
-                self.forward(leaving, &moved, Forwarding::default())
+                self.forward(leaving, moved, Forwarding::default())
             }
             forwarded => forwarded,
         }
@@ -177,9 +220,7 @@ impl Shard {
         to: Publish<'_>,
         headers: &[Header<'_>],
     ) -> Option<u64> {
-        let Publish::Exchange(exchange, _) = to else { return None };
-        let header = headers.iter().find(|it| it.name == AmqpExtension::DELAY_HEADER)?;
-        let delay_ms = AmqpExtension::delay_ms(header.value)?.unsigned_abs().min(TTL_MS_MAX);
+        let (exchange, delay_ms) = requested_delay(to, headers)?;
         let is_delayed = self.lock().engine.is_delayed_exchange(leaving.queue, exchange);
         is_delayed.then(|| self.clock.now_ms() + delay_ms)
     }
@@ -249,14 +290,12 @@ impl Shard {
     }
 }
 
-/// Returns true if the error is temporary, so the move can be retried.
-fn may_pass(refusal: Refusal) -> bool {
-    matches!(
-        refusal,
-        Refusal::QueueFull
-            | Refusal::TooManyInFlight
-            | Refusal::DiskFull
-            | Refusal::LogPoisoned
-            | Refusal::Closing
-    )
+/// Returns the exchange that a dead letter goes to and its `x-delay`, if it has both.
+pub(crate) fn requested_delay<'a>(
+    to: Publish<'a>,
+    headers: &[Header<'_>],
+) -> Option<(&'a str, u64)> {
+    let Publish::Exchange(exchange, _) = to else { return None };
+    let header = headers.iter().find(|it| it.name == AmqpExtension::DELAY_HEADER)?;
+    Some((exchange, AmqpExtension::delay_ms(header.value)?.unsigned_abs().min(TTL_MS_MAX)))
 }

@@ -14,6 +14,8 @@ const TASKS_MAX: usize = 16;
 
 /// The first redrive ID, which is above the IDs of the engine's workers.
 const FIRST_ID: u32 = 3 << 30;
+/// The number of IDs of each shard.
+const IDS_PER_SHARD: u32 = 1 << 24;
 
 /// The last death of each message, by sequence number.
 #[derive(Debug, Default)]
@@ -54,12 +56,17 @@ impl Redrives {
         self.lock().running.range(first..).map(|(_, report)| report.clone()).collect()
     }
 
-    pub(crate) fn begin(&self, namespace: String, queue: &str, ready: u64) -> Result<u32, Refusal> {
+    pub(crate) fn begin(
+        &self,
+        (shard, namespace): (u16, String),
+        queue: &str,
+        ready: u64,
+    ) -> Result<u32, Refusal> {
         let mut tasks = self.lock();
         if tasks.running.len() >= TASKS_MAX {
             return Err(Refusal::TooManyRequests);
         }
-        let id = FIRST_ID + tasks.begun % FIRST_ID;
+        let id = FIRST_ID + u32::from(shard) * IDS_PER_SHARD + tasks.begun % IDS_PER_SHARD;
         tasks.begun = tasks.begun.wrapping_add(1);
         let (kind, queue, done) = ("redrive", queue.to_owned(), 0);
         tasks.running.insert(id, WorkerReport { id, kind, namespace, queue, done, ready });

@@ -10,6 +10,7 @@ use courant_engine::internal::RECEIPTS;
 use courant_engine::{MessageId, Properties, Publish, Refusal};
 
 use super::Persistent;
+use super::shard_receipts::ShardReceipts;
 use crate::limits::SHARD;
 use crate::message::admission::size_of_message;
 use crate::session::Session;
@@ -77,33 +78,52 @@ impl Receipts {
 
     /// Returns all receipts that are not empty, the oldest first. Fails if one cannot be read.
     pub async fn read(&mut self) -> Result<Vec<Vec<u8>>, Refusal> {
-        let records = self.writer.session().read_records(&self.queue).await?;
-        // Reading skips unreadable records, and a skipped receipt would cause duplicates.
-        let is_read = |id: &MessageId| records.iter().any(|record| record.id == *id);
-        if !self.ids().await?.iter().all(is_read) {
-            return Err(Refusal::BodyUnreadable);
-        }
-        let receipts = records.iter().map(|record| record.payload().to_vec());
-        Ok(receipts.filter(|receipt| !receipt.is_empty()).collect())
+        read_receipts(self.writer.session(), &self.queue).await
     }
 
     /// Removes all receipts. This does not wait for the disk, so a crash can bring them back.
     pub async fn clear(&mut self) -> Result<(), Refusal> {
-        for id in self.ids().await? {
+        for id in receipt_ids(self.writer.session(), &self.queue).await? {
             self.writer.session().remove_record(&self.queue, id).await?;
         }
         Ok(())
     }
 
-    async fn ids(&mut self) -> Result<Vec<MessageId>, Refusal> {
-        let mut ids: Vec<MessageId> = Vec::new();
-        loop {
-            let after = ids.last().map_or(0, |id| id.seq);
-            let part = self.writer.session().see(&self.queue, (after, PAGE), false).await?;
-            ids.extend(part.messages.iter().map(|seen| MessageId { shard: SHARD, seq: seen.seq }));
-            if !part.has_more {
-                return Ok(ids);
-            }
+    /// Opens the receipts with this ID on all shards, or returns `None` if there is only one. The
+    /// result then replaces [`Self::publish`], [`Self::read`] and [`Self::clear`], and every
+    /// earlier result for this ID stops working.
+    pub async fn on_all_shards(&mut self) -> Result<Option<ShardReceipts>, Refusal> {
+        let partition = self.writer.session().shard.partition.get().cloned();
+        let Some(partition) = partition else { return Ok(None) };
+        ShardReceipts::open(partition, self.queue.clone()).await.map(Some)
+    }
+}
+
+pub(super) async fn read_receipts(
+    session: &mut Session,
+    queue: &str,
+) -> Result<Vec<Vec<u8>>, Refusal> {
+    let records = session.read_records(queue).await?;
+    // Reading skips unreadable records, and a skipped receipt would cause duplicates.
+    let is_read = |id: &MessageId| records.iter().any(|record| record.id == *id);
+    if !receipt_ids(session, queue).await?.iter().all(is_read) {
+        return Err(Refusal::BodyUnreadable);
+    }
+    let receipts = records.iter().map(|record| record.payload().to_vec());
+    Ok(receipts.filter(|receipt| !receipt.is_empty()).collect())
+}
+
+pub(super) async fn receipt_ids(
+    session: &mut Session,
+    queue: &str,
+) -> Result<Vec<MessageId>, Refusal> {
+    let mut ids: Vec<MessageId> = Vec::new();
+    loop {
+        let after = ids.last().map_or(0, |id| id.seq);
+        let part = session.see(queue, (after, PAGE), false).await?;
+        ids.extend(part.messages.iter().map(|seen| MessageId { shard: SHARD, seq: seen.seq }));
+        if !part.has_more {
+            return Ok(ids);
         }
     }
 }

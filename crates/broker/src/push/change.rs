@@ -5,15 +5,17 @@ use super::{
     CONCURRENCY_DEFAULT, CONCURRENCY_MAX, RATE_MAX, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX,
     TIMEOUT_MS_MIN, validate,
 };
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
 /// The settings with which to create or change a push subscription. A field that is `None` keeps
 /// its current value. The `Debug` output contains no URL and no headers.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PushChange<'a> {
     /// The name of the queue to consume. Required for a new webhook, and not valid for dial-back.
+    #[serde(borrow)]
     pub queue: Option<&'a str>,
     /// An `http://` or `https://` URL, or `tcp://HOST:PORT`. Required for a new subscription.
     pub url: Option<&'a str>,
@@ -25,6 +27,7 @@ pub struct PushChange<'a> {
     pub rate: Option<u32>,
     /// The names and values that replace all custom headers. Required if the URL of a subscription
     /// with headers changes.
+    #[serde(borrow)]
     pub headers: Option<Vec<(&'a str, &'a str)>>,
     /// Whether the subscription is paused.
     pub paused: Option<bool>,

@@ -4,6 +4,7 @@ use super::definition::{PushDefinition, Secret};
 use super::registry::Registry;
 use super::status::{PushCounts, PushOutcome, PushResponse, PushState};
 use crate::stats::components::Reading;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The text that stands for the value of a custom header in a response.
@@ -15,7 +16,7 @@ const SAMPLED_MAX: usize = 1000;
 
 /// The settings and state of a push subscription, without the values of its headers. More fields
 /// may be added in later releases.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PushReport {
     /// The subscription's name.
@@ -53,7 +54,9 @@ pub struct PushReport {
     pub last_failure: Option<PushResponse>,
     /// The time of the latest rotation of the secret, in milliseconds since 1970.
     pub rotated_ms: Option<u64>,
-    /// The secret. It is present only in the response to the request that generated it.
+    /// The secret. It is present only in the response to the request that generated it, and is
+    /// never serialized.
+    #[serde(skip)]
     pub secret: Option<Secret>,
 }
 

@@ -1,6 +1,7 @@
 //! The volatile state of a push subscription, which the sender reports.
 
 use super::{RESPONSE_TEXT_BYTES_MAX, RESPONSES_MAX};
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const DETAIL_BYTES_MAX: usize = 1024;
 
 /// The state of a push subscription. More variants may be added in later releases.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum PushState {
     /// The sender has not reported yet.
@@ -64,7 +65,7 @@ impl PushState {
 }
 
 /// The result of a request or connection attempt. More variants may be added in later releases.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum PushOutcome {
     /// The status was 2xx, or a dial-back connection was established.
@@ -106,7 +107,7 @@ impl PushOutcome {
 }
 
 /// A response of the endpoint, or the failure to get one.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PushResponse {
     /// The result.
@@ -136,7 +137,7 @@ impl PushResponse {
 }
 
 /// The number of requests by outcome, since the broker started.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushCounts([u64; PushOutcome::ALL.len()]);
 
 impl PushCounts {

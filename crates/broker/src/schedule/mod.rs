@@ -4,6 +4,8 @@
 //! time therefore runs only once, even if the process crashes or the clock is set back.
 
 pub(crate) mod calendar;
+mod merge;
+pub(crate) mod shards;
 mod thread;
 
 use crate::error::Refused;
@@ -18,7 +20,9 @@ use calendar::Calendar;
 use courant_engine::access::Origin;
 use courant_engine::{Name, NamespaceId, Properties, Refusal, Schedule};
 use courant_storage::{Purpose, Ticket, Urgency};
+use merge::merge;
 use serde::{Deserialize, Serialize};
+use shards::SentChange;
 use std::sync::Arc;
 
 pub(crate) use thread::run;
@@ -92,7 +96,7 @@ pub struct ScheduleChange<'a> {
 }
 
 /// The settings and state of a schedule. More fields may be added in later releases.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ScheduleReport {
     /// The schedule's name.
@@ -214,6 +218,18 @@ impl Session {
         name: &str,
         change: &ScheduleChange<'_>,
     ) -> Result<(), Refused> {
+        let Some(shard) = self.other_shard(name) else {
+            return self.set_schedule_here(name, change).await;
+        };
+        let set = self.set_schedule_at(shard, name, SentChange::new(change)).await;
+        set.map_err(|refusal| Refused::about(refusal, name))?
+    }
+
+    async fn set_schedule_here(
+        &mut self,
+        name: &str,
+        change: &ScheduleChange<'_>,
+    ) -> Result<(), Refused> {
         let about = |refusal| Refused::about(refusal, name);
         self.shard.lock().engine.namespace_for(self.id, name).map_err(about)?;
         let there = self.schedule(name).map_err(about)?;
@@ -222,7 +238,7 @@ impl Session {
         if change.to.is_some() || change.message.is_some() || change.ttl_ms.is_some() {
             definition.owner = self.as_owner();
         }
-        self.look_at(definition.to())?;
+        self.look_at(definition.to()).await?;
         let body = if let Some((properties, payload)) = change.message {
             template(&definition, properties, payload)
         } else {
@@ -260,21 +276,20 @@ impl Session {
         matches!(principal.origin, Origin::Credential(_)).then_some(owner)
     }
 
-    /// Fails if the destination does not exist or this session may not publish to it.
-    fn look_at(&self, to: Destination<'_>) -> Result<(), Refused> {
-        let (Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _)) =
-            to;
-        let target = Target::from(to);
-        let found = self.shard.lock().engine.resolve(self.id, target.publish(b""));
-        found.map(drop).map_err(|refusal| Refused::about(refusal, name))
-    }
-
     /// Returns the message that a schedule publishes. Requires the configure permission for the
     /// schedule.
     pub async fn schedule_message(&mut self, name: &str) -> Result<ScheduleMessage, Refusal> {
+        let body = match self.other_shard(name) {
+            Some(shard) => self.schedule_message_at(shard, name).await??.into_vec(),
+            None => self.schedule_message_here(name).await?,
+        };
+        Ok(ScheduleMessage { body })
+    }
+
+    async fn schedule_message_here(&self, name: &str) -> Result<Vec<u8>, Refusal> {
         self.shard.lock().engine.namespace_for(self.id, name)?;
         let (_, schedule) = self.schedule(name)?.ok_or(Refusal::NoSuchSchedule)?;
-        Ok(ScheduleMessage { body: self.template_of(&schedule).await? })
+        self.template_of(&schedule).await
     }
 
     async fn template_of(&self, schedule: &Schedule) -> Result<Vec<u8>, Refusal> {
@@ -313,6 +328,13 @@ impl Session {
 
     /// Deletes a schedule.
     pub async fn end_schedule(&mut self, name: &str) -> Result<(), Refusal> {
+        match self.other_shard(name) {
+            Some(shard) => self.end_schedule_at(shard, name).await?,
+            None => self.end_schedule_here(name).await,
+        }
+    }
+
+    async fn end_schedule_here(&self, name: &str) -> Result<(), Refusal> {
         let ticket = {
             let shard = Arc::clone(&self.shard);
             let mut guard = shard.lock();
@@ -334,6 +356,11 @@ impl Session {
     /// Publishes a schedule's message once, immediately, even if the schedule is paused. This does
     /// not affect its run times. Requires the publish permission for the destination.
     pub async fn run_schedule(&mut self, name: &str) -> Result<(), Refused> {
+        let Some(shard) = self.other_shard(name) else { return self.run_schedule_here(name).await };
+        self.run_schedule_at(shard, name).await.map_err(|refusal| Refused::about(refusal, name))?
+    }
+
+    async fn run_schedule_here(&mut self, name: &str) -> Result<(), Refused> {
         let about = |refusal| Refused::about(refusal, name);
         let there = self.schedule(name).map_err(about)?;
         let to = there.as_ref().and_then(|(_, schedule)| Definition::read(&schedule.definition));
@@ -350,6 +377,10 @@ impl Session {
         let body = self.template_of(&schedule).await.map_err(about)?;
         let name = Name::new(name.as_bytes()).map_err(|_| about(Refusal::BadName))?;
         let run = Run { namespace, name, done_ms: 0, ran_ms: self.shard.clock.wall_ms() };
+        if self.is_sharded() {
+            let done = Box::pin(self.run_now_across(&definition, &body, run)).await;
+            return done.map_err(|refusal| Refused::about(refusal, &definition.name));
+        }
         let to = self.destination(definition.to());
         let (mut headers, times) = (Vec::new(), (run.ran_ms, self.now_ms()));
         let (properties, payload) = message_of(&body, &definition, times, &mut headers);
@@ -361,7 +392,7 @@ impl Session {
 
     /// Lists up to `count` schedules whose names follow `after`, sorted by name, and returns
     /// whether there are more. Only schedules that the session may inspect in its namespace are
-    /// included.
+    /// included. In a cluster with several shards, this lists only those of the session's shard.
     pub fn schedules(
         &self,
         after: Option<&str>,
@@ -413,59 +444,6 @@ fn template(definition: &Definition, said: &Properties<'_>, payload: &[u8]) -> V
     envelope::put_envelope(&mut body, &envelope, false);
     body.extend_from_slice(payload);
     body
-}
-
-/// Applies a change. Returns the new definition and the time up to which due times are covered.
-fn merge(
-    there: Option<&(NamespaceId, Schedule)>,
-    change: &ScheduleChange<'_>,
-    now_ms: u64,
-) -> Result<(Definition, u64), Refused> {
-    let refused = |text: String| Refused {
-        refusal: Refusal::BadSchedule,
-        sentence: Refusal::BadSchedule.explain(&text),
-    };
-    let old = there.and_then(|(_, schedule)| {
-        Some((Definition::read(&schedule.definition)?, schedule.done_ms))
-    });
-    let mut definition = match (&old, change.cron, change.to) {
-        (Some((old, _)), ..) => old.clone(),
-        (None, Some(cron), Some(_)) => Definition {
-            cron: cron.to_owned(),
-            zone: "UTC".to_owned(),
-            missed: Missed::default(),
-            paused: false,
-            kind: String::new(),
-            name: String::new(),
-            key: String::new(),
-            ttl_ms: None,
-            owner: None,
-        },
-        (None, None, _) => {
-            return Err(refused("a new schedule needs a cron expression".to_owned()));
-        }
-        _ => return Err(refused("a new schedule needs a destination".to_owned())),
-    };
-    if let Some(cron) = change.cron {
-        cron.trim().clone_into(&mut definition.cron);
-    }
-    if let Some(zone) = change.zone {
-        zone.trim().clone_into(&mut definition.zone);
-    }
-    if let Some(to) = change.to {
-        definition.set_to(to);
-    }
-    definition.missed = change.missed.unwrap_or(definition.missed);
-    definition.paused = change.paused.unwrap_or(definition.paused);
-    definition.ttl_ms = change.ttl_ms.or(definition.ttl_ms).filter(|ttl_ms| *ttl_ms > 0);
-    let calendar = Calendar::new(&definition.cron, &definition.zone).map_err(refused)?;
-    calendar.zone().clone_into(&mut definition.zone);
-    // Times that were due under another calendar, or while paused, do not count as missed.
-    let is_as_before = |(old, _): &&(Definition, u64)| {
-        old.cron == definition.cron && old.zone == definition.zone && !old.paused
-    };
-    let done_ms = old.as_ref().filter(is_as_before).map_or(now_ms, |(_, done_ms)| *done_ms);
-    Ok((definition, done_ms))
 }
 
 /// Builds the message of one run from the template. Its timestamp defaults to the due time.

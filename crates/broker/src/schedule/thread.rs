@@ -3,12 +3,14 @@
 //! It keeps the schedules ordered by their next time and receives changes from the shard, so the
 //! cost of a round depends only on the schedules that are due or have changed.
 
+use super::shards::{Finished, Runs};
 use super::{Definition, Missed, message_of, outgoing};
 use crate::clock::Stopwatch;
 use crate::jobs::shutdown::Shutdown;
 use crate::schedule::calendar::Calendar;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
+use crate::session::keyed::Sent;
 use crate::session::transaction::{Run, With};
 use crate::shard::Shard;
 use courant_engine::{Name, NamespaceId, Refusal, Schedule};
@@ -34,6 +36,8 @@ struct Known {
     done_ms: u64,
     /// When it is due next; `None` for never.
     next_ms: Option<u64>,
+    /// A due time whose run has failed, and the other shards that have its message.
+    sent: (u64, Sent),
 }
 
 impl Known {
@@ -42,7 +46,7 @@ impl Known {
         let calendar = Calendar::new(&definition.cron, &definition.zone).ok()?;
         let (template, done_ms) = (schedule.template, schedule.done_ms);
         let next_ms = calendar.next(done_ms);
-        Some(Self { template, definition, calendar, done_ms, next_ms })
+        Some(Self { template, definition, calendar, done_ms, next_ms, sent: (0, Sent::default()) })
     }
 
     /// Returns the due time that the next run covers, if a run is due now.
@@ -92,7 +96,7 @@ impl Known {
 /// `None` once the broker has been dropped.
 type OpenSession = dyn Fn(&str, Option<(&str, &str)>) -> Option<Result<EmbeddedSession, Refusal>>;
 
-type Key = (NamespaceId, Name);
+pub(super) type Key = (NamespaceId, Name);
 
 /// The schedules that are not paused, ordered by their next time.
 #[derive(Default)]
@@ -136,6 +140,27 @@ impl Agenda {
         self.next.extend(next_ms.map(|next_ms| (next_ms, key)));
     }
 
+    /// Records the result of a run, and plans the next attempt.
+    fn finish(&mut self, shard: &Shard, Finished { key, done_ms, sent, result }: Finished) {
+        let Some(one) = self.known.get_mut(&key) else { return };
+        // The schedule was planned again if it changed during a run on other shards.
+        if let Some(next_ms) = one.next_ms {
+            self.next.remove(&(next_ms, key.clone()));
+        }
+        match result {
+            Ok(()) => {
+                shard.lock().late_schedules.remove(&key);
+                one.note_done(done_ms);
+                self.plan(key);
+            }
+            Err(refusal) => {
+                note_rejection(shard, &key, one, refusal);
+                one.sent = (done_ms, sent);
+                self.rejected.push(key);
+            }
+        }
+    }
+
     /// Removes and returns the schedules that have to run, each with the due time that it covers.
     fn take_due(&mut self, now_ms: u64) -> Vec<(u64, Key)> {
         let mut due = Vec::new();
@@ -159,7 +184,11 @@ pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession
         shard.lock().engine.schedules().map(|(space, name, _)| (space, name.clone())).collect();
     agenda.update(shard, all);
     let (mut pause, mut since_retry) = (Duration::ZERO, Stopwatch::start());
+    let mut runs = shard.partition.get().cloned().map(Runs::new);
     while !shutdown.park(pause) {
+        while let Some(finished) = runs.as_mut().and_then(Runs::next_finished) {
+            agenda.finish(shard, finished);
+        }
         let changed = std::mem::take(&mut shard.lock().changed_schedules);
         agenda.update(shard, changed);
         if since_retry.passed_ms() >= AGAIN_MS {
@@ -173,26 +202,29 @@ pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession
             continue;
         };
         for (done_ms, key) in agenda.take_due(now_ms) {
-            let Some(one) = agenda.known.get_mut(&key) else { continue };
+            // A schedule that is still running is planned again when that run ends.
+            let is_running = runs.as_ref().is_some_and(|runs| runs.has(&key));
+            let Some(one) = agenda.known.get(&key).filter(|_| !is_running) else { continue };
             let Some(namespace) = shard.lock().engine.namespace_name(key.0) else { continue };
             let owner = one.definition.owner.as_ref().map(|it| (&*it.user, &*it.client_id));
             let Some(session) = open_session(namespace.as_str(), owner) else { return };
             let run = Run { namespace: key.0, name: key.1.clone(), done_ms, ran_ms: now_ms };
-            let result = session.and_then(|mut it| publish(shard, it.session(), one, run));
+            let sent = if one.sent.0 == done_ms { one.sent.1 } else { Sent::default() };
+            let result = match session {
+                Ok(mut session) => {
+                    let remote = session.session().remote_shard_for(&one.definition);
+                    if let Some((runs, remote)) = runs.as_mut().zip(remote) {
+                        runs.start((session, remote), (&one.definition, one.template), run, sent);
+                        continue;
+                    }
+                    publish(shard, session.session(), one, run)
+                }
+                Err(refusal) => Err(refusal),
+            };
             if shutdown.is_requested() {
                 return;
             }
-            match result {
-                Ok(()) => {
-                    shard.lock().late_schedules.remove(&key);
-                    one.note_done(done_ms);
-                    agenda.plan(key);
-                }
-                Err(refusal) => {
-                    note_rejection(shard, &key, one, refusal);
-                    agenda.rejected.push(key);
-                }
-            }
+            agenda.finish(shard, Finished { key, done_ms, sent, result });
         }
         let next_ms = agenda.next.first().map_or(u64::MAX, |(next_ms, _)| *next_ms);
         pause = Duration::from_millis(next_ms.saturating_sub(now_ms)).clamp(SHORT_PAUSE, PAUSE);
@@ -218,6 +250,7 @@ fn note_rejection(shard: &Shard, key: &Key, one: &Known, refusal: Refusal) {
 /// Publishes the message of a schedule, together with the record of its run.
 fn publish(shard: &Shard, session: &mut Session, one: &Known, run: Run) -> Result<(), Refusal> {
     let body = shard.body_of(one.template, true)?;
+    session.publish_locally(true);
     let to = session.destination(one.definition.to());
     let (mut headers, times) = (Vec::new(), (run.done_ms, shard.clock.now_ms()));
     let (properties, payload) = message_of(&body, &one.definition, times, &mut headers);

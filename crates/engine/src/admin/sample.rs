@@ -71,29 +71,23 @@ impl Engine {
         next.is_some()
     }
 
-    /// The queues that hold the dead letters of another one. A queue that only lets messages expire
-    /// is a way to delay them, and what comes from it is not dead.
+    /// Returns the queues that hold the dead letters of another one.
     fn dead_letters_of(&self, queue: &Queue) -> Vec<QueueId> {
-        let policies = &queue.policies;
-        let is_delay = policies.message_ttl_ms.is_some() && policies.max_attempts.is_none();
-        let to = match policies.dead_letters() {
-            DeadLetters::Own => {
-                let own = dead_letter_queue(queue.name.as_str());
-                return self.find_queue(queue.namespace, &own).into_iter().collect();
-            }
-            DeadLetters::To(to) if !is_delay => to,
-            _ => return Vec::new(),
-        };
-        let key = policies.dead_letter_key.as_deref().unwrap_or(queue.name.as_str());
-        let to = match to.split_once(':') {
-            Some(("topic", name)) => Publish::Topic(name),
-            Some(("exchange", "")) => Publish::Queue(key),
-            Some(("exchange", name)) => Publish::Exchange(name, key.as_bytes()),
-            Some((_, name)) => Publish::Queue(name),
-            None => Publish::Queue(to),
-        };
-        let route = self.resolve_in(queue.namespace, to, &[], true);
+        if queue.policies.dead_letters() == DeadLetters::Own {
+            let own = dead_letter_queue(queue.name.as_str());
+            return self.find_queue(queue.namespace, &own).into_iter().collect();
+        }
+        let route = |to| self.resolve_in(queue.namespace, to, &[], true).ok();
+        let route = queue.dead_letter_destination().and_then(route);
         route.map(|route| route.queues().collect()).unwrap_or_default()
+    }
+
+    /// Returns the destinations that the `dead_letter` settings in a session's namespace name. This
+    /// checks no permission.
+    pub fn dead_letter_destinations(&self, session: SessionId) -> Vec<Publish<'_>> {
+        let namespace = self.volatile.sessions.get(session.0).map(|who| who.namespace);
+        let queues = self.queues.all.values().filter(|queue| Some(queue.namespace) == namespace);
+        queues.filter_map(Queue::dead_letter_destination).collect()
     }
 
     /// Returns true if a consumer has polled the queue within the last minute.
@@ -125,6 +119,25 @@ impl Engine {
 }
 
 impl Queue {
+    /// Returns the destination in the `dead_letter` setting. A queue that only lets messages expire
+    /// is a way to delay them, so it has none.
+    fn dead_letter_destination(&self) -> Option<Publish<'_>> {
+        let policies = &self.policies;
+        let is_delay = policies.message_ttl_ms.is_some() && policies.max_attempts.is_none();
+        let to = match policies.dead_letters() {
+            DeadLetters::To(to) if !is_delay => to,
+            _ => return None,
+        };
+        let key = policies.dead_letter_key.as_deref().unwrap_or(self.name.as_str());
+        Some(match to.split_once(':') {
+            Some(("topic", name)) => Publish::Topic(name),
+            Some(("exchange", "")) => Publish::Queue(key),
+            Some(("exchange", name)) => Publish::Exchange(name, key.as_bytes()),
+            Some((_, name)) => Publish::Queue(name),
+            None => Publish::Queue(to),
+        })
+    }
+
     fn sampled(&self, now_ms: u64) -> SampledQueue {
         let counts = self.counts();
         let oldest = if counts.ready == 0 { None } else { self.longest_waiting(now_ms) };

@@ -15,7 +15,7 @@ use crate::internal;
 use crate::limits::{NAME_BYTES_MAX, STEP_MESSAGES_MAX};
 use crate::setting::rule::DEAD_SUFFIX;
 
-use crate::name::{Name, QueueId};
+use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::chunks::{Entry, Next};
 use crate::queue::ready::Rank;
 use crate::queue::{Leaving, Need, Overflow, Queue, QueueOptions, QueuePolicies};
@@ -68,15 +68,25 @@ impl Engine {
 
     /// Gives dead letters to be moved, a step's worth at most.
     pub fn take_dead(&mut self) -> Vec<Leaving> {
-        let (mut left, mut found) = (STEP_MESSAGES_MAX, Vec::new());
+        self.take_dead_except(&|_| false)
+    }
+
+    /// Like [`Self::take_dead`], but the queues that `waits` selects keep their dead letters.
+    pub fn take_dead_except(&mut self, waits: &dyn Fn(QueueId) -> bool) -> Vec<Leaving> {
+        let (mut left, mut found, mut waiting) = (STEP_MESSAGES_MAX, Vec::new(), Vec::new());
         while left > 0
             && let Some(id) = self.queues.lists.dead.pop_front()
         {
+            if waits(id) {
+                waiting.push(id);
+                continue;
+            }
             self.queues.edit(id, |queue| {
                 queue.filed &= !(Need::Mover as u8);
                 queue.take_dead(&mut left, &mut |leaving| found.push(leaving));
             });
         }
+        self.queues.lists.dead.extend(waiting);
         found
     }
 
@@ -128,10 +138,33 @@ impl Engine {
         barred: &[&str],
     ) -> Result<Route, Refusal> {
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
+        self.route_moved(there.namespace, to, by, barred)
+    }
+
+    /// Like [`Self::route_from`], for a message from a queue of another shard. The session
+    /// determines only the namespace.
+    pub fn route_from_shard(
+        &self,
+        session: SessionId,
+        to: Publish<'_>,
+        by: RouteBy<'_>,
+        barred: &[&str],
+    ) -> Result<Route, Refusal> {
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        self.route_moved(who.namespace, to, by, barred)
+    }
+
+    fn route_moved(
+        &self,
+        namespace: NamespaceId,
+        to: Publish<'_>,
+        by: RouteBy<'_>,
+        barred: &[&str],
+    ) -> Result<Route, Refusal> {
         if matches!(to, Publish::Queue(name) if internal::is_internal(name)) {
             return Err(Refusal::NoSuchQueue);
         }
-        let mut route = self.route(there.namespace, to, RouteBy { is_forwarded: true, ..by })?;
+        let mut route = self.route(namespace, to, RouteBy { is_forwarded: true, ..by })?;
         if !barred.is_empty() {
             route.retain(|id| {
                 self.queues.get(id).is_some_and(|queue| !barred.contains(&queue.name.as_str()))
@@ -143,6 +176,13 @@ impl Engine {
     /// Returns true if a queue's namespace has a delayed exchange with this name.
     pub fn is_delayed_exchange(&self, queue: QueueId, name: &str) -> bool {
         let exchange = self.queues.get(queue).and_then(|it| self.find_exchange(it.namespace, name));
+        exchange.and_then(|id| self.holding_queue(id)).is_some()
+    }
+
+    /// Returns true if a session's namespace has a delayed exchange with this name.
+    pub fn has_delayed_exchange(&self, session: SessionId, name: &str) -> bool {
+        let who = self.volatile.sessions.get(session.0);
+        let exchange = who.and_then(|it| self.find_exchange(it.namespace, name));
         exchange.and_then(|id| self.holding_queue(id)).is_some()
     }
 

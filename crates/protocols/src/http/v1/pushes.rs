@@ -146,7 +146,7 @@ pub(crate) async fn list_pushes(
     let AdminAnswer::Pushes(reports, next) = ask(&caller, request).await? else {
         return Err(Refusal::Closing.into());
     };
-    Ok(Answer(Page { items: reports.into_iter().map(object).collect(), next, total: None }))
+    Ok(Answer(Page::new(reports.into_iter().map(object).collect(), next)))
 }
 
 /// Get a push subscription

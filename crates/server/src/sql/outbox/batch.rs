@@ -1,6 +1,8 @@
-//! Publishes the rows of a page and their receipt in one transaction.
+//! Publishes the rows of a page and their receipt in one transaction, or in one per shard.
 
-use courant::persistent::Receipts;
+use std::collections::HashSet;
+
+use courant::persistent::{Receipts, ShardReceipts};
 use courant::{ConfirmLevel, Outgoing, Properties, Refusal, Session, TransactionError};
 
 use super::blocked::Full;
@@ -20,6 +22,22 @@ pub(super) struct Outcome {
     /// The IDs of the rows that can never be published as they are, with the reasons.
     pub(super) rejected: Vec<(i64, String)>,
     pub(super) full: Vec<Full>,
+    /// With several shards, the indexes of the published and the rejected rows in the batch.
+    pub(super) published_at: Vec<usize>,
+    pub(super) rejected_at: Vec<usize>,
+}
+
+/// The receipts of a relay.
+pub(super) enum AnyReceipts {
+    Local(Box<Receipts>),
+    Sharded(ShardReceipts),
+}
+
+impl AnyReceipts {
+    /// Returns true if a row that has been published may remain in the table between two pages.
+    pub(super) fn has_rows(&self) -> bool {
+        matches!(self, Self::Sharded(receipts) if !receipts.is_empty())
+    }
 }
 
 impl Outcome {
@@ -65,11 +83,12 @@ fn scope(refusal: Refusal) -> Scope {
     }
 }
 
-/// Publishes as many of the rows as possible. After an error, nothing has been published.
+/// Publishes as many of the rows as possible. After an error, nothing has been published, unless
+/// there are several shards. Their receipts must then be opened again.
 pub(super) async fn publish(
     session: &mut Session,
     namespace: &str,
-    receipts: &mut Receipts,
+    receipts: &mut AnyReceipts,
     rows: &[Row],
 ) -> Result<Outcome, Refusal> {
     let (mut outcome, now_ms) = (Outcome::default(), session.now_ms());
@@ -91,6 +110,13 @@ pub(super) async fn publish(
         let level = ConfirmLevel::Committed;
         pending.push((message, Outgoing { to, properties, payload, level, is_durable: true }));
     }
+    let receipts = match receipts {
+        AnyReceipts::Local(receipts) => receipts,
+        AnyReceipts::Sharded(receipts) => {
+            publish_across(session, namespace, receipts, &pending, &mut outcome).await?;
+            return Ok(outcome);
+        }
+    };
     // Each attempt that fails removes at least one row.
     while !pending.is_empty() {
         let keys: Vec<&Key> = pending.iter().map(|(message, _)| message.key).collect();
@@ -103,6 +129,45 @@ pub(super) async fn publish(
         set_aside(&mut pending, error, session, namespace, &mut outcome)?;
     }
     Ok(outcome)
+}
+
+/// Publishes the rows on their shards, and sorts them by their results.
+async fn publish_across(
+    session: &mut Session,
+    namespace: &str,
+    receipts: &mut ShardReceipts,
+    pending: &[(&Message<'_>, Outgoing<'_>)],
+    outcome: &mut Outcome,
+) -> Result<(), Refusal> {
+    let keys: Vec<_> = pending.iter().map(|(it, _)| format!("{} {}", it.key.0, it.key.1)).collect();
+    let batch: Vec<_> = keys.iter().zip(pending).map(|(key, it)| (key.as_bytes(), it.1)).collect();
+    let results = receipts.publish(session, &batch).await?;
+    let mut moved = HashSet::new();
+    for (at, ((message, outgoing), result)) in pending.iter().zip(results).enumerate() {
+        let Err(refusal) = result else {
+            moved.insert(message.destination);
+            outcome.published.push(message.key.clone());
+            outcome.published_at.push(at);
+            continue;
+        };
+        let reason =
+            || reason::describe(session.rejection(outgoing.to, refusal), message, namespace);
+        match scope(refusal) {
+            Scope::Row | Scope::Route | Scope::RouteAndHeaders => {
+                outcome.reject(message.key, &reason());
+                outcome.rejected_at.push(at);
+            }
+            Scope::Destination | Scope::Broker => {
+                let destination = message.destination;
+                if outcome.full.iter().all(|full| full.destination != destination) {
+                    let (reason, has_moved) = (reason(), moved.contains(destination));
+                    let destination = destination.to_owned();
+                    outcome.full.push(Full { destination, reason, has_moved });
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Removes the rows that an error applies to from a batch.

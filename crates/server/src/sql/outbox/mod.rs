@@ -4,6 +4,9 @@
 //! them, and delete those rows before it clears the receipt. After any error it starts over with a
 //! new connection, and deletes the rows of all remaining receipts before it reads again.
 //!
+//! With several shards, each shard has its own receipts (`ShardReceipts`). A row is then deleted
+//! only after it has been read again and found to be complete.
+//!
 //! It keeps no cursor, because transactions commit their IDs out of order.
 //! `docs/decisions/outbox.md` explains the design.
 
@@ -20,11 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use courant::persistent::Receipts;
 use courant::{Broker, Client, EmbeddedSession, Principal, Refusal, Refused};
 use tokio::time::{Instant, sleep};
 
 use super::Stop;
+use batch::AnyReceipts;
 use blocked::Blocked;
 pub(super) use fence::Claims;
 use fence::Fence;
@@ -35,7 +38,7 @@ use table::{Key, Table};
 /// The first and the longest pause after an error.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// The pause after a page that was not full, in which further rows accumulate.
+/// The shortest interval between two pages that are not full, in which rows accumulate.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 /// The pause while the broker accepts no messages from the relay.
 const STALLED_PAUSE: Duration = Duration::from_millis(500);
@@ -94,8 +97,10 @@ impl Relay {
             let pause = self.round(&mut table, &mut receipts).await?;
             self.backoff = BACKOFF_MIN;
             if stop.unless_requested(table.wait(pause)).await.is_none() {
-                // Every published row has been deleted, so any broker can continue.
-                self.fence.release(&mut table.db).await?;
+                // If every published row has been deleted, any broker can continue.
+                if !receipts.has_rows() {
+                    self.fence.release(&mut table.db).await?;
+                }
                 table.db.close().await;
                 return Ok(());
             }
@@ -103,10 +108,16 @@ impl Relay {
     }
 
     /// Connects, takes the table, and completes the work that an error or a crash interrupted.
-    async fn open(&mut self) -> Result<(Table, Receipts)> {
+    async fn open(&mut self) -> Result<(Table, AnyReceipts)> {
         let mut table = Table::open(&self.settings).await?;
         self.status.set_sync_problem(table.sync_problem().await?);
         let mut receipts = self.fence.take(&mut table.db, &self.broker).await?;
+        table.fence = self.fence.condition();
+        let sharded = receipts.on_all_shards().await;
+        self.count_at = Instant::now();
+        if let Some(sharded) = sharded.context("cannot read the receipts of all shards")? {
+            return Ok((table, AnyReceipts::Sharded(sharded)));
+        }
         for receipt in receipts.read().await.context("cannot read the relay's receipts")? {
             let keys: Vec<Key> = serde_json::from_slice(&receipt)
                 .context("a receipt has an unknown format. Use the release that wrote it")?;
@@ -117,12 +128,11 @@ impl Relay {
             }
         }
         receipts.clear().await?;
-        self.count_at = Instant::now();
-        Ok((table, receipts))
+        Ok((table, AnyReceipts::Local(Box::new(receipts))))
     }
 
     /// Relays one page, and returns the pause before the next one.
-    async fn round(&mut self, table: &mut Table, receipts: &mut Receipts) -> Result<Duration> {
+    async fn round(&mut self, table: &mut Table, receipts: &mut AnyReceipts) -> Result<Duration> {
         if Instant::now() >= self.count_at {
             let started = Instant::now();
             self.fence.verify(&mut table.db).await?;
@@ -135,29 +145,42 @@ impl Relay {
         };
         self.blocked.retry_if_due();
         let started = Instant::now();
-        let page = table.read(&self.blocked.destinations()).await?;
+        let skipped = self.blocked.destinations();
+        let page = table.read(&skipped).await?;
+        let has_all_rows = skipped.is_empty() && !page.is_full;
         let slow_poll_pause = SLOW_POLL_PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
-        if !page.rows.is_empty() {
+        // The page is also empty if another relay has the table. Its receipts must then stay.
+        if page.rows.is_empty() && receipts.has_rows() {
             self.fence.verify(&mut table.db).await?;
         }
         let namespace = &self.settings.namespace;
         let published = batch::publish(session.session(), namespace, receipts, &page.rows).await;
         let mut outcome = match published {
             Ok(outcome) => outcome,
+            Err(refusal) if matches!(receipts, AnyReceipts::Sharded(_)) => {
+                return Err(refusal).context("cannot publish to all shards");
+            }
             Err(refusal) => return Ok(self.stall(refusal.explain(""))),
         };
         if !outcome.published.is_empty() {
             session.session().published().await.context("cannot commit the messages")?;
             self.status.add_published(outcome.published.len());
             table.delete(&outcome.published).await?;
-            receipts.clear().await?;
+            if let AnyReceipts::Local(receipts) = receipts {
+                receipts.clear().await?;
+            }
         }
         // A session whose credential is being replaced is denied everything. That is not the fault
         // of the rows, so they are tried again.
         if self.principal().is_none_or(|current| current != principal) {
             outcome.rejected.clear();
+            outcome.rejected_at.clear();
         }
         table.mark(&outcome.rejected).await?;
+        if let AnyReceipts::Sharded(receipts) = receipts {
+            let gone = [&outcome.published_at[..], &outcome.rejected_at].concat();
+            receipts.clear(&gone, has_all_rows).await.context("cannot clear the receipts")?;
+        }
         self.status.add_rejected(&outcome.rejected);
         let has_worked = !outcome.published.is_empty() || !outcome.rejected.is_empty();
         let has_blocked = self.blocked.add(outcome.full);
@@ -166,7 +189,7 @@ impl Relay {
         Ok(if has_blocked || has_worked && page.is_full {
             Duration::ZERO
         } else if has_worked {
-            poll.min(BUSY_PAUSE)
+            poll.min(BUSY_PAUSE).saturating_sub(started.elapsed())
         } else {
             poll.min(self.blocked.until_retry()).max(slow_poll_pause)
         })

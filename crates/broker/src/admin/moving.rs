@@ -1,0 +1,282 @@
+//! Moves individual messages to other queues.
+//!
+//! A message for other shards stays in its queue until they have all committed it. If one of them
+//! fails, the message remains there. The shards that have it recognize it if it is moved again.
+
+use crate::jobs::forward::{Forwarding, Moved};
+use crate::jobs::parcel::{
+    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, is_unroutable,
+};
+use crate::message::dead_letter::Letter;
+use crate::message::destination::{Destination, Target, name_of};
+use crate::message::envelope::Envelope;
+use crate::options::partition::Partition;
+use crate::session::Session;
+use crate::shard::Shard;
+use crate::stats::Stats;
+use crate::threads;
+use courant_engine::partition::ShardSet;
+use courant_engine::{Header, Leaving, MessageId, Properties, Publish, Refusal, SessionId};
+use futures_util::future::join_all;
+use std::sync::Arc;
+
+/// The messages of one batch that have been taken from their queue, and the errors of the others.
+/// Dropping this value returns the remaining ones to the queue.
+struct Taken {
+    shard: Arc<Shard>,
+    messages: Vec<Result<Leaving, Refusal>>,
+}
+
+impl Drop for Taken {
+    fn drop(&mut self) {
+        for leaving in self.messages.iter().flatten() {
+            self.shard.keep(leaving);
+        }
+    }
+}
+
+/// A message that is ready to be sent to other shards, or the reason why it is not moved.
+type Plan = Result<(Forwarded, Progress), Refusal>;
+
+crate::delivery::link::calls! {
+    /// Moves messages out of a queue of one shard, and waits until that is on disk.
+    async fn move_messages_at(
+        session,
+        queue: &str,
+        messages: Vec<MessageId>,
+        to: Option<Destination<'_>>,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        let results = session.move_local(queue, &messages, to).await?;
+        session.sync_settles().await.map(|()| results)
+    }
+}
+
+impl Session {
+    /// Moves messages that no consumer holds to `to`. Without a destination, it redrives dead
+    /// letters to the queues that dead-lettered them.
+    ///
+    /// Requires the consume and publish permissions. Returns one result per message, in order. The
+    /// moves are on disk when the next [`Session::sync_settles`] returns.
+    pub async fn move_messages(
+        &mut self,
+        queue: &str,
+        messages: &[MessageId],
+        to: Option<Destination<'_>>,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        match self.other_shard(queue) {
+            Some(shard) => self.move_messages_at(shard, queue, messages.to_vec(), to).await?,
+            None => self.move_local(queue, messages, to).await,
+        }
+    }
+
+    async fn move_local(
+        &mut self,
+        queue: &str,
+        messages: &[MessageId],
+        to: Option<Destination<'_>>,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        let to = Arc::new(to.map(Target::from));
+        if let Some(partition) = self.shard.partition.get().cloned() {
+            return Box::pin(self.move_across(&partition, queue, messages, &to)).await;
+        }
+        let mut results = Vec::with_capacity(messages.len());
+        for id in messages {
+            results.push(match self.take_to_move(queue, *id).await {
+                Ok(leaving) => {
+                    let (shard, to, session) = (Arc::clone(&self.shard), Arc::clone(&to), self.id);
+                    threads::blocking(move || {
+                        shard.send_on(session, &leaving, to.as_ref().as_ref())
+                    })
+                    .await
+                }
+                Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
+                Err(refusal) => return Err(refusal),
+            });
+        }
+        Ok(results)
+    }
+
+    /// Moves messages in batches, each of which takes one commit on each of the other shards.
+    async fn move_across(
+        &mut self,
+        partition: &Partition,
+        queue: &str,
+        messages: &[MessageId],
+        to: &Arc<Option<Target>>,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        let mut results = Vec::with_capacity(messages.len());
+        while results.len() < messages.len() {
+            let taken = self.take_batch(queue, &messages[results.len()..]).await?;
+            let (to, session, place) = (Arc::clone(to), self.id, partition.clone());
+            let (mut taken, mut plans) = threads::blocking(move || {
+                let plan = |leaving: &Result<Leaving, Refusal>| {
+                    let leaving = leaving.as_ref().map_err(|refusal| *refusal)?;
+                    taken.shard.plan_move((&place, session), leaving, to.as_ref().as_ref())
+                };
+                let plans: Vec<Plan> = taken.messages.iter().map(plan).collect();
+                (taken, plans)
+            })
+            .await;
+            send_plans(partition, &self.reporter.party.namespace, &mut plans).await;
+            for (leaving, plan) in std::mem::take(&mut taken.messages).into_iter().zip(plans) {
+                results.push(leaving.and_then(|leaving| self.shard.finish_move(&leaving, plan)));
+            }
+        }
+        Ok(results)
+    }
+
+    /// Takes the first of these messages, up to the limits of a batch.
+    async fn take_batch(&mut self, queue: &str, messages: &[MessageId]) -> Result<Taken, Refusal> {
+        let mut taken = Taken { shard: Arc::clone(&self.shard), messages: Vec::new() };
+        let mut bytes = 0;
+        for id in messages.iter().take(BATCH_MESSAGES_MAX) {
+            match self.take_to_move(queue, *id).await {
+                Ok(leaving) => {
+                    bytes += leaving.size as usize;
+                    taken.messages.push(Ok(leaving));
+                }
+                Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => {
+                    taken.messages.push(Err(refusal));
+                }
+                Err(refusal) => return Err(refusal),
+            }
+            if bytes >= BATCH_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(taken)
+    }
+}
+
+/// Sends messages to their owners and then to the listeners that those name. A message that one
+/// shard rejects is not sent to further ones.
+async fn send_plans(partition: &Partition, namespace: &str, plans: &mut [Plan]) {
+    loop {
+        let mut calls = Vec::new();
+        for shard in partition.others().iter() {
+            let (mut places, mut batch) = (Vec::new(), Vec::new());
+            for (place, plan) in plans.iter().enumerate() {
+                if let Ok((forwarded, progress)) = plan
+                    && progress.left.has(shard)
+                    && progress.rejection().is_none()
+                {
+                    places.push(place);
+                    batch.push(forwarded);
+                }
+            }
+            if !batch.is_empty() {
+                let call = partition.call(shard, namespace, Forwarded::request(&batch));
+                let reply = tokio::time::timeout(CALL_TIME_MAX, call);
+                calls.push(async move { (shard, places, reply.await) });
+            }
+        }
+        if calls.is_empty() {
+            return;
+        }
+        for (shard, places, reply) in join_all(calls).await {
+            let reply = reply.unwrap_or(Err(Refusal::LeaderChanged)).flatten();
+            for (nth, place) in places.into_iter().enumerate() {
+                let (result, listeners) = match &reply {
+                    Ok(arrivals) => arrivals.get(nth).copied(),
+                    Err(refusal) => Some((Err(*refusal), ShardSet::NONE)),
+                }
+                .unwrap_or((Err(Refusal::NotSupported), ShardSet::NONE));
+                if let Some(Ok((_, progress))) = plans.get_mut(place) {
+                    progress.add(listeners);
+                    progress.finish(shard, result);
+                }
+            }
+        }
+    }
+}
+
+impl Shard {
+    /// Forwards a manually moved message. If that fails, the message stays in its queue.
+    fn send_on(
+        &self,
+        session: SessionId,
+        leaving: &Leaving,
+        to: Option<&Target>,
+    ) -> Result<(), Refusal> {
+        let sent = self.with_moved(leaving, to, |moved| {
+            self.lock().engine.resolve_with(session, moved.to, Some(moved.properties.headers))?;
+            self.forward(leaving, moved, Forwarding::default())
+        });
+        match sent {
+            Ok(()) => Stats::add(&self.stats.moved, 1),
+            Err(_) => self.lock().engine.keep(leaving),
+        }
+        sent
+    }
+
+    /// Checks the permission for a move, and encodes the message.
+    fn plan_move(
+        &self,
+        (partition, session): (&Partition, SessionId),
+        leaving: &Leaving,
+        to: Option<&Target>,
+    ) -> Plan {
+        self.with_moved(leaving, to, |moved| {
+            let progress = {
+                let state = self.lock();
+                match state.engine.resolve_with(session, moved.to, Some(moved.properties.headers)) {
+                    Err(refusal) if !is_unroutable(refusal) => return Err(refusal),
+                    _ => Progress::new((partition, &state.engine), leaving, moved.to, &[]),
+                }
+            };
+            // Each message has its own group, because each has its own result.
+            Ok((Forwarded::new(leaving, moved, Forwarding::default(), leaving.seq), progress))
+        })
+    }
+
+    /// Completes a move on this shard after the others. If it has failed, the message stays.
+    fn finish_move(&self, leaving: &Leaving, plan: Plan) -> Result<(), Refusal> {
+        let moved = plan.and_then(|(forwarded, mut progress)| {
+            progress.rejection().map_or(Ok(()), Err)?;
+            match forwarded.open(|moved, how| self.forward(leaving, moved, how)) {
+                Err(refusal) if is_unroutable(refusal) && progress.is_routed => {
+                    self.update(|state| state.engine.end_leaving(leaving, &mut state.effects))
+                }
+                Err(refusal) => {
+                    progress.note(Err(refusal));
+                    Err(progress.error.unwrap_or(refusal))
+                }
+                Ok(()) => Ok(()),
+            }
+        });
+        match moved {
+            Ok(()) => Stats::add(&self.stats.moved, 1),
+            Err(_) => self.keep(leaving),
+        }
+        moved
+    }
+
+    /// Returns a message that was to be moved to its queue.
+    fn keep(&self, leaving: &Leaving) {
+        let _ = self.update(|state| state.engine.keep(leaving));
+    }
+
+    /// Reads a message, and passes its new form to `send`.
+    fn with_moved<T>(
+        &self,
+        leaving: &Leaving,
+        to: Option<&Target>,
+        send: impl FnOnce(&Moved<'_>) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let body = self.body_of(leaving.seq, leaving.queue.is_durable())?;
+        let mut buffer = Vec::new();
+        let letter = Letter::read(&body, &mut buffer).ok_or(Refusal::BodyUnreadable)?;
+        let own: Vec<Header<'_>> = letter.own_headers().collect();
+        let (to, name, headers) = if let Some(to) = to {
+            let to = to.publish(letter.envelope.key);
+            (to, name_of(to), letter.properties.headers)
+        } else {
+            let (queue, exchange, key) = letter.past().ok_or(Refusal::NotDeadLetter)?;
+            (Publish::Queue(queue), (exchange.as_bytes(), key.as_bytes()), &own[..])
+        };
+        let properties = Properties { headers, ..letter.properties };
+        let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
+        let properties = &properties;
+        send(&Moved { to, name, publisher, is_transient, properties, payload })
+    }
+}

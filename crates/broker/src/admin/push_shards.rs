@@ -1,0 +1,214 @@
+//! Push subscriptions in a cluster with several shards.
+//!
+//! A subscription is stored and runs on the shard that owns its name. It consumes a queue of
+//! another shard over a link, like any other client.
+
+use super::merged::{merge_by_name, unavailable};
+use super::push::{PAGE_MAX, failed, note_missing_queue};
+use crate::admin::{AdminAnswer, AdminRequest};
+use crate::error::Refused;
+use crate::push::{PushChange, PushReport, PushResponse, Secret};
+use crate::session::Session;
+use courant_engine::Refusal;
+use courant_engine::partition::ShardSet;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::time::Duration;
+
+/// The longest wait for the shard of a subscription's queue.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// A request for the subscriptions of one shard.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum PushRequest<'a> {
+    Set(&'a str, #[serde(borrow)] PushChange<'a>),
+    Show(&'a str),
+    List(Option<String>, usize),
+    Test(&'a str),
+    Rotate(&'a str),
+    Delete(&'a str),
+}
+
+/// The response to a [`PushRequest`]. It can contain a secret, so it does not implement `Debug`.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum PushReply {
+    Done,
+    Push { report: Box<PushReport>, secret: Option<String>, is_new: bool },
+    Pushes(Vec<PushReport>, Option<String>),
+    Response(PushResponse),
+}
+
+crate::delivery::link::calls! {
+    async fn push_at(session, wanted: PushRequest<'_>) -> Result<PushReply, Refused> {
+        session.serve_push(wanted).await
+    }
+
+    /// Returns one shard's subscriptions of a queue.
+    async fn pushes_of_at(session, queue: &str) -> Vec<PushReport> {
+        session.pushes_of(queue)
+    }
+
+    /// Checks that a subscription of another shard can consume a queue.
+    async fn check_push_queue_at(session, queue: &str) -> Result<(), Refusal> {
+        {
+            let state = session.shard.lock();
+            let (_, namespace, _) = state.engine.principal_of(session.id).ok_or(Refusal::Closing)?;
+            state.engine.check_push_queue(namespace, queue)?;
+        }
+        // The queue's shard does not know about a paused subscription, and would let it expire.
+        let expires = session.effective_queue(queue)?.policies.expires_ms.is_some();
+        if expires { Err(Refusal::CrossShard) } else { Ok(()) }
+    }
+}
+
+impl Session {
+    /// Sends a request to the shard that owns its subscription, or to all shards for a list.
+    pub(super) async fn route_push(
+        &mut self,
+        wanted: AdminRequest<'_>,
+    ) -> Result<AdminAnswer, Refused> {
+        let (name, wanted) = match wanted {
+            AdminRequest::SetPush(name, change) => (name, PushRequest::Set(name, change)),
+            AdminRequest::ShowPush(name) => (name, PushRequest::Show(name)),
+            AdminRequest::TestPush(name) => (name, PushRequest::Test(name)),
+            AdminRequest::RotatePush(name) => (name, PushRequest::Rotate(name)),
+            AdminRequest::DeletePush(name) => (name, PushRequest::Delete(name)),
+            AdminRequest::ListPushes(after, count) => return self.merge_pushes(after, count).await,
+            _ => return Ok(AdminAnswer::Done),
+        };
+        let reply = self.push_at(self.owner(name), wanted).await;
+        Ok(match reply.map_err(|refusal| Refused::about(refusal, name))?? {
+            PushReply::Push { mut report, secret, is_new } => {
+                report.secret = secret.as_deref().and_then(Secret::parse);
+                self.note_missing_queues(std::slice::from_mut(&mut *report)).await;
+                AdminAnswer::Push(report, is_new)
+            }
+            PushReply::Response(response) => AdminAnswer::PushResponse(response),
+            PushReply::Done | PushReply::Pushes(..) => AdminAnswer::Done,
+        })
+    }
+
+    async fn serve_push(&mut self, wanted: PushRequest<'_>) -> Result<PushReply, Refused> {
+        let after;
+        let wanted = match wanted {
+            PushRequest::Set(name, change) => AdminRequest::SetPush(name, change),
+            PushRequest::Show(name) => AdminRequest::ShowPush(name),
+            PushRequest::List(name, count) => {
+                after = name;
+                AdminRequest::ListPushes(after.as_deref(), count)
+            }
+            PushRequest::Test(name) => AdminRequest::TestPush(name),
+            PushRequest::Rotate(name) => AdminRequest::RotatePush(name),
+            PushRequest::Delete(name) => AdminRequest::DeletePush(name),
+        };
+        Ok(match self.carry_out_push_here(wanted).await? {
+            AdminAnswer::Push(report, is_new) => {
+                let secret = report.secret.as_ref().map(Secret::reveal);
+                PushReply::Push { report, secret, is_new }
+            }
+            AdminAnswer::Pushes(reports, next) => PushReply::Pushes(reports, next),
+            AdminAnswer::PushResponse(response) => PushReply::Response(response),
+            _ => PushReply::Done,
+        })
+    }
+
+    async fn merge_pushes(
+        &mut self,
+        after: Option<&str>,
+        count: usize,
+    ) -> Result<AdminAnswer, Refused> {
+        let count = count.clamp(1, PAGE_MAX);
+        let wanted = || PushRequest::List(after.map(str::to_owned), count);
+        let mut replies = self.gather(request::push_at(wanted())).await;
+        replies.push((self.here(), Ok(self.serve_push(wanted()).await)));
+        let (mut parts, mut missing) = (Vec::new(), ShardSet::NONE);
+        for (shard, reply) in replies {
+            match reply {
+                Ok(Ok(PushReply::Pushes(reports, next))) => {
+                    let named = reports.into_iter().map(|report| (report.name.clone(), report));
+                    parts.push((named.collect::<Vec<_>>(), next));
+                }
+                Ok(Err(refused)) => return Err(refused),
+                _ => missing = missing.with(shard),
+            }
+        }
+        if !missing.is_empty() {
+            return Err(unavailable(missing));
+        }
+        let (merged, next) = merge_by_name(parts, count);
+        let mut reports: Vec<_> = merged.into_iter().map(|(_, report)| report).collect();
+        self.note_missing_queues(&mut reports).await;
+        Ok(AdminAnswer::Pushes(reports, next))
+    }
+
+    /// Adds the subscriptions of a queue that other shards store. Returns the shards that have not
+    /// responded. The session of a link does not reach other shards by itself.
+    pub(super) async fn add_remote_pushes_of(
+        &self,
+        queue: &str,
+        pushes: &mut Vec<PushReport>,
+    ) -> ShardSet {
+        let Ok(asking) = self.detached() else { return self.shards().without(self.here()) };
+        let mut missing = ShardSet::NONE;
+        for (shard, found) in asking.gather(request::pushes_of_at(queue)).await {
+            match found {
+                Ok(found) => pushes.extend(found),
+                Err(_) => missing = missing.with(shard),
+            }
+        }
+        pushes.sort_by(|one, other| one.name.cmp(&other.name));
+        self.note_missing_queues(pushes).await;
+        missing
+    }
+
+    /// Completes the reports of the paused subscriptions whose queues are on another shard.
+    async fn note_missing_queues(&self, reports: &mut [PushReport]) {
+        let Some(partition) = self.shard.partition.get() else { return };
+        let owner = |name: &str| partition.owner(&self.reporter.party.namespace, name);
+        let (mut known, mut down) = (HashMap::new(), ShardSet::NONE);
+        for report in reports.iter_mut().filter(|report| report.paused) {
+            let Some(queue) = report.queue.clone() else { continue };
+            let shard = owner(&queue);
+            if shard == owner(&report.name) || down.has(shard) {
+                continue;
+            }
+            let result = match known.get(&queue) {
+                Some(result) => *result,
+                None => self.probe_push_queue(&queue).await,
+            };
+            match result {
+                Err(Refusal::NoSuchQueue) => note_missing_queue(report),
+                Err(Refusal::NoLeader) => down = down.with(shard),
+                _ => {}
+            }
+            known.insert(queue, result);
+        }
+    }
+
+    /// Checks the queue of a subscription on the queue's shard.
+    pub(super) async fn check_remote_push_queue(
+        &self,
+        name: &str,
+        queue: &str,
+    ) -> Result<(), Refused> {
+        match self.probe_push_queue(queue).await {
+            Err(refusal @ Refusal::CrossShard) => {
+                let problem = format!(
+                    "queue {queue:?} has the expires setting and is on another shard, so it could \
+                     expire while the subscription is paused. Name the subscription \
+                     \"{queue}/NAME\", which keeps it on the queue's shard"
+                );
+                Err(failed(refusal, "set", name, &problem))
+            }
+            checked => checked.map_err(|refusal| Refused::about(refusal, queue)),
+        }
+    }
+
+    async fn probe_push_queue(&self, queue: &str) -> Result<(), Refusal> {
+        let Some(partition) = self.shard.partition.get() else { return Ok(()) };
+        let namespace = &self.reporter.party.namespace;
+        let probe = request::check_push_queue_at(queue);
+        let call = partition.call(partition.owner(namespace, queue), namespace, probe);
+        tokio::time::timeout(PROBE_TIME_MAX, call).await.unwrap_or(Err(Refusal::NoLeader))?
+    }
+}

@@ -1,0 +1,426 @@
+//! Moves the dead letters that go to other shards.
+//!
+//! A dead letter stays in its old queue until every other shard has committed its copy. One local
+//! record then removes it and adds it to this shard's queues. After a crash it is sent again, and
+//! its deduplication key identifies it on the shards that have it already.
+//!
+//! Each other shard has a lane with at most one call in flight, so the mover never waits for a
+//! shard, and each shard receives its messages in order. A full queue pauses only a *group*: the
+//! messages with the same source queue and routing key.
+
+use crate::delivery::link::{Hello, Link};
+use crate::jobs::forward::{Forwarding, Moved};
+use crate::jobs::lock;
+use crate::jobs::mover::PAUSE;
+use crate::jobs::parcel::{
+    Arrival, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, may_pass,
+};
+use crate::message::dead_letter::Death;
+use crate::message::destination::name_of;
+use crate::options::partition::Partition;
+use crate::shard::Shard;
+use crate::stats::Stats;
+use courant_engine::partition::ShardSet;
+use courant_engine::{Leaving, Name, QueueId, Refusal};
+use foldhash::fast::FixedState;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::BuildHasher;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+/// A queue keeps its further dead letters while this many are on their way.
+const SOURCE_LETTERS_MAX: usize = 4096;
+/// The time after which an unused link is closed.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
+/// The time for which a shard must be unreachable before this is logged.
+const QUIET_TIME: Duration = Duration::from_secs(10);
+
+/// A shard and a namespace.
+type LaneKey = (u16, Name);
+/// A source queue, and the number of one of its dead letters.
+type LetterId = (QueueId, u64);
+type Reply = (LaneKey, Vec<LetterId>, Result<Vec<Arrival>, Refusal>);
+
+/// A dead letter on its way. Its body is read again for each shard.
+struct Letter {
+    leaving: Leaving,
+    /// A hash of the destination in the queue's settings.
+    target: u64,
+    time_ms: u64,
+    group: u64,
+    progress: Progress,
+    /// Whether it also goes to a queue of this shard.
+    is_local: bool,
+}
+
+/// The dead letters for one shard and namespace.
+struct Lane {
+    /// The source queue and the group of each dead letter, by its number.
+    pending: BTreeMap<u64, (QueueId, u64)>,
+    /// The groups that wait for capacity.
+    paused: HashSet<u64>,
+    paused_at: Instant,
+    /// Whether the last call left dead letters behind. The paused groups then wait until those
+    /// have had their turn.
+    is_cut: bool,
+    link: Option<Link>,
+    is_calling: bool,
+    /// Whether a dead letter may be ready to be sent.
+    has_news: bool,
+    used_at: Instant,
+    /// The time of the first of the calls that have failed in a row, and whether that was logged.
+    down: Option<(Instant, bool)>,
+}
+
+/// The dead letters of this shard that wait for other shards.
+pub(super) struct Crossing {
+    partition: Partition,
+    /// The dead letters of each source queue by their numbers, which give their order.
+    sources: HashMap<QueueId, BTreeMap<u64, Letter>>,
+    last_number: u64,
+    lanes: HashMap<LaneKey, Lane>,
+    /// The source queues that may have a dead letter that all other shards have.
+    changed: HashSet<QueueId>,
+    /// The source queues that wait for capacity on this shard, and the time of their last attempt.
+    blocked: HashMap<QueueId, Instant>,
+    /// The tasks that wait for replies. Dropping this value cancels them.
+    calls: JoinSet<()>,
+    /// Holds at most one reply per lane.
+    replies: Arc<Mutex<Vec<Reply>>>,
+}
+
+fn hash(value: impl std::hash::Hash) -> u64 {
+    FixedState::default().hash_one(value)
+}
+
+fn target_of(death: &Death) -> u64 {
+    hash(name_of(death.to.publish(b"")))
+}
+
+impl Crossing {
+    pub(super) fn new(partition: Partition) -> Self {
+        Self {
+            partition,
+            sources: HashMap::new(),
+            last_number: 0,
+            lanes: HashMap::new(),
+            changed: HashSet::new(),
+            blocked: HashMap::new(),
+            calls: JoinSet::new(),
+            replies: Arc::default(),
+        }
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        !self.sources.is_empty()
+    }
+
+    /// Returns true if a queue has to keep its further dead letters for now.
+    pub(super) fn is_full(&self, queue: QueueId) -> bool {
+        self.sources.get(&queue).is_some_and(|letters| letters.len() >= SOURCE_LETTERS_MAX)
+    }
+
+    /// Takes over a dead letter and returns true, unless it can be moved within this shard now.
+    pub(super) fn take(
+        &mut self,
+        shard: &Shard,
+        (leaving, death): (&Leaving, &Death),
+        moved: &Moved<'_>,
+        how: Forwarding<'_>,
+    ) -> bool {
+        let (progress, namespace) = {
+            let state = shard.lock();
+            let Some((namespace, _)) = state.engine.queue_name(leaving.queue) else { return false };
+            let place = (&self.partition, &state.engine);
+            (Progress::new(place, leaving, moved.to, how.more_keys), namespace.clone())
+        };
+        // A local dead letter must not overtake the earlier ones of its queue.
+        if progress.left.is_empty() && !self.sources.contains_key(&leaving.queue) {
+            return false;
+        }
+        self.last_number += 1;
+        let (number, group) = (self.last_number, hash((leaving.queue.0, moved.name)));
+        let letter = Letter {
+            leaving: leaving.clone(),
+            target: target_of(death),
+            time_ms: death.time_ms,
+            group,
+            progress,
+            is_local: shard.local_capacity(leaving, moved, how).is_some(),
+        };
+        self.sources.entry(leaving.queue).or_default().insert(number, letter);
+        self.enqueue(progress.left, &namespace, (leaving.queue, number), group);
+        if progress.left.is_empty() {
+            self.changed.insert(leaving.queue);
+        }
+        true
+    }
+
+    fn enqueue(
+        &mut self,
+        shards: ShardSet,
+        namespace: &Name,
+        (queue, number): LetterId,
+        group: u64,
+    ) {
+        for shard in shards.iter() {
+            let lane = self.lanes.entry((shard, namespace.clone())).or_insert_with(Lane::new);
+            lane.pending.insert(number, (queue, group));
+            lane.has_news = true;
+        }
+    }
+
+    /// Handles the replies that have arrived, and starts the next calls. The dead letters that have
+    /// to start over are added to `waiting`.
+    pub(super) fn advance(&mut self, shard: &Shard, waiting: &mut Vec<Leaving>) {
+        while self.calls.try_join_next().is_some() {}
+        let replies = std::mem::take(&mut *lock(&self.replies));
+        for reply in replies {
+            self.note_reply(reply);
+        }
+        let mut lanes = std::mem::take(&mut self.lanes);
+        for (key, lane) in &mut lanes {
+            if lane.is_ready() {
+                self.send(shard, (key, lane), waiting);
+            }
+        }
+        lanes.retain(|_, lane| !lane.pending.is_empty() || lane.used_at.elapsed() < IDLE_TIME_MAX);
+        self.lanes = lanes;
+        let due = self.blocked.extract_if(|_, since| since.elapsed() >= PAUSE);
+        self.changed.extend(due.map(|(queue, _)| queue));
+        for queue in std::mem::take(&mut self.changed) {
+            self.finish_source(shard, queue, waiting);
+        }
+    }
+
+    fn note_reply(&mut self, (key, sent, reply): Reply) {
+        let Some(lane) = self.lanes.get_mut(&key) else { return };
+        (lane.is_calling, lane.has_news, lane.used_at) = (false, true, Instant::now());
+        let arrivals = match reply {
+            Ok(arrivals) => arrivals,
+            Err(refusal) => return lane.note_failure(key.0, refusal),
+        };
+        if let Some((_, true)) = lane.down.take() {
+            tracing::info!(to_shard = key.0, "dead letters reach the shard again");
+        }
+        let mut found = Vec::new();
+        for ((queue, number), (result, listeners)) in sent.into_iter().zip(arrivals) {
+            let letter = self.sources.get_mut(&queue).and_then(|all| all.get_mut(&number));
+            let Some(letter) = letter else { continue };
+            let new = letter.progress.add(listeners);
+            if !new.is_empty() {
+                found.push((new, (queue, number), letter.group));
+            }
+            if result.is_err_and(may_pass) {
+                lane.pause(letter.group);
+            } else {
+                lane.pending.remove(&number);
+                letter.progress.finish(key.0, result);
+                self.changed.insert(queue);
+            }
+        }
+        for (shards, id, group) in found {
+            self.enqueue(shards, &key.1, id, group);
+        }
+    }
+
+    /// Sends the oldest dead letters of a lane whose groups are not paused.
+    fn send(
+        &mut self,
+        shard: &Shard,
+        (key, lane): (&LaneKey, &mut Lane),
+        waiting: &mut Vec<Leaving>,
+    ) {
+        let (mut batch, mut sent, mut bytes, mut after) = (Vec::new(), Vec::new(), 0, 0);
+        (lane.has_news, lane.is_cut) = (false, false);
+        while let Some((&number, &(queue, group))) =
+            lane.pending.range(after + 1..).find(|(_, (_, group))| !lane.paused.contains(group))
+        {
+            if batch.len() == BATCH_MESSAGES_MAX || bytes >= BATCH_BYTES_MAX {
+                lane.is_cut = true;
+                break;
+            }
+            after = number;
+            match self.pack(shard, (queue, number), waiting) {
+                Ok(Some(forwarded)) => {
+                    bytes += forwarded.parcel.body.len();
+                    batch.push(forwarded);
+                    sent.push((queue, number));
+                }
+                Ok(None) => _ = lane.pending.remove(&number),
+                Err(_) => lane.pause(group),
+            }
+        }
+        if batch.is_empty() {
+            return;
+        }
+        let open = || Link::open(&self.partition, key.0, Hello::internal(key.1.as_str()));
+        let link = lane.link.take().filter(|link| !link.is_broken()).unwrap_or_else(open);
+        let call = link.call(Forwarded::request(&batch.iter().collect::<Vec<_>>()));
+        (lane.link, lane.is_calling, lane.used_at) = (Some(link), true, Instant::now());
+        let (key, replies, mover) =
+            (key.clone(), Arc::clone(&self.replies), std::thread::current());
+        let task = async move {
+            let reply = tokio::time::timeout(CALL_TIME_MAX, call).await;
+            lock(&replies).push((key, sent, reply.unwrap_or(Err(Refusal::NoLeader)).flatten()));
+            mover.unpark();
+        };
+        self.calls.spawn_on(task, &self.partition.runtime);
+    }
+
+    /// Encodes a dead letter. Returns `None` if it is no longer on its way, and fails only if a
+    /// later attempt can succeed.
+    fn pack(
+        &mut self,
+        shard: &Shard,
+        (queue, number): LetterId,
+        waiting: &mut Vec<Leaving>,
+    ) -> Result<Option<Forwarded>, Refusal> {
+        let Some(letters) = self.sources.get_mut(&queue) else { return Ok(None) };
+        let Some(letter) = letters.get(&number) else { return Ok(None) };
+        if let Some(death) = letter.death(shard, waiting) {
+            let leaving = &letter.leaving;
+            let packed = shard.with_dead_letter(leaving, &death, |moved, how| {
+                let fits_here = || shard.local_capacity(leaving, moved, how) == Some(true);
+                let is_routed =
+                    how.skips_full && (letter.progress.is_routed || letter.is_local && fits_here());
+                Forwarded::new(leaving, moved, Forwarding { is_routed, ..how }, letter.group)
+            });
+            match packed {
+                Err(refusal) if !may_pass(refusal) => shard.lose_dead_letter(leaving),
+                packed => return packed.map(Some),
+            }
+        }
+        letters.remove(&number);
+        self.changed.insert(queue);
+        Ok(None)
+    }
+
+    /// Completes the dead letters of a queue that the other shards have, in order.
+    fn finish_source(&mut self, shard: &Shard, queue: QueueId, waiting: &mut Vec<Leaving>) {
+        let Some(letters) = self.sources.get_mut(&queue) else { return };
+        let (mut is_behind, mut paused) = (false, HashSet::new());
+        letters.retain(|_, letter| {
+            if !letter.progress.left.is_empty() {
+                is_behind |= letter.is_local;
+                return true;
+            }
+            if letter.is_local && (is_behind || paused.contains(&letter.group)) {
+                return true;
+            }
+            let waits = letter.finish(shard, waiting).is_err();
+            if waits {
+                paused.insert(letter.group);
+            }
+            waits
+        });
+        if letters.is_empty() {
+            self.sources.remove(&queue);
+        } else if !paused.is_empty() {
+            self.blocked.insert(queue, Instant::now());
+        }
+    }
+}
+
+impl Letter {
+    /// Returns the details for moving it. Returns `None` if it has been dropped, or added to
+    /// `waiting` because its queue now has another dead-letter destination.
+    fn death(&self, shard: &Shard, waiting: &mut Vec<Leaving>) -> Option<Death> {
+        let death = shard.death_of(&self.leaving)?;
+        if target_of(&death) != self.target {
+            waiting.push(self.leaving.clone());
+            return None;
+        }
+        Some(Death { time_ms: self.time_ms, ..death })
+    }
+
+    /// Adds it to the queues of this shard and removes it from its old one. This fails only if a
+    /// later attempt can succeed.
+    fn finish(&self, shard: &Shard, waiting: &mut Vec<Leaving>) -> Result<(), Refusal> {
+        let (leaving, mut progress) = (&self.leaving, self.progress);
+        let mut is_removed = false;
+        if self.is_local {
+            let Some(death) = self.death(shard, waiting) else { return Ok(()) };
+            let is_routed = progress.is_routed;
+            let forwarded = shard.with_dead_letter(leaving, &death, |moved, how| {
+                shard.forward(leaving, moved, Forwarding { is_routed, ..how })
+            });
+            match forwarded.flatten() {
+                Err(refusal) if may_pass(refusal) => return Err(refusal),
+                result => {
+                    is_removed = result.is_ok();
+                    progress.note(result);
+                }
+            }
+        }
+        if !progress.is_routed {
+            shard.lose_dead_letter(leaving);
+            return Ok(());
+        }
+        Stats::add(&shard.stats.dead_lettered, 1);
+        let _ = shard.update(|state| {
+            let name = state.engine.queue_name(leaving.queue);
+            if let Some((refusal, (namespace, queue))) = progress.rejection().zip(name) {
+                shard.losses.dropped_by_queue(
+                    refusal.name(),
+                    namespace.as_str(),
+                    queue.as_str(),
+                    1,
+                );
+            }
+            if !is_removed {
+                state.engine.end_leaving(leaving, &mut state.effects);
+            }
+        });
+        Ok(())
+    }
+}
+
+impl Lane {
+    fn new() -> Self {
+        Self {
+            pending: BTreeMap::new(),
+            paused: HashSet::new(),
+            paused_at: Instant::now(),
+            is_cut: false,
+            link: None,
+            is_calling: false,
+            has_news: false,
+            used_at: Instant::now(),
+            down: None,
+        }
+    }
+
+    /// Resumes the paused groups if that is due. Returns true if a call should be started.
+    fn is_ready(&mut self) -> bool {
+        if self.is_calling || self.down.is_some() && self.used_at.elapsed() < PAUSE {
+            return false;
+        }
+        if !self.paused.is_empty() && !self.is_cut && self.paused_at.elapsed() >= PAUSE {
+            self.paused.clear();
+            self.has_news = true;
+        }
+        self.has_news
+    }
+
+    fn pause(&mut self, group: u64) {
+        if self.paused.is_empty() {
+            self.paused_at = Instant::now();
+        }
+        self.paused.insert(group);
+    }
+
+    fn note_failure(&mut self, shard: u16, refusal: Refusal) {
+        self.link = None;
+        let (since, is_logged) = self.down.get_or_insert((Instant::now(), false));
+        if since.elapsed() >= QUIET_TIME && !std::mem::replace(is_logged, true) {
+            tracing::warn!(
+                to_shard = shard,
+                reason = refusal.summary(),
+                "dead letters wait because another shard is unavailable; check courant cluster \
+                 status"
+            );
+        }
+    }
+}

@@ -1,0 +1,347 @@
+//! The receipts of an outbox relay in a cluster with several shards.
+//!
+//! Each shard has its own queue of receipts, and commits its part of a batch together with a
+//! receipt. A row for several shards can therefore be complete on only some of them. The relay
+//! reads all receipts when it starts, and sends each row only to the shards that lack it.
+//!
+//! Opening the receipts of a shard replaces the shard's *token*, and every later request carries
+//! it. A former relay, or a delayed request of this one, can therefore not publish anything after
+//! the receipts have been read. A change of leader discards the token.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use courant_engine::partition::ShardSet;
+use courant_engine::{Properties, Publish, Refusal, Retry};
+use futures_util::future::try_join_all;
+use serde::de::DeserializeOwned;
+use serde_bytes::ByteBuf;
+
+use super::receipts::{read_receipts, receipt_ids};
+use crate::delivery::link::Request;
+use crate::jobs::parcel::{Address, BATCH_BYTES_MAX, CALL_TIME_MAX, Parcel, is_unroutable};
+use crate::message::confirm::ConfirmLevel;
+use crate::options::partition::Partition;
+use crate::session::Session;
+use crate::session::publish::Outgoing;
+use crate::session::transaction::With;
+
+/// A hash of a row's key and destination. A receipt is a sequence of these.
+type RowId = [u8; 16];
+/// Whether a shard has stored a row with a receipt. It has not if nobody there receives it.
+type Stored = Result<bool, Refusal>;
+
+/// The receipts of one relay on all shards. After any error, open them again.
+#[derive(Debug)]
+pub struct ShardReceipts {
+    partition: Partition,
+    queue: String,
+    /// The token of each shard.
+    tokens: Vec<u64>,
+    /// The shards that have each row that may still be in the table.
+    stored: HashMap<RowId, ShardSet>,
+    /// The shards that may have receipts that are no longer needed.
+    dirty: ShardSet,
+    /// The rows of the last batch.
+    last: Vec<RowId>,
+}
+
+/// The progress of one row of a batch.
+#[derive(Clone, Copy)]
+struct Row {
+    /// The shards that it has to be sent to.
+    left: ShardSet,
+    is_accepted: bool,
+    error: Option<Refusal>,
+}
+
+impl Row {
+    fn note(&mut self, refusal: Refusal) {
+        // A row that has to wait on one shard stays pending, even if another one rejects it.
+        let rank = |it: Refusal| {
+            (it.retry() == Retry::Later, !is_absent(it), it == Refusal::NoSuchBinding)
+        };
+        if self.error.is_none_or(|old| rank(refusal) > rank(old)) {
+            self.error = Some(refusal);
+        }
+    }
+
+    fn result(self) -> Result<(), Refusal> {
+        self.error.filter(|it| !(self.is_accepted && is_absent(*it))).map_or(Ok(()), Err)
+    }
+}
+
+/// Returns true if the error means only that one shard has no recipient for a row.
+fn is_absent(refusal: Refusal) -> bool {
+    is_unroutable(refusal) || refusal == Refusal::NoSuchBinding
+}
+
+async fn call<R: DeserializeOwned>(
+    partition: &Partition,
+    shard: u16,
+    request: Request<Result<R, Refusal>>,
+) -> Result<R, Refusal> {
+    let reply = tokio::time::timeout(CALL_TIME_MAX, partition.call(shard, "/", request)).await;
+    reply.unwrap_or(Err(Refusal::NoLeader))?
+}
+
+impl ShardReceipts {
+    pub(super) async fn open(partition: Partition, queue: String) -> Result<Self, Refusal> {
+        let mut calls = Vec::new();
+        for shard in 0..partition.count {
+            calls.push(call(&partition, shard, request::open_receipts_at(&queue)));
+        }
+        let opened = try_join_all(calls).await?;
+        let (mut tokens, mut stored) = (Vec::new(), HashMap::<_, ShardSet>::new());
+        for (shard, (token, rows)) in (0..partition.count).zip(opened) {
+            tokens.push(token);
+            for row in rows.as_chunks::<16>().0 {
+                let shards = stored.entry(*row).or_default();
+                *shards = shards.with(shard);
+            }
+        }
+        let dirty = ShardSet::all(partition.count);
+        Ok(Self { partition, queue, tokens, stored, dirty, last: Vec::new() })
+    }
+
+    /// Returns true if no row that has been published can still be in the table.
+    pub fn is_empty(&self) -> bool {
+        self.stored.is_empty()
+    }
+
+    /// Publishes rows through `session`, each with a key that identifies it, and waits for the
+    /// commits. Returns one result per row.
+    ///
+    /// A row with an error can have reached some of its shards, which it skips the next time. The
+    /// errors are those of [`Receipts::publish`](super::Receipts::publish).
+    pub async fn publish(
+        &mut self,
+        session: &mut Session,
+        batch: &[(&[u8], Outgoing<'_>)],
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        let mut rows = self.plan(session, batch).await?;
+        for shard in 0..self.partition.count {
+            let places: Vec<_> = (0..rows.len()).filter(|at| rows[*at].left.has(shard)).collect();
+            // The destinations whose rows have to wait on this shard.
+            let mut waiting = HashMap::new();
+            let mut next = 0;
+            while next < places.len() {
+                let (mut parcels, mut sent, mut bytes) = (Vec::new(), Vec::new(), 0);
+                while let Some(&at) = places.get(next).filter(|_| bytes < BATCH_BYTES_MAX) {
+                    next += 1;
+                    if let Some(refusal) = waiting.get(session.name_of(batch[at].1.to)) {
+                        rows[at].note(*refusal);
+                        continue;
+                    }
+                    let parcel = session.parcel_of(&batch[at].1, &self.last[at])?;
+                    bytes += parcel.body.len();
+                    parcels.push(parcel);
+                    sent.push(at);
+                }
+                for (at, stored) in sent.into_iter().zip(self.send(session, shard, parcels).await?)
+                {
+                    match stored {
+                        Ok(_) => rows[at].is_accepted = true,
+                        Err(refusal) => rows[at].note(refusal),
+                    }
+                    if stored == Ok(true) {
+                        let shards = self.stored.entry(self.last[at]).or_default();
+                        *shards = shards.with(shard);
+                    } else if let Some(refusal) =
+                        stored.err().filter(|it| it.retry() == Retry::Later)
+                    {
+                        waiting.insert(session.name_of(batch[at].1.to).to_owned(), refusal);
+                    }
+                }
+            }
+        }
+        Ok(rows.into_iter().map(Row::result).collect())
+    }
+
+    /// Finds the shards that still need each row.
+    async fn plan(
+        &mut self,
+        session: &mut Session,
+        batch: &[(&[u8], Outgoing<'_>)],
+    ) -> Result<Vec<Row>, Refusal> {
+        self.last.clear();
+        let (mut rows, mut known) = (Vec::new(), HashMap::new());
+        for (key, message) in batch {
+            let route = session.known.get(message.to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
+            let to = Address::from(route.publish());
+            let id = to.hash_key("", key).to_le_bytes();
+            self.last.push(id);
+            // Only the key of `amq.topic` affects the shards.
+            let place = match to {
+                Address::Exchange(name, _) if name != courant_engine::exchange::ALL_TOPICS => {
+                    Address::Exchange(name, ByteBuf::new())
+                }
+                to => to,
+            };
+            let shards = match known.get(&place) {
+                Some(shards) => *shards,
+                None => session.shards_for(message.to).await?,
+            };
+            known.insert(place, shards);
+            let stored = self.stored.get(&id).copied().unwrap_or_default();
+            let left = ShardSet(shards.0 & !stored.0);
+            rows.push(Row { left, is_accepted: !stored.is_empty(), error: None });
+        }
+        Ok(rows)
+    }
+
+    async fn send(
+        &mut self,
+        session: &mut Session,
+        shard: u16,
+        parcels: Vec<Parcel>,
+    ) -> Result<Vec<Stored>, Refusal> {
+        if parcels.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.dirty = self.dirty.with(shard);
+        let (count, token) = (parcels.len(), self.tokens[usize::from(shard)]);
+        let call = session.publish_rows_at(shard, &self.queue, token, parcels);
+        let reply = tokio::time::timeout(CALL_TIME_MAX, call).await;
+        let results = reply.unwrap_or(Err(Refusal::NoLeader))??;
+        if results.len() == count { Ok(results) } else { Err(Refusal::NotSupported) }
+    }
+
+    /// Removes the receipts that are no longer needed. This does not wait for the disk.
+    ///
+    /// `gone` has the indexes of the rows of the last batch that have been deleted or rejected.
+    /// `was_all` is true if that batch contained all pending rows of the table.
+    pub async fn clear(&mut self, gone: &[usize], was_all: bool) -> Result<(), Refusal> {
+        let (last, mut dirty) = (std::mem::take(&mut self.last), self.dirty);
+        let gone: HashSet<_> = gone.iter().filter_map(|at| last.get(*at)).collect();
+        let pending: HashSet<_> = last.iter().collect();
+        self.stored.retain(|row, shards| {
+            let stays = !gone.contains(row) && (!was_all || pending.contains(row));
+            if !stays {
+                dirty = dirty.union(*shards);
+            }
+            stays
+        });
+        let mut calls = Vec::new();
+        for shard in dirty.iter() {
+            let rows = self.stored.iter().filter(|(_, shards)| shards.has(shard));
+            let kept: Vec<u8> = rows.flat_map(|(row, _)| *row).collect();
+            let token = self.tokens[usize::from(shard)];
+            let request = request::clear_receipts_at(&self.queue, token, ByteBuf::from(kept));
+            calls.push(call(&self.partition, shard, request));
+        }
+        try_join_all(calls).await?;
+        self.dirty = ShardSet::NONE;
+        Ok(())
+    }
+}
+
+crate::delivery::link::calls! {
+    /// Replaces the token of a queue of receipts. Returns it with the rows of all receipts.
+    async fn open_receipts_at(session, queue: &str) -> Result<(u64, ByteBuf), Refusal> {
+        let jobs = Arc::clone(&session.jobs);
+        let mut relays = jobs.relays.lock().await;
+        relays.remove(queue);
+        session.grant_queues(&[queue]);
+        session.have_internal_queue(queue).await?;
+        // The number of this record is unique, and its commit makes all earlier receipts visible.
+        let body = session.record_body(queue, &Properties::NONE, b"");
+        let token = session.store_record(queue, &body, None).await?.seq;
+        session.published().await?;
+        let rows = read_receipts(session, queue).await?.concat();
+        let route = session.shard.lock().engine.resolve(session.id, Publish::Queue(queue))?;
+        relays.insert(queue.to_owned(), (token, route));
+        Ok((token, ByteBuf::from(rows)))
+    }
+
+    /// Publishes as many rows as possible in one transaction with their receipt.
+    async fn publish_rows_at(session, queue: &str, token: u64, parcels: Vec<Parcel>)
+        -> Result<Vec<Stored>, Refusal>
+    {
+        let mut local = session.local_twin()?;
+        let results = local.publish_rows((queue, token), &parcels).await?;
+        local.published().await?;
+        Ok(results)
+    }
+
+    /// Removes the receipts that have none of the rows in `kept`.
+    async fn clear_receipts_at(session, queue: &str, token: u64, kept: ByteBuf)
+        -> Result<(), Refusal>
+    {
+        let jobs = Arc::clone(&session.jobs);
+        let relays = jobs.relays.lock().await;
+        if relays.get(queue).is_none_or(|(current, _)| *current != token) {
+            return Err(Refusal::LeaderChanged);
+        }
+        session.grant_queues(&[queue]);
+        let kept: HashSet<RowId> = kept.as_chunks::<16>().0.iter().copied().collect();
+        let mut ids = Vec::new();
+        if kept.is_empty() {
+            ids = receipt_ids(session, queue).await?;
+        } else {
+            for record in session.read_records(queue).await? {
+                if !record.payload().as_chunks::<16>().0.iter().any(|row| kept.contains(row)) {
+                    ids.push(record.id);
+                }
+            }
+        }
+        for id in ids {
+            session.remove_record(queue, id).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Session {
+    async fn publish_rows(
+        &mut self,
+        (queue, token): (&str, u64),
+        parcels: &[Parcel],
+    ) -> Result<Vec<Stored>, Refusal> {
+        let mut headers = vec![Vec::new(); parcels.len()];
+        let mut contents = Vec::with_capacity(parcels.len());
+        for (parcel, headers) in parcels.iter().zip(&mut headers) {
+            contents.push(parcel.content(headers)?);
+        }
+        let (mut results, mut pending) = (Vec::new(), Vec::new());
+        for (parcel, (properties, payload, is_durable)) in parcels.iter().zip(&contents) {
+            let (to, level) = (self.destination(parcel.to.destination()), ConfirmLevel::Committed);
+            let message = Outgoing { to, properties, payload, level, is_durable: *is_durable };
+            let stored = match self.local_route(&message) {
+                Ok(None) if matches!(parcel.to, Address::Exchange(..)) => {
+                    Err(Refusal::NoSuchBinding)
+                }
+                route => route.map(|route| route.is_some()),
+            };
+            if stored == Ok(true) {
+                pending.push((results.len(), message));
+            }
+            results.push(stored);
+        }
+        let jobs = Arc::clone(&self.jobs);
+        let relays = jobs.relays.lock().await;
+        let current = relays.get(queue).filter(|(current, _)| *current == token);
+        let (_, route) = current.ok_or(Refusal::LeaderChanged)?;
+        // Each attempt that fails removes at least one row.
+        while !pending.is_empty() {
+            let rows: Vec<&[u8]> = pending.iter().map(|(at, _)| &parcels[*at].key[..]).collect();
+            let receipt = self.record_body(queue, &Properties::NONE, &rows.concat());
+            let batch: Vec<_> = pending.iter().map(|(_, message)| *message).collect();
+            let with = With::Record(Arc::new((route.clone(), receipt)));
+            let Err(error) = self.publish_with(&batch, with).await else { break };
+            let (first, refusal) =
+                (pending.get(error.place).ok_or(error.refusal)?.0, error.refusal);
+            // The later rows of a destination must not overtake one that has to wait.
+            let waits = refusal.retry() == Retry::Later;
+            pending.retain(|(at, _)| {
+                let is_later = *at > first && parcels[*at].to.name() == parcels[first].to.name();
+                let fails = *at == first || waits && is_later;
+                if fails {
+                    results[*at] = Err(refusal);
+                }
+                !fails
+            });
+        }
+        Ok(results)
+    }
+}

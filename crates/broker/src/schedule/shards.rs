@@ -1,0 +1,257 @@
+//! Schedules in a cluster with several shards.
+//!
+//! A schedule is stored on the shard that owns its name. A run is written to the other shards
+//! first, with its due time as the deduplication key, and is recorded here last.
+
+use super::thread::Key;
+use super::{Definition, Missed, ScheduleChange, message_of, outgoing};
+use crate::error::Refused;
+use crate::jobs::lock;
+use crate::jobs::parcel::{Address, CALL_TIME_MAX, is_unroutable, owner_of};
+use crate::message::destination::{Destination, Target};
+use crate::message::envelope;
+use crate::options::partition::Partition;
+use crate::session::Session;
+use crate::session::embedded::EmbeddedSession;
+use crate::session::keyed::Sent;
+use crate::session::transaction::{Run, With};
+use crate::threads;
+use courant_engine::Refusal;
+use courant_engine::exchange::ALL_TOPICS;
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+/// The most concurrent runs whose destinations are on the same other shard.
+const RUNS_PER_SHARD_MAX: usize = 32;
+
+/// A [`ScheduleChange`] for another shard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SentChange<'a> {
+    #[serde(borrow)]
+    cron: Option<&'a str>,
+    #[serde(borrow)]
+    zone: Option<&'a str>,
+    missed: Option<Missed>,
+    paused: Option<bool>,
+    #[serde(borrow)]
+    to: Option<Destination<'a>>,
+    ttl_ms: Option<u64>,
+    /// The envelope and the payload.
+    message: Option<ByteBuf>,
+}
+
+impl<'a> SentChange<'a> {
+    pub(super) fn new(change: &ScheduleChange<'a>) -> Self {
+        let ScheduleChange { cron, zone, missed, paused, to, ttl_ms, message } = *change;
+        let message = message.map(|(properties, payload)| {
+            let mut body = Vec::new();
+            envelope::encode(&mut body, (b"", b""), b"", properties);
+            body.extend_from_slice(payload);
+            ByteBuf::from(body)
+        });
+        Self { cron, zone, missed, paused, to, ttl_ms, message }
+    }
+}
+
+crate::delivery::link::calls! {
+    pub(super) async fn set_schedule_at(session, name: &str, change: SentChange<'_>)
+        -> Result<(), Refused>
+    {
+        let SentChange { cron, zone, missed, paused, to, ttl_ms, message: body } = change;
+        let envelope = body.as_ref().and_then(|it| envelope::decode(it));
+        let mut headers = Vec::new();
+        let encoded = envelope.map_or(&b""[..], |it| it.properties);
+        let properties = envelope::decode_properties(encoded, &mut headers);
+        let message = envelope.map(|it| (&properties, it.payload));
+        let change = ScheduleChange { cron, zone, missed, paused, to, ttl_ms, message };
+        session.set_schedule_here(name, &change).await
+    }
+
+    pub(super) async fn schedule_message_at(session, name: &str) -> Result<ByteBuf, Refusal> {
+        session.schedule_message_here(name).await.map(ByteBuf::from)
+    }
+
+    pub(super) async fn end_schedule_at(session, name: &str) -> Result<(), Refusal> {
+        session.end_schedule_here(name).await
+    }
+
+    pub(super) async fn run_schedule_at(session, name: &str) -> Result<(), Refused> {
+        session.run_schedule_here(name).await
+    }
+
+    /// Checks on its owner that a destination exists.
+    async fn probe_destination_at(session, to: Address) -> Result<(), Refusal> {
+        session.probe_destination(&to)
+    }
+}
+
+impl Session {
+    /// Fails if the destination does not exist or this session may not publish to it.
+    pub(super) async fn look_at(&self, to: Destination<'_>) -> Result<(), Refused> {
+        let (Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _)) =
+            to;
+        let address = Address::from(Target::from(to).publish(b""));
+        let mut found = self.probe_destination(&address);
+        if let Some(partition) = self.shard.partition.get()
+            && found != Err(Refusal::NotAllowed)
+        {
+            let namespace = &self.reporter.party.namespace;
+            let owner = owner_of(partition, namespace, address.publish());
+            if owner != self.here() {
+                let call = partition.call(owner, namespace, request::probe_destination_at(address));
+                found = Box::pin(call).await.flatten();
+            }
+        }
+        found.map_err(|refusal| Refused::about(refusal, name))
+    }
+
+    fn probe_destination(&self, to: &Address) -> Result<(), Refusal> {
+        let state = self.shard.lock();
+        let has_listeners = || !state.engine.listeners(self.id, to.publish()).is_empty();
+        match state.engine.resolve(self.id, to.publish()) {
+            Err(refusal) if is_unroutable(refusal) && has_listeners() => Ok(()),
+            found => found.map(drop),
+        }
+    }
+
+    /// Returns one of the other shards that a schedule's message goes to, if there are any.
+    pub(super) fn remote_shard_for(&self, definition: &Definition) -> Option<u16> {
+        let (partition, target) = (self.shard.partition.get()?, Target::from(definition.to()));
+        let to = target.publish(b"");
+        let owner = owner_of(partition, &self.reporter.party.namespace, to);
+        if owner != self.here() {
+            return Some(owner);
+        }
+        self.shard.lock().engine.listeners(self.id, to).iter().next()
+    }
+
+    /// Runs a schedule on request. The session of a link does not reach other shards by itself.
+    pub(super) async fn run_now_across(
+        &self,
+        definition: &Definition,
+        body: &[u8],
+        run: Run,
+    ) -> Result<(), Refusal> {
+        self.may_publish(definition.to())?;
+        self.detached()?.run_across((definition, body), run, &mut Sent::default()).await
+    }
+
+    /// Publishes a schedule's message on the other shards, and then here together with its run.
+    async fn run_across(
+        &mut self,
+        (definition, body): (&Definition, &[u8]),
+        run: Run,
+        sent: &mut Sent,
+    ) -> Result<(), Refusal> {
+        // A run on request covers no due time, and is never a duplicate.
+        let (key, due_ms) = match run.done_ms {
+            0 => (String::new(), run.ran_ms),
+            due_ms => (format!("schedule {due_ms} {}", run.name), due_ms),
+        };
+        let to = self.destination(definition.to());
+        let (mut headers, times) = (Vec::new(), (due_ms, self.now_ms()));
+        let (properties, payload) = message_of(body, definition, times, &mut headers);
+        let message = outgoing(to, &properties, payload);
+        self.publish_beyond(message, key.as_bytes(), sent).await?;
+        let is_local = match self.local_route(&message) {
+            Ok(route) => route.is_some(),
+            Err(refusal) if is_unroutable(refusal) && !sent.shards.is_empty() => false,
+            Err(refusal) if is_unroutable(refusal) => return Err(sent.missing.unwrap_or(refusal)),
+            Err(refusal) => return Err(refusal),
+        };
+        if !is_local
+            && !sent.is_routed
+            && definition.kind == "exchange"
+            && definition.name != ALL_TOPICS
+        {
+            self.reporter.dropped("unroutable", &definition.name, 1);
+        }
+        self.publish_locally(true);
+        let batch = if is_local { std::slice::from_ref(&message) } else { &[] };
+        self.publish_with(batch, With::Run(run)).await.map_err(|error| error.refusal)?;
+        self.published().await
+    }
+}
+
+/// The result of a run.
+pub(super) struct Finished {
+    pub(super) key: Key,
+    pub(super) done_ms: u64,
+    pub(super) sent: Sent,
+    pub(super) result: Result<(), Refusal>,
+}
+
+/// The runs that wait for other shards, at most one per schedule. They are tasks, so that an
+/// unavailable shard delays no other schedule. Dropping this value cancels them.
+pub(super) struct Runs {
+    partition: Partition,
+    running: HashSet<Key>,
+    turns: HashMap<u16, Arc<Semaphore>>,
+    tasks: JoinSet<()>,
+    finished: Arc<Mutex<Vec<Finished>>>,
+}
+
+impl Runs {
+    pub(super) fn new(partition: Partition) -> Self {
+        let (running, turns) = (HashSet::new(), HashMap::new());
+        Self { partition, running, turns, tasks: JoinSet::new(), finished: Arc::default() }
+    }
+
+    pub(super) fn has(&self, key: &Key) -> bool {
+        self.running.contains(key)
+    }
+
+    pub(super) fn next_finished(&mut self) -> Option<Finished> {
+        while self.tasks.try_join_next().is_some() {}
+        let finished = lock(&self.finished).pop()?;
+        self.running.remove(&finished.key);
+        Some(finished)
+    }
+
+    /// Starts a run that involves the shard `remote`. Its end wakes the calling thread.
+    pub(super) fn start(
+        &mut self,
+        (mut session, remote): (EmbeddedSession, u16),
+        (definition, template): (&Definition, u64),
+        run: Run,
+        mut sent: Sent,
+    ) {
+        let (key, done_ms) = ((run.namespace, run.name.clone()), run.done_ms);
+        self.running.insert(key.clone());
+        let new = || Arc::new(Semaphore::new(RUNS_PER_SHARD_MAX));
+        let turns = Arc::clone(self.turns.entry(remote).or_insert_with(new));
+        let (definition, finished) = (definition.clone(), Arc::clone(&self.finished));
+        let scheduler = std::thread::current();
+        let task = async move {
+            let _turn = turns.acquire().await;
+            let running = session.session().run_due((&definition, template), run, &mut sent);
+            let result = tokio::time::timeout(CALL_TIME_MAX, running).await;
+            let result = result.unwrap_or(Err(Refusal::NoLeader));
+            lock(&finished).push(Finished { key, done_ms, sent, result });
+            scheduler.unpark();
+        };
+        self.tasks.spawn_on(task, &self.partition.runtime);
+    }
+}
+
+impl Session {
+    async fn run_due(
+        &mut self,
+        (definition, template): (&Definition, u64),
+        run: Run,
+        sent: &mut Sent,
+    ) -> Result<(), Refusal> {
+        // The schedule can have changed while this run waited for its turn.
+        let current = self.schedule(run.name.as_str())?;
+        if current.is_none_or(|(_, schedule)| schedule.template != template) {
+            return Err(Refusal::NoSuchSchedule);
+        }
+        let shard = Arc::clone(&self.shard);
+        let body = threads::blocking(move || shard.body_of(template, true)).await?;
+        self.run_across((definition, &body), run, sent).await
+    }
+}

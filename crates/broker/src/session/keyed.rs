@@ -1,0 +1,170 @@
+//! Publishes to other shards with a hidden deduplication key, so that the publish can be repeated
+//! until this shard has recorded it. Schedules and MQTT's `QoS` 2 use this.
+
+use crate::jobs::forward::hidden_key;
+use crate::jobs::parcel::{Address, Parcel, is_unroutable};
+use crate::message::confirm::ConfirmLevel;
+use crate::message::envelope;
+use crate::session::Session;
+use crate::session::publish::Outgoing;
+use crate::session::transaction::With;
+use courant_engine::partition::ShardSet;
+use courant_engine::{Header, Properties, Refusal, Route};
+
+/// The shards that have accepted a message in the attempts so far.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Sent {
+    pub(crate) shards: ShardSet,
+    /// Whether one of them had a queue or a live subscriber for it.
+    pub(crate) is_routed: bool,
+    /// The error of a shard that does not know the destination.
+    pub(crate) missing: Option<Refusal>,
+}
+
+crate::delivery::link::calls! {
+    /// Publishes a message on one shard unless its key has been used, and waits for the commit.
+    /// Returns whether it has a recipient there.
+    pub(crate) async fn publish_keyed_at(session, parcel: Parcel, accepts_partial: bool)
+        -> Result<bool, Refusal>
+    {
+        let mut local = session.local_twin()?;
+        local.buffers.accepts_partial = accepts_partial;
+        let published = local.publish_keyed(&parcel).await;
+        session.take_denial_of(&local);
+        published
+    }
+}
+
+impl Parcel {
+    /// Returns the properties, the payload, and whether the message is durable.
+    pub(crate) fn content<'a>(
+        &'a self,
+        headers: &'a mut Vec<Header<'a>>,
+    ) -> Result<(Properties<'a>, &'a [u8], bool), Refusal> {
+        let envelope = envelope::decode(&self.body).ok_or(Refusal::BodyUnreadable)?;
+        let properties = envelope::decode_properties(envelope.properties, headers);
+        Ok((properties, envelope.payload, !envelope.is_transient))
+    }
+}
+
+impl Session {
+    /// Publishes a message to the other shards that it goes to, and waits until they have committed
+    /// it. Returns true if one of them had a queue or a live subscriber for it.
+    ///
+    /// Consumers do not see `key`. A shard skips a message whose key and destination it has seen
+    /// within the `dedup_window` of its queues, so the call can be repeated after any error. An
+    /// empty key is never a duplicate. This ignores further routing keys and additional queues.
+    pub async fn publish_elsewhere(
+        &mut self,
+        message: Outgoing<'_>,
+        key: &[u8],
+    ) -> Result<bool, Refusal> {
+        if !self.is_sharded() {
+            return Ok(false);
+        }
+        let mut sent = Sent::default();
+        Box::pin(self.publish_beyond(message, key, &mut sent)).await?;
+        match sent.missing {
+            Some(refusal @ Refusal::NoSuchQueue) => Err(refusal),
+            _ => Ok(sent.is_routed),
+        }
+    }
+
+    /// Like [`Self::publish_elsewhere`], but skips the shards in `sent` and adds the others to it.
+    pub(crate) async fn publish_beyond(
+        &mut self,
+        message: Outgoing<'_>,
+        key: &[u8],
+        sent: &mut Sent,
+    ) -> Result<(), Refusal> {
+        sent.missing = None;
+        let shards = self.shards_for(message.to).await?.without(self.here());
+        let mut rejection = None;
+        for shard in ShardSet(shards.0 & !sent.shards.0).iter() {
+            let parcel = self.parcel_of(&message, key)?;
+            match self.publish_keyed_at(shard, parcel, self.buffers.accepts_partial).await? {
+                Ok(is_routed) => {
+                    sent.shards = sent.shards.with(shard);
+                    sent.is_routed |= is_routed;
+                }
+                Err(refusal) if is_unroutable(refusal) => sent.missing = Some(refusal),
+                Err(refusal) => rejection = rejection.or(Some(refusal)),
+            }
+        }
+        rejection.map_or(Ok(()), Err)
+    }
+
+    /// Encodes a message for another shard.
+    pub(crate) fn parcel_of(&self, message: &Outgoing<'_>, key: &[u8]) -> Result<Parcel, Refusal> {
+        let known = self.known.get(message.to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
+        let content = (message.properties, message.payload);
+        Ok(Parcel::new(known.publish(), content, !message.is_durable, key))
+    }
+
+    /// Starts a session of the same user that publishes only on this shard. Its destinations and
+    /// modes do not affect this session.
+    pub(crate) fn local_twin(&self) -> Result<Self, Refusal> {
+        let mut local = self.detached()?;
+        local.publish_locally(true);
+        Ok(local)
+    }
+
+    /// Makes the last denial of another session that of this one.
+    pub(crate) fn take_denial_of(&self, other: &Self) {
+        if let Some(denial) = other.reporter.last.take() {
+            self.reporter.last.set(denial);
+        }
+    }
+
+    /// Returns the route of a message on this shard, or `None` if it has neither a queue nor a live
+    /// subscriber here.
+    pub(crate) fn local_route(&self, message: &Outgoing<'_>) -> Result<Option<Route>, Refusal> {
+        let known = self.known.get(message.to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
+        let route = known.resolve(&self.shard.lock().engine, self.id, Some(message.properties))?;
+        let names = (known.text.exchange(), known.text.key());
+        if route.reach() > 0 || !self.shard.router.targets(&route, names).is_empty() {
+            Ok(Some(route))
+        } else if route.is_undeclared {
+            Err(Refusal::NoSuchTopic)
+        } else {
+            Ok(None)
+        }
+    }
+
+    async fn publish_keyed(&mut self, parcel: &Parcel) -> Result<bool, Refusal> {
+        let mut headers = Vec::new();
+        let (properties, payload, is_durable) = parcel.content(&mut headers)?;
+        let (to, level) = (self.destination(parcel.to.destination()), ConfirmLevel::Committed);
+        let message = Outgoing { to, properties: &properties, payload, level, is_durable };
+        let hash = self.hash_of(&parcel.to, &parcel.key);
+        let (route, now_ms) = (self.local_route(&message), self.now_ms());
+        let key = hash.zip(route.as_ref().ok().and_then(Option::as_ref));
+        let key = key.and_then(|(it, to)| hidden_key(&self.shard.lock().engine, to, it, now_ms));
+        let with = key.map_or(With::Settles(Vec::new()), With::Key);
+        let published = match route {
+            Ok(Some(_)) => match self.publish_with(&[message], with.clone()).await {
+                Ok(()) => return self.published().await.map(|()| true),
+                Err(error) => Err(error.refusal),
+            },
+            other => other.map(|_| false),
+        };
+        if hash.is_some_and(|hash| self.shard.lock().engine.first_with(hash, now_ms).is_some()) {
+            // The original may not be committed yet.
+            return self.sync_settles().await.map(|()| true);
+        }
+        let is_full =
+            matches!(published, Err(Refusal::QueueFull | Refusal::MessageTooLargeForQueue));
+        if !is_full || !self.buffers.accepts_partial {
+            return published;
+        }
+        // A transaction neither skips a full queue nor waits for one, so the key follows by itself.
+        self.send(message).await?;
+        let _ = self.publish_with(&[], with).await;
+        self.published().await.map(|()| true)
+    }
+
+    fn hash_of(&self, to: &Address, key: &[u8]) -> Option<u128> {
+        let namespace = &self.reporter.party.namespace;
+        (!key.is_empty()).then(|| to.hash_key(namespace, &[&b"keyed"[..], key].concat()))
+    }
+}
