@@ -1,21 +1,20 @@
-//! Browses messages without consuming them, and moves or removes individual messages.
+//! Browses messages without consuming them, and removes individual messages.
 
 use crate::admin::redrive::Died;
-use crate::jobs::forward::{Forwarding, Moved};
+use crate::delivery::link::calls;
 use crate::limits::SHARD;
 use crate::log::codec::{self, Scratch};
-use crate::message::dead_letter::{LastDeath, Letter};
-use crate::message::destination::{Destination, Target, name_of};
-use crate::message::envelope::{self, Envelope};
+use crate::message::dead_letter::LastDeath;
+use crate::message::envelope;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use crate::threads;
 use courant_engine::{
-    Cause, Header, Leaving, MessageId, MessageState, Operation, Properties, Publish, Record,
-    Refusal, Seen, SessionId,
+    Cause, Header, Leaving, MessageId, MessageState, Operation, Properties, Record, Refusal, Seen,
 };
 use courant_storage::{LaneId, Seq};
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +27,7 @@ const SHOWN_BYTES_MAX: u64 = 8 << 20;
 const GAP_MAX: u64 = 64;
 
 /// A message in a queue, as returned by browsing.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrowsedMessage {
     /// The message ID.
     pub id: MessageId,
@@ -40,8 +39,20 @@ pub struct BrowsedMessage {
     pub failed: u16,
     /// The last reason that a consumer gave, or empty if there is none.
     pub reason: String,
+    #[serde(with = "serde_bytes")]
     pub(crate) body: Vec<u8>,
-    is_durable: bool,
+    arrival: Arrival,
+}
+
+/// The source of the time at which a message entered its queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Arrival {
+    /// The message's record in the WAL.
+    Logged,
+    /// The shard's timeline, for a transient queue.
+    Estimated,
+    /// Another shard, which has sent the time with the message.
+    Known(Option<u64>),
 }
 
 impl BrowsedMessage {
@@ -97,7 +108,19 @@ impl Session {
         after: Option<MessageId>,
         count: usize,
     ) -> Result<(Vec<BrowsedMessage>, bool), Refusal> {
-        self.browse_more(queue, after, count, false).await
+        if let Some(shard) = self.other_shard(queue) {
+            return self.browse_at(shard, queue, after, count).await?;
+        }
+        let (mut messages, has_more) = self.browse_more(queue, after, count, false).await?;
+        if self.is_sharded() {
+            let state = self.shard.lock();
+            for message in &mut messages {
+                if let MessageState::Delivered(id) = &mut message.state {
+                    *id = self.connection_id(&state, *id);
+                }
+            }
+        }
+        Ok((messages, has_more))
     }
 
     /// Returns when each of the browsed messages entered its queue, in milliseconds since 1970.
@@ -106,22 +129,20 @@ impl Session {
     /// removed since. For other queues it is an estimate, which understates a message's age by at
     /// most a sixteenth.
     pub async fn arrival_times(&self, messages: &[BrowsedMessage]) -> Vec<Option<u64>> {
-        let durable = messages.iter().filter(|message| message.is_durable);
+        let durable = messages.iter().filter(|message| message.arrival == Arrival::Logged);
         let seqs: Vec<_> = durable.map(|message| message.id.seq).collect();
         let shard = Arc::clone(&self.shard);
         let logged = threads::blocking(move || shard.logged_times(&seqs)).await;
         let state = self.shard.lock();
-        let time = |message: &BrowsedMessage| {
-            if message.is_durable {
-                logged.get(&message.id.seq).copied()
-            } else {
-                Some(state.timeline.time_of(message.id.seq))
-            }
+        let time = |message: &BrowsedMessage| match message.arrival {
+            Arrival::Logged => logged.get(&message.id.seq).copied(),
+            Arrival::Estimated => Some(state.timeline.time_of(message.id.seq)),
+            Arrival::Known(time_ms) => time_ms,
         };
         messages.iter().map(time).collect()
     }
 
-    /// Like `browse`, but can include retained messages.
+    /// Like `browse` for a queue of this shard, but can include retained messages.
     pub(crate) async fn browse_more(
         &mut self,
         queue: &str,
@@ -172,35 +193,6 @@ impl Session {
         }
     }
 
-    /// Moves messages that no consumer holds to `to`. Without a destination, it redrives dead
-    /// letters to the queues that dead-lettered them.
-    ///
-    /// Requires the consume and publish permissions. Returns one result per message, in order. The
-    /// moves are on disk when the next [`Session::sync_settles`] returns.
-    pub async fn move_messages(
-        &mut self,
-        queue: &str,
-        messages: &[MessageId],
-        to: Option<Destination<'_>>,
-    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        let to = Arc::new(to.map(Target::from));
-        let mut results = Vec::with_capacity(messages.len());
-        for id in messages {
-            results.push(match self.take_to_move(queue, *id).await {
-                Ok(leaving) => {
-                    let (shard, to, session) = (Arc::clone(&self.shard), Arc::clone(&to), self.id);
-                    threads::blocking(move || {
-                        shard.send_on(session, &leaving, to.as_ref().as_ref())
-                    })
-                    .await
-                }
-                Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
-                Err(refusal) => return Err(refusal),
-            });
-        }
-        Ok(results)
-    }
-
     /// Permanently removes messages that no consumer holds. Returns one result per message, in
     /// order. The removals are on disk when the next [`Session::sync_settles`] returns.
     pub async fn cancel_messages(
@@ -208,6 +200,9 @@ impl Session {
         queue: &str,
         messages: &[MessageId],
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        if let Some(shard) = self.other_shard(queue) {
+            return self.cancel_messages_at(shard, queue, messages.to_vec()).await?;
+        }
         let mut results = Vec::with_capacity(messages.len());
         for id in messages {
             results.push(match self.take_to_move(queue, *id).await {
@@ -256,7 +251,8 @@ impl Shard {
         let id = MessageId { shard: self.number, seq };
         let (deliveries, reason) = (attempts.deliveries, self.text_of(note));
         let failed = attempts.failed;
-        Some(BrowsedMessage { id, state, deliveries, failed, reason, body, is_durable })
+        let arrival = if is_durable { Arrival::Logged } else { Arrival::Estimated };
+        Some(BrowsedMessage { id, state, deliveries, failed, reason, body, arrival })
     }
 
     /// Reads the admission times of messages from the WAL.
@@ -278,44 +274,31 @@ impl Shard {
         }
         times
     }
+}
 
-    /// Forwards a manually moved message. If that fails, the message stays in its queue.
-    fn send_on(
-        &self,
-        session: SessionId,
-        leaving: &Leaving,
-        to: Option<&Target>,
-    ) -> Result<(), Refusal> {
-        let sent = self.try_to_send_on(session, leaving, to);
-        match sent {
-            Ok(()) => Stats::add(&self.stats.moved, 1),
-            Err(_) => self.lock().engine.keep(leaving),
+calls! {
+    async fn browse_at(
+        session,
+        queue: &str,
+        after: Option<MessageId>,
+        count: usize,
+    ) -> Result<(Vec<BrowsedMessage>, bool), Refusal> {
+        let (mut messages, has_more) = session.browse(queue, after, count).await?;
+        let times = session.arrival_times(&messages).await;
+        for (message, time_ms) in messages.iter_mut().zip(times) {
+            message.arrival = Arrival::Known(time_ms);
         }
-        sent
+        Ok((messages, has_more))
     }
 
-    fn try_to_send_on(
-        &self,
-        session: SessionId,
-        leaving: &Leaving,
-        to: Option<&Target>,
-    ) -> Result<(), Refusal> {
-        let body = self.body_of(leaving.seq, leaving.queue.is_durable())?;
-        let mut buffer = Vec::new();
-        let letter = Letter::read(&body, &mut buffer).ok_or(Refusal::BodyUnreadable)?;
-        let own: Vec<Header<'_>> = letter.own_headers().collect();
-        let (to, name, headers) = if let Some(to) = to {
-            let to = to.publish(letter.envelope.key);
-            (to, name_of(to), letter.properties.headers)
-        } else {
-            let (queue, exchange, key) = letter.past().ok_or(Refusal::NotDeadLetter)?;
-            (Publish::Queue(queue), (exchange.as_bytes(), key.as_bytes()), &own[..])
-        };
-        self.lock().engine.resolve_with(session, to, Some(headers))?;
-        let properties = Properties { headers, ..letter.properties };
-        let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
-        let properties = &properties;
-        let moved = Moved { to, name, publisher, is_transient, properties, payload };
-        self.forward(leaving, &moved, Forwarding::default())
+    /// The removals are on disk when this returns, so the home has nothing left to wait for.
+    async fn cancel_messages_at(
+        session,
+        queue: &str,
+        messages: Vec<MessageId>,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        let results = session.cancel_messages(queue, &messages).await?;
+        session.sync_settles().await?;
+        Ok(results)
     }
 }

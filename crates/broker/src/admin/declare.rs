@@ -18,8 +18,9 @@ impl Session {
                 declared.map_err(|refusal| Refused::about(refusal, name))?;
             }
             AdminRequest::DeclareExchange(name, options) => {
-                let declared = self.change(Topology::DeclareExchange(name, options)).await;
-                declared.map_err(|refusal| self.exchange_refused(refusal, name, options))?;
+                if let Err(refusal) = self.change(Topology::DeclareExchange(name, options)).await {
+                    return Err(self.exchange_refused(refusal, name, options).await);
+                }
             }
             AdminRequest::DeclareQueue("", policies) => {
                 let name = self.declare_queue_with("", &policies).await;
@@ -28,11 +29,13 @@ impl Session {
                 return Ok(AdminAnswer::Named(name));
             }
             AdminRequest::DeclareQueue(name, policies) => {
-                let declared = self.declare_queue_with(name, &policies).await;
-                declared.map_err(|refusal| self.queue_refused(refusal, name, &policies))?;
+                if let Err(refusal) = self.declare_queue_with(name, &policies).await {
+                    return Err(self.queue_refused(refusal, name, &policies).await);
+                }
             }
             AdminRequest::ChangeQueue(name, changes) => {
-                let queue = self.queue(name).map_err(|refusal| Refused::about(refusal, name))?;
+                let queue = self.routed().queue(name).await;
+                let queue = queue.map_err(|refusal| Refused::about(refusal, name))?;
                 let what_stays = |of: &QueuePolicies| (of.durable, of.exclusive);
                 let before = what_stays(&queue.policies);
                 let sets_paused = changes.iter().any(|(setting, _)| setting.name == "paused");
@@ -48,15 +51,20 @@ impl Session {
                 let done = self.change(Topology::ChangeQueue(name, &policies)).await;
                 done.map_err(|refusal| Self::policies_refused(refusal, name, &policies))?;
                 if sets_paused && !policies.paused {
-                    self.check_resumed(name)?;
+                    self.check_resumed(name).await?;
                 }
             }
             AdminRequest::DeclareSubscriber(topic, name, policies) => {
-                let declared = self.declare_subscriber_with(topic, b"", name, &policies).await;
-                declared.map_err(|refusal| match refusal {
-                    Refusal::NoSuchExchange => Refused::at(Resource::Topic(topic), refusal),
-                    _ => self.queue_refused(refusal, &subscriber_queue(topic, name), &policies),
-                })?;
+                match self.declare_subscriber_with(topic, b"", name, &policies).await {
+                    Ok(()) => {}
+                    Err(refusal @ Refusal::NoSuchExchange) => {
+                        return Err(Refused::at(Resource::Topic(topic), refusal));
+                    }
+                    Err(refusal) => {
+                        let queue = subscriber_queue(topic, name);
+                        return Err(self.queue_refused(refusal, &queue, &policies).await);
+                    }
+                }
             }
             // The other requests are not declarations.
             _ => {}
@@ -65,11 +73,13 @@ impl Session {
     }
 
     /// Fails if a queue is still paused, which a policy causes.
-    fn check_resumed(&self, name: &str) -> Result<(), Refused> {
-        let is_paused = self.effective_queue(name).is_ok_and(|queue| queue.policies.paused);
-        let Some(policy) = self.source_of(name, "paused").filter(|_| is_paused) else {
+    async fn check_resumed(&mut self, name: &str) -> Result<(), Refused> {
+        let applied = self.routed().applied_policies(name).await.ok();
+        let paused = applied.filter(|it| it.settings.paused);
+        let Some(policy) = paused.as_ref().and_then(|it| it.sources.get("paused")) else {
             return Ok(());
         };
+        let policy = &policy.name;
         let sentence = format!(
             "cannot resume queue {name:?}: the policy {policy:?} pauses it. Change or delete that \
              policy"
@@ -89,32 +99,41 @@ impl Session {
             return Err(Refused::bad_option(sentence));
         }
         let (exchange, target, key) = (from.name(), to.bind_to(), &rule.key()?[..]);
-        if let Some(kind) = self.exchange_kind(exchange, target)
-            && !rule.goes_with(kind)
-        {
-            return Err(Refused::about(Refusal::BadBinding, exchange));
+        if !matches!(rule, BindingRule::Key(_)) {
+            let kind = self.kind_for_binding(exchange, target).await;
+            let kind = kind.map_err(|refusal| Refused::at(from, refusal))?;
+            if kind.is_some_and(|kind| !rule.goes_with(kind)) {
+                return Err(Refused::about(Refusal::BadBinding, exchange));
+            }
         }
         let request = if is_bind {
             Topology::Bind { exchange, to: target, key }
         } else {
             Topology::Unbind { exchange, to: target, key }
         };
-        let changed = self.change(request).await;
-        changed.map_err(|refusal| {
-            let is_source = !self.shard.lock().engine.has_exchange(self.id, exchange);
-            match refusal {
-                Refusal::NoSuchQueue | Refusal::QueueExclusive => Refused::at(to, refusal),
-                Refusal::NoSuchExchange if !is_source => Refused::at(to, refusal),
-                refusal => Refused::at(from, refusal),
+        let Err(refusal) = self.change(request).await else { return Ok(()) };
+        let has_source =
+            refusal == Refusal::NoSuchExchange && Box::pin(self.has_source(exchange)).await;
+        Err(match refusal {
+            Refusal::NoSuchQueue | Refusal::QueueExclusive => Refused::at(to, refusal),
+            Refusal::NoSuchExchange if has_source => Refused::at(to, refusal),
+            Refusal::CrossShard => {
+                Refused::about(refusal, &format!("the binding from {exchange} to {}", to.name()))
             }
+            refusal => Refused::at(from, refusal),
         })
     }
 
     /// Returns the error for a failed queue declaration, naming the setting that differs, if any.
-    fn queue_refused(&self, refusal: Refusal, name: &str, policies: &QueuePolicies) -> Refused {
+    async fn queue_refused(
+        &mut self,
+        refusal: Refusal,
+        name: &str,
+        policies: &QueuePolicies,
+    ) -> Refused {
         match refusal {
             Refusal::DeclaredOtherwise => {
-                Refused::declared_otherwise(name, self.difference(name, policies))
+                Refused::declared_otherwise(name, self.routed().difference(name, policies).await)
             }
             refusal => Self::policies_refused(refusal, name, policies),
         }
@@ -133,25 +152,36 @@ impl Session {
     }
 
     /// Returns the error for a failed exchange declaration. Only the alternate can be missing.
-    fn exchange_refused(
-        &self,
+    async fn exchange_refused(
+        &mut self,
         refusal: Refusal,
         name: &str,
         options: ExchangeOptions<'_>,
     ) -> Refused {
         match refusal {
             Refusal::DeclaredOtherwise => {
-                Refused::declared_otherwise(name, self.exchange_difference(name, options))
+                let option = self.routed().exchange_difference(name, options).await;
+                Refused::declared_otherwise(name, option)
             }
             Refusal::NoSuchExchange => {
                 Refused::about(refusal, options.alternate.unwrap_or_default())
             }
+            Refusal::CrossShard => Refused::distant_alternate(name, options.alternate),
             refusal => Refused::about(refusal, name),
         }
     }
 }
 
 impl Refused {
+    /// Returns the error for an exchange whose alternate would involve another shard.
+    pub(super) fn distant_alternate(name: &str, alternate: Option<&str>) -> Self {
+        let subject = match alternate {
+            Some(alternate) => format!("exchange {name} and its alternate {alternate}"),
+            None => format!("exchange {name}"),
+        };
+        Self::about(Refusal::CrossShard, &subject)
+    }
+
     /// Returns the error for a resource that exists with a different option.
     fn declared_otherwise(name: &str, option: Option<&str>) -> Self {
         let refused = Self::about(Refusal::DeclaredOtherwise, name);

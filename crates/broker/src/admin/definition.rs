@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use courant_engine::limits::POLICIES_MAX;
 use courant_engine::{
-    AppliedPolicies, Effects, Engine, ExchangeExtras, ExchangeOptions, PolicyRule, QueueCounts,
-    QueuePolicies, Record, Refusal,
+    AppliedPolicies, BindTo, ExchangeExtras, ExchangeOptions, Name, PolicyRule, QueueCounts,
+    QueuePolicies, Refusal,
 };
-use courant_storage::{Purpose, Urgency};
+use serde_bytes::Bytes;
 
 use crate::admin::{AdminRequest, BindingRule, Item, Page, Resource};
+use crate::delivery::link::calls;
 use crate::error::Refused;
 use crate::session::Session;
 
@@ -17,12 +18,22 @@ use crate::session::Session;
 const PAGE_MAX: usize = 100;
 
 /// The source, the destination and the rule of a binding.
-type Binding<'a, 'r> = (Resource<'a>, Resource<'a>, &'r BindingRule<'a>);
+pub(super) type Binding<'a, 'r> = (Resource<'a>, Resource<'a>, &'r BindingRule<'a>);
 
 impl Session {
     /// Creates or replaces a policy, which then applies to present and future queues and exchanges.
     /// This needs the configure permission for every name in the namespace.
+    ///
+    /// In a sharded cluster, this returns once every shard applies the policy. If a shard is
+    /// unavailable, it fails, but that shard still gets the policy later.
     pub async fn set_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
+        if self.is_sharded() {
+            return Box::pin(self.set_policy_everywhere(rule)).await;
+        }
+        self.set_local_policy(rule).await
+    }
+
+    pub(super) async fn set_local_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
         let (id, rule) = (self.id, Arc::new(rule));
         let invalid = |refusal, problem| Refused {
             refusal,
@@ -37,17 +48,30 @@ impl Session {
                 );
                 return Err(invalid(refusal, problem));
             }
+            Err(Refusal::CrossShard) => return Err(Refused::distant_policy(&rule.name)),
             admitted => admitted.map_err(|it| self.explained(it, &rule.name))?,
         };
         rule.check().map_err(|problem| invalid(Refusal::BadPolicy, problem))?;
-        let written = self.write(|engine, _| Ok(vec![engine.admit_policy(id, &rule)?])).await;
+        let written =
+            self.write_records(|engine, _| Ok(vec![engine.admit_policy(id, &rule)?])).await;
         written.map(drop).map_err(|refusal| self.explained(refusal, &rule.name))
     }
 
     /// Deletes a policy or an operator policy. Returns false if it does not exist.
     pub async fn delete_policy(&mut self, name: &str, is_operator: bool) -> Result<bool, Refused> {
+        if self.is_sharded() {
+            return Box::pin(self.delete_policy_everywhere(name, is_operator)).await;
+        }
+        self.delete_local_policy(name, is_operator).await
+    }
+
+    pub(super) async fn delete_local_policy(
+        &mut self,
+        name: &str,
+        is_operator: bool,
+    ) -> Result<bool, Refused> {
         let id = self.id;
-        let written = self.write(|engine, _| {
+        let written = self.write_records(|engine, _| {
             Ok(engine.admit_policy_deletion(id, name, is_operator)?.into_iter().collect())
         });
         written.await.map_err(|refusal| self.explained(refusal, name))
@@ -103,10 +127,35 @@ impl Session {
         options: ExchangeOptions<'_>,
         extras: &ExchangeExtras,
     ) -> Result<bool, Refused> {
+        if let Some(shard) = self.other_shard(name) {
+            let declared = self.declare_exchange_with_at(shard, name, options, extras.clone());
+            return declared.await.map_err(|refusal| Refused::about(refusal, name))?;
+        }
+        let alternate = options.alternate.or(extras.alternate.as_ref().map(Name::as_str));
+        let mut written = self.write_exchange(name, options, extras).await;
+        if let (Err(Refusal::CrossShard), Some(alternate)) = (written, alternate) {
+            // Other shards may still be registered for bindings that no longer exist.
+            let released = Box::pin(self.release_unused(alternate)).await;
+            released.map_err(|refusal| self.explained(refusal, alternate))?;
+            written = self.write_exchange(name, options, extras).await;
+        }
+        written.map_err(|refusal| match refusal {
+            Refusal::CrossShard => Refused::distant_alternate(name, alternate),
+            refusal => self.explained(refusal, name),
+        })
+    }
+
+    async fn write_exchange(
+        &mut self,
+        name: &str,
+        options: ExchangeOptions<'_>,
+        extras: &ExchangeExtras,
+    ) -> Result<bool, Refusal> {
         let id = self.id;
-        let written = self
-            .write(|engine, effects| engine.admit_exchange(id, (name, options, extras), effects));
-        written.await.map_err(|refusal| self.explained(refusal, name))
+        self.write_records(|engine, effects| {
+            engine.admit_exchange(id, (name, options, extras), effects)
+        })
+        .await
     }
 
     /// Returns the labels of a binding. A binding that was made without one has none.
@@ -122,7 +171,7 @@ impl Session {
         label: &[u8],
     ) -> Result<(), Refused> {
         let (from, to, rule) = binding;
-        let before = self.binding_labels(binding);
+        let before = self.labels_on_owner(binding).await?;
         self.admin(AdminRequest::Bind(from, to, rule.clone())).await?;
         let labels = before.as_deref().unwrap_or_default();
         if labels.is_empty() && label.is_empty() || labels.iter().any(|it| **it == *label) {
@@ -142,10 +191,24 @@ impl Session {
         label: &[u8],
     ) -> Result<(), Refused> {
         let (from, to, rule) = binding;
-        if self.binding_labels(binding).unwrap_or_default().iter().all(|it| **it == *label) {
+        let labels = self.labels_on_owner(binding).await?.unwrap_or_default();
+        if labels.iter().all(|it| **it == *label) {
             return self.admin(AdminRequest::Unbind(from, to, rule.clone())).await.map(drop);
         }
         self.label(binding, label, false).await
+    }
+
+    /// Like [`Self::binding_labels`], on the shard of the binding's destination.
+    pub(super) async fn labels_on_owner(
+        &mut self,
+        binding @ (from, to, rule): Binding<'_, '_>,
+    ) -> Result<Option<Vec<Arc<[u8]>>>, Refused> {
+        let Some(shard) = self.other_shard(to.name()) else {
+            return Ok(self.binding_labels(binding));
+        };
+        let Ok(key) = rule.key() else { return Ok(None) };
+        let labels = self.binding_labels_at(shard, from.name(), to.bind_to(), Bytes::new(&key));
+        labels.await.map_err(|refusal| Refused::about(refusal, to.name()))
     }
 
     async fn label(
@@ -154,46 +217,62 @@ impl Session {
         label: &[u8],
         is_added: bool,
     ) -> Result<(), Refused> {
-        let (id, binding) = (self.id, (from.name(), to.bind_to(), &rule.key()?[..]));
-        let written = self.write(|engine, _| {
-            Ok(engine.admit_label(id, binding, (label, is_added))?.into_iter().collect())
-        });
-        written.await.map(drop).map_err(|refusal| self.explained(refusal, to.name()))
-    }
-
-    /// Appends the records that `admit` returns, and waits until they have been applied. Returns
-    /// true if there were any.
-    pub(super) async fn write<'r>(
-        &mut self,
-        admit: impl Fn(&mut Engine, &mut Effects) -> Result<Vec<Record<'r>>, Refusal>,
-    ) -> Result<bool, Refusal> {
-        loop {
-            let shard = &self.shard;
-            let appended = shard.update(|state| {
-                shard.flush_settles(state);
-                let mut has_any = Ok(false);
-                let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
-                    has_any = admit(&mut state.engine, &mut state.effects).map(|records| {
-                        for record in &records {
-                            shard.put(open, state.engine.number(), record);
-                        }
-                        !records.is_empty()
-                    });
-                })?;
-                state.wait(ticket, &self.outbox);
-                Ok((ticket, has_any?))
-            })?;
-            match appended {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                Err(refusal) => return Err(refusal),
-                Ok((ticket, has_any)) => {
-                    return self.outbox.committed(ticket).await.map(|()| has_any);
-                }
+        let (exchange, target, key) = (from.name(), to.bind_to(), &rule.key()?[..]);
+        let written = match self.other_shard(to.name()) {
+            None => self.write_label((exchange, target, key), (label, is_added)).await,
+            Some(shard) => {
+                let (key, label) = (Bytes::new(key), Bytes::new(label));
+                let written = self.write_label_at(shard, exchange, target, key, label, is_added);
+                written.await.and_then(|written| written)
             }
-        }
+        };
+        written.map_err(|refusal| self.explained(refusal, to.name()))
     }
 
-    fn explained(&self, refusal: Refusal, name: &str) -> Refused {
+    async fn write_label(
+        &mut self,
+        binding: (&str, BindTo<'_>, &[u8]),
+        change: (&[u8], bool),
+    ) -> Result<(), Refusal> {
+        let id = self.id;
+        let written = self.write_records(|engine, _| {
+            Ok(engine.admit_label(id, binding, change)?.into_iter().collect())
+        });
+        written.await.map(drop)
+    }
+
+    pub(super) fn explained(&self, refusal: Refusal, name: &str) -> Refused {
         self.with_details(Refused::about(refusal, name))
+    }
+}
+
+calls! {
+    async fn declare_exchange_with_at(
+        session,
+        name: &str,
+        options: ExchangeOptions<'_>,
+        extras: ExchangeExtras,
+    ) -> Result<bool, Refused> {
+        session.declare_exchange_with(name, options, &extras).await
+    }
+
+    async fn binding_labels_at(
+        session,
+        exchange: &str,
+        to: BindTo<'_>,
+        key: &Bytes,
+    ) -> Option<Vec<Arc<[u8]>>> {
+        session.shard.lock().engine.binding_labels(session.id, (exchange, to, &key[..]))
+    }
+
+    async fn write_label_at(
+        session,
+        exchange: &str,
+        to: BindTo<'_>,
+        key: &Bytes,
+        label: &Bytes,
+        is_added: bool,
+    ) -> Result<(), Refusal> {
+        session.write_label((exchange, to, &key[..]), (&label[..], is_added)).await
     }
 }

@@ -1,22 +1,23 @@
-//! Explains why messages are not delivered. It examines a queue, a message or a destination and
+//! Explains why messages are not delivered. It examines a queue or a message and
 //! returns findings, each with a suggested command.
 
 use crate::admin::connections::{Listening, SubscriptionReport};
-use crate::message::destination::Destination;
+use crate::delivery::link::calls;
 use crate::session::Session;
 use courant_engine::Operation;
 use courant_engine::{
-    BindTo, Cause, DeadLetters, ListedQueue, MessageId, MessageState, Overflow, Publish,
-    QueueCounts, Refusal, Seen,
+    BindTo, Cause, DeadLetters, ListedQueue, MessageId, MessageState, Overflow, QueueCounts,
+    Refusal, Seen,
 };
+use serde::{Deserialize, Serialize};
 
 /// The most messages or consumers that are examined.
-const LOOKED_AT_MAX: usize = 100;
+pub(super) const LOOKED_AT_MAX: usize = 100;
 /// The most clients that one finding names.
 const NAMED_MAX: usize = 3;
 
 /// One finding of an explanation.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// A human-readable description.
     pub sentence: String,
@@ -25,7 +26,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn new(sentence: impl Into<String>, command: impl Into<String>) -> Self {
+    pub(super) fn new(sentence: impl Into<String>, command: impl Into<String>) -> Self {
         Self { sentence: sentence.into(), command: command.into() }
     }
 }
@@ -49,7 +50,7 @@ fn quoted(name: &str) -> String {
 }
 
 /// Formats a count with the singular or plural noun.
-fn plural(count: u64, one: &str, many: &str) -> String {
+pub(super) fn plural(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
@@ -114,10 +115,13 @@ impl Session {
     /// Describes the state of a queue and anything that blocks its messages, consumers or
     /// publishers.
     pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
+        if let Some(shard) = self.other_shard(name) {
+            return self.explain_queue_at(shard, name).await?;
+        }
         let queue = match self.effective_queue(name) {
             Err(Refusal::NoSuchQueue) => {
-                let mut notes = self.explain_pushes(name);
-                notes.extend(self.explain_components(name));
+                let mut notes = self.explain_pushes(name).await;
+                notes.extend(self.component_notes(name).await.unwrap_or_default());
                 return if notes.is_empty() { Err(Refusal::NoSuchQueue) } else { Ok(notes) };
             }
             found => found?,
@@ -129,7 +133,7 @@ impl Session {
             "The queue has {messages}, {delayed} delayed, {leased} unacked, and {consumers}."
         );
         let mut findings = vec![Finding::new(sentence, "")];
-        findings.extend(self.explain_pushes(name));
+        findings.extend(self.explain_pushes(name).await);
         if ready == 0 && leased > 0 {
             findings.extend(self.explain_unacked(name, leased));
         }
@@ -137,18 +141,8 @@ impl Session {
         findings.extend(self.explain_alarms());
         findings.extend(self.explain_full(name, &queue));
         findings.extend(explain_retained(&queue.counts));
-        findings.extend(self.explain_components(name));
+        findings.extend(self.explain_components(name).await);
         Ok(findings)
-    }
-
-    /// Returns the notes of a component with this name, and those about such a destination. The
-    /// caller has checked the permission for the name.
-    fn explain_components(&self, name: &str) -> Vec<Finding> {
-        let Some((_, namespace)) = self.shard.lock().engine.owner_of(self.id) else {
-            return Vec::new();
-        };
-        let notes = self.shard.components.notes(namespace.as_str(), name);
-        notes.into_iter().map(|sentence| Finding::new(sentence, "")).collect()
     }
 
     /// Names the consumers that hold a queue's unacked messages.
@@ -246,7 +240,7 @@ impl Session {
             .unwrap_or_default()
     }
 
-    fn explain_alarms(&self) -> Option<Finding> {
+    pub(super) fn explain_alarms(&self) -> Option<Finding> {
         if let Some(problem) = self.shard.store.problem() {
             let problem = problem.trim_end_matches('.');
             let sentence = format!("No messages are confirmed, and publishers wait: {problem}.");
@@ -262,6 +256,9 @@ impl Session {
         queue: &str,
         id: MessageId,
     ) -> Result<Vec<Finding>, Refusal> {
+        if let Some(shard) = self.other_shard(queue) {
+            return self.explain_message_at(shard, queue, id).await?;
+        }
         let before = MessageId { seq: id.seq.saturating_sub(1), ..id };
         let (found, _) = self.browse_more(queue, Some(before), 1, true).await?;
         let place = self.typed("queue", queue);
@@ -315,62 +312,19 @@ impl Session {
         });
         Ok(findings)
     }
+}
 
-    /// Describes what would happen to a message published to `to`.
-    pub fn explain_publishing(&self, to: Destination<'_>) -> Result<Vec<Finding>, Refusal> {
-        let (kind, name, key, publish) = match to {
-            Destination::Queue(name) => ("queue", name, &b""[..], Publish::Queue(name)),
-            Destination::Topic(name) => ("topic", name, &b""[..], Publish::Topic(name)),
-            Destination::Exchange(name, key) => {
-                ("exchange", name, key, Publish::Exchange(name, key))
-            }
-        };
-        let place = self.typed(kind, name);
-        let (names, reach) = {
-            let state = self.shard.lock();
-            let route = match state.engine.resolve(self.id, publish) {
-                Err(Refusal::NotAllowed) => {
-                    let sentence = format!(
-                        "You lack the publish permission for {kind} {name}. Ask an administrator \
-                         for a role whose publish patterns match it."
-                    );
-                    return Ok(vec![Finding::new(sentence, "")]);
-                }
-                route => route?,
-            };
-            let names = route.queues().filter_map(|id| state.engine.policies_of(id));
-            let visible =
-                names.filter(|(name, _)| state.engine.list_queue(self.id, name.as_str()).is_ok());
-            (visible.map(|(name, _)| name.to_string()).collect::<Vec<_>>(), route.reach())
-        };
-        let mut findings: Vec<_> = self.explain_alarms().into_iter().collect();
-        findings.extend(self.explain_components(name));
-        if reach == 0 {
-            let reason = match to {
-                Destination::Exchange(..) => format!(
-                    "no binding of exchange {name} matches the routing key {:?}",
-                    String::from_utf8_lossy(key)
-                ),
-                _ => format!("no queue is bound to {kind} {name}"),
-            };
-            let sentence = format!("The message would not reach any queue, because {reason}.");
-            findings.push(Finding::new(sentence, format!("courant ls bindings {place}")));
-            return Ok(findings);
-        }
-        let some = names.iter().take(10).map(String::as_str).collect::<Vec<_>>().join(", ");
-        let count = plural(reach as u64, "queue", "queues");
-        let colon = if names.is_empty() { "" } else { ": " };
-        findings.push(Finding::new(
-            format!("The message would be routed to {count}{colon}{some}."),
-            "",
-        ));
-        for name in names.iter().take(LOOKED_AT_MAX) {
-            // Queues that the session may not inspect are omitted.
-            findings.extend(
-                self.effective_queue(name).ok().and_then(|queue| self.explain_full(name, &queue)),
-            );
-        }
-        Ok(findings)
+calls! {
+    async fn explain_queue_at(session, name: &str) -> Result<Vec<Finding>, Refusal> {
+        session.explain_queue(name).await
+    }
+
+    async fn explain_message_at(
+        session,
+        queue: &str,
+        id: MessageId,
+    ) -> Result<Vec<Finding>, Refusal> {
+        session.explain_message(queue, id).await
     }
 }
 

@@ -2,23 +2,33 @@
 //!
 //! The text, binary and JSON protocols are encodings of these types, which are in `request.rs`.
 //! This file dispatches the requests. Declarations are in `declare.rs`, and lists in `list.rs`.
+//!
+//! In a sharded cluster, a request runs on the session's home shard, and each of its steps goes to
+//! the shard that owns the name. Error messages are therefore the same from every home.
 
 pub(crate) mod browse;
 pub(crate) mod catalog;
 pub(crate) mod connections;
 mod declare;
-mod definition;
+pub(crate) mod definition;
 pub(crate) mod explain;
+pub(crate) mod explain_components;
+pub(crate) mod explain_publishing;
 mod explain_push;
 mod list;
+pub(crate) mod merged;
 pub(crate) mod metrics;
+pub(crate) mod moving;
 pub(crate) mod overview;
 pub(crate) mod purge;
 mod push;
+pub(crate) mod push_shards;
 pub(crate) mod redrive;
 mod request;
 pub(crate) mod rewind;
 pub(crate) mod route_preview;
+pub(crate) mod routed;
+pub(crate) mod shared;
 
 pub use list::{Collection, Item, ListRequest, Page};
 pub use request::{AdminAnswer, AdminRequest, BindingRule, Resource};
@@ -28,13 +38,13 @@ use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::session::subscriber::subscriber_queue;
 use courant_engine::{MessageId, Refusal, Topology};
-use overview::{Find, SortBy};
 
 impl Session {
     /// Runs an administrative request and waits until its changes are committed.
     pub async fn admin(&mut self, request: AdminRequest<'_>) -> Result<AdminAnswer, Refused> {
-        let internal = self.internal_name(&request);
+        let internal = self.internal_name(&request).await;
         let names_its_quota = matches!(request, AdminRequest::SetPush(..));
+        let subject = request.quota_subject();
         let done = self
             .carry_out(match (request, &internal) {
                 (AdminRequest::Show(_), Some(name)) => AdminRequest::Show(Resource::Queue(name)),
@@ -42,14 +52,19 @@ impl Session {
                 (AdminRequest::ChangeQueue(_, changes), Some(name)) => {
                     AdminRequest::ChangeQueue(name, changes)
                 }
-                (AdminRequest::List(wanted), Some(name)) => {
-                    AdminRequest::List(ListRequest { of: Some(Resource::Queue(name)), ..wanted })
-                }
                 (request, _) => request,
             })
             .await;
-        done.map_err(|refused| match refused.refusal {
-            Refusal::NamespaceQuota if names_its_quota => refused,
+        let refused = match done {
+            Ok(answer) => return Ok(answer),
+            Err(refused) => refused,
+        };
+        Err(match (refused.refusal, subject) {
+            (Refusal::NamespaceQuota, _) if names_its_quota => refused,
+            (Refusal::NamespaceQuota, Some(name)) => {
+                let used_up = self.routed().used_up(name).await;
+                Refused::about(refused.refusal, used_up.as_deref().unwrap_or("names"))
+            }
             _ => self.with_details(refused),
         })
     }
@@ -69,23 +84,22 @@ impl Session {
     }
 
     /// Returns the queue of an MQTT session that a request names by its former name, `mqtt/ID`.
-    fn internal_name(&self, request: &AdminRequest<'_>) -> Option<String> {
+    async fn internal_name(&mut self, request: &AdminRequest<'_>) -> Option<String> {
         let (AdminRequest::Show(Resource::Queue(name))
         | AdminRequest::Explain(name, _)
-        | AdminRequest::List(ListRequest { of: Some(Resource::Queue(name)), .. })
         | AdminRequest::ChangeQueue(name, _)) = *request
         else {
             return None;
         };
         let internal =
             format!("{}{}", courant_engine::internal::SESSION, name.strip_prefix("mqtt/")?);
-        (self.queue(name) == Err(Refusal::NoSuchQueue) && self.queue(&internal).is_ok())
-            .then_some(internal)
+        let is_missing = matches!(self.routed().queue(name).await, Err(Refusal::NoSuchQueue));
+        (is_missing && self.routed().queue(&internal).await.is_ok()).then_some(internal)
     }
 
     async fn carry_out(&mut self, request: AdminRequest<'_>) -> Result<AdminAnswer, Refused> {
         match request {
-            AdminRequest::Check(what) => return self.check(what),
+            AdminRequest::Check(what) => return self.check(what).await,
             AdminRequest::Delete { what, if_empty, if_unused } => {
                 self.delete(what, if_empty, if_unused).await.map_err(|it| Refused::at(what, it))?;
             }
@@ -115,23 +129,20 @@ impl Session {
                 let (Destination::Queue(name)
                 | Destination::Topic(name)
                 | Destination::Exchange(name, _)) = to;
-                let found = self.explain_publishing(to);
+                let found = self.routed().explain_publishing(to).await;
                 let found = found.map_err(|refusal| Refused::about(refusal, name))?;
                 return Ok(AdminAnswer::Explained(found));
             }
-            AdminRequest::Show(what) => return self.show(what),
+            AdminRequest::Show(what) => return self.show(what).await,
             AdminRequest::Redrive(wanted) => return Box::pin(self.run_redrive(&wanted)).await,
-            AdminRequest::List(wanted) if wanted.what == Collection::Messages => {
-                return self.list_messages(&wanted).await.map(AdminAnswer::Listed);
+            AdminRequest::List(wanted) => {
+                return self.list_all(&wanted).await.map(AdminAnswer::Listed);
             }
-            AdminRequest::List(wanted) => return self.list(&wanted).map(AdminAnswer::Listed),
             AdminRequest::Stats => {
-                let stats = self.stats().map_err(|refusal| Refused::about(refusal, "STATS"))?;
-                return Ok(AdminAnswer::Stats(Box::new(stats)));
+                return Ok(AdminAnswer::Stats(Box::new(self.stats_all().await?)));
             }
             AdminRequest::Overview(sort, count) => {
-                let overview = self.overview_with_queues(sort, count).await;
-                return overview.map_err(|refusal| Refused::about(refusal, "overview"));
+                return self.overview_with_queues(sort, count).await;
             }
             request @ (AdminRequest::Rewind(..)
             | AdminRequest::PreviewRewind(..)
@@ -169,17 +180,6 @@ impl Session {
         }
     }
 
-    async fn overview_with_queues(
-        &mut self,
-        sort: SortBy,
-        count: usize,
-    ) -> Result<AdminAnswer, Refusal> {
-        let (overview, view) = (self.overview().await?, self.view()?);
-        let descending = sort != SortBy::Name;
-        let (queues, _) = view.find(&Find { sort, descending, count, ..Find::default() });
-        Ok(AdminAnswer::Overview(Box::new(overview), queues))
-    }
-
     /// Runs the requests for rewinds, forks and schedules.
     async fn carry_out_of_memory(
         &mut self,
@@ -201,6 +201,9 @@ impl Session {
                 let count = forked.map_err(|refusal| match refusal {
                     Refusal::QueueExists | Refusal::BadName | Refusal::ReservedName => {
                         Refused::about(refusal, name)
+                    }
+                    Refusal::CrossShard => {
+                        Refused::about(refusal, &format!("{} and its fork {name}", what.name()))
                     }
                     refusal => Refused::at(what, refusal),
                 })?;
@@ -232,16 +235,17 @@ impl Session {
         Ok(AdminAnswer::Moved((results.len() - failed.len()) as u64, failed))
     }
 
-    fn check(&self, what: Resource<'_>) -> Result<AdminAnswer, Refused> {
+    async fn check(&mut self, what: Resource<'_>) -> Result<AdminAnswer, Refused> {
         let counts = match what {
-            Resource::Queue(name) => self.inspect(name),
-            Resource::Subscriber(topic, name) => match self.inspect(&subscriber_queue(topic, name))
-            {
-                Err(Refusal::NoSuchQueue) => Err(Refusal::NoSuchSubscriber),
-                counts => counts,
-            },
+            Resource::Queue(name) => self.routed().inspect(name).await,
+            Resource::Subscriber(topic, name) => {
+                match self.routed().inspect(&subscriber_queue(topic, name)).await {
+                    Err(Refusal::NoSuchQueue) => Err(Refusal::NoSuchSubscriber),
+                    counts => counts,
+                }
+            }
             Resource::Topic(name) | Resource::Exchange(name) => {
-                let found = self.inspect_exchange(name);
+                let found = self.routed().inspect_exchange(name).await;
                 found.map_err(|refusal| Refused::at(what, refusal))?;
                 return Ok(AdminAnswer::Done);
             }
@@ -249,20 +253,23 @@ impl Session {
         counts.map(AdminAnswer::Counts).map_err(|refusal| Refused::at(what, refusal))
     }
 
-    fn show(&self, what: Resource<'_>) -> Result<AdminAnswer, Refused> {
+    async fn show(&mut self, what: Resource<'_>) -> Result<AdminAnswer, Refused> {
         let shown = match what {
             Resource::Queue(name) => {
-                self.queue(name).map(|queue| Item::Queue(name.to_owned(), Box::new(queue)))
+                let found = self.routed().queue(name).await;
+                found.map(|queue| Item::Queue(name.to_owned(), Box::new(queue)))
             }
             Resource::Subscriber(topic, name) => {
                 let queue = subscriber_queue(topic, name);
-                match self.queue(&queue) {
+                let found = self.routed().queue(&queue).await;
+                match found {
                     Err(Refusal::NoSuchQueue) => Err(Refusal::NoSuchSubscriber),
                     found => found.map(|found| Item::Queue(queue, Box::new(found))),
                 }
             }
             Resource::Topic(name) | Resource::Exchange(name) => {
-                self.exchange(name).map(|exchange| Item::Exchange(name.to_owned(), exchange))
+                let found = self.routed().exchange(name).await;
+                found.map(|exchange| Item::Exchange(name.to_owned(), exchange))
             }
         };
         let shown = shown.map_err(|refusal| Refused::at(what, refusal))?;

@@ -1,6 +1,7 @@
 //! Purges queues. A session starts a purge, and the shard's background thread runs it in small
 //! steps.
 
+use crate::delivery::link::calls;
 use crate::session::Session;
 use courant_engine::Refusal;
 use courant_storage::{Purpose, Ticket, Urgency};
@@ -12,6 +13,9 @@ impl Session {
     /// This returns once the purge is committed. The purge itself may continue in the background,
     /// and it resumes after a crash. Unacked messages are not removed.
     pub async fn purge(&mut self, queue: &str) -> Result<u64, Refusal> {
+        if let Some(shard) = self.other_shard(queue) {
+            return self.purge_at(shard, queue).await?;
+        }
         let (ready, ticket) = loop {
             match self.begin_purge(queue) {
                 Err(Refusal::TooManyInFlight) => self.log_room().await,
@@ -47,5 +51,11 @@ impl Session {
             state.wait(ticket, &self.outbox);
         }
         Ok((ready, has_to_wait.then_some(ticket)))
+    }
+}
+
+calls! {
+    async fn purge_at(session, queue: &str) -> Result<u64, Refusal> {
+        session.purge(queue).await
     }
 }

@@ -161,6 +161,21 @@ pub enum AdminAnswer {
     PushResponse(PushResponse),
 }
 
+impl<'a> AdminRequest<'a> {
+    /// Returns the name whose shard applies its quotas to this request, unless that is the home.
+    pub(super) fn quota_subject(&self) -> Option<&'a str> {
+        match *self {
+            Self::DeclareQueue("", _) => None,
+            Self::DeclareExchange(name, _)
+            | Self::DeclareQueue(name, _)
+            | Self::DeclareSubscriber(name, ..)
+            | Self::SetSchedule(name, _) => Some(name),
+            Self::Bind(_, what, _) | Self::Fork(what, ..) => Some(what.name()),
+            _ => None,
+        }
+    }
+}
+
 impl Refused {
     /// Returns an error about a resource. The broker stores a topic as an exchange, but the message
     /// uses the client's term.

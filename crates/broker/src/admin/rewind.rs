@@ -1,5 +1,6 @@
 //! Replays the retained messages of a queue, either in the same queue or in a fork of it.
 
+use crate::delivery::link::calls;
 use crate::session::Session;
 use courant_engine::{Decided, Effects, Engine, Record, Refusal, SessionId, Since};
 use courant_storage::{Purpose, Ticket, Urgency};
@@ -18,6 +19,9 @@ impl Session {
     ///
     /// Returns their number once the rewind is on disk. Requires the consume permission.
     pub async fn rewind(&mut self, queue: &str, since: Since) -> Result<u64, Refusal> {
+        if let Some(shard) = self.other_shard(queue) {
+            return self.rewind_at(shard, queue, since).await?;
+        }
         // Include the messages that were acknowledged before this call.
         self.sync_settles().await?;
         let mut messages = 0;
@@ -36,6 +40,9 @@ impl Session {
     /// Returns the number of messages that [`Session::rewind`] would redeliver, without changing
     /// the queue. Requires the consume permission.
     pub async fn preview_rewind(&mut self, queue: &str, since: Since) -> Result<u64, Refusal> {
+        if let Some(shard) = self.other_shard(queue) {
+            return self.preview_rewind_at(shard, queue, since).await?;
+        }
         self.sync_settles().await?;
         let shard = Arc::clone(&self.shard);
         loop {
@@ -55,8 +62,12 @@ impl Session {
     /// ones, and returns their number.
     ///
     /// No message bodies are copied, and the source queue does not change. Requires the consume
-    /// permission for the source and the configure permission for the new queue.
+    /// permission for the source and the configure permission for the new queue. In a sharded
+    /// cluster, both names must belong to the same shard.
     pub async fn fork(&mut self, queue: &str, since: Since, name: &str) -> Result<u64, Refusal> {
+        if let Some(shard) = self.other_shard(queue) {
+            return self.fork_at(shard, queue, since, name).await?;
+        }
         self.prepare_internal_queue(|shard, engine, open| {
             shard.protect_from_migration(engine, name, open);
         })
@@ -105,5 +116,19 @@ impl Session {
                 Err(refusal) => return Err(refusal),
             }
         }
+    }
+}
+
+calls! {
+    async fn rewind_at(session, queue: &str, since: Since) -> Result<u64, Refusal> {
+        session.rewind(queue, since).await
+    }
+
+    async fn preview_rewind_at(session, queue: &str, since: Since) -> Result<u64, Refusal> {
+        session.preview_rewind(queue, since).await
+    }
+
+    async fn fork_at(session, queue: &str, since: Since, name: &str) -> Result<u64, Refusal> {
+        session.fork(queue, since, name).await
     }
 }

@@ -1,11 +1,18 @@
 //! Previews the route of a message without publishing it.
 
+use crate::delivery::link::calls;
 use crate::message::destination::{Destination, Target};
 use crate::session::Session;
+use courant_engine::exchange::ALL_TOPICS;
+use courant_engine::partition::ShardSet;
 use courant_engine::{Header, ListedBinding, Name, Refusal};
+use serde::{Deserialize, Serialize};
+
+/// The most steps of a trace.
+const STEPS_MAX: usize = 1000;
 
 /// The route of a message, limited to the parts that the session may inspect.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Trace {
     /// Up to 1,000 matching bindings, in routing order. A binding without a key may represent an
     /// alternate exchange.
@@ -31,4 +38,78 @@ impl Session {
         let lives = self.shard.router.targets(&found.route, (name.as_bytes(), &key)).len();
         Ok(Trace { steps: found.steps, queues: found.queues, lives })
     }
+
+    /// Like [`Self::trace`], with all shards that the message would go to.
+    pub(super) async fn trace_everywhere(
+        &mut self,
+        to: Destination<'_>,
+        headers: &[Header<'_>],
+    ) -> Result<Trace, Refusal> {
+        let mut parts = Vec::new();
+        for shard in self.shards_on_route(to).await? {
+            parts.push(self.trace_at(shard, to, headers.to_vec()).await?);
+        }
+        let mut all = Trace { steps: Vec::new(), queues: Vec::new(), lives: 0 };
+        for part in routed_parts(parts)? {
+            all.steps.extend(part.steps);
+            all.queues.extend(part.queues);
+            all.lives += part.lives;
+        }
+        all.steps.truncate(STEPS_MAX);
+        Ok(all)
+    }
+
+    /// Returns the owner of a destination, followed by the other shards that route its messages.
+    pub(super) async fn shards_on_route(
+        &mut self,
+        to: Destination<'_>,
+    ) -> Result<Vec<u16>, Refusal> {
+        let owner = self.owner(deciding_name(to));
+        let listeners = self.route_listeners_at(owner, to).await?;
+        Ok([owner].into_iter().chain(listeners.without(owner).iter()).collect())
+    }
+}
+
+calls! {
+    async fn trace_at(
+        session,
+        to: Destination<'_>,
+        headers: Vec<Header<'_>>,
+    ) -> Result<Trace, Refusal> {
+        session.trace(to, &headers)
+    }
+
+    pub(super) async fn route_listeners_at(session, to: Destination<'_>) -> ShardSet {
+        let to = Target::from(to);
+        session.shard.lock().engine.listeners(session.id, to.publish(b""))
+    }
+}
+
+/// Returns the name whose shard owns a destination.
+pub(super) fn deciding_name(to: Destination<'_>) -> &str {
+    match to {
+        // The routing key names a queue or a topic.
+        Destination::Exchange(name @ ("" | ALL_TOPICS), key) => {
+            std::str::from_utf8(key).unwrap_or(name)
+        }
+        Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _) => {
+            name
+        }
+    }
+}
+
+/// Takes the results of [`Session::shards_on_route`], and returns those of the shards that know the
+/// destination. A listener may have no copy of it, and an undeclared topic can still have
+/// subscribers on listeners.
+pub(super) fn routed_parts<T>(results: Vec<Result<T, Refusal>>) -> Result<Vec<T>, Refusal> {
+    let mut parts = Vec::new();
+    for (at, result) in results.into_iter().enumerate() {
+        match result {
+            Ok(part) => parts.push(part),
+            Err(Refusal::NoSuchTopic) => {}
+            Err(Refusal::NoSuchExchange) if at > 0 => {}
+            Err(refusal) => return Err(refusal),
+        }
+    }
+    if parts.is_empty() { Err(Refusal::NoSuchTopic) } else { Ok(parts) }
 }

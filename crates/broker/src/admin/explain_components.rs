@@ -1,0 +1,43 @@
+//! The findings of `explain` that come from components beside the broker, such as outbox relays.
+//!
+//! In a sharded cluster, these components run beside the leader of shard 0.
+
+use crate::admin::explain::Finding;
+use crate::delivery::link::calls;
+use crate::session::Session;
+use courant_engine::Refusal;
+
+impl Session {
+    /// Returns the notes of a component with this name, and those about such a destination. The
+    /// caller has checked the permission for the name.
+    pub(super) async fn explain_components(&self, name: &str) -> Vec<Finding> {
+        self.component_notes(name).await.unwrap_or_else(|_| {
+            let sentence = "Shard 0 did not respond, so the state of outbox relays is unknown.";
+            vec![Finding::new(sentence, "courant cluster status")]
+        })
+    }
+
+    /// Like [`Self::explain_components`], but fails if shard 0 does not respond.
+    pub(super) async fn component_notes(&self, name: &str) -> Result<Vec<Finding>, Refusal> {
+        let Some(partition) = self.shard.partition.get().filter(|it| it.shard != 0) else {
+            return Ok(self.local_component_notes(name));
+        };
+        let (_, namespace) = self.shard.lock().engine.owner_of(self.id).ok_or(Refusal::Closing)?;
+        // A link of its own leaves the session open if shard 0 is unavailable.
+        Box::pin(partition.call(0, namespace.as_str(), request::component_notes_at(name))).await
+    }
+
+    pub(super) fn local_component_notes(&self, name: &str) -> Vec<Finding> {
+        let Some((_, namespace)) = self.shard.lock().engine.owner_of(self.id) else {
+            return Vec::new();
+        };
+        let notes = self.shard.components.notes(namespace.as_str(), name);
+        notes.into_iter().map(|sentence| Finding::new(sentence, "")).collect()
+    }
+}
+
+calls! {
+    async fn component_notes_at(session, name: &str) -> Vec<Finding> {
+        session.local_component_notes(name)
+    }
+}

@@ -1,0 +1,241 @@
+//! Namespaces and policies, which exist on every shard of a sharded cluster.
+//!
+//! A namespace is created on shard 0 last, so one that shard 0 lists exists everywhere. A policy is
+//! changed on shard 0 first, which puts concurrent changes in order. The other shards never receive
+//! a change. They fetch the current policies instead, so a late request cannot undo a newer one.
+//!
+//! [`reconcile`] completes the requests that have failed halfway.
+
+use crate::delivery::link::{Request, calls, encode};
+use crate::error::Refused;
+use crate::options::partition::Partition;
+use crate::session::Session;
+use crate::shard::Shard;
+use courant_engine::partition::ShardSet;
+use courant_engine::{Name, PolicyRule, Refusal, Topology};
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// The interval at which a shard compares its namespaces and policies with those of shard 0.
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
+/// The longest wait for one shard's step.
+const STEP_TIME_MAX: Duration = Duration::from_secs(20);
+/// The most namespaces or policies in one reply, and the most policies in one write.
+const PAGE_MAX: usize = 100;
+
+/// A request that changes one shard.
+type Step = Request<Result<(), Refusal>>;
+
+impl Session {
+    /// Creates a namespace on all shards.
+    pub(crate) async fn declare_namespace_everywhere(&mut self, name: &str) -> Result<(), Refusal> {
+        let change = Topology::DeclareNamespace(name);
+        let Some(partition) = self.shard.partition.get().cloned() else {
+            return self.change_one(change).await;
+        };
+        self.shard.lock().engine.permit_change(self.id, &change)?;
+        partition.declare_namespace(name).await
+    }
+
+    pub(super) async fn set_policy_everywhere(&mut self, rule: PolicyRule) -> Result<(), Refused> {
+        let name = rule.name.clone();
+        match self.check_alternate_policy(&rule).await {
+            Err(Refusal::CrossShard) => return Err(Refused::distant_policy(&name)),
+            checked => checked.map_err(|refusal| self.explained(refusal, &name))?,
+        }
+        self.set_policy_at(0, rule).await.map_err(|refusal| Refused::about(refusal, &name))??;
+        self.spread_policies(&name, "saved").await
+    }
+
+    pub(super) async fn delete_policy_everywhere(
+        &mut self,
+        name: &str,
+        is_operator: bool,
+    ) -> Result<bool, Refused> {
+        let deleted = self.delete_policy_at(0, name, is_operator).await;
+        let existed = deleted.map_err(|refusal| Refused::about(refusal, name))??;
+        // An earlier attempt may have deleted it on shard 0 only.
+        self.spread_policies(name, "deleted").await.map(|()| existed)
+    }
+
+    /// Waits until all shards have the policies of shard 0, after the policy `name` has changed.
+    async fn spread_policies(&self, name: &str, change: &str) -> Result<(), Refused> {
+        let Some(partition) = self.shard.partition.get() else { return Ok(()) };
+        let namespace = self.namespace_name().map_err(|refusal| Refused::about(refusal, name))?;
+        let step = request::copy_policies_at();
+        let spread = partition.run_on_the_rest(namespace.as_str(), step).await;
+        spread.map_err(|(shard, refusal)| Refused {
+            refusal,
+            sentence: format!(
+                "policy {name:?} was {change}, but shard {shard} has not applied the change yet \
+                 ({}); it will when it is available again, so check courant cluster status",
+                refusal.summary()
+            ),
+        })
+    }
+
+    /// Replaces this shard's policies in the session's namespace with those of shard 0.
+    async fn copy_policies(&mut self) -> Result<(), Refusal> {
+        let (shard, namespace) = (Arc::clone(&self.shard), self.namespace_name()?);
+        let Some(partition) = shard.partition.get().filter(|it| it.shard != 0) else {
+            return Ok(());
+        };
+        // Without the lock, an older state could be written after a newer one.
+        let _alone = shard.copying_policies.lock().await;
+        let wanted = partition.first_policies(namespace.as_str()).await?;
+        // A canceled copy may have left records that are not applied yet.
+        self.write_records(|_, _| Ok(Vec::new())).await?;
+        let records = shard.lock().engine.copy_policies(self.id, &wanted)?;
+        for records in records.chunks(PAGE_MAX) {
+            self.write_records(|_, _| Ok(records.to_vec())).await?;
+        }
+        Ok(())
+    }
+
+    fn namespace_name(&self) -> Result<Name, Refusal> {
+        let owner = self.shard.lock().engine.owner_of(self.id);
+        owner.map(|(_, namespace)| namespace).ok_or(Refusal::Closing)
+    }
+}
+
+impl Refused {
+    /// Returns the error for a policy whose alternate would involve another shard.
+    pub(super) fn distant_policy(name: &str) -> Self {
+        let subject = format!("the exchanges of policy {name:?} and their alternate");
+        Self::about(Refusal::CrossShard, &subject)
+    }
+}
+
+impl Partition {
+    async fn declare_namespace(&self, name: &str) -> Result<(), Refusal> {
+        let step = request::declare_namespace_at(name);
+        self.run_on_the_rest("/", step.clone()).await.map_err(|(_, refusal)| refusal)?;
+        self.run_step(0, "/", step).await
+    }
+
+    /// Runs a step on all shards except shard 0, in parallel. Returns the first that has failed.
+    async fn run_on_the_rest(&self, namespace: &str, step: Step) -> Result<(), (u16, Refusal)> {
+        let shards = ShardSet::all(self.count).without(0);
+        let mut steps = Vec::new();
+        for shard in shards.iter() {
+            steps.push(self.run_step(shard, namespace, step.clone()));
+        }
+        let results = join_all(steps).await;
+        shards.iter().zip(results).try_for_each(|(shard, result)| result.map_err(|it| (shard, it)))
+    }
+
+    async fn run_step(&self, shard: u16, namespace: &str, step: Step) -> Result<(), Refusal> {
+        let reply = tokio::time::timeout(STEP_TIME_MAX, self.call(shard, namespace, step)).await;
+        reply.map_err(|_| Refusal::NoLeader)??
+    }
+
+    /// Returns the policies that shard 0 has in a namespace.
+    async fn first_policies(&self, namespace: &str) -> Result<Vec<Arc<PolicyRule>>, Refusal> {
+        let mut all = Vec::<Arc<PolicyRule>>::new();
+        loop {
+            let after = all.last().map(|rule| (rule.is_operator, rule.name.as_str()));
+            let request = request::policies_after_at(after);
+            let page = self.call(0, namespace, request).await??;
+            let is_last = page.len() < PAGE_MAX;
+            all.extend(page);
+            if is_last {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Returns the namespaces of a shard, each with the digest of its policies.
+    async fn digests(&self, shard: u16) -> Result<BTreeMap<Name, u64>, Refusal> {
+        let mut all = BTreeMap::<Name, u64>::new();
+        loop {
+            let request = request::policy_digests_at(all.keys().next_back().map(Name::as_str));
+            let page = tokio::time::timeout(STEP_TIME_MAX, self.call(shard, "/", request)).await;
+            let page = page.map_err(|_| Refusal::NoLeader)??;
+            let is_last = page.len() < PAGE_MAX;
+            all.extend(page);
+            if is_last {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Removes the differences between this shard and shard 0.
+    async fn reconcile_once(&self) -> Result<(), Refusal> {
+        let (present, wanted) = (self.digests(self.shard).await?, self.digests(0).await?);
+        for (name, digest) in &wanted {
+            if !present.contains_key(name) {
+                self.run_step(self.shard, "/", request::declare_namespace_at(name.as_str()))
+                    .await?;
+            }
+            if present.get(name) != Some(digest) {
+                self.run_step(self.shard, name.as_str(), request::copy_policies_at()).await?;
+            }
+        }
+        for name in present.keys() {
+            if !wanted.contains_key(name) {
+                self.declare_namespace(name.as_str()).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Keeps the namespaces and policies of a shard equal to those of shard 0, until the shard is gone.
+///
+/// They can differ after a failed request, or after a restore from backups of different ages. This
+/// works through links, also on its own shard, so it never keeps a shard alive.
+pub(crate) async fn reconcile(shard: Weak<Shard>) {
+    loop {
+        tokio::time::sleep(RECONCILE_INTERVAL).await;
+        let partition = shard.upgrade().and_then(|it| it.partition.get().cloned());
+        let Some(partition) = partition.filter(|it| it.shard != 0) else { return };
+        if let Err(error) = partition.reconcile_once().await {
+            tracing::debug!(%error, "cannot compare namespaces and policies with shard 0");
+        }
+    }
+}
+
+/// Hashes policies. Releases may hash differently, which only causes a needless comparison.
+fn digest(rules: &[Arc<PolicyRule>]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for rule in rules {
+        hasher.write(&encode(rule).unwrap_or_default());
+    }
+    hasher.finish()
+}
+
+calls! {
+    async fn declare_namespace_at(session, name: &str) -> Result<(), Refusal> {
+        session.change_one(Topology::DeclareNamespace(name)).await
+    }
+
+    async fn set_policy_at(session, rule: PolicyRule) -> Result<(), Refused> {
+        session.set_local_policy(rule).await
+    }
+
+    async fn delete_policy_at(session, name: &str, is_operator: bool) -> Result<bool, Refused> {
+        session.delete_local_policy(name, is_operator).await
+    }
+
+    async fn copy_policies_at(session) -> Result<(), Refusal> {
+        session.copy_policies().await
+    }
+
+    async fn policies_after_at(
+        session,
+        after: Option<(bool, &str)>,
+    ) -> Result<Vec<Arc<PolicyRule>>, Refusal> {
+        let mut rules = session.shard.lock().engine.list_policies(session.id)?;
+        rules.retain(|rule| Some((rule.is_operator, rule.name.as_str())) > after);
+        rules.truncate(PAGE_MAX);
+        Ok(rules)
+    }
+
+    async fn policy_digests_at(session, after: Option<&str>) -> Vec<(Name, u64)> {
+        let page = session.shard.lock().engine.policies_by_namespace(after, PAGE_MAX);
+        page.into_iter().map(|(name, rules)| (name, digest(&rules))).collect()
+    }
+}

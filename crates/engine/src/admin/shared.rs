@@ -1,0 +1,61 @@
+//! Answers the questions that the shards of a cluster ask each other, and copies policies between
+//! them.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::engine::Engine;
+use crate::exchange::ExchangeKind;
+use crate::id::SessionId;
+use crate::name::Name;
+use crate::record::Record;
+use crate::refusal::Refusal;
+use crate::setting::definition::Definition;
+use crate::setting::rule::PolicyRule;
+use crate::state::topology::Topology;
+
+impl Engine {
+    /// Checks only that the session is permitted to make a change.
+    pub fn permit_change(&self, session: SessionId, change: &Topology<'_>) -> Result<(), Refusal> {
+        let who = self.session(session)?;
+        who.allow_change(change, |name| self.is_own((session, who.namespace), name))
+    }
+
+    /// Returns the type of an exchange in the session's namespace. This checks no permission.
+    pub fn kind_unchecked(&self, session: SessionId, name: &str) -> Option<ExchangeKind> {
+        let id = self.find_exchange(self.session(session).ok()?.namespace, name)?;
+        self.durable.exchanges.get(&id).map(|exchange| exchange.spec.kind)
+    }
+
+    /// Returns up to `count` namespaces that follow a name, each with its policies. This checks no
+    /// permission.
+    pub fn policies_by_namespace(
+        &self,
+        after: Option<&str>,
+        count: usize,
+    ) -> Vec<(Name, Vec<Arc<PolicyRule>>)> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let names = self.durable.namespace_names.range::<str, _>((start, Bound::Unbounded));
+        let policies = |id| self.durable.policies.of(id).cloned().collect();
+        names.take(count).map(|(name, id)| (name.clone(), policies(*id))).collect()
+    }
+
+    /// Returns the records that replace the policies of the session's namespace with `wanted`,
+    /// which another shard has admitted. This checks no permission.
+    pub fn copy_policies(
+        &self,
+        session: SessionId,
+        wanted: &[Arc<PolicyRule>],
+    ) -> Result<Vec<Record<'static>>, Refusal> {
+        let namespace = self.session(session)?.namespace;
+        let present = || self.durable.policies.of(namespace);
+        let set = wanted.iter().filter(|rule| !present().any(|it| it == *rule));
+        let set = set.map(|rule| Definition::Policy(namespace, Arc::clone(rule)));
+        let deleted = present().filter(|rule| {
+            !wanted.iter().any(|it| it.name == rule.name && it.is_operator == rule.is_operator)
+        });
+        let deleted = deleted
+            .map(|rule| Definition::PolicyDeleted(namespace, rule.name.clone(), rule.is_operator));
+        Ok(set.chain(deleted).map(|definition| Record::Defined(Arc::new(definition))).collect())
+    }
+}
