@@ -121,10 +121,14 @@ impl Consumer {
         self.with_tag(sub_id, |tag| session.credit(tag, more)).map(|_| ())
     }
 
-    /// Sees to it that nobody else consumes the queue of a subscription.
-    pub(crate) fn be_alone(&self, session: &mut Session, sub_id: &[u8]) -> Result<(), Refusal> {
-        let alone = self.with_tag(sub_id, |tag| session.consume_alone(tag));
-        alone.map(|_| ()).map_err(|refused| refused.refusal)
+    /// Makes a subscription the exclusive consumer of its queue.
+    pub(crate) async fn become_exclusive(
+        &self,
+        session: &mut Session,
+        sub_id: &[u8],
+    ) -> Result<(), Refusal> {
+        let tag = self.subscriptions.tag(sub_id).ok_or(Refusal::NoSuchSubscription)?;
+        session.become_exclusive(tag).await
     }
 
     fn with_tag(
@@ -137,8 +141,8 @@ impl Consumer {
             .map_err(|refusal| Refused::about(refusal, &String::from_utf8_lossy(sub_id)))
     }
 
-    /// Settles a batch; the results are in [`Consumer::settled`]. Returns what the
-    /// replies wait for.
+    /// Applies a batch of verdicts, and returns the commit that the replies wait for. The results
+    /// are in [`Consumer::settled`]. Verdicts for other shards count as successful.
     pub(crate) fn settle(
         &mut self,
         session: &mut Session,
@@ -151,9 +155,22 @@ impl Consumer {
         } else {
             session.settle_with_reason(&verdicts.said(), &mut self.settled);
         }
-        if !is_synced {
-            return None;
-        }
+        if is_synced { self.sync(session) } else { None }
+    }
+
+    /// Like [`Consumer::settle`], but waits for the results of other shards.
+    pub(crate) async fn settle_checked(
+        &mut self,
+        session: &mut Session,
+        verdicts: &Verdicts,
+        is_synced: bool,
+    ) -> Option<(Ticket, ConfirmLevel)> {
+        self.settled.clear();
+        session.settle_checked(&verdicts.said(), &mut self.settled).await;
+        if is_synced { self.sync(session) } else { None }
+    }
+
+    fn sync(&mut self, session: &mut Session) -> Option<(Ticket, ConfirmLevel)> {
         self.must_pause = session.must_pace_settles();
         match session.settles_synced() {
             Ok(ticket) => Some((ticket, ConfirmLevel::Committed)),
@@ -204,12 +221,15 @@ pub(crate) async fn get(
 
 /// What a subscription listens to, as refusals name it: who asks for a pattern of topics listens at
 /// `amq.topic`. An exchange has no patterns.
-pub(crate) fn listened_to<'a>(
-    session: &Session,
+pub(crate) async fn listened_to<'a>(
+    session: &mut Session,
     (kind, name): (DestinationKind, &'a str),
     key: &[u8],
 ) -> Result<&'a str, Refused> {
-    if kind == DestinationKind::Queue || !key.is_empty() || !session.is_topic_pattern(name) {
+    if kind == DestinationKind::Queue
+        || !key.is_empty()
+        || !session.routed().is_topic_pattern(name).await
+    {
         return Ok(name);
     }
     match kind {
@@ -219,14 +239,15 @@ pub(crate) fn listened_to<'a>(
 }
 
 /// Why nothing is listened to; of a quota that is used up, which.
-pub(crate) fn refused(
-    session: &Session,
+pub(crate) async fn refused(
+    session: &mut Session,
     refusal: Refusal,
     (kind, name): (DestinationKind, &str),
 ) -> Refused {
     match refusal {
         Refusal::NamespaceQuota => {
-            Refused::about(refusal, session.used_up().as_deref().unwrap_or("names"))
+            let quota = session.routed().used_up(name).await;
+            Refused::about(refusal, quota.as_deref().unwrap_or("names"))
         }
         refusal => Refused::at(kind, refusal, name),
     }

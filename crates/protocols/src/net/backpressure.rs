@@ -4,6 +4,8 @@
 //! therefore keeps reading, up to [`AHEAD_BYTES_MAX`] past the blocked command. It answers PINGs
 //! and processes acknowledgments that need no reply ahead of the blocked messages. All other
 //! commands stay in order.
+//!
+//! A batch for other shards waits here too, for one round trip.
 
 use crate::net::connection::{Protocol, read_more};
 use crate::net::socket::Reader;
@@ -13,17 +15,23 @@ use std::time::Duration;
 /// Bytes that are read ahead while a message waits.
 const AHEAD_BYTES_MAX: usize = 256 * 1024;
 
-/// A live subscriber has mostly caught up before: until then it is not worth while to read ahead.
+/// The delay before reading ahead, if the wait is for a live subscriber or for other shards. Most
+/// of these waits end sooner.
 const READ_AFTER: Duration = Duration::from_millis(10);
 
 /// Waits until there may be room again. Returns false if the connection ends.
-pub(crate) async fn wait_for_room(
-    protocol: &mut impl Protocol,
+pub(crate) async fn wait_for_room<P: Protocol>(
+    protocol: &mut P,
     reader: &mut Reader,
     carry: &mut Vec<u8>,
 ) -> bool {
     let outbox = Arc::clone(protocol.session().outbox());
-    if protocol.session().waits_for_subscriber() {
+    let waits_for_shards = protocol.session().waits_for_shards();
+    if waits_for_shards && P::ACKS_MAY_OVERTAKE {
+        // Without the acks between them, the following publishes form one batch.
+        protocol.settle_ahead(carry);
+    }
+    if waits_for_shards || protocol.session().waits_for_subscriber() {
         outbox.flush();
         tokio::select! {
             biased;

@@ -90,6 +90,18 @@ pub(crate) trait Protocol {
     /// Whether a client that talks is sent PINGs, too.
     const PINGS_ALWAYS: bool = false;
 
+    /// Whether acks are independent of the publishes before them, even without backpressure.
+    const ACKS_MAY_OVERTAKE: bool = false;
+
+    /// Whether the connection of a client that quits stays open until all shards have closed its
+    /// session.
+    const QUIT_WAITS_FOR_SHARDS: bool = false;
+
+    /// Returns true if it holds commands that it has taken from the input and not run yet.
+    fn has_deferred(&self) -> bool {
+        false
+    }
+
     /// What takes so much that nothing more should be read before it is gone.
     fn congested(&mut self) -> Option<Arc<Outbox>> {
         let outbox = self.session().outbox();
@@ -110,9 +122,9 @@ pub(crate) trait Protocol {
         None
     }
 
-    /// Does that. Returns why the connection ends, if it does.
-    fn answer_bell(&mut self) -> Option<End> {
-        None
+    /// Does that work. If a part of it has to wait, this stops for an empty command.
+    fn answer_bell(&mut self) -> Stop {
+        Stop::Incomplete(0)
     }
 
     /// Returns the details of the error that ended the connection, for the log.
@@ -127,8 +139,8 @@ pub(crate) trait Protocol {
 }
 
 /// Talks until the connection ends, then ends the session.
-pub(crate) async fn converse(
-    protocol: &mut impl Protocol,
+pub(crate) async fn converse<P: Protocol>(
+    protocol: &mut P,
     ends: (&mut Reader, &mut Vec<u8>),
     (door, user): (&Door, &str),
 ) -> End {
@@ -141,6 +153,9 @@ pub(crate) async fn converse(
     let is_silent = matches!(end, End::Refused(Refusal::IdleTimeout | Refusal::CommandTimeout));
     if !is_silent {
         let _ = tokio::time::timeout(LINGER, outbox.emptied()).await;
+    }
+    if P::QUIT_WAITS_FOR_SHARDS && end == End::Quit && protocol.session().is_sharded() {
+        Box::pin(protocol.session().close_and_wait()).await;
     }
     protocol.end(is_silent || end == End::Disconnected);
     outbox.release();
@@ -210,8 +225,8 @@ async fn do_all(
                 stop = Stop::Incomplete(0);
             }
             () = ring(bell.as_deref()) => match protocol.answer_bell() {
-                Some(end) => return end,
-                None => stop = Stop::Incomplete(0),
+                Stop::Close(end) => return end,
+                next => stop = next,
             },
             () = closed.as_mut() => return closed_by(&outbox),
         }
@@ -286,7 +301,7 @@ fn take(
     carry: &mut Vec<u8>,
     room: &mut Option<SemaphorePermit<'_>>,
 ) -> Stop {
-    if carry.is_empty() {
+    if carry.is_empty() && !protocol.has_deferred() {
         return Stop::Incomplete(0);
     }
     let (consumed, stop) = protocol.take(carry);
