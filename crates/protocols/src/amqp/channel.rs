@@ -66,6 +66,7 @@ impl Channel {
         session.block_when_full();
         session.accept_partial_delivery();
         session.count_every_return();
+        session.commit_ignores_orphans();
         Ok(Self {
             number,
             session,

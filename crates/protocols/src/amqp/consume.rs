@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// The prefix that marks the subscriptions to quorum queues for the outlet. Others have none.
 const QUORUM: &[u8] = b"quorum";
+/// The most attempts to find a reply address that belongs to the home shard.
+const ADDRESS_TRIES_MAX: usize = 256;
 
 impl Channel {
     /// Resolves a queue name. An empty name refers to the most recently declared queue.
@@ -50,7 +52,7 @@ impl Channel {
             Problem::connection(code::NOT_ALLOWED, text)
         })?;
         let priority = priority(consume.arguments)?;
-        let (timeout_ms, is_quorum, _) = self.rules_of(&queue);
+        let (timeout_ms, is_quorum, _) = self.rules_of(&queue).await;
         let credit = if no_ack || self.prefetch == 0 { CREDIT_MAX } else { self.prefetch.into() };
         let settling = if no_ack { Settling::Auto } else { Settling::Manual };
         let visibility_ms = Some(visibility(consume.arguments, timeout_ms));
@@ -70,7 +72,7 @@ impl Channel {
         let begun = match begun {
             // RabbitMQ ignores the flag on a quorum queue.
             Ok(()) if is_exclusive && !is_quorum => {
-                self.consumer.be_alone(&mut self.session, tag.as_bytes())
+                self.consumer.become_exclusive(&mut self.session, tag.as_bytes()).await
             }
             begun => begun,
         };
@@ -113,17 +115,19 @@ impl Channel {
             auto_delete: true,
             ..QueueOptions::default()
         };
-        // The address is the permission to reply, so nobody must be able to guess it.
-        let [high, low] = [0, 1].map(|it| RandomState::new().hash_one(it));
-        let address = format!("{REPLY_ADDRESS_PREFIX}{high:016x}{low:016x}");
+        // A queue on the home shard needs no link.
+        let mut addresses = std::iter::repeat_with(new_reply_address).take(ADDRESS_TRIES_MAX);
+        let address = addresses.find(|it| self.session.is_own(it));
+        let address = address.unwrap_or_else(new_reply_address);
         let declared = self.session.declare_queue(&address, options).await;
         declared.map_err(|refusal| Problem::about(refusal, REPLY_TO))
     }
 
     /// Returns a queue's consumer timeout, whether it is a quorum queue, and whether it has a
     /// single active consumer.
-    fn rules_of(&self, queue: &str) -> (u64, bool, bool) {
-        let settings = self.session.probe_queue(queue).map(|(_, it)| it).unwrap_or_default();
+    async fn rules_of(&mut self, queue: &str) -> (u64, bool, bool) {
+        let found = self.session.routed().probe_queue(queue).await;
+        let settings = found.map(|(_, it)| it).unwrap_or_default();
         (
             settings.consumer_timeout_ms.unwrap_or(VISIBILITY_MS_MAX),
             settings.queue_type == QueueType::Quorum,
@@ -147,7 +151,7 @@ impl Channel {
     pub(super) async fn get(&mut self, queue: &str, no_ack: bool) -> Result<(), Problem> {
         let queue = self.queue_named(queue)?;
         let settling = if no_ack { Settling::Auto } else { Settling::Manual };
-        let (timeout_ms, is_quorum, is_single_active) = self.rules_of(&queue);
+        let (timeout_ms, is_quorum, is_single_active) = self.rules_of(&queue).await;
         if is_quorum && is_single_active {
             let text = format!(
                 "basic.get is not supported by quorum queue '{queue}', which has a single \
@@ -164,8 +168,8 @@ impl Channel {
             }
             Err(refusal) => return Err(queue_problem(refusal, &queue)),
         };
+        let left = self.session.routed().probe_queue(&queue).await.map_or(0, |(it, _)| it.ready);
         let Some(message) = claimed.message() else { return Ok(()) };
-        let left = self.session.probe_queue(&queue).map_or(0, |(counts, _)| counts.ready);
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         let is_again = message.attempt > 1 || message.is_suspect;
         let out = &mut self.replies;
@@ -225,6 +229,12 @@ impl Channel {
         self.settle(&mut verdicts);
         Ok(())
     }
+}
+
+/// Returns a random address. Knowing it is the permission to reply, so it must not be guessable.
+fn new_reply_address() -> String {
+    let [high, low] = [0, 1].map(|it| RandomState::new().hash_one(it));
+    format!("{REPLY_ADDRESS_PREFIX}{high:016x}{low:016x}")
 }
 
 fn priority(arguments: Table<'_>) -> Result<i32, Problem> {

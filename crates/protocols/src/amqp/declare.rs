@@ -13,6 +13,10 @@ use super::problem::{Problem, admin_problem, code, exchange_problem, queue_probl
 pub(super) const RESERVED: &str = "amq.";
 /// Before format 7, an alternate exchange was reached through a fanout exchange with this prefix.
 pub const STAND_IN: &str = "amq.alternate.";
+/// The exchanges that exist without being declared. A connection creates those of its home shard
+/// when it opens, and the others when it declares or binds them.
+pub(super) const BUILT_IN: [&str; 5] =
+    ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
 const ALTERNATE: &str = "alternate-exchange";
 
 /// Creates a queue, or verifies that it exists with the same arguments. `flags` are durable,
@@ -24,7 +28,7 @@ pub(crate) async fn queue(
     arguments: Table<'_>,
 ) -> Result<bool, Problem> {
     let wanted = QueueArguments::read(flags, arguments)?;
-    match session.queue_policies(name, Operation::Configure) {
+    match session.routed().queue_policies(name, Operation::Configure).await {
         Ok(there) if there.exclusive != wanted.policies.exclusive => {
             Err(queue_problem(Refusal::QueueExclusive, name))
         }
@@ -55,30 +59,27 @@ pub(crate) async fn exchange(
     let (kind, mut wanted) = exchange_arguments(kind, arguments)?;
     wanted.durable = Some(is_durable);
     let mut options = ExchangeOptions { kind, is_internal, auto_delete, alternate: None };
-    let exists = session.has_exchange(name);
+    let exists = session.routed().has_exchange(name).await;
     if name.starts_with(RESERVED) && !exists {
         return Err(reserved("exchange", name));
     }
-    let has_extras = |session: &Session| {
-        session.probe_exchange(name).ok().map(|(it, _)| it).filter(|it| it.durable.is_some())
-    };
     // An exchange from another protocol or an earlier release has its alternate among its options.
     let alternate = wanted.alternate.as_ref().map(Name::as_str);
     let stand_in = alternate.map(|alternate| format!("{STAND_IN}{alternate}"));
-    if exists && has_extras(session).is_none() {
+    if exists && extras_of(session, name).await.is_none() {
         options.alternate = stand_in.as_deref();
-        if session.exchange_difference(name, options).is_some() {
+        if session.routed().exchange_difference(name, options).await.is_some() {
             options.alternate = alternate;
         }
     }
     match session.declare_exchange_with(name, options, &wanted).await {
         Ok(true) => connect_stand_in(session, name).await.map(|()| true),
-        Ok(false) => match has_extras(session).and_then(|there| difference(&wanted, &there)) {
+        Ok(false) => match extras_of(session, name).await.and_then(|it| difference(&wanted, &it)) {
             Some(argument) => Err(inequivalent(argument, "exchange", name)),
             None => Ok(false),
         },
         Err(it) if matches!(it.refusal, Refusal::DeclaredOtherwise | Refusal::NoSuchExchange) => {
-            let argument = match session.exchange_difference(name, options) {
+            let argument = match session.routed().exchange_difference(name, options).await {
                 Some("kind") | None => "type",
                 Some("alternate") => ALTERNATE,
                 Some(other) => other,
@@ -87,6 +88,20 @@ pub(crate) async fn exchange(
         }
         Err(refused) => Err(refused.into()),
     }
+}
+
+/// Returns the AMQP options of an exchange, if it was declared with any.
+async fn extras_of(session: &mut Session, name: &str) -> Option<ExchangeExtras> {
+    let (extras, _) = session.routed().probe_exchange(name).await.ok()?;
+    extras.durable.is_some().then_some(extras)
+}
+
+/// Creates an exchange if it is one of the [`BUILT_IN`] ones and belongs to another shard.
+pub(super) async fn provide_remote(session: &mut Session, name: &str) -> Result<(), Problem> {
+    if BUILT_IN.contains(&name) && !session.is_own(name) {
+        Box::pin(session.provide(name)).await.map_err(|it| Problem::about(it, name))?;
+    }
+    Ok(())
 }
 
 fn difference(wanted: &ExchangeExtras, there: &ExchangeExtras) -> Option<&'static str> {
@@ -167,8 +182,10 @@ pub(crate) async fn binding(
         Resource::Queue(name) => BindTo::Queue(name),
         _ => not_default(to.name()).map(|()| BindTo::Exchange(to.name()))?,
     };
+    provide_remote(session, from).await?;
+    let kind = session.routed().exchange_kind(from, target).await;
     let (nested, mut encoded) = (nested_values(arguments), Vec::new());
-    let (rule, label) = if session.exchange_kind(from, target) == Some(ExchangeKind::Headers) {
+    let (rule, label) = if kind == Some(ExchangeKind::Headers) {
         (BindingRule::Headers(filter(arguments, &nested)?), key)
     } else {
         let mut entries: Vec<_> = arguments.entries().collect();
@@ -193,7 +210,7 @@ pub(crate) async fn binding(
         }
         Refusal::NoSuchExchange => Err(exchange_problem(
             refused.refusal,
-            if session.has_exchange(from) { to.name() } else { from },
+            if session.routed().has_exchange(from).await { to.name() } else { from },
         )),
         _ => Err(admin_problem(refused, to.name())),
     }

@@ -2,6 +2,7 @@
 //! are read, and the others run in order afterward.
 
 use super::channel::Channel;
+use super::deferred::Deferred;
 use super::outlet::{Line, write_close};
 use super::problem::{Ends, Problem, code};
 use super::publish::PublishBatch;
@@ -39,6 +40,7 @@ pub(super) struct Handler {
     pub(super) channels: Vec<Option<Slot>>,
     /// The channel whose message is blocked by backpressure.
     pub(super) waiting: Option<u16>,
+    pub(super) deferred: Deferred,
     pub(super) user: String,
     /// The memory for large messages, which all connections share.
     pub(super) large: LargeCommands,
@@ -93,15 +95,19 @@ impl Protocol for Handler {
     }
 
     fn take(&mut self, input: &[u8]) -> (usize, Stop) {
-        self.waiting = None;
-        let mut batches = Batches::default();
-        let taken = self.take_all(input, &mut batches);
-        let taken = taken.and_then(|(at, stop)| match self.finish(&mut batches)? {
-            Some(end) => Ok((at, Stop::Close(end))),
-            None => Ok((at, stop)),
-        });
-        self.session.outbox().flush_news();
-        taken.unwrap_or_else(|start| (start, Stop::Backpressure))
+        if self.has_deferred()
+            && let Some(stop) = self.take_deferred()
+        {
+            return (0, stop);
+        }
+        match self.take_frames(input) {
+            (start, Stop::Backpressure) => self.defer(input, start),
+            taken => taken,
+        }
+    }
+
+    fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
     }
 
     async fn run(&mut self, command: &[u8]) -> Next {
@@ -114,7 +120,7 @@ impl Protocol for Handler {
         }
         let cause = Method::id(frame.payload);
         let done = match Method::read(frame.payload) {
-            Ok(method) if frame.channel == 0 => match self.of_connection(&method) {
+            Ok(method) if frame.channel == 0 => match self.of_connection(&method).await {
                 Ok(next) => return next,
                 Err(problem) => Err(problem),
             },
@@ -189,7 +195,7 @@ impl Protocol for Handler {
     }
 
     fn held_bytes(&self) -> usize {
-        self.arriving_bytes
+        self.arriving_bytes + self.deferred.iter().map(|(_, frames)| frames.len()).sum::<usize>()
     }
 
     fn end(&mut self, is_lost: bool) {
@@ -220,6 +226,7 @@ impl Handler {
             line,
             channels,
             waiting,
+            deferred: Deferred::new(),
             user,
             large,
             arriving_bytes,
@@ -234,6 +241,13 @@ impl Handler {
         })
     }
 
+    pub(super) fn open_channel(&self, number: u16) -> Option<&Channel> {
+        match self.channels.get(usize::from(number))? {
+            Some(Slot::Open(channel)) => Some(channel),
+            _ => None,
+        }
+    }
+
     pub(super) fn slot(&mut self, number: u16) -> Option<&mut Slot> {
         self.channels.get_mut(usize::from(number))?.as_mut()
     }
@@ -243,6 +257,20 @@ impl Handler {
             Slot::Open(channel) => Some(channel),
             Slot::Closing => None,
         }
+    }
+
+    /// Runs the frames at the start of the input that do not have to wait. Returns their size and
+    /// the reason for stopping.
+    pub(super) fn take_frames(&mut self, input: &[u8]) -> (usize, Stop) {
+        self.waiting = None;
+        let mut batches = Batches::default();
+        let taken = self.take_all(input, &mut batches);
+        let taken = taken.and_then(|(at, stop)| match self.finish(&mut batches)? {
+            Some(end) => Ok((at, Stop::Close(end))),
+            None => Ok((at, stop)),
+        });
+        self.session.outbox().flush_news();
+        taken.unwrap_or_else(|start| (start, Stop::Backpressure))
     }
 
     /// Handles the first frame of the input, or adds it to a batch.

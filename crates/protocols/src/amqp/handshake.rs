@@ -319,8 +319,10 @@ impl Greeting<'_> {
             let problem = Problem { refusal, ..Problem::connection(code::NOT_ALLOWED, text) };
             Parted::Problem(problem, MethodId(10, 40))
         })?;
-        for exchange in ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"] {
-            if session.inspect_exchange(exchange) == Err(Refusal::NoSuchExchange) {
+        for exchange in super::declare::BUILT_IN {
+            if session.is_own(exchange)
+                && session.inspect_exchange(exchange) == Err(Refusal::NoSuchExchange)
+            {
                 session.provide(exchange).await.map_err(|it| Problem::about(it, exchange))?;
             }
         }

@@ -11,12 +11,15 @@ use courant_wire::amqp::{Method, MethodId};
 
 impl Handler {
     /// Runs a connection method.
-    pub(super) fn of_connection(&mut self, method: &Method<'_>) -> Result<Next, Problem> {
+    pub(super) async fn of_connection(&mut self, method: &Method<'_>) -> Result<Next, Problem> {
         let mut reply = Vec::new();
         match method {
             Method::Close { .. } => {
                 // Delete the exclusive queues before confirming the close, because the client may
                 // declare them again at once on another connection.
+                if self.session.is_sharded() {
+                    Box::pin(self.close_on_all_shards()).await;
+                }
                 self.end(false);
                 method::plain(&mut reply, 0, id::CLOSE_OK);
                 self.session.outbox().notice(&reply);
@@ -33,6 +36,16 @@ impl Handler {
         self.session.outbox().reply(&reply, None);
         self.session.outbox().flush();
         Ok(Next::Go)
+    }
+
+    /// Closes the sessions of the connection, and waits until the other shards have done so.
+    async fn close_on_all_shards(&mut self) {
+        for slot in &mut self.channels {
+            if let Some(Slot::Open(channel)) = slot {
+                channel.session.close_and_wait().await;
+            }
+        }
+        self.session.close_and_wait().await;
     }
 
     /// Runs a channel method.
@@ -66,6 +79,9 @@ impl Handler {
                 return Ok(());
             }
             (Some(Slot::Open(channel)), Method::ChannelClose { .. }) => {
+                if channel.session.is_sharded() {
+                    Box::pin(channel.session.close_and_wait()).await;
+                }
                 channel.session.close();
                 method::plain(&mut reply, number, id::CHANNEL_CLOSE_OK);
                 channel.session.outbox().notice(&reply);

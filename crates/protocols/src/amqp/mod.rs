@@ -13,6 +13,7 @@ mod consume;
 mod content;
 mod death;
 pub(crate) mod declare;
+mod deferred;
 pub(crate) mod delivery;
 mod handler;
 pub(crate) mod handshake;

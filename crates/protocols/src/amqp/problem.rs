@@ -153,6 +153,7 @@ pub(super) fn code_of(refusal: Refusal) -> (u16, Ends) {
         | Refusal::HeadersTooLarge
         | Refusal::NotUtf8
         | Refusal::TooManyTargets
+        | Refusal::CrossShard
         | Refusal::QueueFull => code::PRECONDITION_FAILED,
         Refusal::TooManySubscriptions
         | Refusal::TooManyQueues
@@ -192,10 +193,10 @@ pub(super) fn queue_problem(refusal: Refusal, name: &str) -> Problem {
     }
 }
 
-/// Like [`queue_problem`], but keeps the text of a denial, which names the user and the permission.
+/// Like [`queue_problem`], but keeps the texts that name more than the queue.
 pub(super) fn admin_problem(refused: courant::Refused, queue: &str) -> Problem {
     match refused.refusal {
-        Refusal::NotAllowed => refused.into(),
+        Refusal::NotAllowed | Refusal::CrossShard => refused.into(),
         refusal => queue_problem(refusal, queue),
     }
 }

@@ -4,13 +4,14 @@
 //! the frames of other channels, is collected in [`Arriving`](super::channel::Arriving).
 
 use super::channel::Channel;
+use super::declare::BUILT_IN;
 use super::message::{PERSISTENT, PublishProperties, copies, returned_header};
 use super::problem::{Problem, code, code_of};
 use crate::net::connection::Batch;
 use crate::publish;
 use courant::{
     ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties, Published,
-    REPLY_ADDRESS_PREFIX, Refusal, Selector, Targets, Ticket, TransactionError, Verdict,
+    REPLY_ADDRESS_PREFIX, Refusal, Selector, Session, Targets, Ticket, TransactionError, Verdict,
 };
 use courant_wire::amqp::method::{self, Publish, id};
 use courant_wire::amqp::{Basic, FrameKind, frame};
@@ -86,8 +87,17 @@ fn is_returned(publish: &Publish<'_>) -> bool {
             && publish.key.starts_with(REPLY_ADDRESS_PREFIX.as_bytes()))
 }
 
-fn untaken(refusal: Refusal, publish: &Publish<'_>) -> Untaken {
+/// Returns true for a built-in exchange that its shard may not have created yet. It has no bindings
+/// in that case.
+fn is_created_on_use(session: &Session, exchange: &str) -> bool {
+    session.is_sharded() && BUILT_IN.contains(&exchange)
+}
+
+fn untaken(session: &Session, refusal: Refusal, publish: &Publish<'_>) -> Untaken {
     match refusal {
+        Refusal::NoSuchExchange if is_created_on_use(session, publish.exchange) => {
+            Untaken::Unroutable
+        }
         Refusal::NoSuchQueue | Refusal::BadName if publish.exchange.is_empty() => {
             Untaken::Unroutable
         }
@@ -157,7 +167,11 @@ impl Channel {
         to: DestinationId,
         properties: &Properties<'_>,
     ) -> Result<Option<Targets>, Problem> {
-        match self.session.find_targets(to, properties) {
+        let session = &self.session;
+        match session.find_targets(to, properties) {
+            Err(Refusal::NoSuchExchange) if is_created_on_use(session, session.name_of(to)) => {
+                Ok(None)
+            }
             Err(refusal @ (Refusal::NoSuchExchange | Refusal::ExchangeInternal)) => {
                 Err(self.session.rejection(to, refusal).into())
             }
@@ -209,9 +223,10 @@ impl Channel {
         self.session.outbox().flush_news();
         if let Ok(Ok(())) = done {
             batch.clear();
-            if self.session.forget_destinations() {
-                self.last_destination = None;
-            }
+        }
+        // Messages that have to wait are decoded again.
+        if self.session.forget_destinations() {
+            self.last_destination = None;
         }
         done
     }
@@ -228,10 +243,13 @@ impl Channel {
             let committed =
                 publish::commit(&mut self.session, messages, &batch.said, verdicts).await;
             let Err(TransactionError { place, refusal }) = committed else { break };
+            if refusal == Refusal::CrossShard {
+                return Err(Problem::about(refusal, "the transaction"));
+            }
             let Some((message, outgoing)) = batch.messages.get(place) else {
                 return Err(Problem::about(refusal, ""));
             };
-            if !matches!(untaken(refusal, &message.publish), Untaken::Unroutable) {
+            if !matches!(untaken(&self.session, refusal, &message.publish), Untaken::Unroutable) {
                 return Err(self.session.rejection(outgoing.to, refusal).into());
             }
             if !is_returned(&message.publish) {
@@ -277,7 +295,7 @@ impl Channel {
                 Ok(Published { is_unroutable: true, .. }) => Some(Untaken::Unroutable),
                 Ok(_) if self.session.is_partial(index) => Some(Untaken::Nacked),
                 Ok(_) => None,
-                Err(refusal) => Some(untaken(*refusal, &message.publish)),
+                Err(refusal) => Some(untaken(&self.session, *refusal, &message.publish)),
             };
             // Retrying would reorder the messages if later ones were accepted.
             let is_last = || outcomes[index..].iter().all(Result::is_err);

@@ -33,7 +33,7 @@ impl Channel {
                 let is_generated = declare.name.is_empty();
                 declare::queue(&mut self.session, (&name, is_generated), flags, *arguments).await?;
             }
-            match self.session.probe_queue(&name) {
+            match self.session.routed().probe_queue(&name).await {
                 Ok((counts, _)) => (counts.ready, counts.subscriptions),
                 // An RPC server uses this to check whether a client is still waiting for its reply.
                 Err(Refusal::QueueExclusive) if name.starts_with(REPLY_ADDRESS_PREFIX) => (0, 1),
@@ -57,7 +57,7 @@ impl Channel {
         (if_unused, if_empty, no_wait): (bool, bool, bool),
     ) -> Result<(), Problem> {
         let name = self.queue_named(name)?;
-        let messages = self.session.probe_queue(&name).map_or(0, |(counts, _)| counts.ready);
+        let messages = self.session.routed().probe_queue(&name).await.map_or(0, |(it, _)| it.ready);
         let what = Resource::Queue(&name);
         self.unsettled.is_deleting.store(!no_wait, Ordering::SeqCst);
         let deleted = self.session.admin(AdminRequest::Delete { what, if_empty, if_unused }).await;
@@ -113,8 +113,10 @@ impl Channel {
         let [is_passive, is_durable, auto_delete, is_internal, no_wait] =
             [0, 1, 2, 3, 4].map(|nth| bits.is_set(nth));
         not_default(name)?;
+        declare::provide_remote(&mut self.session, name).await?;
         if is_passive {
-            self.session.probe_exchange(name).map_err(|it| exchange_problem(it, name))?;
+            let found = self.session.routed().probe_exchange(name).await;
+            found.map_err(|it| exchange_problem(it, name))?;
         } else {
             let flags = (is_durable, auto_delete, is_internal);
             declare::exchange(&mut self.session, (name, kind), flags, *arguments).await?;
