@@ -3,6 +3,9 @@
 //! Commands that can wait call [`FirstUse::provide`]. Publishes cannot wait, because they are taken
 //! in batches. The handler therefore looks ahead for a missing destination, takes only the commands
 //! before it, and then stops for an empty command in which it creates the destination.
+//!
+//! With several shards, the check itself has to wait. The handler then stops once per read for each
+//! destination, and checks it in the empty command.
 
 use crate::net::connection::Stop;
 use crate::refusal::Refused;
@@ -13,11 +16,16 @@ use courant::{
 use courant_wire::text::DestinationKind;
 use std::borrow::Cow;
 
+/// The most destinations that are remembered as checked.
+const CHECKED_MAX: usize = 256;
+
 /// The state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct FirstUse {
     pub(crate) is_on: bool,
     state: State,
+    /// The destinations that were checked for the current input, if there are several shards.
+    checked: Vec<(DestinationKind, String)>,
 }
 
 #[derive(Debug, Default)]
@@ -66,12 +74,29 @@ impl Cut {
 
 impl FirstUse {
     pub(crate) fn new(is_on: bool) -> Self {
-        Self { is_on, state: State::Idle }
+        Self { is_on, ..Self::default() }
     }
 
     /// Lets the next publish proceed without a check.
     pub(crate) fn skip_next(&mut self) {
         self.state = State::Tried;
+    }
+
+    /// Notes why the handler has stopped. Checks remain valid for messages that are offered again.
+    #[inline]
+    pub(crate) fn note_stop(&mut self, stop: Stop) {
+        if !self.checked.is_empty() && !matches!(stop, Stop::Backpressure | Stop::Command(0)) {
+            self.checked = Vec::new();
+        }
+    }
+
+    /// Returns true if the destination of a publish is missing, or has yet to be checked.
+    fn may_be_missing(&self, session: &Session, kind: DestinationKind, name: &str) -> bool {
+        let Some(what) = created_on_use(kind, name) else { return false };
+        if session.is_sharded() {
+            return !self.checked.iter().any(|it| it.0 == kind && it.1 == name);
+        }
+        session.is_missing(what, Operation::Publish)
     }
 
     /// Looks for the first publish whose destination is missing. `next` decodes one command, and
@@ -95,7 +120,7 @@ impl FirstUse {
             if let Some((kind, name)) = &to
                 && to != existing
             {
-                if is_missing(session, *kind, name, Operation::Publish) {
+                if self.may_be_missing(session, *kind, name) {
                     self.state = State::Missing(Box::new((*kind, name.to_string())));
                     return Some(Cut { at, command_bytes: 0 });
                 }
@@ -108,10 +133,14 @@ impl FirstUse {
     /// Creates the destination that `look_ahead` has found.
     pub(crate) async fn create_missing(&mut self, session: &mut Session) {
         let State::Missing(missing) = std::mem::take(&mut self.state) else { return };
-        self.state = match create(session, missing.0, &missing.1).await {
-            Ok(()) => State::Tried,
-            Err(refused) => State::Failed(Box::new(refused)),
-        };
+        let provided = self.provide(session, (missing.0, &missing.1), Operation::Publish).await;
+        if provided.is_ok() && session.is_sharded() {
+            if self.checked.len() >= CHECKED_MAX {
+                self.checked.clear();
+            }
+            self.checked.push(*missing);
+        }
+        self.state = provided.map_or_else(|it| State::Failed(Box::new(it)), |()| State::Tried);
     }
 
     /// Returns the error for a publish whose destination could not be created.
@@ -129,18 +158,22 @@ impl FirstUse {
         (kind, name): (DestinationKind, &str),
         operation: Operation,
     ) -> Result<(), Refused> {
-        if self.is_on && is_missing(session, kind, name, operation) {
+        if self.is_on
+            && let Some(what) = created_on_use(kind, name)
+            && session.routed().is_missing(what, operation).await
+        {
             return create(session, kind, name).await;
         }
         Ok(())
     }
 }
 
-fn is_missing(session: &Session, kind: DestinationKind, name: &str, operation: Operation) -> bool {
+/// Returns a destination if it is of a type that is created on first use.
+fn created_on_use(kind: DestinationKind, name: &str) -> Option<Destination<'_>> {
     match kind {
-        DestinationKind::Queue => session.is_missing(Destination::Queue(name), operation),
-        DestinationKind::Topic => session.is_missing(Destination::Topic(name), operation),
-        _ => false,
+        DestinationKind::Queue => Some(Destination::Queue(name)),
+        DestinationKind::Topic => Some(Destination::Topic(name)),
+        _ => None,
     }
 }
 

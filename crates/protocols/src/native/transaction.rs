@@ -2,7 +2,7 @@
 
 use crate::native::admin::fields;
 use crate::refusal::Refused;
-use courant::{Outgoing, Selector, Session, TransactionError, Verdict};
+use courant::{Outgoing, Refusal, Selector, Session, TransactionError, Verdict};
 use courant_wire::MessageId;
 
 /// The most operations in one transaction.
@@ -22,6 +22,7 @@ pub(crate) async fn commit(
         let to = messages.get(place).map(|message| message.to);
         let refused = match to.and_then(|to| session.bound_queue_rejection(to, refusal)) {
             Some(refused) => refused.into(),
+            None if refusal == Refusal::CrossShard => Refused::about(refusal, "it"),
             None => Refused::about(refusal, to.map_or("", |to| session.name_of(to))),
         };
         Refused {

@@ -78,7 +78,7 @@ impl Handler {
         let sub_id = wanted.sub.to_string();
         self.consumer.check_unused(sub_id.as_bytes())?;
         self.first_use.provide(&mut self.session, (kind, name), Operation::Consume).await?;
-        let listened_to = consumer::listened_to(&self.session, (kind, name), key)?;
+        let listened_to = consumer::listened_to(&mut self.session, (kind, name), key).await?;
         // Live frames are the same for all subscriptions of a number, but for those to patterns.
         let pattern = if listened_to == name { "" } else { name };
         let prefix = [&wanted.sub.to_be_bytes(), pattern.as_bytes()].concat();
@@ -103,7 +103,8 @@ impl Handler {
         let session = &mut self.session;
         let subscribed =
             self.consumer.subscribe(session, subscription, to, (options, wanted.priority)).await;
-        subscribed.map_err(|refusal| consumer::refused(&self.session, refusal, (kind, listened_to)))
+        let Err(refusal) = subscribed else { return Ok(()) };
+        Err(consumer::refused(session, refusal, (kind, listened_to)).await)
     }
 
     /// Adds ready messages of a queue to the replies. Returns how many they are.

@@ -4,7 +4,7 @@
 use crate::native::binary::handler::Handler;
 use crate::native::binary::publish::PublishBatch;
 use crate::native::binary::refusal::write_refused;
-use crate::native::binary::settle::SettleBatch;
+use crate::native::binary::settle::{self, SettleBatch};
 use crate::native::first_use::{Batched, Cut};
 use crate::net::connection::{Next, Protocol, Stop};
 use crate::net::door::Door;
@@ -28,6 +28,8 @@ struct Batches<'a> {
 type NoRoomAt = usize;
 
 impl Protocol for Handler {
+    const QUIT_WAITS_FOR_SHARDS: bool = true;
+
     fn session(&mut self) -> &mut Session {
         &mut self.session
     }
@@ -38,19 +40,25 @@ impl Protocol for Handler {
         let taken = self.take_all(Cut::apply(cut, input), &mut batches);
         let taken = taken.and_then(|taken| self.finish(&mut batches).map(|()| taken));
         self.session.outbox().flush_news();
-        Cut::stop(cut, taken.unwrap_or_else(|start| (start, Stop::Backpressure)))
+        let (at, stop) = Cut::stop(cut, taken.unwrap_or_else(|start| (start, Stop::Backpressure)));
+        self.first_use.note_stop(stop);
+        (at, stop)
     }
 
-    async fn run(&mut self, command: &[u8]) -> Next {
-        if command.is_empty() {
+    async fn run(&mut self, input: &[u8]) -> Next {
+        if input.is_empty() {
             if !self.consumer.pause(&self.session).await {
                 self.first_use.create_missing(&mut self.session).await;
             }
             return Next::Go;
         }
-        let Decoded::Command { req, command, .. } = decode(command, &Limits::DEFAULT) else {
+        let Decoded::Command { req, command, .. } = decode(input, &Limits::DEFAULT) else {
             return Next::Close(End::Disconnected);
         };
+        if matches!(command, Command::Settle(_)) {
+            Box::pin(self.run_settles(input)).await;
+            return Next::Go;
+        }
         self.run_one(req, command).await
     }
 
@@ -139,6 +147,9 @@ impl Handler {
                             at += consumed;
                             continue;
                         }
+                        Ok(false) if self.session.is_sharded() => {
+                            return Ok((at, Stop::Command(settle::run_bytes(ahead).max(consumed))));
+                        }
                         Ok(false) => return Ok((at, Stop::Command(consumed))),
                         Err(refused) => (refused, req, Some(consumed)),
                     }
@@ -179,6 +190,7 @@ impl Handler {
                     return Ok(Err(refused));
                 }
             }
+            Command::Settle(settle) if self.is_elsewhere(&settle) => return Ok(Ok(false)),
             Command::Settle(settle) => {
                 settles.add(&self.session, req, &settle);
                 if settle.is_synced {

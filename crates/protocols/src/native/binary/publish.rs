@@ -138,6 +138,10 @@ impl Handler {
             self.publish_said(batch, wants_ids)
         };
         self.answer(batch);
+        // Messages that have to wait are decoded again.
+        if self.session.forget_destinations() {
+            self.last_destination = None;
+        }
         if published.is_err()
             && let Some((frame, place)) = batch.find(self.session.outcomes().len())
         {
@@ -147,9 +151,6 @@ impl Handler {
         batch.messages.clear();
         batch.said.clear();
         batch.frames.clear();
-        if self.session.forget_destinations() {
-            self.last_destination = None;
-        }
         Ok(())
     }
 

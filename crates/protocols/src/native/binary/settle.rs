@@ -1,12 +1,15 @@
 //! SETTLE. The handles of one read are passed to the broker as one batch.
+//!
+//! The results for another shard take a round trip. A frame with such a handle therefore runs as a
+//! command that may wait, together with the SETTLE frames that follow it.
 
 use crate::consumer::Verdicts;
 use crate::native::binary::handler::Handler;
 use crate::native::binary::refusal::write_refused;
 use crate::refusal::Refused;
-use courant::{Lease, Selector, Session, Verdict};
-use courant_wire::BATCH_MAX;
-use courant_wire::binary::{self, Settle, reply};
+use courant::{ConfirmLevel, Lease, Selector, Session, Ticket, Verdict};
+use courant_wire::binary::{self, Command, Decoded, Settle, decode, reply};
+use courant_wire::{BATCH_MAX, Limits};
 
 /// Settles of one read that go to the broker together.
 #[derive(Debug, Default)]
@@ -59,13 +62,64 @@ impl SettleBatch {
     }
 }
 
+/// Returns the request ID, the contents and the size of the first frame, if that is a SETTLE.
+fn first_settle(input: &[u8]) -> Option<(u32, Settle<'_>, usize)> {
+    match decode(input, &Limits::DEFAULT) {
+        Decoded::Command { req, command: Command::Settle(settle), consumed } => {
+            Some((req, settle, consumed))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the size of the SETTLE frames at the start of the input that form one batch.
+pub(super) fn run_bytes(input: &[u8]) -> usize {
+    let (mut at, mut handles) = (0, 0);
+    while handles < BATCH_MAX
+        && let Some((_, settle, size)) = input.get(at..).and_then(first_settle)
+    {
+        at += size;
+        handles += settle.handles.len();
+    }
+    at
+}
+
 impl Handler {
+    /// Returns true if a frame has a handle of another shard.
+    #[inline]
+    pub(super) fn is_elsewhere(&self, settle: &Settle<'_>) -> bool {
+        let session = &self.session;
+        session.is_sharded()
+            && settle.handles.clone().any(|it| session.is_elsewhere(Selector::Message(it.id.seq)))
+    }
+
+    /// Runs consecutive SETTLE frames as one batch, and waits for the results of all shards.
+    pub(super) async fn run_settles(&mut self, input: &[u8]) {
+        let (mut at, mut batch, mut is_synced) = (0, SettleBatch::default(), false);
+        while let Some((req, settle, size)) = input.get(at..).and_then(first_settle) {
+            batch.add(&self.session, req, &settle);
+            is_synced |= settle.is_synced;
+            at += size;
+        }
+        let after = self.consumer.settle_checked(&mut self.session, &batch.verdicts, is_synced);
+        let after = after.await;
+        self.answer_settles(&mut batch, after);
+        self.session.outbox().flush_news();
+        self.consumer.pause(&self.session).await;
+    }
+
     /// Settles the batch and adds the replies.
     pub(super) fn settle(&mut self, batch: &mut SettleBatch, is_synced: bool) {
         if batch.is_empty() {
             return;
         }
         let after = self.consumer.settle(&mut self.session, &batch.verdicts, is_synced);
+        self.answer_settles(batch, after);
+    }
+
+    /// Adds the replies to a batch that has been applied, and empties it.
+    #[inline]
+    fn answer_settles(&mut self, batch: &mut SettleBatch, after: Option<(Ticket, ConfirmLevel)>) {
         self.replies.clear();
         let mut left = &self.consumer.settled[..];
         for (req, count) in batch.frames.drain(..) {

@@ -16,7 +16,8 @@ use crate::net::log::End;
 use crate::refusal::Refused;
 use crate::subscriptions::Subscription;
 use courant::{
-    Lease, Operation, Refusal, Selector, Session, Settling, SubscribeOptions, Subscribed, Verdict,
+    ConfirmLevel, Lease, Operation, Refusal, Selector, Session, Settling, SubscribeOptions,
+    Subscribed, Ticket, Verdict,
 };
 use courant_wire::text::{
     AckMode, Command, Destination, DestinationKind, Key, Line, Options, Settle, SubMode, Verb,
@@ -27,7 +28,7 @@ use std::sync::Arc;
 /// Settles of one read that go to the broker together.
 #[derive(Debug, Default)]
 pub(crate) struct SettleBatch<'a> {
-    verdicts: Verdicts,
+    pub(super) verdicts: Verdicts,
     /// Verb, token, ordinal and number of verdicts of each command.
     asked: Vec<(Verb, Option<&'a [u8]>, u64, usize)>,
 }
@@ -97,6 +98,16 @@ impl Handler {
             return;
         }
         let after = self.consumer.settle(&mut self.session, &batch.verdicts, is_synced);
+        self.answer_settles(batch, after);
+    }
+
+    /// Adds the replies to a batch that has been applied, and empties it.
+    #[inline]
+    pub(super) fn answer_settles(
+        &mut self,
+        batch: &mut SettleBatch<'_>,
+        after: Option<(Ticket, ConfirmLevel)>,
+    ) {
         self.replies.clear();
         let mut at = 0;
         for (verb, req, ordinal, count) in batch.asked.drain(..) {
@@ -234,7 +245,7 @@ impl Handler {
         let key = text(options, Key::RoutingKey)?.unwrap_or_default();
         let what = (destination.kind, name);
         self.first_use.provide(&mut self.session, what, Operation::Consume).await?;
-        let listened_to = consumer::listened_to(&self.session, what, key.as_bytes())?;
+        let listened_to = consumer::listened_to(&mut self.session, what, key.as_bytes()).await?;
         let given = options.token(Key::SubId);
         let chosen;
         let sub_id = if let Some(given) = given {
@@ -261,9 +272,9 @@ impl Handler {
         let priority = options.number(Key::Priority).and_then(|it| i32::try_from(it).ok());
         let options_of = (options_of, priority.unwrap_or_default());
         let subscribed = self.consumer.subscribe(session, subscription, to, options_of).await;
-        let kind = destination.kind;
-        subscribed
-            .map_err(|refusal| consumer::refused(&self.session, refusal, (kind, listened_to)))?;
+        if let Err(refusal) = subscribed {
+            return Err(consumer::refused(session, refusal, (destination.kind, listened_to)).await);
+        }
         if given.is_none() {
             Line::ok(&mut self.replies, options.req()).token("sub_id", sub_id).end();
         } else {

@@ -6,6 +6,7 @@ use crate::native::text::command::SettleBatch;
 use crate::native::text::handler::Handler;
 use crate::native::text::publish::{PublishBatch, is_plain};
 use crate::native::text::refusal;
+use crate::native::text::remote_acks::settle_of;
 use crate::native::text::transaction::Transaction;
 use crate::net::connection::{Next, Protocol, Stop};
 use crate::net::door::Door;
@@ -22,6 +23,8 @@ use std::time::Duration;
 const NOTHING: &[u8] = b"PONG\r\n";
 
 impl Protocol for Handler {
+    const QUIT_WAITS_FOR_SHARDS: bool = true;
+
     fn session(&mut self) -> &mut Session {
         &mut self.session
     }
@@ -31,19 +34,25 @@ impl Protocol for Handler {
         let looks_ahead = self.first_use.is_on && self.transaction.is_none();
         let cut = looks_ahead.then(|| self.first_use.look_ahead(&self.session, input, batched));
         let cut = cut.flatten();
-        Cut::stop(cut, self.take_all(Cut::apply(cut, input)))
+        let (at, stop) = Cut::stop(cut, self.take_all(Cut::apply(cut, input)));
+        self.first_use.note_stop(stop);
+        (at, stop)
     }
 
-    async fn run(&mut self, command: &[u8]) -> Next {
-        if command.is_empty() {
+    async fn run(&mut self, input: &[u8]) -> Next {
+        if input.is_empty() {
             if !self.consumer.pause(&self.session).await {
                 self.first_use.create_missing(&mut self.session).await;
             }
             return Next::Go;
         }
-        let Decoded::Command { command, .. } = decode(command, &Limits::DEFAULT) else {
+        let Decoded::Command { command, .. } = decode(input, &Limits::DEFAULT) else {
             return Next::Close(End::Disconnected);
         };
+        if settle_of(&command).is_some() {
+            Box::pin(self.run_settles(input)).await;
+            return Next::Go;
+        }
         self.ordinal += 1;
         self.run_one(&command, self.ordinal).await
     }
@@ -152,14 +161,12 @@ impl Handler {
                         Some(consumed) if !refused.closes => at += consumed,
                         _ => break Stop::Close(End::Refused(refused.refusal)),
                     }
-                    batch_start = (at, self.ordinal);
                     continue;
                 }
             };
             if self.transaction.is_some() && Transaction::takes(&command) {
                 self.keep(&command, &input[at..at + consumed]);
                 at += consumed;
-                batch_start = (at, self.ordinal);
                 continue;
             }
             if !extends_batch(&command, &publishes, &settles) {
@@ -167,6 +174,8 @@ impl Handler {
                 if self.finish(&mut publishes, &mut settles).is_err() {
                     return self.rewind(publishes.done().unwrap_or(batch_start));
                 }
+            }
+            if publishes.is_empty() {
                 batch_start = (at, self.ordinal);
             }
             match self.take_one(&command, &mut publishes, &mut settles) {
@@ -178,7 +187,9 @@ impl Handler {
                     at += consumed;
                     publishes.note_end(at);
                 }
-                Ok(false) => break Stop::Command(consumed),
+                Ok(false) => {
+                    break Stop::Command(self.remote_ack_bytes(&input[at..]).max(consumed));
+                }
                 Err(Stop::Backpressure) => {
                     self.ordinal -= 1;
                     break Stop::Backpressure;
@@ -193,7 +204,7 @@ impl Handler {
         (at, stop)
     }
 
-    fn send_refusal(
+    pub(super) fn send_refusal(
         &mut self,
         refused: &Refused,
         req: Option<&[u8]>,
@@ -220,6 +231,9 @@ impl Handler {
 
     fn rewind(&mut self, (at, ordinal): (usize, u64)) -> (usize, Stop) {
         self.ordinal = ordinal;
+        if self.session.forget_destinations() {
+            self.last_destination.word = None;
+        }
         self.session.outbox().flush();
         (at, Stop::Backpressure)
     }
@@ -252,6 +266,9 @@ impl Handler {
             | Command::Nack(settle)
             | Command::Reject(settle)
             | Command::Extend(settle) => {
+                if self.is_elsewhere(settle) {
+                    return Ok(false);
+                }
                 let added = self.add_settle(command.verb(), settle, ordinal, settles);
                 if added.is_ok() && settle.options.confirm_synced() {
                     self.settle(settles, true);
@@ -268,7 +285,6 @@ impl Handler {
         self.ordinal = ordinal;
         if let Err((refused, publishes)) = done {
             if self.publish(publishes).is_err() {
-                self.ordinal -= 1;
                 return Err(Stop::Backpressure);
             }
             let named = (!self.is_verbose).then_some((command.verb(), ordinal));

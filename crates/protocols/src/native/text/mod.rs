@@ -8,6 +8,7 @@ pub(crate) mod message;
 mod outlet;
 pub(crate) mod publish;
 mod refusal;
+mod remote_acks;
 mod transaction;
 
 pub(crate) use crate::native::text::handler::Handler;
