@@ -17,6 +17,7 @@ mod receipts;
 mod records;
 mod retained;
 mod session;
+pub(crate) mod shard_receipts;
 mod wills;
 
 use crate::delivery::client_info::Client;
@@ -38,6 +39,7 @@ pub use groups::{Groups, group_queue, group_settings};
 pub use receipts::Receipts;
 pub use retained::{Retain, Retained, RetainedMessage};
 pub use session::{ClientState, FOREVER, FilterOptions, SessionLimits};
+pub use shard_receipts::ShardReceipts;
 pub use wills::{StoredWill, WillId, Wills};
 
 /// The user name of the sessions that write retained messages and wills.

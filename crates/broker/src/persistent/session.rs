@@ -89,6 +89,11 @@ pub(super) enum SessionRecord {
     Sent(SentDelivery),
     /// The `QoS` 1 deliveries that were unacked when this record was written.
     Unacked(Vec<SentDelivery>),
+    /// A `QoS` 2 message from the client is being sent to other shards. The ID of this record is
+    /// its deduplication key there.
+    Forwarding {
+        packet_id: u16,
+    },
 }
 
 /// Returns the topic filters in a record.
@@ -124,6 +129,8 @@ pub struct ClientState {
     /// The record of unacked `QoS` 1 deliveries, and its contents.
     unacked: Option<(MessageId, Vec<SentDelivery>)>,
     unreleased: Vec<(u16, MessageId)>,
+    /// The [`SessionRecord::Forwarding`] records, by packet ID.
+    forwarding: BTreeMap<u16, MessageId>,
     /// The filters of the session that this one has replaced.
     replaced_filters: Vec<String>,
 }
@@ -302,6 +309,9 @@ impl ClientState {
                 }
                 Ok(SessionRecord::Unacked(all)) => {
                     replaced.extend(self.unacked.replace((id, all)).map(|(older, _)| older));
+                }
+                Ok(SessionRecord::Forwarding { packet_id }) => {
+                    replaced.extend(self.forwarding.insert(packet_id, id));
                 }
                 Err(error) => {
                     let queue = &self.state_queue;
@@ -508,6 +518,33 @@ impl ClientState {
         let properties = Properties { extension, ..Properties::NONE };
         let body = session.record_body(&self.state_queue, &properties, b"");
         session.store_record(&self.state_queue, &body, None).await
+    }
+
+    /// Returns the key that other shards use to recognize a `QoS` 2 message if the client sends it
+    /// again. The key is on disk when this returns, and lasts until [`Self::take_forwarding`].
+    pub async fn forwarding_key(
+        &mut self,
+        session: &mut Session,
+        packet_id: u16,
+        (topic, payload): (&str, &[u8]),
+    ) -> Result<[u8; 32], Refusal> {
+        let record = if let Some(record) = self.forwarding.get(&packet_id) {
+            *record
+        } else {
+            let record = self.write(session, &SessionRecord::Forwarding { packet_id }).await?;
+            session.published().await?;
+            self.forwarding.insert(packet_id, record);
+            record
+        };
+        // A record that a crash has left behind must not suppress a different message.
+        let hash = Sha256::new().chain_update(record.seq.to_le_bytes()).chain_update(topic);
+        Ok(hash.chain_update([0]).chain_update(payload).finalize().into())
+    }
+
+    /// Takes the record behind [`Self::forwarding_key`]. Pass it to [`Self::note_released`] before
+    /// the other records of the message, so that a crash cannot leave it behind alone.
+    pub fn take_forwarding(&mut self, packet_id: u16) -> Option<MessageId> {
+        self.forwarding.remove(&packet_id)
     }
 
     /// Removes the records of a `QoS` 2 message that the client has released, and waits until that

@@ -71,6 +71,8 @@ pub(super) struct State {
     last_id: u16,
     /// The most deliveries that the client accepts at a time.
     window: u32,
+    /// The number of shards that share the window. It is 0 without sharding.
+    pub(super) shards: u32,
     /// The deliveries that count toward the window, and those of them that no queue counts.
     in_flight: u32,
     unleased: u32,
@@ -282,7 +284,14 @@ impl State {
             return 0;
         }
         let withheld = u32::try_from(self.withheld.len()).unwrap_or(u32::MAX);
-        self.window.saturating_sub(self.unleased).saturating_add(withheld)
+        let free = self.window.saturating_sub(self.unleased);
+        let part = if self.shards > 1 { (free / self.shards).max(free.min(1)) } else { free };
+        part.saturating_add(withheld)
+    }
+
+    /// Returns the client's Receive Maximum.
+    pub(super) fn window(&self) -> usize {
+        self.window as usize
     }
 
     fn is_prefetch_low(&self) -> bool {

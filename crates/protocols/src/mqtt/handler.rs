@@ -77,6 +77,7 @@ pub(super) enum Step {
 
 impl Protocol for Handler {
     const PINGS_MAX: u32 = 2;
+    const ACKS_MAY_OVERTAKE: bool = true;
 
     fn session(&mut self) -> &mut Session {
         &mut self.session
@@ -110,6 +111,10 @@ impl Protocol for Handler {
     }
 
     async fn run(&mut self, command: &[u8]) -> Next {
+        if command.is_empty() {
+            Box::pin(self.retry_suspended()).await;
+            return Next::Go;
+        }
         let Read::Packet(packet) = self.read(command) else {
             return Next::Close(End::Disconnected);
         };
@@ -179,14 +184,14 @@ impl Protocol for Handler {
         Some(Arc::clone(&self.deliveries.bell))
     }
 
-    fn answer_bell(&mut self) -> Option<End> {
+    fn answer_bell(&mut self) -> Stop {
         self.settle();
         let cancelled = self.deliveries.lock().cancelled;
         if let Some((tag, cause)) = cancelled {
-            return Some(self.tell(self.explain_cancellation(tag, cause)));
+            return Stop::Close(self.tell(self.explain_cancellation(tag, cause)));
         }
-        self.retry_suspended();
-        None
+        let is_retry_due = std::mem::take(&mut self.deliveries.lock().is_retry_due);
+        if is_retry_due { Stop::Command(0) } else { Stop::Incomplete(0) }
     }
 
     /// [`Handler::close`] follows, and does the work.
@@ -214,6 +219,14 @@ impl Handler {
         batch: &mut PublishBatch<'a>,
     ) -> Result<Result<Step, NoRoomAt>, Problem> {
         let version = self.agreed.version;
+        // A batch that waits for other shards is read again, along with the packets within it.
+        if packet.kind != PacketKind::Publish
+            && !batch.is_empty()
+            && self.session.is_sharded()
+            && let Err(start) = self.publish(batch)?
+        {
+            return Ok(Err(start));
+        }
         match packet.kind {
             PacketKind::Publish => {
                 return self.take_publish((at, Publish::read(&packet, version)?), batch);
@@ -280,7 +293,11 @@ impl Handler {
             }
             PacketKind::PubRel => {
                 let Answer { id, .. } = Answer::read(body, version)?;
-                if let Some(records) = self.unreleased.remove(&id) {
+                let mut records = self.unreleased.remove(&id);
+                if let Some(record) = self.state.take_forwarding(id) {
+                    records.get_or_insert_default().insert(0, record);
+                }
+                if let Some(records) = records {
                     self.state.note_released(&mut self.session, &records).await?;
                 }
                 self.answer_with(PacketKind::PubComp, id);

@@ -21,6 +21,7 @@ mod publish;
 mod recorder;
 mod resume;
 mod retained;
+mod shards;
 mod share;
 mod subscribe;
 mod sys;
@@ -149,7 +150,7 @@ pub(crate) async fn adapter(door: Door) -> Arc<dyn Serve> {
     let background = Arc::clone(&door);
     tokio::spawn(async move {
         let state = background.state();
-        let groups = state.groups(share::queue_of).await.map(drop);
+        let groups = state.groups(background.group_queues()).await.map(drop);
         if let Err(refusal) = groups.and(state.limit_session_expiry().await)
             && !refusal.is_shutdown()
         {

@@ -23,7 +23,7 @@ const BATCH_MAX: usize = 1024;
 /// Topics that a client may give numbers to.
 pub(super) const ALIAS_MAX: u16 = 64;
 /// When it is tried again to retain what was refused for now.
-const PAUSE: Duration = Duration::from_millis(20);
+pub(super) const PAUSE: Duration = Duration::from_millis(20);
 /// The size of the largest payload.
 const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 
@@ -44,6 +44,10 @@ pub(super) struct PublishBatch<'a> {
     said: Vec<(usize, PublishProperties<'a>)>,
     /// What has to be on disk besides before they are answered.
     after: Option<Ticket>,
+    /// Whether a message has an alias in place of its topic.
+    uses_alias: bool,
+    /// Whether other shards have already routed its only message.
+    is_routed_elsewhere: bool,
 }
 
 impl PublishBatch<'_> {
@@ -108,7 +112,7 @@ impl Handler {
     }
 
     /// The number of a destination: that of the last one if it is the same.
-    fn destination(&mut self, topic: &str, qos: u8) -> DestinationId {
+    pub(super) fn destination(&mut self, topic: &str, qos: u8) -> DestinationId {
         let is_remembered = qos == 2 && self.state.is_persistent();
         if let Some((last, was_remembered, id)) = &self.last_topic
             && is_remembered == *was_remembered
@@ -184,6 +188,7 @@ impl Handler {
             }
             let Some(outcome) = outcome else { break };
             let reason = match reason_for(session, version, (message.qos, outgoing.to), outcome) {
+                Ok(reason::NO_SUBSCRIBERS) if batch.is_routed_elsewhere => reason::SUCCESS,
                 Ok(reason) => reason,
                 Err(problem) => {
                     // The earlier messages were accepted, so the client must not send them again.
@@ -235,10 +240,19 @@ impl Handler {
             return Err(Refusal::MessageTooLarge.into());
         }
         if publish.is_retained
+            || self.keeps_copy(&publish) && self.session.is_sharded()
             || publish.qos == 2
                 && (self.unreleased.contains_key(&publish.id) || self.expires(&publish))
         {
             return Ok(Ok(Step::Wait));
+        }
+        // The batch may be read again, and its aliases must then have the same topics.
+        if batch.uses_alias
+            && !publish.topic.is_empty()
+            && publish.properties.has(id::TOPIC_ALIAS)
+            && let Err(start) = self.publish(batch)?
+        {
+            return Ok(Err(start));
         }
         let alias = self.topic_of(&publish)?;
         let topic = alias.as_deref().unwrap_or(publish.topic);
@@ -250,6 +264,7 @@ impl Handler {
         {
             return Ok(Err(start));
         }
+        batch.uses_alias |= publish.topic.is_empty();
         self.add((at, publish), topic, batch);
         Ok(Ok(Step::Done))
     }
@@ -271,7 +286,14 @@ impl Handler {
             self.deny(&publish, topic);
             return Ok(());
         }
-        self.publish_one(publish, topic).await?;
+        // A message for a queue is not retained, and the session keeps no copy of it.
+        let is_stored =
+            (publish.is_retained || self.keeps_copy(&publish)) && !topic.starts_with(QUEUE);
+        if is_stored && self.session.is_sharded() {
+            Box::pin(self.publish_local_last(publish, topic)).await?;
+        } else {
+            self.publish_one(publish, topic, false).await?;
+        }
         if publish.qos == 2 && self.expires(&publish) && self.unreleased.contains_key(&publish.id) {
             match self.state.note_unreleased(&mut self.session, publish.id).await {
                 Err(Refusal::DiskFull) => {}
@@ -295,9 +317,14 @@ impl Handler {
     }
 
     /// Publishes one message, retains it if it has that flag, and waits for capacity.
-    async fn publish_one(&mut self, publish: Publish<'_>, topic: &str) -> Result<(), Problem> {
+    pub(super) async fn publish_one(
+        &mut self,
+        publish: Publish<'_>,
+        topic: &str,
+        is_routed_elsewhere: bool,
+    ) -> Result<(), Problem> {
         loop {
-            let mut batch = PublishBatch::default();
+            let mut batch = PublishBatch { is_routed_elsewhere, ..PublishBatch::default() };
             self.add((0, publish), topic, &mut batch);
             let done = match batch.messages.first() {
                 // Queues have no retained message.
@@ -344,7 +371,7 @@ const RETAINED_FULL: &str =
     "the size limit for retained messages has been reached; delete some of them first";
 
 /// Returns true if a message with this error is retried once there may be capacity.
-fn may_pass(refusal: Refusal) -> bool {
+pub(super) fn may_pass(refusal: Refusal) -> bool {
     matches!(refusal, Refusal::MemoryAlarm | Refusal::MemoryFull | Refusal::DiskFull)
 }
 
@@ -352,7 +379,7 @@ fn may_pass(refusal: Refusal) -> bool {
 ///
 /// MQTT 3 has no reply for an error. If a retry can succeed, the connection is closed, so that the
 /// client sends the message again. Otherwise it gets an ack, or it would send the message forever.
-fn reason_for(
+pub(super) fn reason_for(
     session: &Session,
     version: Version,
     (qos, to): (u8, DestinationId),

@@ -3,8 +3,6 @@
 //! A stored subscription that cannot be resumed, mostly for lack of a permission, is suspended. It
 //! keeps its binding and its messages, and is tried again every second.
 
-use std::task::{Context, Poll, Waker};
-
 use courant::persistent::Progress;
 use courant::{ALL_TOPICS, Cause, Operation, Refusal, Tag};
 use courant_wire::mqtt::{PacketKind, reason, reply};
@@ -48,19 +46,13 @@ impl Handler {
         Ok(())
     }
 
-    /// Tries to restart the suspended subscriptions, if that is due.
-    pub(super) fn retry_suspended(&mut self) {
-        if !std::mem::take(&mut self.deliveries.lock().is_retry_due) {
-            return;
-        }
+    /// Tries to restart the suspended subscriptions.
+    pub(super) async fn retry_suspended(&mut self) {
         let all = self.subscriptions.iter().filter(|(_, (way, _))| *way == Way::Suspended);
         let all: Vec<_> = all.map(|(filter, (_, wanted))| (filter.clone(), *wanted)).collect();
         self.deliveries.lock().has_suspended = !all.is_empty();
         for (filter, wanted) in all {
-            // Its queue and binding normally exist, so it starts without waiting.
-            let mut context = Context::from_waker(Waker::noop());
-            let started = Box::pin(self.want(&filter, wanted)).as_mut().poll(&mut context);
-            if started == Poll::Ready(Ok(())) {
+            if self.want(&filter, wanted).await.is_ok() {
                 tracing::info!(client_id = %self.client_id, %filter, "subscription resumed");
             }
         }
@@ -90,6 +82,11 @@ impl Handler {
                 )
             }
             Refusal::NotAllowed => return Problem::denied(reporter),
+            Refusal::CrossShard => {
+                "the Receive Maximum is lower than the number of shards that this client would \
+                 consume from; raise it, or give the queues a common prefix"
+                    .to_owned()
+            }
             Refusal::BadBinding => "a topic filter can have at most 256 levels".to_owned(),
             _ => return problem,
         };
@@ -128,6 +125,6 @@ impl Handler {
         }
         let filter = share::split(text).map_or(text, |(_, filter)| filter);
         self.session.allow_hearing(ALL_TOPICS, &pattern(filter).0)?;
-        share::queue_of(text).map_or(Ok(()), |queue| may_consume(&queue))
+        self.door.group_queues()(text).map_or(Ok(()), |queue| may_consume(&queue))
     }
 }

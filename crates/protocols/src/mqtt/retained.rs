@@ -29,6 +29,8 @@ const PASSES_MAX: u32 = 8;
 
 /// Publishes a message and retains it if it is accepted. The result of the publish is in the
 /// session's outcomes, which are empty if the broker applies backpressure.
+///
+/// With several shards, the caller has to do the others first, and then publish locally.
 pub(super) async fn publish(
     door: &MqttDoor,
     session: &mut Session,

@@ -1,9 +1,10 @@
 //! Shared subscriptions: `$share/GROUP/FILTER` and `$queue/NAME`.
 
 use courant::persistent::{MessageCopy, group_queue, group_settings, is_internal};
-use courant::{Refusal, Subscribed, Tag};
+use courant::{Name, Refusal, Subscribed, Tag};
 use courant_wire::mqtt::request::SHARE;
 
+use super::MqttDoor;
 use super::handler::Handler;
 use super::subscribe::listening;
 use super::topic::{QUEUE, matches, pattern};
@@ -17,10 +18,34 @@ pub(super) fn split(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Returns the queue of a `$share` subscription.
-pub(super) fn queue_of(text: &str) -> Option<String> {
+fn queue_of(text: &str) -> Option<String> {
     let (group, filter) = split(text)?;
     let (key, finds_more) = pattern(filter);
     Some(group_queue(&String::from_utf8_lossy(&key), group, finds_more.then_some(filter)))
+}
+
+/// Like [`queue_of`], with several shards. A group has to be on shard 0 with the sessions of its
+/// members, so a name that could belong to another shard gets the prefix `mqtt/`.
+fn sharded_queue_of(text: &str) -> Option<String> {
+    let name = queue_of(text)?;
+    let first = name.split('/').next().unwrap_or_default();
+    if is_internal(&name) || first.split('.').any(|level| matches!(level, "*" | "#")) {
+        return Some(name);
+    }
+    let (group, filter) = split(text)?;
+    let prefixed = format!("mqtt/{name}");
+    if Name::check(prefixed.as_bytes()).is_ok() {
+        return Some(prefixed);
+    }
+    // The prefix has made the name too long.
+    Some(format!("mqtt/{}", group_queue(filter, group, Some(filter))))
+}
+
+impl MqttDoor {
+    /// Returns the function that names the queue of a `$share` subscription.
+    pub(super) fn group_queues(&self) -> fn(&str) -> Option<String> {
+        if self.door.gate.broker.partition().is_some() { sharded_queue_of } else { queue_of }
+    }
 }
 
 /// Returns true if a group must not deliver a topic that its binding matches. As in Mosquitto, a
@@ -45,6 +70,7 @@ impl Handler {
 
     /// Joins a group, which is the durable subscriber of that name on other protocols.
     pub(super) async fn join_group(&mut self, text: &str) -> Result<Tag, Refusal> {
+        let queue_of = self.door.group_queues();
         let ((_, filter), queue) = split(text).zip(queue_of(text)).ok_or(Refusal::BadName)?;
         let (key, tag) = (String::from_utf8(pattern(filter).0).unwrap_or_default(), self.new_tag());
         for left in (0..JOIN_TRIES).rev() {
@@ -87,7 +113,8 @@ impl Handler {
             state.shared.remove(&tag);
             all
         };
-        let Some(queue) = queue_of(text).filter(|_| self.state.is_persistent()) else {
+        let queue = self.door.group_queues()(text);
+        let Some(queue) = queue.filter(|_| self.state.is_persistent()) else {
             return Ok(());
         };
         let mut log = self.state.delivery_log(&self.session);
@@ -109,6 +136,7 @@ impl Handler {
 
     /// Ends a persistent session's membership in a group. Other filters are ignored.
     pub(super) async fn leave_group(&mut self, text: &str) -> Result<(), Refusal> {
+        let queue_of = self.door.group_queues();
         let Some(queue) = queue_of(text) else { return Ok(()) };
         self.door.state().groups(queue_of).await?.leave(&queue, self.state.state_queue()).await
     }

@@ -155,6 +155,9 @@ impl Handler {
     /// Starts or changes a subscription and stores it. A new one that cannot be stored is undone.
     async fn add_subscription(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let before = self.subscriptions.get(text).map(|(_, wanted)| *wanted);
+        if self.session.is_sharded() {
+            self.check_window(text, wanted)?;
+        }
         self.want(text, wanted).await?;
         if before.is_some_and(|before| before != wanted) {
             self.save_unacked().await?;
@@ -172,6 +175,9 @@ impl Handler {
         self.stop_way(text, way).await?;
         if self.state.is_persistent() {
             self.leave_group(text).await?;
+        }
+        if self.session.is_sharded() {
+            self.divide_window();
         }
         Ok(())
     }
@@ -204,6 +210,9 @@ impl Handler {
         }
         if matches!(way, Way::Queue | Way::Merged(_)) {
             self.merge_overlapping(text).await;
+        }
+        if self.session.is_sharded() {
+            self.divide_window();
         }
         Ok(())
     }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use courant::persistent::{ClientIdGuard, Reconnect, StoredWill, WillId};
-use courant::{Client, ConfirmLevel, Outgoing, Principal, Refusal, Retry};
+use courant::{
+    Client, ConfirmLevel, DestinationId, Outgoing, Principal, Published, Refusal, Retry, Session,
+};
 use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::reply::Publication;
@@ -14,7 +16,7 @@ use super::handler::{Handler, PACKET_BYTES_MAX};
 use super::handshake::NAMESPACE;
 use super::message::PublishProperties;
 use super::problem::Problem;
-use super::{MqttDoor, retained, topic};
+use super::{MqttDoor, retained, shards, topic};
 use crate::publish::properties_in;
 
 /// The pause between attempts to publish a will, and their number. After that, the will remains
@@ -115,10 +117,7 @@ impl Will {
         session.accept_partial_delivery();
         let to = session.destination(topic::destination(publish.topic, &mut Vec::new()));
         let outcome = if publish.is_retained && !publish.topic.starts_with(topic::QUEUE) {
-            let published = retained::publish(door, session, to, &publish).await;
-            published.and_then(|()| {
-                session.outcomes().first().copied().unwrap_or(Err(Refusal::TooManyInFlight))
-            })
+            publish_retained(door, session, to, &publish).await
         } else {
             let (described, mut headers) =
                 (PublishProperties::read(&publish, (0, ""), session.now_ms()), Vec::new());
@@ -131,6 +130,10 @@ impl Will {
             }
             session.outcomes().first().copied().unwrap_or(Err(Refusal::Closing))
         };
+        if outcome.is_ok() && session.is_sharded() {
+            // The removal of the stored will must not be committed before the message is.
+            session.published().await?;
+        }
         match outcome {
             Ok(_) | Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic) => Ok(()),
             Err(refusal) if refusal.retry() == Retry::Later => Err(refusal),
@@ -197,6 +200,21 @@ impl Will {
             }
         });
     }
+}
+
+/// Publishes a will that has the retain flag, and retains it.
+async fn publish_retained(
+    door: &MqttDoor,
+    session: &mut Session,
+    to: DestinationId,
+    publish: &Publish<'_>,
+) -> Result<Published, Refusal> {
+    if session.is_sharded() {
+        Box::pin(shards::publish_elsewhere(session, (to, publish), b"")).await?;
+        session.publish_locally(true);
+    }
+    retained::publish(door, session, to, publish).await?;
+    session.outcomes().first().copied().unwrap_or(Err(Refusal::TooManyInFlight))
 }
 
 impl Handler {

@@ -1,0 +1,164 @@
+//! The parts of a connection that differ in a cluster with several shards.
+//!
+//! All MQTT state is on shard 0, which is the home of every connection. Topics, and the queues
+//! behind `$queue/`, can belong to any shard.
+
+use std::ops::Bound;
+
+use courant::cluster::ShardSet;
+use courant::{ConfirmLevel, DestinationId, Outgoing, Refusal, Session};
+use courant_wire::mqtt::request::SHARE;
+use courant_wire::mqtt::{PacketKind, Publish, reply};
+
+use super::handler::Handler;
+use super::message::PublishProperties;
+use super::problem::Problem;
+use super::publish::{PAUSE, may_pass, reason_for};
+use super::subscribe::uses_queue;
+use super::topic::{QUEUE, Wanted};
+use crate::publish::properties_in;
+
+/// Sends a message to the other shards that it goes to, and waits until they have accepted it. They
+/// skip a message whose `key` they have seen, unless that is empty. Returns true if any routed it.
+pub(super) async fn publish_elsewhere(
+    session: &mut Session,
+    (to, publish): (DestinationId, &Publish<'_>),
+    key: &[u8],
+) -> Result<bool, Refusal> {
+    let described = PublishProperties::read(publish, (0, ""), session.now_ms());
+    let mut headers = Vec::new();
+    let properties = &properties_in(described.as_ref(), &mut headers);
+    let (payload, is_durable) = (publish.payload, publish.qos > 0);
+    let level = if is_durable { ConfirmLevel::Committed } else { ConfirmLevel::Memory };
+    let message = Outgoing { to, properties, payload, level, is_durable };
+    match session.publish_elsewhere(message, key).await {
+        // A full queue does not keep a message from the other recipients.
+        Err(refusal @ (Refusal::QueueFull | Refusal::MessageTooLargeForQueue)) => {
+            session.drop_rejected(to, refusal);
+            Ok(false)
+        }
+        // The local publish reports a denial.
+        Err(Refusal::NoSuchTopic | Refusal::NoSuchExchange | Refusal::NotAllowed) => Ok(false),
+        published => published,
+    }
+}
+
+impl Handler {
+    /// Returns true if the session keeps a copy of a message until its PUBREL.
+    #[inline]
+    pub(super) fn keeps_copy(&self, publish: &Publish<'_>) -> bool {
+        publish.qos == 2 && self.state.is_persistent()
+    }
+
+    /// Publishes a message on the other shards first, and on this one last.
+    ///
+    /// A retained message needs this order because it is delivered and retained under one lock,
+    /// which must not wait for the network. A `QoS` 2 message needs it because it is not published
+    /// again once the session has its copy.
+    pub(super) async fn publish_local_last(
+        &mut self,
+        publish: Publish<'_>,
+        topic: &str,
+    ) -> Result<(), Problem> {
+        let to = self.destination(topic, publish.qos);
+        let forwarded = loop {
+            match self.forward(to, &publish, topic).await {
+                // The client will send the message again, which needs the same key.
+                Err(refusal) if refusal.is_shutdown() || self.session.outbox().is_closed() => {
+                    return Err(refusal.into());
+                }
+                Err(refusal) if may_pass(refusal) => tokio::time::sleep(PAUSE).await,
+                forwarded => break forwarded,
+            }
+        };
+        match forwarded {
+            Ok(is_routed) => {
+                self.session.publish_locally(true);
+                let published = self.publish_one(publish, topic, is_routed).await;
+                self.session.publish_locally(false);
+                published?;
+            }
+            Err(refusal) => self.reject(to, &publish, refusal)?,
+        }
+        // No PUBREL follows an error.
+        if self.keeps_copy(&publish)
+            && !self.unreleased.contains_key(&publish.id)
+            && let Some(record) = self.state.take_forwarding(publish.id)
+        {
+            self.state.note_released(&mut self.session, &[record]).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs [`publish_elsewhere`]. A `QoS` 2 message of a persistent session gets a key that stays
+    /// the same if the client sends it again.
+    async fn forward(
+        &mut self,
+        to: DestinationId,
+        publish: &Publish<'_>,
+        topic: &str,
+    ) -> Result<bool, Refusal> {
+        if !self.keeps_copy(publish) {
+            return publish_elsewhere(&mut self.session, (to, publish), b"").await;
+        }
+        let shards = self.session.shards_for(to).await?;
+        if shards.without(self.session.here()).is_empty() {
+            return Ok(false);
+        }
+        let message = (topic, publish.payload);
+        let key = self.state.forwarding_key(&mut self.session, publish.id, message).await?;
+        publish_elsewhere(&mut self.session, (to, publish), &key).await
+    }
+
+    /// Reports a message that another shard has rejected.
+    fn reject(
+        &mut self,
+        to: DestinationId,
+        publish: &Publish<'_>,
+        refusal: Refusal,
+    ) -> Result<(), Problem> {
+        let version = self.agreed.version;
+        let reason = reason_for(&self.session, version, (publish.qos, to), &Err(refusal))?;
+        if publish.qos > 0 {
+            let kind = if publish.qos == 1 { PacketKind::PubAck } else { PacketKind::PubRec };
+            let text = self.session.rejection(to, refusal).sentence;
+            if !self.agreed.explain(&mut self.replies, (kind, publish.id), &[reason], &text) {
+                reply::answer(&mut self.replies, version, (kind, publish.id), reason);
+            }
+            self.reply();
+        }
+        Ok(())
+    }
+
+    /// Fails if a new subscription would leave a shard without a part of the Receive Maximum.
+    pub(super) fn check_window(&self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
+        let shard = match text.strip_prefix(QUEUE) {
+            Some(queue) => self.session.owner(queue),
+            None if text.starts_with(SHARE) || uses_queue(text, wanted) => self.session.here(),
+            None => return Ok(()),
+        };
+        let fits = self.delivering_shards().with(shard).len() <= self.deliveries.lock().window();
+        if fits { Ok(()) } else { Err(Refusal::CrossShard) }
+    }
+
+    /// Divides the Receive Maximum among the shards, because each applies the prefetch by itself.
+    pub(super) fn divide_window(&mut self) {
+        let count = u32::try_from(self.delivering_shards().len()).unwrap_or(u32::MAX);
+        let before = std::mem::replace(&mut self.deliveries.lock().shards, count);
+        if before != count {
+            self.settle();
+        }
+    }
+
+    /// Returns the shards from whose queues this client consumes.
+    fn delivering_shards(&self) -> ShardSet {
+        let with_prefix = |prefix: &'static str| {
+            let from =
+                self.subscriptions.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+            from.map_while(move |(text, _)| text.strip_prefix(prefix))
+        };
+        let has_local = self.has_queue || with_prefix(SHARE).next().is_some();
+        let local = if has_local { ShardSet::of(self.session.here()) } else { ShardSet::NONE };
+        with_prefix(QUEUE).fold(local, |all, queue| all.with(self.session.owner(queue)))
+    }
+}
