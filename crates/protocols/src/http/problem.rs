@@ -160,6 +160,7 @@ fn is_conflict(refusal: Refusal) -> bool {
             | Refusal::PolicyConflict
             | Refusal::NotDeadLetter
             | Refusal::ClusterConflict
+            | Refusal::CrossShard
             | Refusal::TooManyTargets
     )
 }
@@ -213,6 +214,7 @@ fn status(refusal: Refusal) -> StatusCode {
         | Refusal::LogPoisoned
         | Refusal::Closing
         | Refusal::NoLeader
+        | Refusal::ShardUnavailable
         | Refusal::LeaderChanged
         | Refusal::BodyUnreadable => StatusCode::SERVICE_UNAVAILABLE,
         // The request is malformed.

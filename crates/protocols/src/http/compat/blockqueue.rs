@@ -16,8 +16,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use courant::{
-    AdminAnswer, AdminRequest, BindTo, Collection, ConfirmLevel, Destination, ExchangeKind,
-    ExchangeOptions, Item, ListRequest, Message, Outgoing, QueueOptions, Refusal, Resource,
+    AdminAnswer, AdminRequest, Collection, ConfirmLevel, Destination, ExchangeKind,
+    ExchangeOptions, Item, ListRequest, Message, Outgoing, Page, QueueOptions, Refusal, Resource,
     Session, Verdict, subscriber_queue,
 };
 use serde::{Deserialize, Serialize};
@@ -102,7 +102,7 @@ impl Options {
 
 async fn make_topic(caller: Caller, GoJson(new): GoJson<NewTopic>) -> Answer {
     let mut session = caller.session()?;
-    if session.inspect_exchange(&new.name).is_ok() {
+    if session.routed().inspect_exchange(&new.name).await.is_ok() {
         let problem = Problem::bad(format!("topic {:?} already exists", new.name));
         return Err(problem.with(StatusCode::CONFLICT));
     }
@@ -131,9 +131,10 @@ async fn subscribe(
 }
 
 /// Starts a session, and fails if the topic does not exist.
-fn with_topic(caller: &Caller, topic: &str) -> Result<Session, Problem> {
-    let session = caller.session()?;
-    match session.inspect_exchange(topic) {
+async fn with_topic(caller: &Caller, topic: &str) -> Result<Session, Problem> {
+    let mut session = caller.session()?;
+    let found = session.routed().inspect_exchange(topic).await;
+    match found {
         Ok(()) => Ok(session),
         Err(Refusal::NoSuchExchange) => Err(Problem::about(Refusal::NoSuchTopic, topic)),
         Err(refusal) => Err(Problem::about(refusal, topic)),
@@ -145,7 +146,7 @@ async fn make_subscribers(
     Path(topic): Path<String>,
     GoJson(new): GoJson<Vec<NewSubscriber>>,
 ) -> Answer {
-    let mut session = with_topic(&caller, &topic)?;
+    let mut session = with_topic(&caller, &topic).await?;
     let policies: Result<Vec<_>, _> = new.iter().map(|it| it.option.policies()).collect();
     subscribe(&mut session, &topic, &new, policies?).await?;
     Ok(success(None))
@@ -180,8 +181,8 @@ async fn topics(caller: Caller) -> Answer<Vec<Topic>> {
 
 /// Deletes a topic with its subscribers.
 async fn delete_topic(caller: Caller, Path(topic): Path<String>) -> Answer {
-    let mut session = with_topic(&caller, &topic)?;
-    for (name, _) in subscribers(&session, &topic)? {
+    let mut session = with_topic(&caller, &topic).await?;
+    for (name, _) in subscribers(&mut session, &topic).await? {
         remove_subscriber(&mut session, &topic, &name).await?;
     }
     let what = Resource::Topic(&topic);
@@ -191,20 +192,34 @@ async fn delete_topic(caller: Caller, Path(topic): Path<String>) -> Answer {
 }
 
 /// Returns the names of a topic's subscribers and of their queues.
-fn subscribers(session: &Session, topic: &str) -> Result<Vec<(String, String)>, Problem> {
-    let of = Some(BindTo::Exchange(topic));
-    let (mut found, mut after) = (Vec::new(), None);
+async fn subscribers(session: &mut Session, topic: &str) -> Result<Vec<(String, String)>, Problem> {
+    let (mut found, mut after) = (Vec::new(), None::<String>);
     loop {
-        let part = session.bindings(of, after.as_ref(), 1_000);
-        let (bindings, next) = part.map_err(|refusal| Problem::about(refusal, topic))?;
-        found.extend(bindings.iter().filter_map(|binding| {
+        let page = bindings(session, Resource::Exchange(topic), after.as_deref(), 1_000).await?;
+        found.extend(page.items.iter().filter_map(|item| {
+            let Item::Binding(binding) = item else { return None };
             let queue = binding.to.as_str();
             let name = queue.strip_prefix(topic)?.strip_prefix('/')?;
             Some((name.to_owned(), queue.to_owned()))
         }));
-        let Some(next) = next else { return Ok(found) };
+        let Some(next) = page.next else { return Ok(found) };
         after = Some(next);
     }
+}
+
+/// Returns a page of the bindings of a topic or a queue.
+async fn bindings(
+    session: &mut Session,
+    of: Resource<'_>,
+    after: Option<&str>,
+    count: usize,
+) -> Result<Page, courant::Refused> {
+    let mut wanted = ListRequest::new(Collection::Bindings);
+    (wanted.of, wanted.after, wanted.count) = (Some(of), after, count);
+    Ok(match session.admin(AdminRequest::List(wanted)).await? {
+        AdminAnswer::Listed(page) => page,
+        _ => Page { items: Vec::new(), next: None },
+    })
 }
 
 /// The message counts of a subscriber.
@@ -216,11 +231,11 @@ struct Status {
 }
 
 async fn status(caller: Caller, Path(topic): Path<String>) -> Answer<Vec<Status>> {
-    let session = with_topic(&caller, &topic)?;
+    let mut session = with_topic(&caller, &topic).await?;
     let mut all = Vec::new();
-    for (name, queue) in subscribers(&session, &topic)? {
+    for (name, queue) in subscribers(&mut session, &topic).await? {
         // Skip a subscriber that was deleted in the meantime.
-        let Ok(counts) = session.inspect(&queue) else { continue };
+        let Ok(counts) = session.routed().inspect(&queue).await else { continue };
         let (unpublished_message, unacked_message) = (counts.ready, counts.leased);
         all.push(Status { name, unpublished_message, unacked_message });
     }
@@ -231,7 +246,7 @@ async fn delete_subscriber(
     caller: Caller,
     Path((topic, subscriber)): Path<(String, String)>,
 ) -> Answer {
-    remove_subscriber(&mut with_topic(&caller, &topic)?, &topic, &subscriber).await?;
+    remove_subscriber(&mut with_topic(&caller, &topic).await?, &topic, &subscriber).await?;
     Ok(success(None))
 }
 
@@ -242,8 +257,8 @@ async fn remove_subscriber(session: &mut Session, topic: &str, name: &str) -> Re
     session.admin(delete(Resource::Subscriber(topic, name))).await?;
     let dead = courant::dead_letter_queue(&subscriber_queue(topic, name));
     // A subscriber named `NAME/dead` has the same queue, but that one has a binding.
-    let bindings = session.bindings(Some(BindTo::Queue(&dead)), None, 1);
-    if bindings.is_ok_and(|(bindings, _)| bindings.is_empty()) {
+    if bindings(session, Resource::Queue(&dead), None, 1).await.is_ok_and(|it| it.items.is_empty())
+    {
         session.admin(delete(Resource::Queue(&dead))).await?;
     }
     Ok(())
@@ -340,7 +355,7 @@ async fn read(
     Path((topic, subscriber)): Path<(String, String)>,
     Query(Wait { timeout }): Query<Wait>,
 ) -> Result<Response, Problem> {
-    with_topic(&caller, &topic)?;
+    with_topic(&caller, &topic).await?;
     let wait = match &timeout {
         Some(text) => duration(text).ok_or_else(|| {
             Problem::bad(format!("timeout must be a duration such as 5s, not {text:?}"))
@@ -378,7 +393,7 @@ async fn delete_messages(
 }
 
 async fn acknowledge(caller: Caller, (topic, name): (&str, &str), ids: &[Id]) -> Answer {
-    let mut session = with_topic(&caller, topic)?;
+    let mut session = with_topic(&caller, topic).await?;
     let queue = subscriber_queue(topic, name);
     let results = settle(&mut session, &queue, ids, (Verdict::Ack, "")).await;
     let mut results = results.map_err(|problem| unknown(problem, name))?;

@@ -57,7 +57,7 @@ impl Handler for Consumer {
             if outbox.is_closed() {
                 return Err(Refusal::Closing.into());
             }
-            let failures = apply(session, &command)?;
+            let failures = apply(session, &command).await?;
             if !failures.is_empty() {
                 let response = pb::ConsumeResponse { failures, ..Default::default() };
                 outbox.reply(&frame::encode(&response), None);
@@ -93,7 +93,7 @@ async fn prepare(session: &mut Session, wanted: &Start) -> Result<(), Problem> {
         options.credit = *prefetch;
     }
     let ((kind, name), key) = (source(to, routing_key)?, routing_key.as_bytes());
-    let object = consumer::listened_to(session, (kind, name), key)?;
+    let object = consumer::listened_to(session, (kind, name), key).await?;
     let from = match (kind, subscriber.as_str()) {
         (DestinationKind::Queue, "") => Subscribed::Queue(name),
         (DestinationKind::Queue, _) => {
@@ -102,13 +102,14 @@ async fn prepare(session: &mut Session, wanted: &Start) -> Result<(), Problem> {
         (_, "") => Subscribed::Topic(name, key),
         (_, subscriber) => Subscribed::Durable(name, key, subscriber),
     };
-    let begun = session.prepare_subscription(from, TAG, options).await;
-    begun.map_err(|refusal| consumer::refused(session, refusal, (kind, object)))?;
+    if let Err(refusal) = session.prepare_subscription(from, TAG, options).await {
+        return Err(consumer::refused(session, refusal, (kind, object)).await.into());
+    }
     Ok(())
 }
 
 /// Runs a command other than the first, and returns the messages for which it failed.
-fn apply(session: &mut Session, command: &Command) -> Result<Vec<pb::Failure>, Problem> {
+async fn apply(session: &mut Session, command: &Command) -> Result<Vec<pb::Failure>, Problem> {
     let (ids, verdict, reason) = match command {
         Command::Ack(it) => (&it.ids, Verdict::Ack, ""),
         Command::Nack(it) => (&it.ids, nack_verdict(it.delay_ms, it.snooze), it.reason.as_str()),
@@ -134,7 +135,7 @@ fn apply(session: &mut Session, command: &Command) -> Result<Vec<pb::Failure>, P
         }
     }
     let mut results = Vec::with_capacity(verdicts.len());
-    session.settle_with_reason(&verdicts, &mut results);
+    session.settle_checked(&verdicts, &mut results).await;
     let pairs = valid.into_iter().zip(results);
     failures.extend(pairs.filter_map(|(id, result)| Some(status::failure(id, result.err()?))));
     Ok(failures)
@@ -151,10 +152,11 @@ pub(super) async fn subscribe(
     }
     let mut stream = Stream::open(caller, Method::Subscribe)?;
     let (session, key) = (&mut stream.session, request.routing_key.as_bytes());
-    let object = consumer::listened_to(session, (kind, name), key)?;
+    let object = consumer::listened_to(session, (kind, name), key).await?;
     let from = Subscribed::Live(name, key, Arc::new(Live));
-    let begun = session.subscribe(from, TAG, SubscribeOptions::default()).await;
-    begun.map_err(|refusal| consumer::refused(session, refusal, (kind, object)))?;
+    if let Err(refusal) = session.subscribe(from, TAG, SubscribeOptions::default()).await {
+        return Err(consumer::refused(session, refusal, (kind, object)).await.into());
+    }
     stream.feed.confirm(&pb::SubscribeResponse { started: true, ..Default::default() });
     Ok(stream.start(Subscriber))
 }

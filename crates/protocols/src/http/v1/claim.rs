@@ -276,8 +276,9 @@ pub(crate) async fn settle_some(
     }
     let mut session = caller.kept_session()?;
     let has_retry_delay = |(_, settings): (_, QueuePolicies)| settings.retry_delay_ms.is_some();
-    let fallback_delay =
-        fallback_delay.filter(|_| !session.probe_queue(&queue).is_ok_and(has_retry_delay));
+    let is_overridden = fallback_delay.is_some()
+        && session.routed().probe_queue(&queue).await.is_ok_and(has_retry_delay);
+    let fallback_delay = fallback_delay.filter(|_| !is_overridden);
     let mut answer = Settled { settled: 0, refused: Vec::new() };
     for (ids, verdict) in [
         (ack, Verdict::Ack),

@@ -100,7 +100,7 @@ pub(crate) async fn transact(
     let verdicts = verdicts.collect::<Result<Vec<_>, Problem>>()?;
     let mut committed = attempt(session, source, batch, &verdicts).await;
     let mut queued = Vec::new();
-    if committed.is_err_and(|error| error.refusal != Refusal::NotAllowed) {
+    if committed.is_err_and(|it| !matches!(it.refusal, Refusal::NotAllowed | Refusal::CrossShard)) {
         let ids: Vec<_> = ack.iter().chain(reject).map(|id| id.parts().0).collect();
         if source.is_some() {
             let found = session.are_queued(queue, &ids).await;
@@ -119,6 +119,7 @@ pub(crate) async fn transact(
     committed.map_err(|TransactionError { place, refusal }| {
         let index = place.saturating_sub(batch.len());
         let problem = match (batch.get(place), ack.iter().chain(reject).nth(index)) {
+            _ if refusal == Refusal::CrossShard => Problem::about(refusal, "the transaction"),
             (Some(Outgoing { to, .. }), _) => {
                 let bound = session.bound_queue_rejection(*to, refusal);
                 bound.map_or_else(|| Problem::about(refusal, session.name_of(*to)), Problem::from)
@@ -160,14 +161,19 @@ async fn originals(
     source: Option<&str>,
     batch: &[Outgoing<'_>],
 ) -> Result<Option<Vec<Confirmed>>, Problem> {
-    let found = batch.iter().map(|message| session.original_of(message).map(Confirmed::duplicate));
-    let found = found.collect::<Option<Vec<_>>>().filter(|found| !found.is_empty());
-    if found.is_some() {
-        // The earlier attempt may still be on its way to the disk. This empty commit follows it.
-        let synced = attempt(session, source, &[], &[]).await;
-        synced.map_err(|error| Problem::about(error.refusal, source.unwrap_or_default()))?;
+    // Without a source, the commit below would not run on the shard of the messages.
+    if batch.is_empty() || source.is_none() && session.is_sharded() {
+        return Ok(None);
     }
-    Ok(found)
+    let mut found = Vec::with_capacity(batch.len());
+    for message in batch {
+        let Some(original) = session.routed().original_of(message).await else { return Ok(None) };
+        found.push(Confirmed::duplicate(original));
+    }
+    // The earlier attempt may still be on its way to the disk. This empty commit follows it.
+    let synced = attempt(session, source, &[], &[]).await;
+    synced.map_err(|error| Problem::about(error.refusal, source.unwrap_or_default()))?;
+    Ok(Some(found))
 }
 
 fn ended_claim(id: Id, is_queued: bool) -> Problem {

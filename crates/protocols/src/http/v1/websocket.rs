@@ -346,6 +346,8 @@ impl Client {
                 let Unsubscribe { subscription } = input::parse(text)?;
                 let tag = self.tag(&subscription)?;
                 self.session.unsubscribe(tag).map_err(|it| Problem::about(it, &subscription))?;
+                // Messages that are on their way from another shard still need the name.
+                self.session.sync_links().await;
                 self.names.set(tag, None);
             }
             "prefetch" | "credit" => {
@@ -353,10 +355,10 @@ impl Client {
                 let tag = self.tag(&subscription)?;
                 self.session.credit(tag, more).map_err(|it| Problem::about(it, &subscription))?;
             }
-            "ack" => self.settle(text, Verdict::Ack)?,
-            "nack" => self.settle(text, Verdict::Nack)?,
-            "reject" => self.settle(text, Verdict::Reject)?,
-            "extend" => self.settle(text, Verdict::Extend(None))?,
+            "ack" => self.settle(text, Verdict::Ack).await?,
+            "nack" => self.settle(text, Verdict::Nack).await?,
+            "reject" => self.settle(text, Verdict::Reject).await?,
+            "extend" => self.settle(text, Verdict::Extend(None)).await?,
             other => {
                 return Err(Problem::bad(format!(
                     "unknown type {other:?}; use publish, subscribe, unsubscribe, prefetch, ack, \
@@ -411,15 +413,15 @@ impl Client {
         })
     }
 
-    fn settle(&mut self, text: &[u8], verdict: Verdict) -> Result<(), Problem> {
+    async fn settle(&mut self, text: &[u8], verdict: Verdict) -> Result<(), Problem> {
         let Settle { ids } = input::parse(text)?;
         let selector = |id: &Id| {
             let (id, lease) = id.parts();
-            (Session::selector(id.shard, id.seq, lease), verdict)
+            (Session::selector(id.shard, id.seq, lease), verdict, "")
         };
         let verdicts: Vec<_> = ids.iter().map(selector).collect();
         let mut results = Vec::with_capacity(verdicts.len());
-        self.session.settle(&verdicts, &mut results);
+        self.session.settle_checked(&verdicts, &mut results).await;
         let mut refused =
             ids.iter().zip(results).filter_map(|(id, result)| Some((id, result.err()?)));
         match refused.next() {
