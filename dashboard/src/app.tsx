@@ -10,6 +10,7 @@ import {
 import { showControls } from "./controls.ts";
 import { Notes } from "./dialog.tsx";
 import { Login } from "./login.tsx";
+import { MissingShards } from "./shards.tsx";
 import { CurrentUser } from "./user.ts";
 import { ClusterPage } from "./pages/cluster.tsx";
 import { ConnectionsPage } from "./pages/connections.tsx";
@@ -181,6 +182,7 @@ function Frame({ me, signOut, isReachable }: FrameProps): JSX.Element {
       </header>
       <main>
         {!isReachable && <Problem text={UNREACHABLE} />}
+        <MissingShards />
         <Shown key={`${first}/${second ?? ""}`} route={route} />
       </main>
     </>

@@ -16,6 +16,8 @@ const ADVICE: Record<string, string> = {
   "no-such-binding": "It may have been removed already.",
   "no-such-push": "It may have been deleted.",
   "no-leader": "The Cluster page shows which nodes are offline.",
+  "shard-unavailable": "The Cluster page shows which shards have no leader.",
+  "cross-shard": "Names with a common prefix, such as shop/, are on one shard.",
   "declared-otherwise": "Choose another name.",
   "queue-exclusive": "Only that connection can use or delete it, until the connection is closed.",
   "queue-full":

@@ -1,6 +1,7 @@
 /** Hooks that poll the broker. Polling pauses while the tab is hidden. */
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, reason, request, whenChanged, withQuery } from "./api.ts";
+import { useMissingShards } from "./shards.tsx";
 import type { Page } from "./types.ts";
 
 export interface Live<T> {
@@ -36,6 +37,7 @@ export function useList<T>(path: string | null, every = 5000): Live<Page<T>> {
       const page = await request<Page<T>>("GET", withQuery(path ?? "", query), undefined, signal);
       all.items.push(...page.items);
       all.next = page.next;
+      all.missing_shards = [...all.missing_shards ?? [], ...page.missing_shards ?? []];
     }
     return all;
   }, every);
@@ -92,8 +94,7 @@ export function usePolled<T>(
     setTurn((old) => old + 1);
   }), []);
   const isThis = kept.from === from;
-  return {
-    data: isThis ? kept.data : undefined,
-    problem: isThis ? kept.problem : undefined,
-  };
+  const data = isThis ? kept.data : undefined;
+  useMissingShards(data);
+  return { data, problem: isThis ? kept.problem : undefined };
 }

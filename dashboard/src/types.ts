@@ -6,6 +6,7 @@ export interface Page<T> {
   items: T[];
   next: string | null;
   total?: number;
+  missing_shards?: number[];
 }
 
 export interface Me {
@@ -313,6 +314,17 @@ export interface Cluster {
   problems: string[];
   leader_changes: number;
   repairs: number;
+  /** These two are present only with several shards. The leader and the term are then shard 0's. */
+  shards?: Shard[];
+  placement?: { replicas: number; balanced: boolean; moving: string | null };
+}
+
+export interface Shard {
+  shard: number;
+  state: Exclude<ClusterState, "standalone">;
+  leader: string | null;
+  term: number;
+  replicas: Pick<ClusterNode, "address" | "role" | "online" | "lag" | "repairing">[];
 }
 
 /** A node of a cluster. If it is offline, the values are the last known ones. */

@@ -72,7 +72,7 @@ async function freeAddresses(count: number): Promise<string[]> {
 }
 
 /** Starts three nodes with the user `admin`. It does not wait until they are ready. */
-export async function startCluster(): Promise<Cluster> {
+export async function startCluster(flags: string[] = []): Promise<Cluster> {
   const directory = await mkdtemp(join(tmpdir(), "courant-cluster-"));
   const secret = join(directory, "secret");
   await writeFile(secret, execFileSync(program(), ["cluster", "secret"]), { mode: 0o600 });
@@ -83,7 +83,7 @@ export async function startCluster(): Promise<Cluster> {
     return new Node(address, `http://${http}`, [
       "--data", join(directory, `node-${index}`), "--http", http, "--native", "127.0.0.1:0",
       "--amqp", "off", "--mqtt", "off", "--cluster-address", address, "--cluster-peers", peers,
-      "--cluster-secret-file", secret,
+      "--cluster-secret-file", secret, ...flags,
     ]);
   };
   const nodes: Cluster["nodes"] = [node(0), node(1), node(2)];

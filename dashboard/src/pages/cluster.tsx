@@ -1,7 +1,7 @@
 /** The nodes of a cluster. This page needs only the local node, so it works without a leader. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Cluster, ClusterNode, ClusterState } from "../types.ts";
+import type { Cluster, ClusterNode, ClusterState, Shard } from "../types.ts";
 import { change } from "../api.ts";
 import { useLive } from "../live.ts";
 import {
@@ -28,6 +28,22 @@ const ROLES: Record<ClusterNode["role"], string> = {
   peer: "Not a member",
 };
 
+/** With several shards, the state is the worst one of any shard. */
+const SHARDED_SUMMARIES: Partial<typeof SUMMARIES> = {
+  "no-leader": "A shard has no leader. Its queues are unavailable until one is elected.",
+  "no-majority":
+    "A shard cannot reach a majority, so its queues are unavailable. Start the offline nodes, or " +
+    "restore the network.",
+};
+
+const STATES: Record<Shard["state"], string> = {
+  healthy: "Healthy",
+  degraded: "Degraded",
+  forming: "Forming",
+  "no-leader": "No leader",
+  "no-majority": "No majority",
+};
+
 export function ClusterPage(): JSX.Element {
   const { data, problem } = useLive<Cluster>("cluster", 2000);
   if (!data) return <Page title="Cluster"><Pending problem={problem} /></Page>;
@@ -50,7 +66,7 @@ export function ClusterPage(): JSX.Element {
       <p class={`callout ${isWell ? "good" : isServing ? "" : "bad"}`} role="status">
         {data.state === "healthy" && !isWell
           ? "All nodes are online and up to date, but there are problems."
-          : SUMMARIES[data.state]}
+          : (data.shards && SHARDED_SUMMARIES[data.state]) ?? SUMMARIES[data.state]}
       </p>
       {data.problems.length > 0 && (
         <Card title="Problems" class="alarm">
@@ -67,19 +83,73 @@ export function ClusterPage(): JSX.Element {
         >
           {online}
         </Figure>
-        <Figure label="Term" hint="increases with each election">{exact(data.term)}</Figure>
+        {data.shards
+          ? <Served shards={data.shards} />
+          : <Figure label="Term" hint="increases with each election">{exact(data.term)}</Figure>}
         <Figure label="Leader changes" hint="since this node started">
           {exact(data.leader_changes)}
         </Figure>
         <Figure label="Repairs" hint="since this node started">{exact(data.repairs)}</Figure>
       </dl>
       <Nodes cluster={data} />
+      {data.placement?.moving && <p class="hint">Rebalancing: {data.placement.moving}</p>}
+      {data.shards && <Shards shards={data.shards} />}
     </Page>
   );
 }
 
+function Served({ shards }: { shards: Shard[] }): JSX.Element {
+  const led = shards.filter((shard) => shard.leader !== null).length;
+  const tone = led < shards.length ? "warn" : "";
+  return (
+    <Figure label="Shards with a leader" hint={`of ${shards.length}`} tone={tone}>{led}</Figure>
+  );
+}
+
+function Shards({ shards }: { shards: Shard[] }): JSX.Element {
+  const head = (
+    <>
+      <th>Shard</th>
+      <th>Status</th>
+      <th>Leader</th>
+      <th class="wide">Other replicas</th>
+      <th class="number wide">Term</th>
+    </>
+  );
+  return (
+    <Table label="Shards" head={head}>
+      {shards.map(({ shard, state, leader, term, replicas }) => (
+        <tr key={shard}>
+          <th scope="row">{shard}</th>
+          <td class={state === "healthy" ? "" : "warn-text"}>{STATES[state]}</td>
+          <td>{leader ?? "–"}</td>
+          <td class="wide">
+            {replicas.filter((replica) => replica.address !== leader).map((replica) => (
+              <div key={replica.address}>
+                {replica.address}
+                {!replica.online && <Tag isBad>offline</Tag>}
+                {replica.role === "joining" && <Tag>joining</Tag>}
+                {replica.repairing && <Tag isBad>repairing</Tag>}
+                {replica.lag !== null && replica.lag > 0 && <Tag>lag {exact(replica.lag)}</Tag>}
+              </div>
+            ))}
+          </td>
+          <td class="number wide">{exact(term)}</td>
+        </tr>
+      ))}
+    </Table>
+  );
+}
+
 function Nodes({ cluster }: { cluster: Cluster }): JSX.Element {
-  const mayLead = useMayAll("configure") && cluster.leader !== null;
+  const { shards } = cluster;
+  // With several shards, the cluster balances the leaders by itself.
+  const mayLead = useMayAll("configure") && cluster.leader !== null && !shards;
+  const role = (node: ClusterNode) => {
+    if (!shards || node.role === "joining" || node.role === "peer") return ROLES[node.role];
+    const led = shards.filter((shard) => shard.leader === node.address).length;
+    return `Leads ${led} of ${shards.length} shards`;
+  };
   const [chosen, setChosen] = useState<string | null>(null);
   const head = (
     <>
@@ -98,7 +168,7 @@ function Nodes({ cluster }: { cluster: Cluster }): JSX.Element {
         {cluster.nodes.map((node) => (
           <tr key={`${node.address} ${node.id ?? ""}`}>
             <th scope="row">{node.address}{node.id && <small>ID {node.id}</small>}</th>
-            <td>{ROLES[node.role]}</td>
+            <td>{role(node)}</td>
             <td>
               {node.online ? "Online" : <span class="warn-text">Offline</span>}
               {node.repairing && <Tag isBad>repairing</Tag>}
