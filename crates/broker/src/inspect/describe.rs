@@ -181,6 +181,11 @@ fn describe_definition(
             field("deleted-push", name);
         }
         Definition::Exchange(id, _) => field("exchange", &id.0),
+        Definition::Listeners { exchange, shards, are_added } => {
+            let shards: Vec<_> = shards.iter().map(|shard| shard.to_string()).collect();
+            field("exchange", &exchange.0);
+            field(if *are_added { "listeners" } else { "removed-listeners" }, &shards.join(","));
+        }
         Definition::Label { binding: (_, exchange, key), .. } => {
             field("exchange", &exchange.0);
             field("labeled-binding", &String::from_utf8_lossy(key));

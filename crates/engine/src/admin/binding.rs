@@ -45,7 +45,9 @@ impl Engine {
         if self.durable.exchanges.len() + self.volatile.pending.exchanges.len() >= EXCHANGES_MAX {
             return Err(Refusal::TooManyExchanges);
         }
-        self.room_for_exchange(namespace)?;
+        if self.owns_name(namespace, name) {
+            self.room_for_exchange(namespace)?;
+        }
         let pending = &mut self.volatile.pending;
         let id = pending.next_exchange.max(self.durable.next_exchange);
         if id == u32::MAX {
@@ -178,7 +180,7 @@ impl Engine {
     }
 
     /// Returns true if a binding leads from an exchange, or is about to.
-    fn is_bound(&self, id: ExchangeId) -> bool {
+    pub(crate) fn is_bound(&self, id: ExchangeId) -> bool {
         self.durable.bindings.count(id) + self.volatile.bindings.count(id) > 0
             || self.volatile.pending.will_have_bindings(id)
     }
@@ -296,7 +298,7 @@ impl Engine {
     /// Returns true if an exchange goes because no binding leads from it any more.
     fn is_unused(&self, id: ExchangeId) -> bool {
         let there = self.durable.exchanges.get(&id);
-        there.is_some_and(|there| there.spec.auto_delete)
+        there.is_some_and(|there| there.spec.auto_delete && there.listeners.is_empty())
             && !self.volatile.pending.gone_exchanges.contains(&id)
             && !self.is_bound(id)
     }

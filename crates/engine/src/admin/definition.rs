@@ -22,7 +22,7 @@ use crate::state::topology::{Admission, Topology};
 /// The source, the destination and the key of a binding.
 type Binding<'a> = (&'a str, BindTo<'a>, &'a [u8]);
 
-fn defined(definition: Definition) -> Record<'static> {
+pub(super) fn defined(definition: Definition) -> Record<'static> {
     Record::Defined(Arc::new(definition))
 }
 
@@ -55,6 +55,9 @@ impl Engine {
             _ = setting.set(&mut settings, value.clone());
         }
         who.allow_dead_letters(&settings)?;
+        if !self.shared_under_policy(session, rule)?.is_empty() {
+            return Err(Refusal::CrossShard);
+        }
         let is_other =
             |it: &&Arc<PolicyRule>| it.name != rule.name || it.is_operator != rule.is_operator;
         if self.durable.policies.of(who.namespace).filter(is_other).count() >= POLICIES_MAX {
@@ -149,11 +152,21 @@ impl Engine {
             if let Some(alternate) = &extras.alternate {
                 who.allow_forwarding(Scope::Exchange, alternate.as_str())?;
             }
+            self.check_extras(namespace, name, extras)?;
         }
-        let Admission::Log(record @ Record::ExchangeDeclared { id, .. }) =
-            self.admit_topology(session, request, effects)?
+        let admission = self.admit_topology(session, request, effects)?;
+        Ok(self.with_extras(admission, extras))
+    }
+
+    /// Returns the records for an admitted exchange and its AMQP options, if it is new.
+    pub(super) fn with_extras<'a>(
+        &mut self,
+        admission: Admission<'a>,
+        extras: &ExchangeExtras,
+    ) -> Vec<Record<'a>> {
+        let Admission::Log(record @ Record::ExchangeDeclared { id, namespace, .. }) = admission
         else {
-            return Ok(Vec::new());
+            return Vec::new();
         };
         let mut records = vec![record, defined(Definition::Exchange(id, extras.clone()))];
         let holding = QueuePolicies { paused: true, max_priority: 0, ..QueuePolicies::default() };
@@ -163,7 +176,7 @@ impl Engine {
         {
             records.push(record);
         }
-        Ok(records)
+        records
     }
 
     /// Returns the queue in which a delayed exchange holds its messages.
@@ -212,7 +225,9 @@ impl Engine {
             Definition::Policy(namespace, _) | Definition::PolicyDeleted(namespace, ..) => {
                 self.apply_policies(*namespace);
             }
-            Definition::Exchange(id, _) => self.exchange_changed(*id),
+            Definition::Exchange(exchange, _) | Definition::Listeners { exchange, .. } => {
+                self.exchange_changed(*exchange);
+            }
             Definition::Label { .. } | Definition::Push(..) | Definition::PushDeleted(..) => {}
         }
     }

@@ -3,6 +3,8 @@
 pub(crate) mod binding;
 pub(crate) mod browse;
 pub(crate) mod connections;
+pub(crate) mod copies;
+mod cross_shard;
 mod definition;
 pub(crate) mod list;
 pub(crate) mod push;
@@ -13,4 +15,5 @@ pub(crate) mod rewind;
 pub(crate) mod route_preview;
 pub(crate) mod sample;
 pub(crate) mod schedule;
+mod shared;
 pub(crate) mod topology;

@@ -50,10 +50,14 @@ impl Engine {
     /// Returns true if one exchange more may be in a namespace.
     pub(crate) fn room_for_exchange(&self, namespace: NamespaceId) -> Result<(), Refusal> {
         let max = self.volatile.usage.quotas.exchanges_per_namespace_max;
-        let there =
-            self.durable.namespaces.get(&namespace).map_or(0, |space| space.exchanges.len());
+        let Some(space) = self.durable.namespaces.get(&namespace) else { return Ok(()) };
         let pending = &self.volatile.pending.exchanges;
-        within(max, there, pending.len(), || count_of(pending, namespace))
+        // Copies do not count.
+        within(max, 0, space.exchanges.len() + pending.len(), || {
+            let new = pending.keys().filter(|(of, _)| *of == namespace).map(|(_, name)| name);
+            let names = space.exchanges.keys().chain(new);
+            names.filter(|name| self.owns_name(namespace, name.as_str())).count()
+        })
     }
 
     /// Returns true if one binding more may be in a namespace.

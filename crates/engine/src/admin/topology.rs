@@ -31,6 +31,7 @@ impl Engine {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let namespace = who.namespace;
         who.allow_change(&request, |name| self.is_own((session, namespace), name))?;
+        self.check_shards(namespace, &request)?;
         match request {
             Topology::DeclareNamespace(name) => self.declare_namespace(name),
             Topology::DeclareExchange(name, options) => {
@@ -113,6 +114,9 @@ impl Engine {
             internal::is_internal(name) && who.is_some_and(|who| who.was_granted(name));
         if !self.is_given(name) && !is_granted {
             check_name(name)?;
+        }
+        if !self.owns_name(namespace, name) && !internal::is_internal(name) {
+            return Err(Refusal::CrossShard);
         }
         let key = (namespace, valid(name)?);
         if let Some((_, pending)) = self.volatile.pending.queues.get(&key) {

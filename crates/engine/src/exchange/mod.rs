@@ -16,6 +16,8 @@ mod trie;
 
 use crate::limits::{NAME_BYTES_MAX, TOPIC_BYTES_MAX, TOPIC_LEVELS_MAX};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
+use crate::partition::ShardSet;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 pub use table::Table;
 pub use trie::has_wildcard;
@@ -24,6 +26,10 @@ pub(crate) use trie::{Step, steps};
 /// The exchange that carries all topics of a namespace, with the topic's name as the routing key.
 /// It is created on first use, which needs no permission.
 pub const ALL_TOPICS: &str = "amq.topic";
+
+/// The names for which [`provided`] returns a type.
+pub(crate) const PROVIDED: [&str; 5] =
+    [ALL_TOPICS, "amq.direct", "amq.fanout", "amq.headers", "amq.match"];
 
 /// Returns the type of a predeclared exchange, which exists in every namespace. Like
 /// [`ALL_TOPICS`], it is created on first use, which needs no permission.
@@ -44,7 +50,7 @@ const ALTERNATE: u8 = 3;
 
 /// The type of an exchange, which determines how it routes. The numbers are part of the storage
 /// format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum ExchangeKind {
     /// Routes to the bindings whose key equals the routing key.
@@ -96,7 +102,7 @@ impl ExchangeKind {
 }
 
 /// The options with which a client declares an exchange.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExchangeOptions<'a> {
     /// The exchange type.
     pub kind: ExchangeKind,
@@ -116,7 +122,7 @@ impl ExchangeOptions<'_> {
 }
 
 /// The options of an exchange as records store them, with IDs instead of names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ExchangeSpec {
     /// The exchange type.
     pub kind: ExchangeKind,
@@ -185,7 +191,7 @@ impl ExchangeSpec {
 }
 
 /// The destination of a binding, by name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BindTo<'a> {
     /// A queue.
     Queue(&'a str),
@@ -194,7 +200,7 @@ pub enum BindTo<'a> {
 }
 
 /// The destination of a binding, by ID.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Target {
     /// A queue.
     Queue(QueueId),
@@ -253,10 +259,12 @@ pub struct Exchange {
     pub(crate) extras: ExchangeExtras,
     /// The alternate exchange that its extras or a policy name. It need not exist.
     pub(crate) named_alternate: Option<Name>,
+    /// The shards that may have bindings from it.
+    pub(crate) listeners: ShardSet,
 }
 
 /// The options of an exchange that only AMQP has.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ExchangeExtras {
     /// The declared `durable` flag. Every exchange survives a restart regardless.
@@ -278,7 +286,8 @@ impl Exchange {
         name: Name,
         spec: ExchangeSpec,
     ) -> Self {
-        Self { id, namespace, name, spec, extras: ExchangeExtras::default(), named_alternate: None }
+        let (extras, listeners) = (ExchangeExtras::default(), ShardSet::NONE);
+        Self { id, namespace, name, spec, extras, named_alternate: None, listeners }
     }
 
     /// Returns true if the route of a message depends on more than its routing key.

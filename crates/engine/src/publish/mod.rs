@@ -3,4 +3,5 @@
 pub(crate) mod cache_warming;
 pub(crate) mod capacity;
 pub(crate) mod dedup;
+mod listeners;
 pub(crate) mod route;

@@ -136,7 +136,7 @@ impl Engine {
                 }
             }
             Publish::Topic(_) => {
-                let own = self.exchange_named(namespace, name);
+                let own = self.exchange_of_topic(namespace, name);
                 exchange = self.walk_topic(
                     &mut walk,
                     (namespace, name, own),
@@ -148,7 +148,10 @@ impl Engine {
                 let found = self.find_exchange(namespace, name);
                 // Before anything is bound to the exchange of all topics, it leads to these.
                 let found = match found {
-                    None if name == ALL_TOPICS => self.find_topic(namespace, key),
+                    None if name == ALL_TOPICS => {
+                        self.walk_more_topics(&mut walk, namespace, by)?;
+                        self.find_topic(namespace, key)
+                    }
                     found => Some(found.ok_or(Refusal::NoSuchExchange)?),
                 };
                 if let Some(id) = found {
@@ -200,7 +203,10 @@ impl Engine {
             Some(there) => Slots::of(there.id, there.spec.kind, key),
             None => Slots::of_name(namespace, name),
         };
-        let found = self.exchange_named(namespace, name);
+        let found = match to {
+            Publish::Topic(_) => self.exchange_of_topic(namespace, name),
+            _ => self.exchange_named(namespace, name),
+        };
         let slots = slots_of(found, name, key);
         match to {
             Publish::Exchange(ALL_TOPICS, key) => match std::str::from_utf8(key) {
@@ -233,7 +239,7 @@ impl Engine {
         self.volatile.routes.raise_all();
     }
 
-    fn exchange_named(&self, namespace: NamespaceId, name: &str) -> Option<&Exchange> {
+    pub(crate) fn exchange_named(&self, namespace: NamespaceId, name: &str) -> Option<&Exchange> {
         self.durable.exchanges.get(&self.find_exchange(namespace, name)?)
     }
 
@@ -266,10 +272,12 @@ impl Engine {
             self.walk(walk, own.id, b"", by)?;
             if !own.is_topic() {
                 // An exchange of another kind can be published to like a topic, but is none.
-                return Ok(own.id);
+                // Its listeners could mistake the message for that of an undeclared topic.
+                let is_local = self.listeners_of(own).is_empty();
+                return if is_local { Ok(own.id) } else { Err(Refusal::CrossShard) };
             }
-        } else if has_wildcard(name.as_bytes()) {
-            // A pattern is for those who listen.
+        } else if has_wildcard(name.as_bytes()) && self.owns_name(namespace, name) {
+            // A pattern is for those who listen. Only its owner knows that it was not declared.
             return Err(Refusal::NoSuchTopic);
         }
         let all = self.find_all_topics(namespace);
@@ -278,6 +286,19 @@ impl Engine {
             self.walk(walk, all, name.as_bytes(), by)?;
         }
         own.map(|own| own.id).or(all).ok_or(Refusal::NoSuchTopic)
+    }
+
+    /// Enters the topics that further keys name. [`ALL_TOPICS`] does that where it exists, but a
+    /// shard can be without it while another one has it.
+    fn walk_more_topics(
+        &self,
+        walk: &mut Walk,
+        namespace: NamespaceId,
+        by: RouteBy<'_>,
+    ) -> Result<(), Refusal> {
+        let keys = by.more_keys.iter().filter(|_| self.volatile.partition.is_some());
+        let mut topics = keys.filter_map(|key| Some((self.find_topic(namespace, key)?, key)));
+        topics.try_for_each(|(topic, key)| self.walk(walk, topic, key, by))
     }
 
     /// Follows a message from one exchange on.

@@ -1,5 +1,5 @@
-//! The stored form of policies, the AMQP options of exchanges, the labels of bindings, and push
-//! subscriptions.
+//! The stored form of policies, the AMQP options of exchanges, the labels of bindings, push
+//! subscriptions, and the listeners of exchanges.
 //!
 //! Records and snapshots use the same encoding, which `docs/internals/storage-format.md` describes.
 
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::exchange::{ExchangeExtras, Key, Target};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
+use crate::partition::ShardSet;
 use crate::setting::policy::{Policy, PolicyValue};
 use crate::setting::push::Push;
 use crate::setting::rule::{ApplyTo, PolicyRule};
@@ -18,6 +19,7 @@ const EXCHANGE: u8 = 3;
 const LABEL: u8 = 4;
 const PUSH: u8 = 5;
 const PUSH_DELETED: u8 = 6;
+const LISTENERS: u8 = 7;
 
 /// A change to one of these definitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,12 +43,26 @@ pub enum Definition {
     Push(NamespaceId, Name, Push),
     /// The push subscription with this name was deleted.
     PushDeleted(NamespaceId, Name),
+    /// Shards were added to the listeners of an exchange, or removed from them.
+    Listeners {
+        /// The exchange.
+        exchange: ExchangeId,
+        /// The shards.
+        shards: ShardSet,
+        /// Whether they were added.
+        are_added: bool,
+    },
 }
 
 impl Definition {
     /// Returns true if it is about a push subscription.
     pub fn is_push(&self) -> bool {
         matches!(self, Self::Push(..) | Self::PushDeleted(..))
+    }
+
+    /// Returns true if it is about the listeners of an exchange.
+    pub fn is_listeners(&self) -> bool {
+        matches!(self, Self::Listeners { .. })
     }
 
     /// Appends the stored form.
@@ -94,6 +110,12 @@ impl Definition {
                 put_u32(out, namespace.0);
                 put_bytes(out, name.as_str().as_bytes());
             }
+            Self::Listeners { exchange, shards, are_added } => {
+                out.push(LISTENERS);
+                put_u32(out, exchange.0);
+                put_u32(out, shards.0.into());
+                out.push((*are_added).into());
+            }
         }
     }
 
@@ -139,6 +161,11 @@ impl Definition {
                 Self::Push(namespace, name, Push { queue, settings: take_text(input)?.into() })
             }
             PUSH_DELETED => Self::PushDeleted(NamespaceId(input.u32()?), take_name(input)?),
+            LISTENERS => {
+                let (exchange, shards) = (ExchangeId(input.u32()?), input.u32()?);
+                let shards = u16::try_from(shards).map_err(|_| input.bad("invalid shards"))?;
+                Self::Listeners { exchange, shards: ShardSet(shards), are_added: take_flag(input)? }
+            }
             _ => return Err(input.bad("unknown definition type")),
         })
     }

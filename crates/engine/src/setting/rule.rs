@@ -1,5 +1,6 @@
 //! Policies: settings that apply to all queues and exchanges whose names match a pattern.
 
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ const COMPILED_BYTES_MAX: usize = 1 << 20;
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 
 /// The objects that a policy applies to. The numbers are part of the storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 #[repr(u8)]
 pub enum ApplyTo {
@@ -86,7 +87,7 @@ impl ApplyTo {
 }
 
 /// A policy. Of all policies that match an object, the one with the highest priority applies.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PolicyRule {
     /// The name, which is unique in the namespace.
@@ -113,6 +114,17 @@ impl PolicyRule {
     /// Returns a policy without settings.
     pub fn new(name: &str, pattern: &str) -> Self {
         Self { name: name.to_owned(), pattern: pattern.to_owned(), ..Self::default() }
+    }
+
+    /// Returns the alternate that the policy gives to the exchanges that it matches.
+    pub(crate) fn effective_alternate(&self) -> Option<&str> {
+        self.alternate.as_deref().filter(|_| !self.is_operator && self.apply_to.includes(None))
+    }
+
+    /// Returns a function that tells whether the pattern matches a name.
+    pub(crate) fn matcher(&self) -> impl Fn(&str) -> bool + use<> {
+        let regex = compile(&self.pattern).ok();
+        move |name| is_match(regex.as_ref(), name)
     }
 
     /// Returns true if a policy may contain this setting.
@@ -158,8 +170,12 @@ fn compile(pattern: &str) -> Result<Regex, String> {
         .map_err(|error| format!("the pattern is not a valid regular expression: {error}"))
 }
 
+fn is_match(regex: Option<&Regex>, name: &str) -> bool {
+    regex.is_some_and(|regex| regex.is_match(name).unwrap_or(false))
+}
+
 /// The settings of a queue after its policies have been applied.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AppliedPolicies {
     /// The settings that are in effect.
@@ -169,6 +185,7 @@ pub struct AppliedPolicies {
     /// The matching operator policy.
     pub operator_policy: Option<Arc<PolicyRule>>,
     /// The settings whose values come from one of these two. The others are the queue's own.
+    #[serde(deserialize_with = "crate::state::serialized::by_setting")]
     pub sources: BTreeMap<&'static str, Arc<PolicyRule>>,
 }
 
@@ -270,15 +287,25 @@ impl PolicyRules {
         // A policy for a queue must not expire or drop that queue's dead letters.
         let source = name.strip_suffix(DEAD_SUFFIX).filter(|_| queue == Some(QueueType::Native));
         let matching = rules.values().filter(|Compiled { rule, regex }| {
-            let matches = |name: &str| {
-                regex.as_ref().is_some_and(|regex| regex.is_match(name).unwrap_or(false))
-            };
+            let matches = |name: &str| is_match(regex.as_ref(), name);
             rule.is_operator == is_operator
                 && rule.apply_to.includes(queue)
                 && matches(name)
                 && !source.is_some_and(matches)
         });
         matching.map(|it| &it.rule).min_by_key(|rule| std::cmp::Reverse(rule.priority))
+    }
+
+    /// Returns the alternates of all policies that match an exchange, whatever their priority.
+    pub(crate) fn alternates(
+        &self,
+        namespace: NamespaceId,
+        name: &str,
+    ) -> impl Iterator<Item = &str> {
+        let all = self.0.get(&namespace).into_iter().flat_map(BTreeMap::values);
+        all.filter_map(move |Compiled { rule, regex }| {
+            rule.effective_alternate().filter(|_| is_match(regex.as_ref(), name))
+        })
     }
 
     /// Applies the matching policies to a queue's own settings.

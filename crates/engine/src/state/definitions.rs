@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::exchange::ExchangeExtras;
 use crate::name::{ExchangeId, Name};
+use crate::partition::ShardSet;
 use crate::setting::definition::Definition;
 use crate::state::durable::DurableState;
 
@@ -40,6 +41,15 @@ impl DurableState {
             }
             Definition::PushDeleted(namespace, name) => {
                 self.pushes.remove(&(*namespace, name.clone())).is_some()
+            }
+            Definition::Listeners { exchange, shards, are_added } => {
+                let Some(exchange) = self.exchanges.get_mut(exchange) else { return false };
+                exchange.listeners = if *are_added {
+                    exchange.listeners.union(*shards)
+                } else {
+                    shards.iter().fold(exchange.listeners, ShardSet::without)
+                };
+                true
             }
         }
     }
@@ -79,6 +89,9 @@ impl DurableState {
         let pushes = self.pushes.iter().map(|((namespace, name), push)| {
             Definition::Push(*namespace, name.clone(), push.clone())
         });
-        policies.chain(exchanges).chain(labels).chain(pushes)
+        let listeners = self.exchanges.values().filter(|it| !it.listeners.is_empty()).map(|it| {
+            Definition::Listeners { exchange: it.id, shards: it.listeners, are_added: true }
+        });
+        policies.chain(exchanges).chain(labels).chain(pushes).chain(listeners)
     }
 }

@@ -75,6 +75,8 @@ pub(crate) struct VolatileState {
     pub(crate) keys: LooseKeys,
     /// What kept routes hang on.
     pub(crate) routes: Generations,
+    /// The number of this shard and the number of shards, if there are several.
+    pub(crate) partition: Option<(u16, u16)>,
 }
 
 /// From, to, and the key.

@@ -143,6 +143,7 @@ impl Form {
                 (if policies.is_old() { 2 } else { 3 }, 7)
             }
             Record::Defined(definition) if definition.is_push() => (VERSION, 9),
+            Record::Defined(definition) if definition.is_listeners() => (VERSION, 10),
             Record::QueueRenamed { .. } | Record::KeyUsed { .. } | Record::Defined(_) => {
                 (VERSION, 7)
             }

@@ -4,6 +4,7 @@
 //! later is in the others, and all together have all that can be written.
 
 mod definitions;
+mod listeners;
 mod memory;
 mod policies;
 mod pushes;
@@ -30,7 +31,9 @@ const BULK: usize = 4_200;
 const LEFT: usize = 10;
 
 /// What is in some fixture, beside every kind: a kind with a field, or with a field of this value.
-const FACTS: [&str; 32] = [
+const FACTS: [&str; 34] = [
+    "defined listeners",
+    "defined removed-listeners",
     "defined push",
     "defined deleted-push",
     "settled cause=retained",
@@ -281,6 +284,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     memory::write(&broker, "early").await;
     definitions::write(&broker, "early").await;
     pushes::write(&broker, "early").await;
+    listeners::write(&broker, "early").await;
     for _ in 0..2 {
         assert!(tokio::task::block_in_place(|| keep_up(&broker)));
     }
@@ -294,6 +298,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     memory::write(&broker, "late").await;
     definitions::write(&broker, "late").await;
     pushes::write(&broker, "late").await;
+    listeners::write(&broker, "late").await;
     // Without a close: the next opening says so in a record.
     disk.kill();
     drop(broker);
@@ -363,6 +368,10 @@ async fn check(files: BTreeMap<String, Vec<u8>>) -> BTreeSet<String> {
     if facts.contains("defined push") {
         pushes::check(&broker, "early");
         pushes::check(&broker, "late");
+    }
+    if facts.contains("defined listeners") {
+        listeners::check(&broker, "early");
+        listeners::check(&broker, "late");
     }
     if facts.contains("rewound") {
         memory::check(&broker, "early").await;

@@ -1,0 +1,39 @@
+//! Shows the listeners of exchanges, and recreates the states that a crash leaves behind.
+
+use crate::session::Session;
+use courant_engine::Refusal;
+use courant_engine::partition::ShardSet;
+
+/// Returns the listeners of an exchange that the session's shard has recorded.
+pub fn listeners(session: &Session, exchange: &str) -> Vec<u16> {
+    session.shard.lock().engine.recorded_listeners(session.id, exchange).iter().collect()
+}
+
+/// Adds or removes listeners of an exchange, without telling those shards.
+pub async fn change_listeners(
+    session: &mut Session,
+    exchange: &str,
+    shards: &[u16],
+    are_added: bool,
+) -> Result<(), Refusal> {
+    let (id, shards) = (session.id, shards.iter().copied().fold(ShardSet::NONE, ShardSet::with));
+    let written = session.write_records(|engine, _| {
+        Ok(vec![engine.admit_listeners(id, exchange, (shards, are_added))?])
+    });
+    written.await.map(drop)
+}
+
+/// Copies an exchange to the shard of `listener`, without telling the shard of `owner`.
+pub async fn leave_copy(
+    owner: &Session,
+    listener: &mut Session,
+    exchange: &str,
+) -> Result<(), Refusal> {
+    let (id, original) = (listener.id, owner.shard.lock().engine.original(owner.id, exchange)?);
+    listener.write_records(|engine, _| engine.admit_copy(id, exchange, &original)).await.map(drop)
+}
+
+/// Waits until the session's shard has applied all records that it has admitted.
+pub async fn applied(session: &mut Session) -> Result<(), Refusal> {
+    session.write_records(|_, _| Ok(Vec::new())).await.map(drop)
+}
