@@ -8,7 +8,41 @@ use courant_engine::exchange::{ALL_TOPICS, has_wildcard, provided};
 use courant_engine::{
     BindTo, ExchangeOptions, Operation, QueueOptions, QueuePolicies, Refusal, Topology,
 };
+use serde_bytes::Bytes;
 use std::sync::Arc;
+
+crate::delivery::link::calls! {
+    /// Runs [`Session::declare_subscriber_with`] on the topic's shard.
+    async fn declare_subscriber_at(
+        session,
+        topic: &str,
+        key: &Bytes,
+        name: &str,
+        policies: QueuePolicies,
+    ) -> Result<(), Refusal> {
+        session.declare_subscriber_with(topic, key, name, &policies).await
+    }
+
+    /// Runs [`Session::delete_subscriber`] on the topic's shard.
+    async fn delete_subscriber_at(
+        session,
+        topic: &str,
+        name: &str,
+        conditions: (bool, bool),
+    ) -> Result<(), Refusal> {
+        session.delete_subscriber(topic, name, conditions).await
+    }
+
+    /// Runs [`Session::join_group_queue`] on the queue's shard.
+    async fn join_group_at(
+        session,
+        pattern: &str,
+        queue: &str,
+        policies: QueuePolicies,
+    ) -> Result<String, Refusal> {
+        session.join_group_queue(pattern, queue.to_owned(), &policies).await
+    }
+}
 
 impl Session {
     /// Returns true if `topic` is a wildcard pattern and no exchange has that name. Subscribing to
@@ -17,7 +51,8 @@ impl Session {
         has_wildcard(topic.as_bytes()) && !self.shard.lock().engine.has_exchange(self.id, topic)
     }
 
-    /// Returns the exchange and binding key for a subscription to a topic or exchange.
+    /// Returns the exchange and binding key for a subscription to a topic or exchange. The name
+    /// must belong to this shard.
     pub(crate) async fn listen_at<'a>(
         &mut self,
         name: &'a str,
@@ -25,15 +60,23 @@ impl Session {
     ) -> Result<(&'a str, &'a [u8]), Refusal> {
         let is_pattern = key.is_empty() && self.is_topic_pattern(name);
         let place = if is_pattern { (ALL_TOPICS, name.as_bytes()) } else { (name, key) };
-        self.provide(place.0).await?;
+        if place.0 == ALL_TOPICS && self.is_sharded() {
+            Box::pin(self.subscribe_to_topics(place.1)).await?;
+        } else {
+            self.provide(place.0).await?;
+        }
         Ok(place)
     }
 
     /// Creates `exchange` if it is a built-in exchange, which clients do not have to declare.
     pub async fn provide(&mut self, exchange: &str) -> Result<(), Refusal> {
         let Some(kind) = provided(exchange) else { return Ok(()) };
-        let options = ExchangeOptions::of(kind);
-        self.change_one(Topology::DeclareExchange(exchange, options)).await
+        let request = Topology::DeclareExchange(exchange, ExchangeOptions::of(kind));
+        if let Some(shard) = self.other_shard(exchange) {
+            let sent = self.change_at(shard, request.into());
+            return sent.await?;
+        }
+        self.change_one(request).await
     }
 
     /// Creates a durable subscriber of a topic or exchange, or verifies that it exists with the
@@ -56,6 +99,11 @@ impl Session {
         name: &str,
         policies: &QueuePolicies,
     ) -> Result<(), Refusal> {
+        if let Some(shard) = self.other_shard(topic) {
+            let key = Bytes::new(key);
+            let sent = self.declare_subscriber_at(shard, topic, key, name, policies.clone());
+            return sent.await?;
+        }
         let queue = subscriber_queue(topic, name);
         let (exchange, key) = self.listen_at(topic, key).await?;
         self.allow_hearing(exchange, key)?;
@@ -79,9 +127,16 @@ impl Session {
         name: &str,
         (if_empty, if_unused): (bool, bool),
     ) -> Result<(), Refusal> {
+        if let Some(shard) = self.other_shard(topic) {
+            return self.delete_subscriber_at(shard, topic, name, (if_empty, if_unused)).await?;
+        }
         let name = &subscriber_queue(topic, name);
         let exchange = if self.is_topic_pattern(topic) { ALL_TOPICS } else { topic };
-        self.allow_hearing(exchange, topic.as_bytes())?;
+        match self.allow_hearing(exchange, topic.as_bytes()) {
+            // A shard has `amq.topic` only once it needs it.
+            Err(Refusal::NoSuchExchange) if !self.is_own(exchange) => {}
+            allowed => allowed?,
+        }
         match self.change(Topology::DeleteQueue { name, if_empty, if_unused }).await {
             Err(Refusal::NoSuchQueue) => Err(Refusal::NoSuchSubscriber),
             done => done,
@@ -89,6 +144,7 @@ impl Session {
     }
 
     /// Creates a durable subscriber unless it exists with any settings. Returns its queue's name.
+    /// The topic must belong to this shard.
     pub(crate) async fn join_subscriber(
         &mut self,
         topic: &str,
@@ -136,6 +192,10 @@ impl Session {
     ) -> Result<String, Refusal> {
         if courant_engine::internal::is_internal(&queue) {
             return Err(Refusal::ReservedName);
+        }
+        if let Some(shard) = self.other_shard(&queue) {
+            let sent = self.join_group_at(shard, pattern, &queue, policies.clone());
+            return sent.await?;
         }
         let shard = Arc::clone(&self.shard);
         let is_there = shard.lock().engine.is_group(self.id, &queue, pattern);

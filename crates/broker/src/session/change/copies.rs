@@ -1,0 +1,133 @@
+//! Binds a queue to an exchange of another shard, through a local copy of that exchange.
+//!
+//! The steps are: create the copy, register with the owner, and bind if that same copy still
+//! exists. The owner deletes a listener's copy before it forgets the listener or deletes the
+//! exchange. A copy with bindings is therefore always current and registered, wherever a crash or a
+//! concurrent deletion interrupts the steps. A copy without bindings can be outdated, but it routes
+//! nothing, and the next binding replaces it.
+
+use super::listeners::request;
+use crate::session::Session;
+use courant_engine::{BindTo, ExchangeId, ExchangeKind, Original, Refusal, Topology};
+
+/// How often a binding starts over because its exchange or its copy was deleted meanwhile.
+const ATTEMPTS_MAX: usize = 16;
+
+/// The source, the destination and the key of a binding.
+type Binding<'a> = (&'a str, BindTo<'a>, &'a [u8]);
+
+impl Session {
+    /// Creates a binding whose source belongs to another shard. The caller has checked the
+    /// permissions.
+    pub(super) async fn bind_to_copy(&mut self, binding: Binding<'_>) -> Result<(), Refusal> {
+        let (id, (exchange, to, _)) = (self.id, binding);
+        if matches!(to, BindTo::Exchange(_)) {
+            return Err(Refusal::CrossShard);
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let original = self.ask_owner(exchange, request::describe_original(exchange)).await??;
+            self.shard.lock().engine.could_bind_copy(id, original.kind, binding)?;
+            let Some(copy) = self.registered_copy(exchange, &original).await? else { continue };
+            let bound = self.write_records(|engine, _| {
+                Ok(engine.admit_copy_binding(id, copy, binding)?.into_iter().collect())
+            });
+            match bound.await {
+                Err(Refusal::NoSuchExchange) => {}
+                done => return done.map(drop),
+            }
+        }
+        Err(Refusal::TooManyRequests)
+    }
+
+    /// Returns a copy that the owner knows about, or `None` if the binding has to start over.
+    async fn registered_copy(
+        &mut self,
+        name: &str,
+        original: &Original,
+    ) -> Result<Option<ExchangeId>, Refusal> {
+        let (id, here) = (self.id, self.here());
+        self.write_records(|engine, _| engine.admit_copy(id, name, original)).await?;
+        let copy = self.shard.lock().engine.local_copy(id, name, original);
+        let Some(copy) = copy else { return Ok(None) };
+        if copy.is_current && copy.is_bound && original.listeners.has(here) {
+            return Ok(Some(copy.id));
+        }
+        let added = self.ask_owner(name, request::add_listener(name, original.id, here)).await;
+        let added = added.and_then(|added| added);
+        if added.is_ok() && copy.is_current {
+            return Ok(Some(copy.id));
+        }
+        // Once the owner has confirmed the original, a copy that differs is known to be outdated.
+        self.delete_copy(name, Some(copy.id), added.is_err()).await?;
+        match added {
+            Ok(()) | Err(Refusal::NoSuchExchange) => Ok(None),
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// Deletes the copy of an exchange. Returns false if `if_unused` has kept it.
+    pub(super) async fn delete_copy(
+        &mut self,
+        name: &str,
+        only: Option<ExchangeId>,
+        if_unused: bool,
+    ) -> Result<bool, Refusal> {
+        let id = self.id;
+        let deleted = self.write_records(|engine, _| {
+            Ok(engine.admit_copy_deletion(id, name, (only, if_unused))?.into_iter().collect())
+        });
+        match deleted.await {
+            Err(Refusal::ExchangeInUse) => Ok(false),
+            deleted => deleted.map(|_| true),
+        }
+    }
+
+    /// Removes a binding whose source belongs to another shard. If that fails, only the owner can
+    /// tell whether the source exists.
+    pub(super) async fn unbind_from_copy(
+        &mut self,
+        unbind: Topology<'_>,
+        exchange: &str,
+        to: BindTo<'_>,
+    ) -> Result<(), Refusal> {
+        match self.change_one(unbind).await {
+            Err(
+                Refusal::NoSuchExchange
+                | Refusal::NoSuchQueue
+                | Refusal::QueueExclusive
+                | Refusal::NoSuchBinding,
+            ) => {
+                let kind = self.ask_owner(exchange, request::kind_of_original(exchange)).await?;
+                kind.ok_or(Refusal::NoSuchExchange)?;
+                self.shard.lock().engine.check_destination(self.id, to)?;
+                Err(Refusal::NoSuchBinding)
+            }
+            done => done,
+        }
+    }
+
+    /// Like [`Self::exchange_kind`], also for an exchange of another shard. Call this on the shard
+    /// of `to`, which decides the permission.
+    pub(crate) async fn source_kind(
+        &mut self,
+        exchange: &str,
+        to: BindTo<'_>,
+    ) -> Result<Option<ExchangeKind>, Refusal> {
+        if self.is_own(exchange) {
+            return Ok(self.exchange_kind(exchange, to));
+        }
+        let bind = Topology::Bind { exchange, to, key: b"" };
+        if self.shard.lock().engine.permit_change(self.id, &bind).is_err() {
+            return Ok(None);
+        }
+        self.ask_owner(exchange, request::kind_of_original(exchange)).await
+    }
+
+    /// Returns true if an exchange exists on its own shard, regardless of permissions.
+    pub(crate) async fn has_source(&mut self, exchange: &str) -> bool {
+        if self.is_own(exchange) {
+            return self.shard.lock().engine.has_exchange(self.id, exchange);
+        }
+        matches!(self.ask_owner(exchange, request::kind_of_original(exchange)).await, Ok(Some(_)))
+    }
+}

@@ -1,0 +1,228 @@
+//! Adds and removes the listeners of an exchange: the shards that may have bindings from it.
+//!
+//! The owner of an exchange changes its listeners under one lock. It removes a listener only after
+//! that shard has deleted its copy, and only when a change requires it. The listeners of
+//! `amq.topic` are recorded in every shard, and are never removed.
+//!
+//! The remote methods check no permission, because shards call them over their own links.
+
+use crate::delivery::link::Request;
+use crate::options::partition::Boxed;
+use crate::session::Session;
+use crate::shard::Shard;
+use courant_engine::exchange::ALL_TOPICS;
+use courant_engine::partition::ShardSet;
+use courant_engine::{
+    ExchangeId, ExchangeKind, ExchangeOptions, Original, PolicyRule, Refusal, Topology,
+};
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest wait for other changes of listeners, which are slow while a shard has no leader.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(20);
+
+crate::delivery::link::calls! {
+    /// Describes an exchange of this shard, which is created first if it is built in.
+    pub(crate) async fn describe_original(session, name: &str) -> Result<Original, Refusal> {
+        session.provide(name).await?;
+        session.shard.lock().engine.original(session.id, name)
+    }
+
+    /// Returns the type of an exchange of this shard.
+    pub(crate) async fn kind_of_original(session, name: &str) -> Option<ExchangeKind> {
+        session.shard.lock().engine.kind_unchecked(session.id, name)
+    }
+
+    /// Records a listener of the exchange with this name and ID.
+    pub(crate) async fn add_listener(
+        session,
+        name: &str,
+        original: ExchangeId,
+        listener: u16,
+    ) -> Result<(), Refusal> {
+        session.record_listener(name, original, listener).await
+    }
+
+    /// Records a listener of `amq.topic`.
+    pub(crate) async fn add_topic_listener(session, listener: u16) -> Result<(), Refusal> {
+        session.record_topic_listener(listener).await
+    }
+
+    /// Deletes the copy of an exchange. Returns false if `if_unused` has kept it.
+    pub(crate) async fn drop_copy(session, name: &str, if_unused: bool) -> Result<bool, Refusal> {
+        session.delete_copy(name, None, if_unused).await
+    }
+
+    /// Checks the alternate of a policy against the exchanges of this shard.
+    pub(crate) async fn check_alternate(session, rule: PolicyRule) -> Result<(), Refusal> {
+        session.check_alternate_here(&rule).await
+    }
+}
+
+impl Shard {
+    pub(super) async fn lock_listeners(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Refusal> {
+        let locked = tokio::time::timeout(LOCK_WAIT_MAX, self.listening.lock()).await;
+        locked.map_err(|_| Refusal::NoLeader)
+    }
+}
+
+impl Session {
+    /// Calls a method on another shard with all permissions. A link's session can do that too.
+    fn ask_shard<R: DeserializeOwned + 'static>(
+        &self,
+        shard: u16,
+        request: Request<R>,
+    ) -> Boxed<'static, Result<R, Refusal>> {
+        let partition = self.shard.partition.get().cloned();
+        let namespace = self.reporter.party.namespace.clone();
+        Box::pin(async move {
+            partition.ok_or(Refusal::NotSupported)?.call(shard, &namespace, request).await
+        })
+    }
+
+    /// Like [`Self::ask_shard`], on the owner of a name.
+    pub(super) fn ask_owner<R: DeserializeOwned + 'static>(
+        &self,
+        name: &str,
+        request: Request<R>,
+    ) -> Boxed<'static, Result<R, Refusal>> {
+        let namespace = &self.reporter.party.namespace;
+        self.ask_shard(
+            self.shard.partition.get().map_or(0, |it| it.owner(namespace, name)),
+            request,
+        )
+    }
+
+    /// Calls a method on all other shards in parallel, and returns the first error.
+    async fn ask_others(&mut self, request: Request<Result<(), Refusal>>) -> Result<(), Refusal> {
+        let others = self.shards().without(self.here()).iter();
+        let asked: Vec<_> = others.map(|shard| self.ask_shard(shard, request.clone())).collect();
+        join_all(asked).await.into_iter().try_for_each(|reply| reply?)
+    }
+
+    async fn record_listener(
+        &mut self,
+        name: &str,
+        original: ExchangeId,
+        listener: u16,
+    ) -> Result<(), Refusal> {
+        let (id, shard) = (self.id, Arc::clone(&self.shard));
+        let _alone = shard.lock_listeners().await?;
+        let check = |engine: &courant_engine::Engine| {
+            let is_same = engine.original(id, name)?.id == original;
+            if is_same { Ok(()) } else { Err(Refusal::NoSuchExchange) }
+        };
+        // The record is written even for a known listener. Its commit proves that this broker is
+        // still the leader.
+        let written = self.write_records(|engine, _| {
+            check(engine)?;
+            Ok(vec![engine.admit_listeners(id, name, (ShardSet::of(listener), true))?])
+        });
+        written.await?;
+        // Later changes see the listener. Wait for those that were admitted without seeing it.
+        self.write_records(|_, _| Ok(Vec::new())).await?;
+        check(&shard.lock().engine)
+    }
+
+    /// Removes the listeners of an exchange and deletes their copies. With `if_unused`, those that
+    /// have bindings remain. Returns true if none remains. The caller holds the lock.
+    pub(super) async fn remove_listeners(
+        &mut self,
+        name: &str,
+        if_unused: bool,
+    ) -> Result<bool, Refusal> {
+        let id = self.id;
+        let listeners = self.shard.lock().engine.recorded_listeners(id, name);
+        if listeners.is_empty() || name == ALL_TOPICS {
+            return Ok(true);
+        }
+        let ask = |shard| self.ask_shard(shard, request::drop_copy(name, if_unused));
+        let asked: Vec<_> = listeners.iter().map(ask).collect();
+        let replies = join_all(asked).await;
+        let mut removed = ShardSet::NONE;
+        for (shard, reply) in listeners.iter().zip(replies) {
+            if reply?? {
+                removed = removed.with(shard);
+            }
+        }
+        if !removed.is_empty() {
+            let written = self.write_records(|engine, _| {
+                Ok(vec![engine.admit_listeners(id, name, (removed, false))?])
+            });
+            written.await?;
+        }
+        Ok(removed == listeners)
+    }
+
+    /// Removes the listeners of an exchange that have no bindings. Fails with
+    /// [`Refusal::CrossShard`] if others remain.
+    pub(crate) async fn release_unused(&mut self, name: &str) -> Result<(), Refusal> {
+        let shard = Arc::clone(&self.shard);
+        let _alone = shard.lock_listeners().await?;
+        if self.remove_listeners(name, true).await? { Ok(()) } else { Err(Refusal::CrossShard) }
+    }
+
+    /// Prepares a subscription to `amq.topic` with this key.
+    pub(in crate::session) async fn subscribe_to_topics(
+        &mut self,
+        key: &[u8],
+    ) -> Result<(), Refusal> {
+        match self.allow_hearing(ALL_TOPICS, key) {
+            Ok(()) | Err(Refusal::NoSuchExchange) => self.listen_to_topics().await,
+            denied => denied,
+        }
+    }
+
+    /// Makes all shards send the messages of all topics to this one.
+    pub(super) async fn listen_to_topics(&mut self) -> Result<(), Refusal> {
+        let (id, here, shard) = (self.id, self.here(), Arc::clone(&self.shard));
+        let is_listening = || shard.lock().engine.recorded_listeners(id, ALL_TOPICS).has(here);
+        if is_listening() {
+            return Ok(());
+        }
+        let _alone = shard.lock_listeners().await?;
+        if is_listening() {
+            return Ok(());
+        }
+        // This shard's own record comes last, so it shows that all others have theirs.
+        self.ask_others(request::add_topic_listener(here)).await?;
+        self.record_topic_listener(here).await
+    }
+
+    async fn record_topic_listener(&mut self, listener: u16) -> Result<(), Refusal> {
+        let (id, options) = (self.id, ExchangeOptions::of(ExchangeKind::Topic));
+        self.change_one(Topology::DeclareExchange(ALL_TOPICS, options)).await?;
+        let written = self.write_records(|engine, _| {
+            Ok(vec![engine.admit_listeners(id, ALL_TOPICS, (ShardSet::of(listener), true))?])
+        });
+        written.await.map(drop)
+    }
+
+    /// Checks on all shards that a policy's alternate stays within one shard. Call this before
+    /// setting the policy.
+    pub(crate) async fn check_alternate_policy(
+        &mut self,
+        rule: &PolicyRule,
+    ) -> Result<(), Refusal> {
+        if !self.is_sharded() || rule.alternate.is_none() {
+            return Ok(());
+        }
+        let admitted =
+            self.shard.lock().engine.admit_policy(self.id, &Arc::new(rule.clone())).err();
+        if admitted == Some(Refusal::NotAllowed) {
+            return Err(Refusal::NotAllowed);
+        }
+        self.check_alternate_here(rule).await?;
+        self.ask_others(request::check_alternate(rule.clone())).await
+    }
+
+    async fn check_alternate_here(&mut self, rule: &PolicyRule) -> Result<(), Refusal> {
+        let shared = self.shard.lock().engine.shared_under_policy(self.id, rule)?;
+        for name in shared {
+            self.release_unused(name.as_str()).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,155 @@
+//! Changes of the topology: declarations, bindings and deletions.
+//!
+//! The other files apply only to a cluster with several shards:
+//!
+//! - `routed.rs` sends a change to the shard that owns its name.
+//! - `copies.rs` binds to an exchange of another shard.
+//! - `listeners.rs` keeps track of the shards that have done so.
+
+mod copies;
+pub(crate) mod listeners;
+pub(crate) mod routed;
+
+use super::Session;
+use courant_engine::{
+    Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, QueueOptions, QueuePolicies,
+    Record, Refusal, Topology,
+};
+use courant_storage::{Purpose, Ticket, Urgency};
+
+impl Session {
+    /// Changes the topology and waits until the change is committed. If the WAL has too much data
+    /// in flight, this first waits for capacity.
+    pub async fn change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        if self.is_sharded() {
+            return Box::pin(self.route_change(request)).await;
+        }
+        if let Topology::Bind { exchange, to, .. } = request {
+            self.provide(exchange).await?;
+            if let BindTo::Exchange(name) = to {
+                self.provide(name).await?;
+            }
+        }
+        self.change_one(request).await
+    }
+
+    /// Makes a change on this shard only.
+    pub(crate) async fn change_one(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        let ticket = loop {
+            match self.begin_change(request) {
+                Err(Refusal::TooManyInFlight) => self.log_room().await,
+                begun => break begun?,
+            }
+        };
+        match ticket {
+            Some(ticket) => self.outbox.committed(ticket).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Atomically admits a change and writes its record. Returns the ticket to wait for.
+    fn begin_change(&mut self, request: Topology<'_>) -> Result<Option<Ticket>, Refusal> {
+        let Self { shard, id, outbox, touched, .. } = self;
+        shard.update_with(touched, |state| {
+            shard.flush_settles(state);
+            let mut has_to_wait = Ok(false);
+            let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
+                let (engine, effects) = (&mut state.engine, &mut state.effects);
+                if let Topology::DeclareQueue(name, _) | Topology::DeclareQueueWith(name, _) =
+                    request
+                {
+                    shard.protect_from_migration(engine, name, open);
+                }
+                has_to_wait = engine.admit_topology(*id, request, effects).map(|admission| {
+                    if let Admission::Log(record) = &admission {
+                        shard.put(open, engine.number(), record);
+                    }
+                    !matches!(admission, Admission::Done)
+                });
+            })?;
+            let has_to_wait = has_to_wait?;
+            if has_to_wait {
+                state.wait(ticket, outbox);
+            }
+            Ok(has_to_wait.then_some(ticket))
+        })?
+    }
+
+    /// Appends the records that `admit` returns, and waits until they and all earlier ones have
+    /// been applied. Returns true if there were any.
+    pub(crate) async fn write_records<'r>(
+        &mut self,
+        admit: impl Fn(&mut Engine, &mut Effects) -> Result<Vec<Record<'r>>, Refusal>,
+    ) -> Result<bool, Refusal> {
+        loop {
+            let shard = &self.shard;
+            let appended = shard.update(|state| {
+                shard.flush_settles(state);
+                let mut has_any = Ok(false);
+                let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
+                    has_any = admit(&mut state.engine, &mut state.effects).map(|records| {
+                        for record in &records {
+                            shard.put(open, state.engine.number(), record);
+                        }
+                        !records.is_empty()
+                    });
+                })?;
+                state.wait(ticket, &self.outbox);
+                Ok((ticket, has_any?))
+            })?;
+            match appended {
+                Err(Refusal::TooManyInFlight) => self.log_room().await,
+                Err(refusal) => return Err(refusal),
+                Ok((ticket, has_any)) => {
+                    return self.outbox.committed(ticket).await.map(|()| has_any);
+                }
+            }
+        }
+    }
+
+    /// Generates a queue name that is not in use and will never be generated again. In a cluster,
+    /// the name belongs to the session's own shard.
+    pub fn give_queue_name(&self) -> String {
+        loop {
+            let name = self.shard.lock().engine.give_queue_name();
+            if self.is_own(&name) {
+                return name;
+            }
+        }
+    }
+
+    /// Creates a queue, or verifies that it exists with the same settings. Returns the queue's
+    /// name. If `name` is empty, the broker generates a unique one.
+    pub async fn declare_queue(
+        &mut self,
+        name: &str,
+        options: QueueOptions,
+    ) -> Result<String, Refusal> {
+        let name = match name {
+            "" => self.give_queue_name(),
+            name => name.to_owned(),
+        };
+        self.change(Topology::DeclareQueue(&name, options)).await?;
+        Ok(name)
+    }
+
+    /// Like `declare_queue`, but accepts all queue settings.
+    pub async fn declare_queue_with(
+        &mut self,
+        name: &str,
+        policies: &QueuePolicies,
+    ) -> Result<String, Refusal> {
+        let name = match name {
+            "" => self.give_queue_name(),
+            name => name.to_owned(),
+        };
+        self.change(Topology::DeclareQueueWith(&name, policies)).await?;
+        Ok(name)
+    }
+
+    /// Creates a topic, or verifies that it exists.
+    pub async fn declare_topic(&mut self, name: &str) -> Result<(), Refusal> {
+        self.change(Topology::DeclareExchange(name, ExchangeOptions::of(ExchangeKind::Fanout)))
+            .await
+    }
+}
