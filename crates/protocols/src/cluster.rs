@@ -1,8 +1,9 @@
 //! The listeners of a cluster node. They outlive its brokers, each of which runs for one term.
 //!
-//! While the node is the leader, a connection goes straight to an adapter of the current term.
-//! Otherwise the node terminates TLS and relays the bytes to the leader, which serves them like its
-//! own connection. HTTP is forwarded per request (`http/node.rs`).
+//! A node has a broker for each shard that it leads. A connection goes straight to the adapter of
+//! one of them, which becomes its home. If the node leads no suitable shard, it terminates TLS and
+//! relays the bytes to a leader, which serves them like its own connection. The home of MQTT is
+//! shard 0, which has all of its state. HTTP is forwarded per request (`http/node.rs`).
 //!
 //! This module is a part of the `courant` binary, and may change in any release.
 
@@ -15,6 +16,7 @@ use crate::mqtt::MqttOptions;
 use crate::net::acceptor::{Gate, Listening, Port, Serve, Work};
 use crate::net::door::Door;
 use crate::net::handshake::{Insecure, secure, within};
+use crate::net::large::LargeCommands;
 use crate::net::linger;
 use crate::net::log::{End, Stranger};
 use crate::net::options::NativeOptions;
@@ -27,6 +29,7 @@ use crate::udp::{self, UdpListener, UdpOptions};
 use crate::{amqp, mqtt, native};
 use courant::cluster::{Cluster, Logins, Origin, Route, Tunnel};
 use courant::{Broker, Refusal};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -44,8 +47,8 @@ pub struct Listeners {
     streams: Mutex<Vec<(Arc<StreamListener>, u16)>>,
     http: OnceLock<Arc<NodeListener>>,
     udp: OnceLock<Arc<UdpListener>>,
-    /// Stops the adapters of the current term.
-    ended: Mutex<watch::Sender<bool>>,
+    /// Stops the adapters of each shard's current term.
+    ended: Mutex<BTreeMap<u16, watch::Sender<bool>>>,
 }
 
 impl Listeners {
@@ -95,52 +98,60 @@ impl Listeners {
         let port = Port::new(&(&options).into(), self.logins.has_credentials())?;
         let (address, cluster, current) =
             (options.address, Arc::clone(&self.cluster), Current::default());
-        let listener = Arc::new(StreamListener { protocol, port, options, cluster, current });
+        let large = LargeCommands::default();
+        let listener =
+            Arc::new(StreamListener { protocol, port, options, cluster, large, current });
         let listening = Listening::begin(Arc::clone(&listener) as Arc<dyn Serve>, address).await?;
         lock(&self.streams).push((listener, listening.local_addr().port()));
         Ok(listening)
     }
 
-    /// Serves clients with the broker of a new term.
-    pub async fn start(&self, broker: Broker) {
+    /// Serves clients with the broker of a shard's new term.
+    pub async fn start(&self, shard: u16, broker: Broker) {
         let (ended, streams) = (watch::Sender::new(false), lock(&self.streams).clone());
-        *lock(&self.ended) = ended.clone();
+        lock(&self.ended).insert(shard, ended.clone());
         let mut adapters = Vec::new();
         for (listener, port) in streams {
+            if listener.protocol.home().is_some_and(|home| home != shard) {
+                continue;
+            }
             let gate = Gate::on(listener.port.until(&ended), broker.clone());
-            let door = Door::behind(gate, &listener.options);
+            let door =
+                Door { large: listener.large.clone(), ..Door::behind(gate, &listener.options) };
             let adapter = match listener.protocol {
                 Protocol::Native => Arc::new(door),
                 Protocol::Amqp { says_courant } => amqp::adapter(door, says_courant),
                 Protocol::Mqtt => mqtt::adapter(door).await,
             };
-            listener.current.set(Some(Arc::clone(&adapter)));
+            listener.current.set(shard, Some(Arc::clone(&adapter)));
             adapters.push((Listener { protocol: listener.protocol.name(), port }, adapter));
         }
-        self.udp.get().inspect(|udp| udp.set_broker(Some(broker.clone())));
+        self.udp.get().inspect(|udp| udp.set_broker(shard, Some(broker.clone())));
         if let Some(http) = self.http.get() {
-            http.start(broker, &ended, adapters);
+            http.start(shard, broker, &ended, adapters);
         }
     }
 
-    /// Stops passing clients to the current broker, which then has to end their sessions.
-    pub fn stop(&self) {
-        lock(&self.streams).iter().for_each(|(listener, _)| listener.current.set(None));
-        self.http.get().inspect(|http| http.stop());
-        self.udp.get().inspect(|udp| udp.set_broker(None));
-        lock(&self.ended).send_replace(true);
+    /// Stops passing clients to a shard's current broker, which then has to end their sessions.
+    pub fn stop(&self, shard: u16) {
+        lock(&self.streams).iter().for_each(|(listener, _)| listener.current.set(shard, None));
+        self.http.get().inspect(|http| http.stop(shard));
+        self.udp.get().inspect(|udp| udp.set_broker(shard, None));
+        if let Some(ended) = lock(&self.ended).remove(&shard) {
+            ended.send_replace(true);
+        }
     }
 
     /// Serves a client of another node. Returns `None` without a broker or a matching listener.
-    pub fn accept(&self, origin: Origin) -> Option<Tunnel> {
+    pub fn accept(&self, shard: u16, origin: Origin) -> Option<Tunnel> {
         if origin.protocol == "http" {
-            return self.http.get()?.accept(&origin);
+            return self.http.get()?.accept(shard, &origin);
         }
         if origin.protocol == udp::PROTOCOL {
             return self.udp.get()?.accept();
         }
         let is_it = |(it, _): &&(Arc<StreamListener>, u16)| it.protocol.name() == origin.protocol;
-        let adapter = lock(&self.streams).iter().find(is_it)?.0.current.get()?;
+        let adapter = lock(&self.streams).iter().find(is_it)?.0.current.get(shard)?;
         let (source, (pipe, tunnel)) = (origin.source, Pipe::forwarded(origin));
         match adapter.port().admit(source) {
             Ok(counted) => {
@@ -179,6 +190,11 @@ impl Protocol {
             Self::Mqtt => "mqtt",
         }
     }
+
+    /// Returns the shard that serves all connections, or `None` if any shard can.
+    fn home(self) -> Option<u16> {
+        (self == Self::Mqtt).then_some(0)
+    }
 }
 
 /// The listener of a protocol whose connections are forwarded as a whole.
@@ -187,6 +203,8 @@ struct StreamListener {
     port: Port,
     options: NativeOptions,
     cluster: Arc<dyn Cluster>,
+    /// The memory for large commands, which the adapters of all shards share.
+    large: LargeCommands,
     current: Current<dyn Serve>,
 }
 
@@ -200,7 +218,7 @@ impl Serve for StreamListener {
     }
 
     fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work {
-        match self.current.get() {
+        match self.current.in_turn() {
             Some(adapter) => adapter.serve(stream, source, counted),
             None => Box::pin(async move { self.forward(stream, source, counted).await }),
         }
@@ -222,22 +240,23 @@ impl StreamListener {
         let origin =
             Origin { protocol: self.protocol.name().to_owned(), source, is_tls, certified };
         let route = tokio::select! {
-            route = self.cluster.connect(&origin) => route,
+            route = self.cluster.connect(self.protocol.home(), &origin) => route,
             () = self.port.stopped() => return,
         };
-        let refused: Refused = match (route, self.current.get()) {
-            (Ok(Route::Remote(tunnel)), _) => {
+        let refused: Refused = match route {
+            Ok(Route::Remote(tunnel)) => {
                 // The leader limits the connections that have not logged in.
                 counted.set_logged_in();
                 return relay::socket(reader, writer, tunnel, &self.port).await;
             }
-            (Ok(Route::Local), Some(adapter)) => {
-                return adapter
-                    .serve(Stream::Secured(Box::new((reader, writer))), source, counted)
-                    .await;
+            Ok(Route::Local(shard)) => {
+                if let Some(adapter) = self.current.get(shard) {
+                    let stream = Stream::Secured(Box::new((reader, writer)));
+                    return adapter.serve(stream, source, counted).await;
+                }
+                Refused::about(Refusal::NoLeader, "")
             }
-            (Ok(Route::Local), None) => Refused::about(Refusal::NoLeader, ""),
-            (Err(refused), _) => refused.into(),
+            Err(refused) => refused.into(),
         };
         let stranger = Stranger { source, user: None, client_id: None };
         self.port.log.refused_because(stranger, refused.refusal, Some(&refused.sentence));

@@ -8,10 +8,11 @@
 use super::Access;
 use super::credential::{Credentials, Digest, PasswordCheck};
 use super::source::Source;
+use crate::clock::Stopwatch;
 use crate::threads;
 use courant_engine::{Principal, Refusal};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use tokio::sync::Semaphore;
 
 /// The most passwords that are hashed concurrently. Each takes a core and 19 MiB.
@@ -26,6 +27,8 @@ pub(crate) struct Authenticator {
     key: [u8; 32],
     /// Serializes changes.
     changing: Mutex<()>,
+    /// The authenticator that all shards of a cluster node share, and its clock.
+    node: OnceLock<(Arc<Authenticator>, Stopwatch)>,
 }
 
 impl Authenticator {
@@ -38,7 +41,14 @@ impl Authenticator {
             hashing: Arc::new(Semaphore::new(HASHED_MAX)),
             key,
             changing: Mutex::new(()),
+            node: OnceLock::new(),
         })
+    }
+
+    /// Lets `node` decide all logins, with its backoff and its limit on concurrent hashes. It must
+    /// have the same users.
+    pub(crate) fn delegate_to(&self, node: Arc<Self>, started: Stopwatch) {
+        let _ = self.node.set((node, started));
     }
 
     /// Returns the current users.
@@ -64,7 +74,10 @@ impl Authenticator {
         source: IpAddr,
         now_ms: impl Fn() -> u64,
     ) -> Result<Arc<Principal>, Refusal> {
-        let access = self.access();
+        let node = self.node.get();
+        let this = node.map_or(self, |(it, _)| &**it);
+        let now_ms = move || node.map_or_else(&now_ms, |(_, started)| started.passed_ms());
+        let access = this.access();
         match *credentials {
             Credentials::None if access.is_empty() && source.to_canonical().is_loopback() => {
                 Ok(Arc::clone(&access.anonymous))
@@ -88,7 +101,7 @@ impl Authenticator {
             }
             Credentials::Password { user, password } => {
                 let shown = (user, password);
-                let principal = self.password(&access, shown, source.into(), &now_ms).await;
+                let principal = this.password(&access, shown, source.into(), &now_ms).await;
                 if principal.is_ok() {
                     access.backoff().succeeded(source.into(), user, now_ms());
                 }

@@ -5,7 +5,7 @@
 //! `v1/` has Courant's routes, which `openapi.rs` describes, and `compat/` has those of other
 //! brokers. `grpc/` has the gRPC service, and `tunnel.rs` carries the other protocols over a
 //! WebSocket. In a cluster, `node.rs` accepts the connections and forwards most requests to the
-//! leader.
+//! leader of the shard that `node_home.rs` chooses.
 
 mod annotations;
 mod caller;
@@ -22,6 +22,8 @@ mod mailbox;
 mod message;
 mod metrics;
 pub(crate) mod node;
+mod node_home;
+mod node_metrics;
 mod node_routes;
 mod openapi;
 mod problem;
@@ -144,6 +146,15 @@ fn adapter(
     proxy: ProxyOptions,
     others: Vec<(Listener, Arc<dyn Serve>)>,
 ) -> Arc<Door> {
+    Arc::new(new_adapter(gate, options, proxy, others))
+}
+
+fn new_adapter(
+    gate: Gate,
+    options: &HttpOptions,
+    proxy: ProxyOptions,
+    others: Vec<(Listener, Arc<dyn Serve>)>,
+) -> Door {
     let (mut listeners, mut router) = (Vec::new(), axum::Router::new());
     for (listener, door) in others {
         router = router.merge(tunnel::route(listener.protocol, door));
@@ -151,7 +162,7 @@ fn adapter(
     }
     listeners.push(Listener { protocol: "http", port: options.address.port() });
     let router = router.merge(compat::rabbitmq::routes(listeners.into()));
-    Arc::new(Door::new(gate, options.guards(), proxy, router))
+    Door::new(gate, options.guards(), proxy, router)
 }
 
 impl HttpOptions {

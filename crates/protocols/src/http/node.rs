@@ -1,9 +1,10 @@
 //! The HTTP listener of a cluster node.
 //!
-//! It serves `node_routes.rs` itself and forwards every other request to the leader, so a client's
-//! connection survives a leader change. Each client has its own HTTP/1 connections to the leader,
-//! which therefore knows the client's address. They are in-process if this node is the leader.
-//! gRPC needs trailers and two-way streams, so its calls share one HTTP/2 connection instead.
+//! It serves `node_routes.rs` itself and forwards every other request to the leader of its home
+//! shard (`node_home.rs`), so a client's connection survives a leader change. Each client has its
+//! own HTTP/1 connections to the leaders, which therefore know the client's address. They are
+//! in-process for the shards that this node leads. gRPC needs trailers and two-way streams, so its
+//! calls share one HTTP/2 connection to any shard instead.
 
 use super::compat::rabbitmq::{self, Listener};
 use super::guard::{self, Allowed};
@@ -11,8 +12,9 @@ use super::node_routes::{self, Context};
 use super::problem::Problem;
 use super::rate::Rate;
 use super::serve::{self, Counted, Door, Responder};
-use super::{HttpOptions, ProxyOptions, caller, forwarded, grpc, health, metrics};
+use super::{HttpOptions, ProxyOptions, caller, forwarded, grpc, health, metrics, node_home};
 use crate::net::acceptor::{Gate, GateOptions, Port, Serve, Work};
+use crate::net::large::LargeCommands;
 use crate::net::pipe::FORWARDED_CHUNK_BYTES;
 use crate::net::relay::{self, Current};
 use crate::net::socket::Stream;
@@ -51,6 +53,8 @@ pub(crate) struct NodeListener {
     proxy: ProxyOptions,
     allowed: Allowed,
     rate: Rate,
+    /// The limits for the requests that reach a broker, which all shards share.
+    shared: (Rate, LargeCommands),
     router: Router,
     current: Current<Door>,
 }
@@ -65,6 +69,7 @@ impl NodeListener {
         let port = Port::new(&GateOptions::from(&options), logins.has_credentials())?;
         proxy.base_path = proxy.prefix();
         let ((allowed, rate), router) = (options.guards(), node_routes::routes());
+        let shared = (Rate::new(options.requests_per_second), LargeCommands::default());
         Ok(Self {
             port,
             cluster,
@@ -73,35 +78,42 @@ impl NodeListener {
             proxy,
             allowed,
             rate,
+            shared,
             router,
             current: Current::default(),
         })
     }
 
-    /// Serves requests with the broker of a new term, until `ended` is set.
+    /// Serves requests with the broker of a shard's new term, until `ended` is set.
     pub(crate) fn start(
         &self,
+        shard: u16,
         broker: Broker,
         ended: &watch::Sender<bool>,
         others: Vec<(Listener, Arc<dyn Serve>)>,
     ) {
-        let gate = Gate::on(self.port.until(ended), broker);
-        self.current.set(Some(super::adapter(gate, &self.options, self.proxy.clone(), others)));
+        let (gate, (rate, large)) = (Gate::on(self.port.until(ended), broker), self.shared.clone());
+        let door = super::new_adapter(gate, &self.options, self.proxy.clone(), others);
+        self.current.set(shard, Some(Arc::new(door.sharing(rate, large))));
     }
 
-    pub(crate) fn stop(&self) {
-        self.current.set(None);
+    pub(crate) fn stop(&self, shard: u16) {
+        self.current.set(shard, None);
+    }
+
+    /// Returns the brokers of the shards that this node leads.
+    fn brokers(&self) -> Vec<Broker> {
+        self.current.all().iter().filter_map(|door| door.broker().cloned()).collect()
     }
 
     /// Returns true while `/readyz` would succeed.
     fn is_ready(&self) -> bool {
-        let broker = self.current.get().and_then(|door| door.broker().cloned());
-        node_routes::problems(&*self.cluster, broker.as_ref()).is_empty()
+        node_routes::problems(&*self.cluster, &self.brokers()).is_empty()
     }
 
     /// Serves a client of another node.
-    pub(crate) fn accept(&self, origin: &Origin) -> Option<Tunnel> {
-        let door = self.current.get()?;
+    pub(crate) fn accept(&self, shard: u16, origin: &Origin) -> Option<Tunnel> {
+        let door = self.current.get(shard)?;
         let ((requests, incoming), (outgoing, responses)) = (mpsc::channel(1), mpsc::channel(2));
         let (mut stream, relay) = relay::stream(outgoing, incoming);
         tokio::spawn(relay);
@@ -151,8 +163,9 @@ struct Client {
     node: Arc<NodeListener>,
     origin: Origin,
     counted: Counted,
-    /// The connections to the leader. An HTTP/2 client needs one for each concurrent request.
-    links: Mutex<Vec<SendRequest<Incoming>>>,
+    /// The connections to the leaders, each with the home that it was opened for. An HTTP/2 client
+    /// needs one for each concurrent request.
+    links: Mutex<Vec<(Option<u16>, SendRequest<Incoming>)>>,
     grpc: grpc::Link,
 }
 
@@ -164,9 +177,10 @@ impl Client {
         let base_path = &self.node.proxy.base_path;
         let uri = forwarded::rewrite(request.uri(), request.headers(), base_path);
         let uri = uri.unwrap_or_else(|| request.uri().clone());
-        // Only the leader has the broker's metrics.
+        // The leader of the only shard adds the node's metrics to those of its broker.
+        let shards = self.node.cluster.shards();
         let has_more_metrics =
-            uri.path() == node_routes::METRICS && self.node.current.get().is_some();
+            uri.path() == node_routes::METRICS && shards == 1 && self.node.current.get(0).is_some();
         if node_routes::has_route(uri.path()) && !has_more_metrics {
             *request.uri_mut() = uri;
             return self.respond_here(request).await;
@@ -175,7 +189,7 @@ impl Client {
         let forwarded = if self.lacks_tls(&request) && !WITHOUT_LOGIN.contains(&uri.path()) {
             Err(Refusal::TlsRequired.into())
         } else {
-            self.forward(request).await
+            self.forward(node_home::of(&uri, shards), request).await
         };
         match (forwarded, management_method) {
             (Ok(response), _) if has_more_metrics && response.status() == StatusCode::OK => {
@@ -196,7 +210,7 @@ impl Client {
         if self.lacks_tls(&request) {
             return Problem::from(Refusal::TlsRequired).into_response();
         }
-        self.grpc.forward(request, || self.open()).await.into_response()
+        self.grpc.forward(request, || self.open(None)).await.into_response()
     }
 
     /// Returns true if this node requires TLS and the request came without it. The leader may have
@@ -233,13 +247,12 @@ impl Client {
             grpc::respond_without_broker(request.map(Body::new), port, is_ready).await
         } else {
             let (cluster, logins) = (Arc::clone(&node.cluster), Arc::clone(&node.logins));
-            let broker = node.current.get().and_then(|door| door.broker().cloned());
-            let port = node.port.clone();
+            let (port, brokers) = (node.port.clone(), node.brokers());
             request.extensions_mut().insert(Context {
                 cluster,
                 logins,
                 port,
-                broker,
+                brokers,
                 source,
                 is_tls,
             });
@@ -263,15 +276,19 @@ impl Client {
         Response::from_parts(parts, [&page[..], more.as_bytes()].concat().into())
     }
 
-    async fn forward(&self, mut request: Request<Incoming>) -> Result<Response<Body>, Problem> {
+    async fn forward(
+        &self,
+        home: Option<u16>,
+        mut request: Request<Incoming>,
+    ) -> Result<Response<Body>, Problem> {
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
         to_http1(&mut request);
         let (mut response, link) = loop {
-            let idle = self.idle_link();
+            let idle = self.idle_link(home);
             let is_new = idle.is_none();
             let mut link = match idle {
                 Some(link) => link,
-                None => self.connect().await?,
+                None => self.connect(home).await?,
             };
             match link.try_send_request(request).await {
                 Ok(response) => break (response, link),
@@ -282,7 +299,7 @@ impl Client {
                 }
             }
         };
-        self.links.lock().unwrap_or_else(PoisonError::into_inner).push(link);
+        self.links.lock().unwrap_or_else(PoisonError::into_inner).push((home, link));
         if let Some(client) =
             upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS)
         {
@@ -297,18 +314,19 @@ impl Client {
         Ok(response.map(Body::new))
     }
 
-    fn idle_link(&self) -> Option<SendRequest<Incoming>> {
+    fn idle_link(&self, home: Option<u16>) -> Option<SendRequest<Incoming>> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        links.retain(|link| !link.is_closed());
-        links.iter().position(SendRequest::is_ready).map(|at| links.swap_remove(at))
+        links.retain(|(_, link)| !link.is_closed());
+        let at = links.iter().position(|(to, link)| *to == home && link.is_ready())?;
+        Some(links.swap_remove(at).1)
     }
 
-    /// Opens a connection to the leader.
-    async fn open(&self) -> Result<DuplexStream, Problem> {
-        Ok(match self.node.cluster.connect(&self.origin).await? {
-            Route::Local => {
+    /// Opens a connection to the leader of a shard, or of any shard.
+    async fn open(&self, home: Option<u16>) -> Result<DuplexStream, Problem> {
+        Ok(match self.node.cluster.connect(home, &self.origin).await? {
+            Route::Local(shard) => {
                 let (near, far) = tokio::io::duplex(FORWARDED_CHUNK_BYTES);
-                let door = self.node.current.get().ok_or(Refusal::NoLeader)?;
+                let door = self.node.current.get(shard).ok_or(Refusal::NoLeader)?;
                 door.serve_forwarded(far, &self.origin, Arc::clone(&self.counted));
                 near
             }
@@ -316,8 +334,8 @@ impl Client {
         })
     }
 
-    async fn connect(&self) -> Result<SendRequest<Incoming>, Problem> {
-        let stream = self.open().await?;
+    async fn connect(&self, home: Option<u16>) -> Result<SendRequest<Incoming>, Problem> {
+        let stream = self.open(home).await?;
         let (link, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|_| Refusal::NoLeader)?;
         tokio::spawn(connection.with_upgrades());

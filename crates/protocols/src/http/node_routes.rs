@@ -5,7 +5,7 @@ use super::caller::Common;
 use super::input::Json;
 use super::problem::Problem;
 use super::v1::cluster::{ClusterNode, allow_change};
-use super::{dashboard, health, metrics, problem};
+use super::{dashboard, health, metrics, node_metrics, problem};
 use crate::net::acceptor::Port;
 use crate::net::log::Stranger;
 use crate::telemetry::metrics::of_cluster;
@@ -30,8 +30,8 @@ pub(super) struct Context {
     pub(super) cluster: Arc<dyn Cluster>,
     pub(super) logins: Arc<Logins>,
     pub(super) port: Port,
-    /// The node's broker, while it is the leader.
-    pub(super) broker: Option<Broker>,
+    /// The brokers of the shards that the node leads.
+    pub(super) brokers: Vec<Broker>,
     pub(super) source: IpAddr,
     pub(super) is_tls: bool,
 }
@@ -64,14 +64,19 @@ pub(super) fn routes() -> Router {
 
 impl Context {
     fn problems(&self) -> Vec<String> {
-        problems(&*self.cluster, self.broker.as_ref())
+        problems(&*self.cluster, &self.brokers)
     }
 }
 
-/// Returns the reasons why a node is not ready. Only the leader has a broker.
-pub(super) fn problems(cluster: &dyn Cluster, broker: Option<&Broker>) -> Vec<String> {
-    let of_broker = broker.into_iter().flat_map(Broker::problems).map(str::to_owned);
-    cluster.failure().into_iter().chain(of_broker).collect()
+/// Returns the reasons why a node is not ready, each once.
+pub(super) fn problems(cluster: &dyn Cluster, brokers: &[Broker]) -> Vec<String> {
+    let mut problems: Vec<String> = cluster.failure().into_iter().collect();
+    for problem in brokers.iter().flat_map(Broker::problems) {
+        if problems.iter().all(|it| it != problem) {
+            problems.push(problem.to_owned());
+        }
+    }
+    problems
 }
 
 /// The authenticated user of a request.
@@ -135,8 +140,19 @@ impl User {
     }
 }
 
+/// Returns the metrics of the shards that this node leads, and those of the cluster.
 async fn cluster_metrics(user: User) -> Result<Response, Problem> {
-    Ok((metrics::TEXT_FORMAT, metrics::page(of_cluster(&user.status()?))).into_response())
+    let status = user.status()?;
+    let User { context: Context { brokers, .. }, principal, .. } = user;
+    let mut page = String::new();
+    if !brokers.is_empty() {
+        let is_visible = move |it: &str| principal.may_with_all(Operation::Inspect, it);
+        let write = move || metrics::page_of_brokers(&brokers, is_visible);
+        page = tokio::task::spawn_blocking(write).await.map_err(|_| Refusal::Closing)?;
+    }
+    page.push_str(&metrics::page(of_cluster(&status)));
+    page.push_str(&metrics::page(node_metrics::of_shards(&status)));
+    Ok((metrics::TEXT_FORMAT, page).into_response())
 }
 
 async fn lead(

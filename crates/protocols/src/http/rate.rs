@@ -3,22 +3,22 @@
 use courant::access::Source;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-/// Counts the requests of the current second.
-#[derive(Debug)]
+/// Counts the requests of the current second. Clones share their counts.
+#[derive(Debug, Clone)]
 pub(crate) struct Rate {
     /// 0 means no limit, and disables counting.
     max: u64,
     begun: Instant,
     /// The number of the current second, and the requests of each source in it.
-    counts: Mutex<(u64, HashMap<Source, u64>)>,
+    counts: Arc<Mutex<(u64, HashMap<Source, u64>)>>,
 }
 
 impl Rate {
     pub(crate) fn new(max: u64) -> Self {
-        Self { max, begun: Instant::now(), counts: Mutex::default() }
+        Self { max, begun: Instant::now(), counts: Arc::default() }
     }
 
     /// Counts a request. Returns false if it exceeds the limit.

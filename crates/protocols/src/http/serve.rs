@@ -83,6 +83,11 @@ impl Door {
             .method_not_allowed_fallback(problem::no_method);
         Self { gate: Arc::new(gate), allowed, rate, router, proxy, large: LargeCommands::default() }
     }
+
+    /// Replaces the limits with those that all shards of a cluster node share.
+    pub(super) fn sharing(self, rate: Rate, large: LargeCommands) -> Self {
+        Self { rate, large, ..self }
+    }
 }
 
 impl Serve for Door {

@@ -9,8 +9,10 @@ use crate::net::socket::{Reader, Writer};
 use axum::body::Bytes;
 use courant::Refusal;
 use courant::cluster::Tunnel;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc::{Receiver, Sender};
@@ -18,23 +20,46 @@ use tokio::sync::mpsc::{Receiver, Sender};
 /// How long one direction may continue after the other one has ended.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(10);
 
-/// Holds the adapter of the current leadership term while this node is the leader.
+/// Holds an adapter for the current term of each shard that this node leads.
 #[derive(Debug)]
-pub(crate) struct Current<T: ?Sized>(RwLock<Option<Arc<T>>>);
+pub(crate) struct Current<T: ?Sized> {
+    adapters: RwLock<BTreeMap<u16, Arc<T>>>,
+    turns: AtomicUsize,
+}
 
 impl<T: ?Sized> Default for Current<T> {
     fn default() -> Self {
-        Self(RwLock::new(None))
+        Self { adapters: RwLock::default(), turns: AtomicUsize::new(0) }
     }
 }
 
 impl<T: ?Sized> Current<T> {
-    pub(crate) fn get(&self) -> Option<Arc<T>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<u16, Arc<T>>> {
+        self.adapters.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn set(&self, adapter: Option<Arc<T>>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = adapter;
+    pub(crate) fn get(&self, shard: u16) -> Option<Arc<T>> {
+        self.read().get(&shard).cloned()
+    }
+
+    /// Returns the adapters in the order of their shards.
+    pub(crate) fn all(&self) -> Vec<Arc<T>> {
+        self.read().values().cloned().collect()
+    }
+
+    /// Returns each of the adapters in turn.
+    pub(crate) fn in_turn(&self) -> Option<Arc<T>> {
+        let adapters = self.read();
+        let turn = self.turns.fetch_add(1, Ordering::Relaxed).checked_rem(adapters.len())?;
+        adapters.values().nth(turn).cloned()
+    }
+
+    pub(crate) fn set(&self, shard: u16, adapter: Option<Arc<T>>) {
+        let mut adapters = self.adapters.write().unwrap_or_else(PoisonError::into_inner);
+        match adapter {
+            Some(adapter) => adapters.insert(shard, adapter),
+            None => adapters.remove(&shard),
+        };
     }
 }
 

@@ -116,7 +116,7 @@ impl Forwarder {
         }
         let (protocol, source) = (PROTOCOL.to_owned(), Ipv4Addr::LOCALHOST.into());
         let origin = Origin { protocol, source, is_tls: false, certified: None };
-        let Ok(Route::Remote(tunnel)) = self.cluster.connect(&origin).await else {
+        let Ok(Route::Remote(tunnel)) = self.cluster.connect(None, &origin).await else {
             self.connect_at = clock::ahead(RETRY_AFTER);
             return None;
         };

@@ -2,7 +2,8 @@
 //!
 //! A thread reads the socket and never waits for the broker (`receive.rs`). It passes batches of
 //! valid commands to a task, which publishes them (`publish.rs`) or, on a follower, forwards
-//! them to the leader (`forward.rs`). The listener never sends a datagram.
+//! them to the leader (`forward.rs`). A node that leads several shards publishes through one of
+//! them, which keeps the messages in order. The listener never sends a datagram.
 
 mod counters;
 mod forward;
@@ -17,10 +18,11 @@ use courant::cluster::{Cluster, Tunnel};
 use forward::Forwarder;
 use publish::Publisher;
 use receive::Batch;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -70,6 +72,15 @@ pub struct UdpListener {
     publishing: JoinHandle<()>,
     /// Closed when the publishing task has ended.
     running: watch::Sender<()>,
+    led: Mutex<Led>,
+}
+
+/// The brokers of the shards that the node leads.
+#[derive(Debug, Default)]
+struct Led {
+    brokers: BTreeMap<u16, Broker>,
+    /// The shard whose broker publishes. It changes only when its term ends.
+    home: Option<u16>,
 }
 
 #[derive(Debug)]
@@ -80,14 +91,14 @@ struct Shared {
     is_node: bool,
     /// Ends the thread that reads the socket.
     is_stopping: AtomicBool,
-    /// A cluster node has a broker only while it is the leader.
+    /// A cluster node has a broker only while it leads a shard.
     broker: watch::Sender<Option<Broker>>,
 }
 
 /// Publishes the datagrams that arrive on a port. Requires a tokio runtime.
 pub fn listen(broker: Broker, options: UdpOptions) -> io::Result<UdpListener> {
     let listener = UdpListener::bind(options, None)?;
-    listener.set_broker(Some(broker));
+    listener.set_broker(0, Some(broker));
     Ok(listener)
 }
 
@@ -113,10 +124,22 @@ impl UdpListener {
             delivering.await;
             drop(is_running);
         });
-        Ok(Self { shared, publishing, running })
+        Ok(Self { shared, publishing, running, led: Mutex::default() })
     }
 
-    pub(crate) fn set_broker(&self, broker: Option<Broker>) {
+    /// Sets or removes the broker of a shard.
+    pub(crate) fn set_broker(&self, shard: u16, broker: Option<Broker>) {
+        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        match broker {
+            Some(broker) => led.brokers.insert(shard, broker),
+            None => led.brokers.remove(&shard),
+        };
+        if led.home.is_some_and(|home| home != shard) {
+            return;
+        }
+        let (home, broker) =
+            led.brokers.first_key_value().map(|(at, it)| (*at, it.clone())).unzip();
+        led.home = home;
         if let Some(broker) = &broker {
             broker.components().register(&self.shared.counters);
         }
@@ -138,6 +161,7 @@ impl UdpListener {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         let _ = tokio::time::timeout(STOP_GRACE, self.running.closed()).await;
         self.publishing.abort();
+        *self.led.lock().unwrap_or_else(PoisonError::into_inner) = Led::default();
         self.shared.broker.send_replace(None);
         self.shared.counters.log();
     }

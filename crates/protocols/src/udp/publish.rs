@@ -32,8 +32,8 @@ impl Publisher {
         Some(Self { broker, shared: Arc::clone(shared), is_forwarded, open: None })
     }
 
-    /// Publishes or counts every message. This waits only for capacity in the write-ahead log and,
-    /// briefly, for live subscribers.
+    /// Publishes or counts every message. This waits only for capacity in the write-ahead log, for
+    /// other shards and, briefly, for live subscribers.
     pub(super) async fn publish(&mut self, commands: &[u8]) {
         let commands = parse(commands);
         let mut open = match self.open() {
@@ -92,8 +92,12 @@ impl Publisher {
             let sentence = "the broker has users, but udp.user is not set. Set it and restart";
             return Err(denied(sentence.to_owned()));
         }
-        if let Some(open) = self.open.take() {
-            return Ok(open);
+        if let Some(mut open) = self.open.take() {
+            // A leader change on another shard closes the session, also while it is idle.
+            let session = open.session.session();
+            if !(session.is_sharded() && session.outbox().is_closed()) {
+                return Ok(open);
+            }
         }
         let principal = match &options.user {
             Some(user) => self.broker.principal(user).ok_or_else(|| {
@@ -141,6 +145,7 @@ impl Publisher {
         });
         let (outgoing, mut done, mut is_open) = (outgoing.collect::<Vec<_>>(), 0, true);
         while let Some(rest) = outgoing.get(done..).filter(|rest| !rest.is_empty()) {
+            // Messages for other shards get their outcomes when they are offered again.
             let has_room = session.publish(rest, false).is_ok();
             let mut published = 0;
             for (outcome, (command, to, _)) in session.outcomes().iter().zip(&routed[done..]) {

@@ -34,8 +34,9 @@ impl Uncommitted {
     /// Adds a message.
     pub(super) fn push(&mut self, ticket: Ticket) {
         let is_full = self.tickets.len() >= TICKETS_MAX;
+        // The tickets of different shards are not ordered, so only equal ones share an entry.
         match self.tickets.back_mut() {
-            Some((last, count)) if is_full || *last >= ticket => {
+            Some((last, count)) if is_full || *last == ticket => {
                 (*last, *count) = (ticket.max(*last), *count + 1);
             }
             _ => self.tickets.push_back((ticket, 1)),

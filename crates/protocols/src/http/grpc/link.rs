@@ -1,4 +1,4 @@
-//! Forwards the calls of one client to the leader of a cluster, over one HTTP/2 connection.
+//! Forwards the calls of one client to the leader of any shard, over one HTTP/2 connection.
 
 use super::frame::{self, HEADER_BYTES};
 use super::status;

@@ -43,8 +43,9 @@ fn standalone(caller: &Caller) -> Result<axum::Json<ClusterStatus>, Problem> {
 /// Get the status of the cluster
 ///
 /// Every node responds with its own view, also while there is no leader. The `state` is
-/// `standalone`, `forming`, `healthy`, `degraded`, `no-leader` or `no-majority`. Requires the
-/// inspect permission for the whole namespace.
+/// `standalone`, `forming`, `healthy`, `degraded`, `no-leader` or `no-majority`. A cluster with
+/// several shards also reports `shards` and `placement`. Requires the inspect permission for the
+/// whole namespace.
 #[utoipa::path(
     get, path = "/v1/cluster", tag = "overview",
     responses((status = 200, body = Object), (status = "default", response = Refusals))
@@ -56,8 +57,8 @@ pub(crate) async fn cluster_status(caller: Caller) -> Result<axum::Json<ClusterS
 
 /// Make a node the leader
 ///
-/// All clients are disconnected once. Returns the new status. Requires the configure permission
-/// for everything.
+/// All clients are disconnected once. With several shards, this moves only shard 0. Returns the
+/// new status. Requires the configure permission for everything.
 #[utoipa::path(
     post, path = "/v1/cluster/lead", tag = "overview", request_body = ClusterNode,
     responses((status = 200, body = Object), (status = "default", response = Refusals))
