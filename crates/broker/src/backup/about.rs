@@ -1,6 +1,7 @@
 //! The metadata of a backup, which is stored in its first file.
 
-use super::error::BackupError;
+use super::error::{BackupError, failed};
+use courant_engine::partition::SHARDS_MAX;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::fmt::Write as _;
@@ -8,8 +9,40 @@ use std::io;
 
 /// The name of the metadata file.
 pub(super) const NAME: &str = "backup.json";
-/// The format version. Newer ones are rejected.
+/// The name of a stream in error messages.
+pub(super) const STREAM: &str = "the input";
+/// The format version of a broker that is the only shard.
 pub(super) const FORMAT: u32 = 1;
+/// The format version of one of several shards. Newer ones are rejected.
+pub(super) const SHARD_FORMAT: u32 = 2;
+
+/// Identifies one shard of a cluster that has several.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ShardLabel {
+    /// The shard's number, from 0.
+    pub number: u16,
+    /// The number of shards in the cluster.
+    pub count: u16,
+}
+
+impl ShardLabel {
+    /// Describes the shard with this number, out of `count`.
+    pub fn new(number: u16, count: u16) -> Self {
+        Self { number, count }
+    }
+
+    /// Reads the start of a backup, and returns its label if it contains one of several shards.
+    pub fn read(reader: &mut dyn io::Read) -> Result<Option<Self>, BackupError> {
+        let mut tar = tar::Archive::new(reader);
+        let mut entries = tar.entries().map_err(failed("reading", STREAM))?;
+        Ok(About::read(STREAM, &mut entries)?.shard)
+    }
+
+    fn is_valid(self) -> bool {
+        self.number < self.count && (2..=SHARDS_MAX).contains(&self.count)
+    }
+}
 
 /// The contents of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +57,9 @@ pub(super) struct About {
     /// The configuration file in the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) config: Option<ConfigFile>,
+    /// The shard, if the cluster has several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shard: Option<ShardLabel>,
     /// The full segments of the WAL, in order.
     pub(super) segments: Vec<Listed>,
 }
@@ -76,11 +112,12 @@ impl About {
         let first = io::BufReader::new(first.ok_or_else(foreign)?);
         let value: serde_json::Value = serde_json::from_reader(first)
             .map_err(|_| BackupError::CutOff { file: name.to_owned() })?;
-        if value["format"].as_u64().ok_or_else(foreign)? > FORMAT.into() {
+        if value["format"].as_u64().ok_or_else(foreign)? > SHARD_FORMAT.into() {
             let version = value["version"].as_str().unwrap_or("?").to_owned();
             return Err(BackupError::Newer { file: name.to_owned(), version });
         }
-        serde_json::from_value(value).map_err(|_| foreign())
+        let about = serde_json::from_value::<Self>(value).ok();
+        about.filter(|it| it.shard.is_none_or(ShardLabel::is_valid)).ok_or_else(foreign)
     }
 
     /// The segments that earlier backups have, each with the id of its backup.

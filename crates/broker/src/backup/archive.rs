@@ -1,6 +1,6 @@
 //! Reads a backup file, or all backups in a directory.
 
-use super::about::About;
+use super::about::{About, ShardLabel};
 use super::disk::{ArchiveDisk, Part};
 use super::error::{BackupError, failed};
 use courant_storage::Disk;
@@ -88,6 +88,11 @@ impl Archive {
     /// everything that was confirmed before then.
     pub fn created_ms(&self) -> u64 {
         self.about.created_ms
+    }
+
+    /// Returns the label of a backup that contains one of several shards.
+    pub fn shard(&self) -> Option<ShardLabel> {
+        self.about.shard
     }
 
     /// Returns true if the backup omits segments that earlier backups contain.

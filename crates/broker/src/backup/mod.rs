@@ -19,7 +19,8 @@ mod error;
 mod restore;
 mod write;
 
+pub use about::ShardLabel;
 pub use archive::{Archive, Series};
 pub use error::BackupError;
-pub use restore::{Restored, restore, restore_from, skip_ids};
-pub use write::{Backup, Progress, Written};
+pub use restore::{Restored, restore, restore_from, skip_ids, skip_ids_of_shard};
+pub use write::{Backup, Progress, Started, Written};

@@ -5,7 +5,7 @@
 //! files that it wrote. A restore that is killed leaves a directory without a list of segments,
 //! which a broker does not open.
 
-use super::about::About;
+use super::about::{About, STREAM};
 use super::archive::{Archive, LAST};
 use super::error::{BackupError, failed};
 use super::write::{Progress, STEP_BYTES};
@@ -19,6 +19,8 @@ use std::sync::Arc;
 
 /// The subdirectory in which the data directory is built.
 const STAGING: &str = "incomplete-restore";
+/// The subdirectory in which the directory of shard 0 has the other shards.
+const SHARDS: &str = "shards";
 const SKIPPING: &str = "skipping used message IDs in";
 
 /// The result of a restore. The data is not yet verified, which
@@ -47,7 +49,8 @@ pub fn restore(
 ) -> Result<Restored, BackupError> {
     let mut parts: Vec<_> = archive.whole(others)?.into_iter().collect();
     parts.sort_by_key(|(name, _)| name.starts_with(LAST));
-    let mut folder = NewFolder::begin(folder, archive.path().display().to_string(), watch)?;
+    let source = archive.path().display().to_string();
+    let mut folder = NewFolder::begin(folder, &archive.about, source, watch)?;
     folder.progress.of = parts.iter().map(|(_, part)| part.bytes).sum();
     for (name, part) in &parts {
         folder.put(name, part.bytes, part.reader().map_err(failed("opening", &*part.archive))?)?;
@@ -61,14 +64,14 @@ pub fn restore_from(
     folder: &Path,
     watch: &mut dyn FnMut(Progress),
 ) -> Result<Restored, BackupError> {
-    let file = "the input".to_owned();
+    let file = STREAM.to_owned();
     let mut tar = tar::Archive::new(reader);
     let mut entries = tar.entries().map_err(failed("reading", &file))?;
     let about = About::read(&file, &mut entries)?;
     if let count @ 1.. = about.left_out().count() {
         return Err(BackupError::Incomplete { file, count });
     }
-    let mut folder = NewFolder::begin(folder, file, watch)?;
+    let mut folder = NewFolder::begin(folder, &about, file, watch)?;
     folder.progress.of = about.segments.iter().fold(0, |sum, it| it.bytes.saturating_add(sum));
     for entry in entries {
         let entry = entry.map_err(|_| folder.cut_off())?;
@@ -81,10 +84,19 @@ pub fn restore_from(
 /// Makes a stopped broker's directory skip the message IDs that another copy of it may have
 /// assigned since this one was last started. [`restore`] already does this.
 pub fn skip_ids(folder: &Path) -> Result<(), BackupError> {
+    skip_in(folder, None)
+}
+
+/// Like [`skip_ids`], for one of several shards, whose IDs have to stay within its own range.
+pub fn skip_ids_of_shard(folder: &Path, shard: u16) -> Result<(), BackupError> {
+    skip_in(folder, Some(shard))
+}
+
+fn skip_in(folder: &Path, shard: Option<u16>) -> Result<(), BackupError> {
     let skipped = RealDisk::new(folder).and_then(|disk| {
         let since_ms = ClockReading::read(&disk).map(|clock| clock.wall_ms);
         let opened = Wal::open(Arc::new(disk), skip::wal_options()).map_err(io::Error::other)?;
-        skip::append(opened, since_ms)
+        skip::append(opened, shard, since_ms)
     });
     skipped.map_err(failed(SKIPPING, folder))
 }
@@ -106,6 +118,7 @@ struct NewFolder<'a> {
 impl<'a> NewFolder<'a> {
     fn begin(
         path: &'a Path,
+        about: &About,
         source: String,
         watch: &'a mut dyn FnMut(Progress),
     ) -> Result<Self, BackupError> {
@@ -113,7 +126,11 @@ impl<'a> NewFolder<'a> {
         made.map_err(failed("creating", path))?;
         let mut entries = fs::read_dir(path).map_err(failed("reading", path))?;
         // A new volume contains `lost+found`.
-        if !entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")) {
+        let is_allowed = |entry: fs::DirEntry| {
+            entry.file_name() == "lost+found"
+                || about.shard.is_some() && entry.file_name() == SHARDS
+        };
+        if !entries.all(|entry| entry.is_ok_and(is_allowed)) {
             return Err(BackupError::NotEmpty { folder: path.display().to_string() });
         }
         let folder = path.metadata().map_err(failed("reading", path))?;
@@ -167,7 +184,7 @@ impl<'a> NewFolder<'a> {
         }
         // Otherwise a check run by root would create a lock file that the broker cannot open.
         self.put("lock", 0, io::empty())?;
-        self.skip_ids(about.created_ms).map_err(failed(SKIPPING, self.path))?;
+        self.skip_ids(about).map_err(failed(SKIPPING, self.path))?;
         self.move_up().map_err(failed("moving the restored files into", self.path))?;
         // Persist the name of a new directory. The parent of an existing one may be inaccessible.
         let _ = sync(&self.path.join(".."));
@@ -175,9 +192,10 @@ impl<'a> NewFolder<'a> {
         Ok(restored)
     }
 
-    fn skip_ids(&self, created_ms: u64) -> io::Result<()> {
+    fn skip_ids(&self, about: &About) -> io::Result<()> {
+        let shard = about.shard.map(|it| it.number);
         match Wal::open(Arc::new(RealDisk::new(&self.staging)?), skip::wal_options()) {
-            Ok(opened) => skip::append(opened, Some(created_ms)),
+            Ok(opened) => skip::append(opened, shard, Some(about.created_ms)),
             Err(error @ OpenError::Io { .. }) => Err(io::Error::other(error)),
             // No broker opens this data either. Keep it, so that a check can report and repair it.
             Err(_) => Ok(()),

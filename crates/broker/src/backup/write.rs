@@ -1,6 +1,6 @@
 //! Writes a backup.
 
-use super::about::{self, About, ConfigFile, Listed};
+use super::about::{self, About, ConfigFile, Listed, ShardLabel};
 use super::archive::Archive;
 use super::error::{BackupError, failed};
 use courant_storage::{Backup as Log, Damaged, Disk, RealDisk};
@@ -49,12 +49,42 @@ pub struct Backup<'a> {
     created_ms: u64,
     config: Option<(String, Vec<u8>)>,
     earlier: &'a [Archive],
+    shard: Option<ShardLabel>,
+}
+
+/// A backup whose contents are fixed, but not yet written.
+pub struct Started<'a> {
+    backup: Backup<'a>,
+    log: Log,
+}
+
+impl std::fmt::Debug for Started<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Started").field("folder", &self.backup.folder).finish_non_exhaustive()
+    }
+}
+
+impl Started<'_> {
+    /// Writes the backup, as [`Backup::write`] does.
+    pub fn write(
+        self,
+        out: &mut dyn Write,
+        watch: &mut dyn FnMut(Progress),
+    ) -> Result<Written, BackupError> {
+        self.backup.copy(&self.log, out, watch)
+    }
 }
 
 impl<'a> Backup<'a> {
     /// Prepares a backup of a data directory. `now_ms` is the time in milliseconds since 1970.
     pub fn of(folder: impl Into<PathBuf>, now_ms: u64) -> Self {
-        Self { folder: folder.into(), created_ms: now_ms, config: None, earlier: &[] }
+        Self { folder: folder.into(), created_ms: now_ms, config: None, earlier: &[], shard: None }
+    }
+
+    /// Marks the backup as that of one of several shards.
+    #[must_use]
+    pub fn with_shard(self, shard: ShardLabel) -> Self {
+        Self { shard: Some(shard), ..self }
     }
 
     /// Includes a configuration file in the backup.
@@ -85,13 +115,27 @@ impl<'a> Backup<'a> {
         out: &mut dyn Write,
         watch: &mut dyn FnMut(Progress),
     ) -> Result<Written, BackupError> {
-        let log = self.log()?;
+        self.start()?.write(out, watch)
+    }
+
+    /// Fixes the contents of the backup without writing it, so that the backups of several
+    /// directories can be taken at nearly the same moment.
+    pub fn start(self) -> Result<Started<'a>, BackupError> {
+        Ok(Started { log: self.log()?, backup: self })
+    }
+
+    fn copy(
+        &self,
+        log: &Log,
+        out: &mut dyn Write,
+        watch: &mut dyn FnMut(Progress),
+    ) -> Result<Written, BackupError> {
         let names: Vec<String> = log.names().map(str::to_owned).collect();
-        let segments = self.listed(&log, &names)?;
+        let segments = self.listed(log, &names)?;
         let full: HashMap<_, _> = segments.iter().map(|listed| (&listed.file, listed)).collect();
         let is_earlier = |name: &String| full.get(name).is_some_and(|it| it.backup.is_some());
         let mut copy = Copy {
-            log: &log,
+            log,
             tar: tar::Builder::new(out),
             created_s: self.created_ms / 1000,
             progress: Progress::default(),
@@ -101,11 +145,12 @@ impl<'a> Backup<'a> {
             copy.progress.of += full.get(name).map_or_else(|| log.bytes_max(at), |it| it.bytes);
         }
         let about = About {
-            format: about::FORMAT,
+            format: if self.shard.is_some() { about::SHARD_FORMAT } else { about::FORMAT },
             id: id()?,
             created_ms: self.created_ms,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             config: self.config.as_ref().map(|(name, contents)| ConfigFile::of(name, contents)),
+            shard: self.shard,
             segments: segments.clone(),
         };
         let about = serde_json::to_vec(&about).map_err(io::Error::from);

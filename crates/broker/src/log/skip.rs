@@ -9,11 +9,13 @@ use crate::limits::SHARD;
 use crate::log::codec::{self, Form};
 use courant_engine::Record;
 use courant_engine::limits::SEQ_BLOCK;
+use courant_engine::partition::first_seq;
 use courant_storage::{
     Batch, FrameMeta, LaneId, Listener, OpenBatch, Poison, Purpose, Recovered, Seq, Store, Ticket,
     Urgency, Wal, WalOptions,
 };
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -68,10 +70,21 @@ impl Skip {
     /// Chooses the block for a store whose last record is `last_seq`, and which was separated from
     /// its original no earlier than the wall-clock time `since_ms`.
     pub(crate) fn new(last_seq: u64, term: u64, since_ms: Option<u64>) -> io::Result<Self> {
+        Self::within(blocks_of(None), last_seq, term, since_ms)
+    }
+
+    /// Like `new`, for a store that can use only these blocks.
+    fn within(
+        blocks: Range<u64>,
+        last_seq: u64,
+        term: u64,
+        since_ms: Option<u64>,
+    ) -> io::Result<Self> {
         let now_ms = (Clocks::of_machine().wall_ms)();
         let age_ms = now_ms.saturating_sub(since_ms.unwrap_or(now_ms));
         let random = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
-        Ok(Self { term, block: target(last_seq / SEQ_BLOCK, age_ms, random) })
+        let last = blocks.start.max(last_seq / SEQ_BLOCK);
+        Ok(Self { term, block: target(last..blocks.end, age_ms, random) })
     }
 
     /// Writes the record into an open batch.
@@ -86,9 +99,14 @@ impl Skip {
     }
 }
 
-/// Returns the block to skip to from the block `last`.
-fn target(last: u64, age_ms: u64, random: u64) -> u64 {
-    let share = BLOCKS_END.saturating_sub(last) / SHARES;
+/// Returns the blocks of one of several shards, or of a store that is the only shard.
+fn blocks_of(shard: Option<u16>) -> Range<u64> {
+    shard.map_or(0..BLOCKS_END, |it| first_seq(it) / SEQ_BLOCK..first_seq(it + 1) / SEQ_BLOCK)
+}
+
+/// Returns the block to skip to. The range starts with the last block that the store has used.
+fn target(Range { start: last, end }: Range<u64>, age_ms: u64, random: u64) -> u64 {
+    let share = end.saturating_sub(last) / SHARES;
     let starts = (BLOCKS_MIN + age_ms / START_INTERVAL_MS).min(share);
     last + 1 + starts + random % RANDOM_BLOCKS_MAX.min(share).max(1)
 }
@@ -99,10 +117,15 @@ pub(crate) fn wal_options() -> WalOptions {
 }
 
 /// Appends a skip durably. The WAL is left unclean, so that the broker marks possible redeliveries.
-pub(crate) fn append(opened: (Wal, Recovered), since_ms: Option<u64>) -> io::Result<()> {
+/// `shard` is set if the store is one of several shards.
+pub(crate) fn append(
+    opened: (Wal, Recovered),
+    shard: Option<u16>,
+    since_ms: Option<u64>,
+) -> io::Result<()> {
     let (wal, Recovered { lanes, last_term, .. }) = opened;
     let last = lanes.iter().find(|(lane, _)| *lane == LaneId(SHARD)).map_or(0, |(_, seq)| seq.0);
-    let skip = Skip::new(last, last_term.saturating_add(1), since_ms)?;
+    let skip = Skip::within(blocks_of(shard), last, last_term.saturating_add(1), since_ms)?;
     let failure = Arc::<Failure>::default();
     wal.start(Arc::clone(&failure) as Arc<dyn Listener>).map_err(io::Error::other)?;
     let appended = wal.append(Urgency::Now, Purpose::Upkeep, &mut |open| skip.put(open));
@@ -127,16 +150,30 @@ mod tests {
     #[test]
     fn a_skip_passes_one_start_per_second() {
         const YEAR_S: u64 = 365 * 86_400;
-        assert!(target(7, 0, 0) > 7 + BLOCKS_MIN);
-        assert!(target(7, YEAR_S * 1_000, 0) > 7 + YEAR_S);
+        assert!(target(7..BLOCKS_END, 0, 0) > 7 + BLOCKS_MIN);
+        assert!(target(7..BLOCKS_END, YEAR_S * 1_000, 0) > 7 + YEAR_S);
     }
 
     #[test]
     fn numbers_remain_after_many_restores_and_with_a_wrong_clock() {
-        let daily = (0..1_000).fold(1, |last, _| target(last, 86_400_000, u64::MAX));
+        let daily = (0..1_000).fold(1, |last, _| target(last..BLOCKS_END, 86_400_000, u64::MAX));
         assert!(daily < BLOCKS_END * 3 / 4, "{daily}");
-        let worst = (0..200).fold(1, |last, _| target(last, u64::MAX, u64::MAX));
+        let worst = (0..200).fold(1, |last, _| target(last..BLOCKS_END, u64::MAX, u64::MAX));
         assert!(worst < BLOCKS_END - 1_000_000, "{worst}");
-        assert_eq!(target(BLOCKS_END, u64::MAX, u64::MAX), BLOCKS_END + 1);
+        assert_eq!(target(BLOCKS_END..BLOCKS_END, u64::MAX, u64::MAX), BLOCKS_END + 1);
+    }
+
+    #[test]
+    fn a_shard_never_skips_into_the_numbers_of_the_next_one() {
+        for shard in [0, 1, 15] {
+            // A shard that has never had a leader has no record yet.
+            let mut last_seq = 0;
+            for _ in 0..200 {
+                let skip = Skip::within(blocks_of(Some(shard)), last_seq, 1, Some(0)).unwrap();
+                assert!(skip.block * SEQ_BLOCK > last_seq);
+                last_seq = skip.block * SEQ_BLOCK;
+                assert_eq!(courant_engine::partition::shard_of_seq(last_seq), shard);
+            }
+        }
     }
 }

@@ -46,8 +46,8 @@ pub fn is_wal_file(name: &str) -> bool {
 
 /// Rejects a directory that has unknown files and no manifest.
 pub(crate) fn refuse_foreign(names: &[String]) -> Result<(), OpenError> {
-    // A new volume has `lost+found`.
-    let others = [LOCK_NAME, CLUSTER_DIRECTORY, "lost+found"];
+    // A new volume has `lost+found`. A cluster node keeps its other shards in `shards`.
+    let others = [LOCK_NAME, CLUSTER_DIRECTORY, "lost+found", "shards"];
     let is_ours = |name: &&String| is_wal_file(name) || others.contains(&name.as_str());
     match names.iter().find(|name| !is_ours(name)) {
         Some(file) => Err(OpenError::Foreign { file: file.clone() }),
