@@ -17,6 +17,7 @@ service_ports() {
 }
 probes() { render statefulset "$1" | grep -A1 'Probe:$' | grep -oP '^ +\K\w+: \{.*' | uniq; }
 peers() { render configmap "$1" | grep -oP '"\Krelease-name-courant-\d[^"]*' | paste -sd ' '; }
+sharding() { render configmap "$1" | sed -nE 's/.*"(replicas|shards)": ([0-9]+).*/\2/p' | paste -sd ' '; }
 
 default_addresses() {
     prints '[::]:5672 [::]:7531 [::]:1883 [::]:7530' addresses '{}'
@@ -122,9 +123,17 @@ invalid_clusters() {
         render statefulset '{cluster: {nodes: 3, existingSecret: a}, config: {http: {address: off}}}'
 }
 
+shards() {
+    prints '' sharding 'cluster: {nodes: 3, existingSecret: a}'
+    prints '5 12' sharding 'cluster: {nodes: 6, shards: 12, replicas: 5, existingSecret: a}'
+    refuses 'cluster.shards is 17' render configmap 'cluster: {nodes: 3, shards: 17, existingSecret: a}'
+    refuses 'cluster.replicas is 4' render configmap 'cluster: {nodes: 3, replicas: 4, existingSecret: a}'
+    refuses 'needs a cluster' render configmap 'cluster: {shards: 2}'
+}
+
 if (($# == 0)); then
     set -- default_addresses custom_addresses disabled_listeners loopback_listeners tls_ports \
-        tls_renewal invalid_addresses standalone_by_default cluster_resources invalid_clusters
+        tls_renewal invalid_addresses standalone_by_default cluster_resources invalid_clusters shards
 fi
 for name in "$@"; do
     step "$name"

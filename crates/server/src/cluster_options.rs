@@ -14,6 +14,7 @@ impl Settings {
         let (address, peers) = (&self.cluster_address, &self.cluster_peers);
         if peers.is_empty() {
             let is_standalone = address.is_empty()
+                && self.cluster_shards == 1
                 && self.cluster_listen.is_none()
                 && self.cluster_secret_file.is_none();
             let reason = "must list the addresses of all nodes, because another cluster option is \
@@ -32,7 +33,10 @@ impl Settings {
         })?;
         let fault = |error: ConfigError| Fault::Cluster(error.to_string());
         let secret = Secret::read(file).map_err(fault)?;
-        ClusterOptions::new(address, self.cluster_listen, peers, secret).map(Some).map_err(fault)
+        let options = ClusterOptions::new(address, self.cluster_listen, peers, secret);
+        let [shards, replicas] = [self.cluster_shards, self.cluster_replicas]
+            .map(|count| u16::try_from(count).unwrap_or(u16::MAX));
+        options.and_then(|it| it.with_shards(shards, replicas)).map(Some).map_err(fault)
     }
 }
 
@@ -48,6 +52,8 @@ mod tests {
         let error = |settings: &Settings| settings.cluster().unwrap_err().to_string();
         assert!(settings.cluster().unwrap().is_none());
 
+        let sharded = Settings { cluster_shards: 2, ..Settings::default() };
+        assert!(error(&sharded).starts_with("cluster.peers: "));
         "a".clone_into(&mut settings.cluster_address);
         assert!(error(&settings).starts_with("cluster.peers: "));
         settings.cluster_peers = ["a", "b", "c:7533"].map(str::to_owned).into();
@@ -57,6 +63,8 @@ mod tests {
 
         std::fs::write(&file, Secret::generate().unwrap()).unwrap();
         assert_eq!(settings.cluster().unwrap().unwrap().address, "a:7533");
+        settings.cluster_replicas = 4;
+        assert!(error(&settings).contains("cluster.replicas is 4, but must be 3 or 5"));
         settings.cluster_address.clear();
         assert!(error(&settings).starts_with("cluster.address: "));
     }

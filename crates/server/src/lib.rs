@@ -13,6 +13,7 @@ mod encoding;
 mod import;
 mod quantity;
 mod serve;
+mod shards;
 mod shell;
 mod sql;
 mod visible;

@@ -17,6 +17,10 @@ cluster:
   # With 1, the broker is standalone. Use 3 to tolerate the loss of one pod, or 5 for two. Read
   # docs/operations/containers.md before you change this value in an existing release.
   nodes: 1
+  # The number of shards over which queues are spread, from 1 to 16, and the number of pods that
+  # store each shard, 3 or 5. Shard 0 is on every pod. Neither can change after the first start.
+  shards: 1
+  replicas: 3
   # Required for a cluster. A Secret whose key secret contains the output of
   # `courant cluster secret`.
   existingSecret: ""

@@ -228,6 +228,10 @@ pub(crate) struct Settings {
     pub(crate) cluster_listen: Option<SocketAddr>,
     /// The file with the secret that the nodes share.
     pub(crate) cluster_secret_file: Option<PathBuf>,
+    /// The number of shards in the cluster.
+    pub(crate) cluster_shards: u64,
+    /// The number of replicas of each shard other than shard 0.
+    pub(crate) cluster_replicas: u64,
     /// The collector of OpenTelemetry; empty if there is none.
     pub(crate) otel_endpoint: String,
     /// `NAME=VALUE` for each request to it.
@@ -242,6 +246,9 @@ pub(crate) struct Settings {
     pub(crate) outboxes: Vec<Outbox>,
 }
 
+/// The longest wait for consumers with which a shutdown takes less than ten seconds.
+const DRAIN: Duration = Duration::from_secs(4);
+
 impl Default for Settings {
     fn default() -> Self {
         let (broker, native) = (Options::default(), NativeOptions::default());
@@ -250,8 +257,7 @@ impl Default for Settings {
             data: PathBuf::from("./courant-data"),
             listen: native.address.ip().to_string(),
             admin_hash_file: None,
-            // The longest wait with which a shutdown takes less than ten seconds.
-            drain: Duration::from_secs(4),
+            drain: DRAIN,
             log_level: LevelFilter::INFO,
             log_format: LogFormat::Human,
             native_address: native.address.into(),
@@ -304,6 +310,8 @@ impl Default for Settings {
             cluster_address: String::new(),
             cluster_listen: None,
             cluster_secret_file: None,
+            cluster_shards: 1,
+            cluster_replicas: 3,
             otel_endpoint: String::new(),
             otel_headers: Vec::new(),
             otel_attributes: Vec::new(),

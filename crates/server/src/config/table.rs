@@ -522,6 +522,27 @@ pub(crate) const OPTIONS: &[Row] = &[
                 also accepts a secret on the second line, for rotation",
     },
     Row {
+        key: "cluster.shards",
+        alias: None,
+        field: Field::Count(
+            |settings| &mut settings.cluster_shards,
+            1,
+            courant::cluster::SHARDS_MAX as u64,
+        ),
+        change: Change::Restart,
+        about: "Number of shards over which queues, topics and exchanges are spread. It must be \
+                the same on all nodes, and cannot change after the cluster has formed",
+    },
+    Row {
+        key: "cluster.replicas",
+        alias: None,
+        field: Field::Count(|settings| &mut settings.cluster_replicas, 3, 5),
+        change: Change::Restart,
+        about: "Number of nodes that store each shard: 3 or 5, and not 4. Shard 0 is on every \
+                node, so this has no effect with one shard. It cannot change after the cluster has \
+                formed",
+    },
+    Row {
         key: "otel.endpoint",
         alias: None,
         field: Field::Url(|settings| &mut settings.otel_endpoint),

@@ -1,6 +1,7 @@
-//! What the listeners serve: a standalone broker, or a cluster node that has a broker while it is
-//! the leader.
+//! What the listeners serve: a standalone broker, or a cluster node that has a broker for each
+//! shard that it leads.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,6 +19,7 @@ use courant_protocols::{
 
 use crate::config::Settings;
 use crate::serve::tasks::Tasks;
+use crate::shards;
 
 /// The owner of the data directory or database.
 pub(crate) enum Backend {
@@ -35,7 +37,8 @@ pub(crate) struct Terms {
 
 struct TermState {
     settings: Settings,
-    broker: Option<Broker>,
+    /// The brokers of the shards that this node leads.
+    brokers: BTreeMap<u16, Broker>,
 }
 
 impl Backend {
@@ -67,20 +70,21 @@ impl Backend {
         {
             options.testing.clocks = crate::serve::test_clock::clocks();
         }
+        shards::reject_part(&settings.data).context("cannot start the cluster node")?;
         let node = Node::start(cluster, &settings.data, options).await;
         let node = node.context("cannot start the cluster node")?;
         node.set_users(&describe_users(&settings.access));
         let logins = Arc::new(Logins::new()?);
         logins.set_access(access);
         let listeners = Listeners::new(node.cluster(), Arc::clone(&logins));
-        let state = Mutex::new(TermState { settings: settings.clone(), broker: None });
+        let state = Mutex::new(TermState { settings: settings.clone(), brokers: BTreeMap::new() });
         Ok(Self::Cluster { node, terms: Arc::new(Terms { listeners, logins, tasks, state }) })
     }
 
     /// Starts the work that must wait until all listeners are open.
     pub(crate) fn serve(&mut self) {
         match self {
-            Self::Standalone { broker, tasks } => tasks.start(broker),
+            Self::Standalone { broker, tasks } => tasks.start(0, broker),
             Self::Cluster { node, terms } => node.serve(Arc::clone(terms) as Arc<dyn Frontend>),
         }
     }
@@ -93,11 +97,11 @@ impl Backend {
         }
     }
 
-    /// Returns the broker. A cluster node has one only while it is the leader.
-    pub(crate) fn broker(&self) -> Option<Broker> {
+    /// Returns the brokers. A cluster node has one for each shard that it leads.
+    pub(crate) fn brokers(&self) -> Vec<Broker> {
         match self {
-            Self::Standalone { broker, .. } => Some(broker.clone()),
-            Self::Cluster { terms, .. } => terms.state().broker.clone(),
+            Self::Standalone { broker, .. } => vec![broker.clone()],
+            Self::Cluster { terms, .. } => terms.state().brokers.values().cloned().collect(),
         }
     }
 
@@ -123,7 +127,9 @@ impl Backend {
             terms.state().settings = settings.clone();
         }
         self.tasks().set_settings(settings);
-        self.broker().inspect(|broker| configure(broker, settings));
+        for broker in self.brokers() {
+            configure(&broker, settings);
+        }
     }
 
     /// Replaces the users with `access`, which was built from `settings`.
@@ -135,7 +141,11 @@ impl Backend {
                 terms.logins.set_access(access);
                 let mut state = terms.state();
                 state.settings = settings.clone();
-                state.broker.as_ref().map(|it| set_users(it, settings)).unwrap_or_default()
+                let each = state.brokers.values().map(|broker| set_users(broker, settings));
+                each.fold(Revoked::default(), |sum, it| Revoked {
+                    changed: sum.changed + it.changed,
+                    closed: sum.closed + it.closed,
+                })
             }
         }
     }
@@ -182,7 +192,7 @@ impl Backend {
         }
     }
 
-    /// Lets another node take over if this one is the leader.
+    /// Lets other nodes take over the shards that this one leads.
     pub(crate) async fn step_down(&mut self) {
         if let Self::Cluster { node, .. } = self {
             node.step_down().await;
@@ -193,7 +203,7 @@ impl Backend {
     pub(crate) async fn close(self) -> anyhow::Result<()> {
         match self {
             Self::Standalone { broker, tasks } => {
-                let closed = tasks.stop(broker.close()).await;
+                let closed = tasks.stop(0, broker.close()).await;
                 closed.context("cannot close the write-ahead log")
             }
             Self::Cluster { node, .. } => {
@@ -213,14 +223,17 @@ async fn open(settings: &Settings) -> anyhow::Result<Broker> {
             anyhow!(error).context(format!("cannot open the database {name}").trim_end().to_owned())
         });
     }
+    let cannot = || format!("cannot open the data directory {name}");
+    shards::reject_standalone(&settings.data).with_context(cannot)?;
     #[cfg(feature = "testing")]
     let opened = crate::serve::fail_point::open(&settings.data, options).await;
     #[cfg(not(feature = "testing"))]
     let opened = Broker::open(&settings.data, options).await;
-    opened.with_context(|| format!("cannot open the data directory {name}"))
+    opened.with_context(cannot)
 }
 
-/// Applies the settings that a broker does not take when it opens.
+/// Applies the settings that a broker does not take when it opens. The limits are not divided among
+/// shards: quotas apply to each shard, and the memory limit to the whole process.
 fn configure(broker: &Broker, settings: &Settings) {
     broker.set_limits(settings.limits());
     broker.set_live_wait(settings.limits_live_wait);
@@ -258,22 +271,25 @@ impl Terms {
 }
 
 impl Frontend for Terms {
-    fn start(&self, broker: Broker) -> Boxed<'_, ()> {
+    fn start(&self, shard: u16, broker: Broker) -> Boxed<'_, ()> {
         let mut state = self.state();
         configure(&broker, &state.settings);
         set_users(&broker, &state.settings);
-        self.tasks.start(&broker);
-        state.broker = Some(broker.clone());
-        Box::pin(self.listeners.start(broker))
+        if state.settings.cluster_shards > 1 {
+            self.logins.lend_to(&broker);
+        }
+        self.tasks.start(shard, &broker);
+        state.brokers.insert(shard, broker.clone());
+        Box::pin(self.listeners.start(shard, broker))
     }
 
-    fn stop(&self) {
-        self.listeners.stop();
-        self.state().broker = None;
-        tokio::spawn(self.tasks.stop(async {}));
+    fn stop(&self, shard: u16) {
+        self.listeners.stop(shard);
+        self.state().brokers.remove(&shard);
+        tokio::spawn(self.tasks.stop(shard, async {}));
     }
 
-    fn accept(&self, origin: Origin) -> Option<Tunnel> {
-        self.listeners.accept(origin)
+    fn accept(&self, shard: u16, origin: Origin) -> Option<Tunnel> {
+        self.listeners.accept(shard, origin)
     }
 }

@@ -65,7 +65,7 @@ impl Reload {
     /// Applies the certificate to all listeners. Returns false after an error, which it logs.
     fn set_tls(&self, assembly: &Assembly, certificate: Option<&Certificate>) -> bool {
         let is_required = self.in_force.settings.native_tls_required;
-        if let Some(broker) = assembly.backend().broker() {
+        for broker in assembly.backend().brokers() {
             broker.set_certificate_expiry(certificate.and_then(Certificate::expires_at));
         }
         assembly.backend().tasks().set_tls(certificate, is_required);

@@ -1,6 +1,8 @@
 //! The work that runs beside a broker: the OpenTelemetry export, push subscriptions and the SQL
-//! tasks. In a cluster, they run on the leader and end with its term.
+//! tasks. In a cluster, they run beside the leader of each shard and end with its term. Only shard
+//! 0 runs the outbox relays.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,6 +12,7 @@ use courant::push::PushSender;
 use courant_protocols::Certificate;
 use courant_protocols::otlp::{Collector, Exporter, OtlpOptions};
 use courant_protocols::push::{PushOptions, Pusher};
+use futures_util::future::join_all;
 
 use crate::config::{Fault, Settings};
 use crate::sql;
@@ -34,7 +37,8 @@ struct State {
     own_addresses: Vec<SocketAddr>,
     /// The pusher of a standalone broker whose listeners are still opening.
     prepared: Option<Pusher>,
-    running: Option<Running>,
+    /// The tasks of each shard that has a broker.
+    running: BTreeMap<u16, Running>,
 }
 
 /// The tasks of one broker.
@@ -54,8 +58,8 @@ impl Tasks {
     ) -> Result<Self, Fault> {
         let mut push = settings.push()?;
         push.native = settings.native(certificate);
-        let state = State { push, own_addresses: Vec::new(), prepared: None, running: None };
-        let state = Mutex::new(state);
+        let (own_addresses, running) = Default::default();
+        let state = Mutex::new(State { push, own_addresses, prepared: None, running });
         Ok(Self { settings: settings.clone(), export, state })
     }
 
@@ -75,19 +79,21 @@ impl Tasks {
         state.prepared = state.prepare_pusher(broker);
     }
 
-    pub(crate) fn start(&self, broker: &Broker) {
+    pub(crate) fn start(&self, shard: u16, broker: &Broker) {
         let (settings, mut state) = (&self.settings, self.state());
         let pusher = state.prepared.take().or_else(|| state.prepare_pusher(broker));
         if let Some(pusher) = &pusher {
             pusher.begin(&state.own_addresses);
         }
         let (url, migrate) = (settings.storage_url(), settings.storage_migrate);
-        state.running = Some(Running {
+        let outboxes = if shard == 0 { &settings.outboxes[..] } else { &[] };
+        let running = Running {
             exporter: self.export.as_ref().map(|(to, it)| Exporter::start(broker, to, it)),
             _sender: pusher.as_ref().map(Pusher::sender),
             pusher,
-            sql: sql::Tasks::start(broker, &settings.outboxes, url, migrate),
-        });
+            sql: sql::Tasks::start(broker, outboxes, url, migrate),
+        };
+        state.running.insert(shard, running);
     }
 
     /// Applies reloaded settings, which have been validated.
@@ -95,34 +101,44 @@ impl Tasks {
         let (Ok(PushOptions { allow, .. }), mut state) = (settings.push(), self.state()) else {
             return;
         };
-        state.pusher().inspect(|pusher| pusher.set_allowlist(allow.clone()));
+        state.pushers().for_each(|pusher| pusher.set_allowlist(allow.clone()));
         state.push.allow = allow;
     }
 
     /// Applies a reloaded certificate to dial-back connections.
     pub(crate) fn set_tls(&self, certificate: Option<&Certificate>, is_required: bool) {
         let mut state = self.state();
-        state.pusher().inspect(|pusher| pusher.set_tls(certificate.cloned(), is_required));
+        state.pushers().for_each(|pusher| pusher.set_tls(certificate.cloned(), is_required));
         state.push.native.certificate = certificate.cloned();
         state.push.native.tls_required = is_required;
     }
 
     /// Stops the push subscriptions, so that none dials a consumer whose session is being closed.
     pub(crate) fn stop_pushes(&self) -> impl Future<Output = ()> + use<> {
-        let pusher = self.state().running.as_mut().and_then(|running| running.pusher.take());
+        let mut state = self.state();
+        let pushers: Vec<_> =
+            state.running.values_mut().filter_map(|it| it.pusher.take()).collect();
         async move {
-            if let Some(pusher) = pusher {
-                pusher.stop(PUSH_GRACE).await;
-            }
+            join_all(pushers.into_iter().map(|pusher| pusher.stop(PUSH_GRACE))).await;
         }
     }
 
-    /// Stops the tasks that use the broker, and then runs `close` beside the final export.
-    pub(crate) fn stop<F: Future>(&self, close: F) -> impl Future<Output = F::Output> + use<F> {
-        let pushes = self.stop_pushes();
-        let running = self.state().running.take();
+    /// Stops the tasks that use a shard's broker, and then runs `close` beside the final export.
+    pub(crate) fn stop<F: Future>(
+        &self,
+        shard: u16,
+        close: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        let running = self.state().running.remove(&shard);
         async move {
-            let Some(Running { exporter, sql, .. }) = running else { return close.await };
+            let Some(Running { exporter, pusher, sql, .. }) = running else {
+                return close.await;
+            };
+            let pushes = async {
+                if let Some(pusher) = pusher {
+                    pusher.stop(PUSH_GRACE).await;
+                }
+            };
             tokio::join!(pushes, sql.stop());
             let export = async {
                 if let Some(exporter) = exporter {
@@ -149,7 +165,7 @@ impl State {
         prepared.ok()
     }
 
-    fn pusher(&self) -> Option<&Pusher> {
-        self.running.as_ref()?.pusher.as_ref()
+    fn pushers(&self) -> impl Iterator<Item = &Pusher> {
+        self.running.values().filter_map(|running| running.pusher.as_ref())
     }
 }

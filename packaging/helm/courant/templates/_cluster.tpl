@@ -7,6 +7,25 @@
 {{- $nodes -}}
 {{- end -}}
 
+{{- define "courant.shards" -}}
+{{- $shards := dig "shards" 1 (.Values.cluster | default dict) | toString -}}
+{{- if not (regexMatch "^([1-9]|1[0-6])$" $shards) -}}
+  {{- fail (printf "cluster.shards is %s, but must be a number from 1 to 16" $shards) -}}
+{{- end -}}
+{{- if and (ne $shards "1") (not (include "courant.isCluster" .)) -}}
+  {{- fail "cluster.shards needs a cluster. Set cluster.nodes to 3 or more" -}}
+{{- end -}}
+{{- $shards -}}
+{{- end -}}
+
+{{- define "courant.replicas" -}}
+{{- $replicas := dig "replicas" 3 (.Values.cluster | default dict) | toString -}}
+{{- if not (regexMatch "^[35]$" $replicas) -}}
+  {{- fail (printf "cluster.replicas is %s, but must be 3 or 5" $replicas) -}}
+{{- end -}}
+{{- $replicas -}}
+{{- end -}}
+
 {{/* Empty for a standalone broker. */}}
 {{- define "courant.isCluster" -}}
 {{- if ne (include "courant.nodes" .) "1" }}true{{ end -}}

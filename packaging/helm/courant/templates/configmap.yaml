@@ -20,6 +20,10 @@
   {{- $listen := printf "%v:7533" (.Values.listenHost | default "[::]") }}
   {{- $_ = set $config "cluster" (dict "peers" $peers "listen" $listen "secret_file" "/etc/courant-cluster/secret") }}
 {{- end }}
+{{- $sharding := dict "shards" (include "courant.shards" . | atoi) "replicas" (include "courant.replicas" . | atoi) }}
+{{- if gt $sharding.shards 1 }}
+  {{- $_ = mergeOverwrite $config (dict "cluster" $sharding) }}
+{{- end }}
 
 {{- $all := list "#" }}
 {{- $name := required "auth.user must not be empty" .Values.auth.user | toString | replace "${" "$${" }}

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::Args;
 use courant::{Broker, Opened};
+use futures_util::future::join_all;
 use sd_notify::NotifyState;
 use tokio::io::AsyncWriteExt;
 use tokio::time::MissedTickBehavior;
@@ -109,12 +110,14 @@ impl Serve {
         tracing::info!("shutting down");
         let _ = sd_notify::notify(&[NotifyState::Stopping]);
         let stopping = Instant::now();
-        if let Some(broker) = assembly.backend().broker().filter(|_| failure.is_none()) {
+        let brokers = assembly.backend().brokers();
+        if failure.is_none() && !brokers.is_empty() {
             tokio::select! {
-                () = drain(&broker, settings.drain) => {}
+                () = drain(&brokers, settings.drain) => {}
                 () = signals.wait() => {}
             }
         }
+        drop(brokers);
         let stopped = assembly.stop(stopping.elapsed()).await;
         // A failed database cannot be closed cleanly, and that error would hide the cause.
         if failure.is_none() || settings.storage_url().is_none() {
@@ -129,12 +132,13 @@ impl Serve {
 }
 
 /// Waits up to `patience` for consumers to acknowledge their messages.
-async fn drain(broker: &Broker, patience: Duration) {
+async fn drain(brokers: &[Broker], patience: Duration) {
     // systemd would kill a broker whose drain is longer than its unit allows.
     let needed_us = (patience + Duration::from_secs(10)).as_micros();
     let needed_us = u32::try_from(needed_us).unwrap_or(u32::MAX);
     let _ = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(needed_us)]);
-    let count = broker.finish_deliveries(patience).await;
+    let each = brokers.iter().map(|broker| broker.finish_deliveries(patience));
+    let count: usize = join_all(each).await.into_iter().sum();
     if count > 0 {
         tracing::warn!(count, "requeued the messages that were still unacked when `drain` expired");
     }
