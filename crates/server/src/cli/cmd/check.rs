@@ -8,13 +8,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Args;
-use courant::backup::{Archive, Series};
+use courant::backup::{Archive, Series, ShardLabel};
 use courant::inspect::{Fault, Inspection, Outcome, SetAside};
-use serde_json::json;
+use serde_json::{Value, json};
 
+use crate::cli::cmd::backup::each_shard::{self, EachShard};
 use crate::cli::cmd::{copy, restore};
 use crate::cli::folder_report::{self, Contents, id, plural, size};
 use crate::cli::progress::Progress;
+use crate::shards::{self, Shards};
 use crate::shell;
 
 const HELP: &str = "\
@@ -26,6 +28,9 @@ You can also check a backup file. For a directory of backups, the command checks
 the latest one. The directory of a cluster node cannot be quarantined, because
 the node repairs itself from the other nodes.
 
+If the directory has several shards, the command checks each of them, and names
+those that are missing.
+
 Examples:
   courant check /var/lib/courant
   courant check /backups
@@ -33,7 +38,8 @@ Examples:
 Exit codes:
   0  The data is intact, or the broker can start after --quarantine
   1  The data is corrupt or could not be checked
-  2  Invalid usage";
+  2  Invalid usage
+  3  The backups are intact, but do not contain all shards";
 
 /// Verify a data directory or a backup
 #[derive(Debug, Args)]
@@ -47,6 +53,10 @@ pub(crate) struct Check {
     #[arg(long)]
     quarantine: bool,
 
+    /// Check only this shard of a directory that has several
+    #[arg(long, value_name = "NUMBER")]
+    shard: Option<u16>,
+
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -56,76 +66,111 @@ impl Check {
     /// Checks the directory and prints the result. Corruption is an error.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         copy::reject_url("check", &self.folder)?;
-        let cannot = || format!("cannot check {}", self.folder.display());
-        if self.quarantine && backup_at(&self.folder).with_context(cannot)?.is_some() {
+        if let Some(shard) = self.shard {
+            return self.check_one(&shards::select(&self.folder, shard)?);
+        }
+        let Some(shards) = Shards::find(&self.folder)? else {
+            warn_of_one_shard(&self.folder);
+            return self.check_one(&self.folder);
+        };
+        let mut each = EachShard::new(&shards, self.json);
+        for (shard, path) in &shards.present {
+            each.run(*shard, || self.check(path))?;
+        }
+        each.finish()?;
+        match shards.lack() {
+            // A node stores only its own replicas.
+            Some(lack) if courant_cluster::is_member(&self.folder) => folder_report::warn(&lack),
+            Some(lack) => return Err(each_shard::incomplete(lack)),
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn check_one(&self, path: &Path) -> anyhow::Result<()> {
+        let (json, verdict) = self.check(path)?;
+        if self.json {
+            folder_report::print(&format!("{json}\n"))?;
+        }
+        verdict
+    }
+
+    /// Checks one WAL, and prints the result unless JSON was requested. Returns the result as JSON,
+    /// and an error if the data is corrupt.
+    fn check(&self, path: &Path) -> anyhow::Result<(Value, anyhow::Result<()>)> {
+        let cannot = || format!("cannot check {}", path.display());
+        if self.quarantine && backup_at(path).with_context(cannot)?.is_some() {
             bail!(
                 "--quarantine cannot modify a backup. Restore it first, and then check the \
                  restored directory"
             );
         }
-        if self.quarantine && courant_cluster::is_member(&self.folder) {
+        if self.quarantine && courant_cluster::is_member(path) {
             bail!(
                 "--quarantine cannot modify {}, because it belongs to a cluster node and would \
                  then differ from the other nodes. Start the node, and it repairs itself from them",
-                self.folder.display()
+                path.display()
             );
         }
-        let (mut inspection, is_backup) = begin(&self.folder).with_context(cannot)?;
+        let (mut inspection, is_backup) = begin(path).with_context(cannot)?;
         let mut report = read(&mut inspection, is_backup).with_context(cannot)?;
         let mut set_aside = None;
         if self.quarantine && report.needs_quarantine() {
-            let into = self.free_folder();
+            let into = free_folder(path);
             let set = inspection.set_aside(&report, &into).with_context(cannot)?;
             set_aside = Some((into, set));
             if !self.json {
                 folder_report::print(&summary(&report, None))?;
             }
-            inspection = Inspection::begin(&self.folder).with_context(cannot)?;
+            inspection = Inspection::begin(path).with_context(cannot)?;
             report = read(&mut inspection, false).with_context(cannot)?;
         }
-        self.show(&report, set_aside.as_ref())?;
+        let mut json = Value::Null;
+        if self.json {
+            json = folder_report::json(&report);
+            if let Some((into, set)) = &set_aside {
+                json["set_aside"] = json!({"folder": into, "files": set.files, "bytes": set.bytes,
+                    "rewritten": set.rewritten, "removed": set.removed});
+            }
+        } else {
+            show(&report, set_aside.as_ref(), path)?;
+        }
+        Ok((json, self.verdict(&report, path)))
+    }
+
+    fn verdict(&self, report: &Contents, path: &Path) -> anyhow::Result<()> {
         let starts = report.unknown.is_none() && !report.needs_quarantine();
         if report.is_whole() || self.quarantine && starts {
             return Ok(());
         }
-        let places = report.log.faults.len() as u64;
-        let directory = self.folder.display();
+        let (places, directory) = (report.log.faults.len() as u64, path.display());
         if places == 0 {
             bail!("{directory} is corrupt: its queues cannot be recovered");
         }
         bail!("{directory} is corrupt in {}", plural(places, "place", "places"));
     }
+}
 
-    fn show(&self, report: &Contents, set: Option<&(PathBuf, SetAside)>) -> anyhow::Result<()> {
-        if self.json {
-            let mut json = folder_report::json(report);
-            if let (Some((into, set)), Some(members)) = (set, json.as_object_mut()) {
-                let set = json!({"folder": into, "files": set.files, "bytes": set.bytes,
-                    "rewritten": set.rewritten, "removed": set.removed});
-                members.insert("set_aside".to_owned(), set);
-            }
-            return folder_report::print(&format!("{json}\n"));
-        }
-        let mut text = String::new();
-        if let Some((into, set)) = set {
-            let _ = writeln!(
-                text,
-                "\nquarantined in {}: {}, {}\nmessages whose acks were in these ranges may be \
-                 redelivered\n\nafter the quarantine:\n",
-                into.display(),
-                plural(set.files.len() as u64, "range", "ranges"),
-                size(set.bytes)
-            );
-        }
-        text.push_str(&summary(report, Some(&self.folder)));
-        folder_report::print(&text)
+fn show(report: &Contents, set: Option<&(PathBuf, SetAside)>, path: &Path) -> anyhow::Result<()> {
+    let mut text = String::new();
+    if let Some((into, set)) = set {
+        let _ = writeln!(
+            text,
+            "\nquarantined in {}: {}, {}\nmessages whose acks were in these ranges may be \
+             redelivered\n\nafter the quarantine:\n",
+            into.display(),
+            plural(set.files.len() as u64, "range", "ranges"),
+            size(set.bytes)
+        );
     }
+    text.push_str(&summary(report, Some(path)));
+    folder_report::print(&text)
+}
 
-    /// Returns the first `quarantine-N` that does not exist.
-    fn free_folder(&self) -> PathBuf {
-        let named = |number: u32| self.folder.join(format!("quarantine-{number}"));
-        (1..u32::MAX).map(named).find(|folder| !folder.exists()).unwrap_or_else(|| named(0))
-    }
+/// Returns the first `quarantine-N` that does not exist.
+fn free_folder(path: &Path) -> PathBuf {
+    let named = |number: u32| path.join(format!("quarantine-{number}"));
+    (1..u32::MAX).map(named).find(|folder| !folder.exists()).unwrap_or_else(|| named(0))
 }
 
 /// Returns the backup in a file, or the latest one in a directory that has no WAL.
@@ -141,6 +186,17 @@ fn backup_at(path: &Path) -> anyhow::Result<Option<Archive>> {
     let mut series = Series::read(path)?;
     // An unusable file may be the latest backup, so checking an older one would mislead.
     series.unusable.pop().map_or_else(|| Ok(series.archives.pop()), |error| Err(error.into()))
+}
+
+/// Warns if the path, which the user has named, is the backup of only one shard.
+pub(crate) fn warn_of_one_shard(path: &Path) {
+    if let Ok(Some(archive)) = backup_at(path)
+        && let Some(ShardLabel { number, count, .. }) = archive.shard()
+    {
+        folder_report::warn(&format!(
+            "this backup contains only shard {number} (of {count} shards)"
+        ));
+    }
 }
 
 /// Opens a data directory, or the one inside a backup. The flag is true for a backup.

@@ -14,6 +14,7 @@ use crate::cli::folder_report::{plural, print, size};
 use crate::cli::progress::Progress;
 use crate::config::names_database;
 use crate::serve::descriptors;
+use crate::shards;
 
 const HELP: &str = "\
 Stop the broker first. The target must be a new or empty directory, or a database
@@ -69,6 +70,9 @@ impl CopyStore {
         self.check_databases()?;
         let source = location(&self.from).context("invalid FROM")?;
         let target = location(&self.to).context("invalid TO")?;
+        if let Location::Directory(path) = &source {
+            reject_shards(path)?;
+        }
         if let Location::Directory(path) = &target {
             reject_sqlite_file(path)?;
         }
@@ -115,6 +119,18 @@ fn location(text: &OsStr) -> anyhow::Result<Location> {
         Err(error) if !Url::is_url(url) => Err(error.with_fix(AS_PATH).into()),
         _ => Ok(Location::url(url)?),
     }
+}
+
+/// Fails if a source has several shards, or is one of them.
+fn reject_shards(path: &Path) -> anyhow::Result<()> {
+    if shards::count_in(path)? > 1 || shards::enclosing(path).is_some() {
+        bail!(
+            "cannot copy {}: it comes from a cluster with several shards, and a copy would contain \
+             only one of them. Use `courant backup` and `courant restore`",
+            path.display()
+        );
+    }
+    Ok(())
 }
 
 /// Fails if a target would become a directory although it is named like a SQLite file.

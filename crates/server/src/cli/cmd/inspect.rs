@@ -3,21 +3,25 @@
 use std::fmt::Write as _;
 use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Args;
 use courant::inspect::{Inspection, QueueDetails, QueueSeen, RecordSeen, Report};
+use serde_json::Value;
 
+use crate::cli::cmd::backup::each_shard::EachShard;
 use crate::cli::cmd::{check, copy};
 use crate::cli::folder_report::{self, Contents, id, plural, size};
 use crate::cli::item;
 use crate::cli::table::{Align, Table};
+use crate::shards::{self, Shards};
 use crate::visible::one_line;
 
 const HELP: &str = "\
 Stop the broker first. This command changes nothing. To find corruption, use
-`courant check`.
+`courant check`. If the directory has several shards, the command shows each of
+them, and names those that are missing.
 
 Examples:
   courant inspect /var/lib/courant
@@ -40,6 +44,10 @@ pub(crate) struct Inspect {
     #[arg(long)]
     records: bool,
 
+    /// Show only this shard of a directory that has several
+    #[arg(long, value_name = "NUMBER")]
+    shard: Option<u16>,
+
     /// Print JSON: one object, or one per line with --records
     #[arg(long)]
     json: bool,
@@ -49,18 +57,44 @@ impl Inspect {
     /// Shows it.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         copy::reject_url("inspect", &self.folder)?;
-        let cannot = || format!("cannot inspect {}", self.folder.display());
-        let (mut inspection, is_backup) = check::begin(&self.folder).with_context(cannot)?;
-        if self.records {
-            return self.list(&mut inspection).with_context(cannot);
+        if let Some(shard) = self.shard {
+            return self.show_one(&shards::select(&self.folder, shard)?);
         }
+        let Some(shards) = Shards::find(&self.folder)? else {
+            check::warn_of_one_shard(&self.folder);
+            return self.show_one(&self.folder);
+        };
+        if self.records {
+            bail!("--records lists the records of one shard. Select it with --shard");
+        }
+        let mut each = EachShard::new(&shards, self.json);
+        for (shard, path) in &shards.present {
+            each.run(*shard, || Ok((self.show(path)?, Ok(()))))?;
+        }
+        shards.lack().inspect(|lack| folder_report::warn(lack));
+        each.finish()
+    }
+
+    fn show_one(&self, path: &Path) -> anyhow::Result<()> {
+        if self.records {
+            let listed = check::begin(path).and_then(|(mut it, _)| self.list(&mut it));
+            return listed.with_context(|| format!("cannot inspect {}", path.display()));
+        }
+        let json = self.show(path)?;
+        if self.json { folder_report::print(&format!("{json}\n")) } else { Ok(()) }
+    }
+
+    /// Prints the contents of one WAL, or returns them if JSON was requested.
+    fn show(&self, path: &Path) -> anyhow::Result<Value> {
+        let cannot = || format!("cannot inspect {}", path.display());
+        let (mut inspection, is_backup) = check::begin(path).with_context(cannot)?;
         let report = check::read(&mut inspection, is_backup).with_context(cannot)?;
         if !self.json {
-            return folder_report::print(&tables(&report));
+            return folder_report::print(&tables(&report)).map(|()| Value::Null);
         }
         let mut json = folder_report::json(&report);
         json["state_hash"] = inspection.state_hash().map(|hash| format!("{hash:016x}")).into();
-        folder_report::print(&format!("{json}\n"))
+        Ok(json)
     }
 
     /// Lists the records, and stops early if stdout is closed.

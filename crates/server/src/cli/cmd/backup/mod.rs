@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
-use courant::backup::{self, Written};
-use serde_json::json;
+use courant::backup::{self, ShardLabel, Started, Written};
+use serde_json::{Value, json};
 
 use crate::cli::cmd::{copy, restore};
 use crate::cli::folder_report::{plural, print, size, warn};
@@ -16,8 +16,11 @@ use crate::clock;
 use crate::config::Sources;
 use crate::quantity::parse_bytes;
 use crate::serve::descriptors;
+use crate::shards::{self, Shards};
 
+pub(crate) mod each_shard;
 mod output;
+mod sharded;
 
 use crate::cli::cmd::backup::output::Output;
 
@@ -32,6 +35,10 @@ backup after the first is incremental, and `courant restore` combines them.
 In a cluster, back up any one node. The command first asks the node to catch up
 with the leader, and prints a warning if it cannot.
 
+With several shards, the command backs up those that the node stores, each to
+DIR/shards/N. If it names missing shards, also back up a node that has them. A
+file or stdout can take only one shard, which you select with --shard.
+
 Examples:
   courant backup /backups/ --config /etc/courant/courant.toml
   courant backup - | zstd > courant.tar.zst
@@ -39,7 +46,8 @@ Examples:
 Exit codes:
   0  The backup is complete and intact
   1  The backup failed or contains corrupt data
-  2  Invalid usage";
+  2  Invalid usage
+  3  The backup is intact, but this node does not store all shards";
 
 /// Back up a data directory, even while its broker is running
 #[derive(Debug, Args)]
@@ -65,6 +73,10 @@ pub(crate) struct Backup {
     #[arg(long)]
     full: bool,
 
+    /// Back up only this shard of a node that has several
+    #[arg(long, value_name = "NUMBER")]
+    shard: Option<u16>,
+
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -77,17 +89,67 @@ impl Backup {
         let sources = Sources::of_file(self.config.clone());
         let (data, config) = (self.data(&sources)?, sources.file());
         descriptors::raise_limit();
-        catch_up(&data);
-        let now_ms = u64::try_from(clock::now().as_millis()).unwrap_or(u64::MAX);
-        let mut output = Output::open(&self.to, now_ms, self.rate)?;
-        let is_incremental = self.to.is_dir() && !self.full;
-        let earlier = if is_incremental { restore::series(&self.to)? } else { Vec::new() };
-        let mut backup = backup::Backup::of(&data, now_ms).after(&earlier);
-        if let Some(file) = &config {
-            let contents = std::fs::read(file);
-            let contents = contents.with_context(|| format!("cannot read {}", file.display()))?;
-            backup = backup.with_config(&config_name(file), contents);
+        shards::reject_part(&data)?;
+        let stored = Shards::find(&data)?;
+        if self.is_series() {
+            sharded::check_series(&self.to, stored.as_ref().map_or(1, |it| it.count))?;
         }
+        if let Some(stored) = &stored
+            && self.is_series()
+        {
+            return sharded::write(self, stored, config.as_deref());
+        }
+        let (data, shard) = match (stored, self.shard) {
+            (None, None) => (data, None),
+            (Some(stored), Some(shard)) => {
+                (stored.directory(shard)?.to_owned(), Some(ShardLabel::new(shard, stored.count)))
+            }
+            (Some(stored), None) => bail!(
+                "the cluster has {} shards, but a backup file contains only one. Specify a \
+                 directory, such as /backups/, or select a shard with --shard",
+                stored.count
+            ),
+            (None, Some(_)) => {
+                bail!("{} does not have several shards. Remove --shard", data.display())
+            }
+        };
+        catch_up(&data).inspect(|problem| warn(problem));
+        let part = Part { data: &data, shard, config: config.as_deref() };
+        let now_ms = now_ms();
+        let output = Output::open(&self.to, now_ms, self.rate)?;
+        let earlier = self.earlier(&self.to)?;
+        let (json, verdict) = self.write(&part, part.start(now_ms, &earlier)?, output)?;
+        let note = if self.json { format!("{json}\n") } else { config_note(part.config) };
+        self.say(&note)?;
+        verdict
+    }
+
+    /// Returns true if the destination is a directory, which may have to be created.
+    fn is_series(&self) -> bool {
+        self.to.is_dir() || self.to.as_os_str().as_encoded_bytes().ends_with(b"/")
+    }
+
+    /// Returns the backups that a new one in `to` can depend on.
+    fn earlier(&self, to: &Path) -> anyhow::Result<Vec<backup::Archive>> {
+        if to.is_dir() && !self.full { restore::series(to) } else { Ok(Vec::new()) }
+    }
+
+    /// Prints a part of the summary, to stderr if the backup goes to stdout.
+    fn say(&self, text: &str) -> anyhow::Result<()> {
+        if self.to.as_os_str() == "-" {
+            return Ok(io::stderr().write_all(text.as_bytes())?);
+        }
+        print(text)
+    }
+
+    /// Writes one file, and prints a line unless JSON was requested. Returns the summary as JSON,
+    /// and an error if the data is corrupt.
+    fn write(
+        &self,
+        part: &Part<'_>,
+        backup: Started<'_>,
+        mut output: Output,
+    ) -> anyhow::Result<(Value, anyhow::Result<()>)> {
         let (started, progress) = (Instant::now(), Progress::new());
         let written = backup.write(
             &mut BufWriter::with_capacity(output::WRITE_BYTES, &mut output),
@@ -96,23 +158,16 @@ impl Backup {
             },
         );
         drop(progress);
-        let written = written.with_context(|| format!("cannot back up {}", data.display()))?;
+        let written = written.with_context(|| part.cannot())?;
         let path = output.finish()?;
-        let text = self.report(&written, (&data, path.as_deref()), config.as_deref(), started);
-        match &path {
-            Some(_) => print(&text)?,
-            None => io::stderr().write_all(text.as_bytes())?,
+        if !self.json {
+            self.say(&summary(&written, (part.data, path.as_deref()), started))?;
         }
-        if let Some(first) = written.damaged.first() {
-            let places = plural(written.damaged.len() as u64, "place", "places");
-            bail!(
-                "the backup was written, but the data is corrupt in {places}, starting in {} at \
-                 offset {}. Run `courant check` on the backup for details",
-                first.file,
-                first.offset
-            );
-        }
-        Ok(())
+        let Written { segments, bytes, earlier, damaged, .. } = &written;
+        let json = json!({"data": part.data, "file": path, "segments": segments, "bytes": bytes,
+            "earlier_segments": earlier, "config": part.config, "damaged": damaged.len(),
+            "ms": u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX)});
+        Ok((json, verdict(&written)))
     }
 
     /// Returns the data directory. With `--data` the configuration need not load: it may use
@@ -139,51 +194,86 @@ impl Backup {
         }
         Ok(data)
     }
+}
 
-    fn report(
+/// The contents of one backup file.
+struct Part<'a> {
+    data: &'a Path,
+    shard: Option<ShardLabel>,
+    config: Option<&'a Path>,
+}
+
+impl Part<'_> {
+    /// Fixes the contents of the backup.
+    fn start<'e>(
         &self,
-        written: &Written,
-        (data, to): (&Path, Option<&Path>),
-        config: Option<&Path>,
-        started: Instant,
-    ) -> String {
-        let Written { segments, bytes, earlier, damaged, .. } = written;
-        if self.json {
-            let json = json!({"data": data, "file": to, "segments": segments, "bytes": bytes,
-                "earlier_segments": earlier, "config": config, "damaged": damaged.len(),
-                "ms": u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX)});
-            return format!("{json}\n");
+        now_ms: u64,
+        earlier: &'e [backup::Archive],
+    ) -> anyhow::Result<Started<'e>> {
+        let mut backup = backup::Backup::of(self.data, now_ms).after(earlier);
+        if let Some(shard) = self.shard {
+            backup = backup.with_shard(shard);
         }
-        let to = to.map_or_else(|| "stdout".to_owned(), |to| to.display().to_string());
-        let copied = plural(*segments as u64, "segment", "segments");
-        let left = match earlier {
-            0 => String::new(),
-            _ => format!("; {earlier} more in earlier backups"),
-        };
-        let config = match config {
-            Some(config) => format!(
-                "the backup includes the configuration {}, but not the files that it refers to",
-                config.display()
-            ),
-            None => {
-                "the backup does not include users or limits. To include the configuration file \
-                 that defines them, add --config FILE"
-                    .to_owned()
-            }
-        };
-        let (data, bytes, seconds) =
-            (data.display(), size(*bytes), started.elapsed().as_secs_f64());
-        format!("backed up {data} to {to}: {copied}, {bytes}{left}, in {seconds:.1} s\n{config}\n")
+        if let Some(file) = self.config {
+            let contents = std::fs::read(file);
+            let contents = contents.with_context(|| format!("cannot read {}", file.display()))?;
+            backup = backup.with_config(&config_name(file), contents);
+        }
+        backup.start().with_context(|| self.cannot())
+    }
+
+    fn cannot(&self) -> String {
+        format!("cannot back up {}", self.data.display())
     }
 }
 
-/// Asks a cluster node to write everything that the cluster has confirmed to its directory.
-fn catch_up(data: &Path) {
-    if courant_cluster::is_member(data)
-        && let Err(error) = courant_cluster::request_sync(data, SYNC_WITHIN)
-    {
-        warn(&error.to_string());
+fn now_ms() -> u64 {
+    u64::try_from(clock::now().as_millis()).unwrap_or(u64::MAX)
+}
+
+fn summary(written: &Written, (data, to): (&Path, Option<&Path>), started: Instant) -> String {
+    let to = to.map_or_else(|| "stdout".to_owned(), |to| to.display().to_string());
+    let copied = plural(written.segments as u64, "segment", "segments");
+    let left = match written.earlier {
+        0 => String::new(),
+        earlier => format!("; {earlier} more in earlier backups"),
+    };
+    let (data, bytes) = (data.display(), size(written.bytes));
+    let seconds = started.elapsed().as_secs_f64();
+    format!("backed up {data} to {to}: {copied}, {bytes}{left}, in {seconds:.1} s\n")
+}
+
+fn config_note(config: Option<&Path>) -> String {
+    match config {
+        Some(config) => format!(
+            "the backup includes the configuration {}, but not the files that it refers to\n",
+            config.display()
+        ),
+        None => "the backup does not include users or limits. To include the configuration file \
+                 that defines them, add --config FILE\n"
+            .to_owned(),
     }
+}
+
+/// Fails if the backup contains corrupt data.
+fn verdict(written: &Written) -> anyhow::Result<()> {
+    let Some(first) = written.damaged.first() else { return Ok(()) };
+    let places = plural(written.damaged.len() as u64, "place", "places");
+    bail!(
+        "the backup was written, but the data is corrupt in {places}, starting in {} at offset {}. \
+         Run `courant check` on the backup for details",
+        first.file,
+        first.offset
+    )
+}
+
+/// Asks a cluster node to write everything that the cluster has confirmed to its directory. Returns
+/// a warning if it cannot.
+fn catch_up(data: &Path) -> Option<String> {
+    if !courant_cluster::is_member(data) {
+        return None;
+    }
+    courant_cluster::request_sync(data, SYNC_WITHIN).err().map(|error| error.to_string())
 }
 
 /// Returns the name of the configuration file inside the backup.

@@ -58,6 +58,10 @@ pub(super) struct Problem {
 }
 
 impl Target {
+    pub(super) fn namespace(&self) -> &str {
+        self.endpoint.namespace()
+    }
+
     fn nodes(&self) -> anyhow::Result<Nodes> {
         if let Some(list) = &self.http {
             return Nodes::listed(list, &self.endpoint);

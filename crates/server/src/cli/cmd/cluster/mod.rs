@@ -1,6 +1,7 @@
 //! `courant cluster`: shows the status of a cluster, changes its members, and recovers a node.
 
 mod api;
+mod owner;
 mod recover;
 mod report;
 
@@ -20,13 +21,14 @@ use api::{Api, Target};
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 const HELP: &str = "\
-status, lead and remove use HTTP, which a node serves even without a leader. They
-connect to the addresses in --http, or else to port 7531 on the hosts in --addr,
-or else to the local broker in the configuration.
+status, where, lead and remove use HTTP, which a node serves even without a
+leader. They connect to the addresses in --http, or else to port 7531 on the hosts
+in --addr, or else to the local broker in the configuration.
 
 Examples:
   courant cluster secret > cluster.secret
   courant cluster status --http mq-1,mq-2,mq-3
+  courant cluster where orders
   courant cluster lead mq-2:7533
   courant cluster remove mq-4:7533
 ";
@@ -35,6 +37,9 @@ const STATUS_HELP: &str = "\
 With several addresses, the command shows the view of the first node that knows
 a leader. Lag is the number of Raft entries that a node is behind the leader.
 Clock skew and users are compared with those of the node that responds.
+
+With several shards, a second table shows the leader and the replicas of each.
+The roles and lags in the table of nodes are then those of shard 0.
 
 Exit codes:
   0  The cluster is healthy
@@ -47,6 +52,9 @@ const REMOVE_HELP: &str = "\
 A removed node exits, and cannot rejoin with its data directory. Also remove its
 address from cluster.peers on the other nodes. To replace a node, do not remove
 it: start an empty node at the same address.
+
+With several shards, the node's replicas first move to other nodes. If that takes
+long, the command fails while the moves continue, and you can run it again.
 ";
 
 /// Show or change a cluster
@@ -65,7 +73,8 @@ enum Command {
     /// Show the nodes of a cluster and its problems
     #[command(after_help = STATUS_HELP)]
     Status(Status),
-    /// Make a node the leader. All clients have to reconnect
+    Where(owner::Where),
+    /// Make a node the leader (of shard 0, if there are several). Its clients have to reconnect
     #[command(after_help = COMMON_EXIT_CODES)]
     Lead(Change),
     /// Remove a node from the cluster permanently
@@ -111,6 +120,7 @@ impl Cluster {
                 print(&format!("{}\n", secret.trim_end()))
             }
             Command::Status(status) => status.run(),
+            Command::Where(command) => command.run(),
             Command::Lead(change) => change.run("lead", "is the leader"),
             Command::Remove(change) => change.run(
                 "remove",

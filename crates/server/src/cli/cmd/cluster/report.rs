@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::bail;
-use courant::cluster::{ClusterState, ClusterStatus, NodeStatus};
+use courant::cluster::{ClusterState, ClusterStatus, NodeRole, NodeStatus, ReplicaStatus};
 
 use crate::cli::failure::Coded;
 use crate::cli::folder_report::plural;
@@ -17,7 +17,7 @@ const EXIT_UNAVAILABLE: u8 = 4;
 
 const UNKNOWN: &str = "-";
 
-/// Returns the summary, the table of nodes and the problems.
+/// Returns the summary, the tables of nodes and shards, and the problems.
 pub(super) fn text(status: &ClusterStatus) -> String {
     let mut text = String::new();
     if status.state == ClusterState::Standalone {
@@ -26,13 +26,15 @@ pub(super) fn text(status: &ClusterStatus) -> String {
     let online = status.nodes.iter().filter(|node| node.online).count();
     let nodes = plural(status.nodes.len() as u64, "node", "nodes");
     let leader = status.leader.as_deref().unwrap_or("none");
+    let of_shard = if status.shards.is_empty() { "" } else { "shard 0, " };
     let summary = [
         ("State", format!("{}, {online} of {nodes} online", status.state.as_str())),
-        ("Leader", format!("{leader} (term {})", status.term)),
+        ("Leader", format!("{leader} ({of_shard}term {})", status.term)),
         ("Cluster ID", or_unknown(status.id.as_deref())),
         ("Reported by", or_unknown(status.node.as_deref())),
     ];
-    let summary = summary.map(|(label, value)| [label.to_owned(), value]);
+    let summary = summary.into_iter().chain(placement(status).map(|it| ("Shards", it)));
+    let summary: Vec<_> = summary.map(|(label, value)| [label.to_owned(), value]).collect();
     Table::plain(&[Align::Left; 2]).write(&mut text, &summary);
     text.push('\n');
     let columns = [
@@ -46,6 +48,10 @@ pub(super) fn text(status: &ClusterStatus) -> String {
     ];
     let rows: Vec<_> = status.nodes.iter().map(row).collect();
     Table::new(columns).write(&mut text, &rows);
+    if !status.shards.is_empty() {
+        text.push('\n');
+        write_shards(&mut text, status);
+    }
     if !status.problems.is_empty() {
         text.push_str("\nProblems:\n");
     }
@@ -53,6 +59,52 @@ pub(super) fn text(status: &ClusterStatus) -> String {
         let _ = writeln!(text, "- {}", one_line(problem));
     }
     text
+}
+
+/// Summarizes the distribution of the shards, if there are several.
+fn placement(status: &ClusterStatus) -> Option<String> {
+    let placement = status.placement.as_ref()?;
+    let balance = match (&placement.moving, placement.balanced) {
+        (_, true) => "balanced".to_owned(),
+        (Some(moving), _) => format!("rebalancing: {}", one_line(moving)),
+        (None, _) => "not balanced".to_owned(),
+    };
+    Some(format!("{}, {balance}", status.shards.len()))
+}
+
+fn write_shards(text: &mut String, status: &ClusterStatus) {
+    let columns = [
+        ("Shard", Align::Right),
+        ("State", Align::Left),
+        ("Leader", Align::Left),
+        ("Term", Align::Right),
+        ("Lag", Align::Right),
+        ("Replicas", Align::Left),
+    ];
+    let rows = status.shards.iter().map(|shard| {
+        [
+            shard.shard.to_string(),
+            shard.state.as_str().to_owned(),
+            or_unknown(shard.leader.as_deref()),
+            shard.term.to_string(),
+            or_unknown(shard.replicas.iter().filter_map(|it| it.lag).max()),
+            shard.replicas.iter().map(replica).collect::<Vec<_>>().join(", "),
+        ]
+    });
+    Table::new(columns).write(text, &rows.collect::<Vec<_>>());
+}
+
+fn replica(replica: &ReplicaStatus) -> String {
+    let note = if !replica.online {
+        " (offline)"
+    } else if replica.repairing {
+        " (repairing)"
+    } else if replica.role == NodeRole::Joining {
+        " (joining)"
+    } else {
+        ""
+    };
+    format!("{}{note}", replica.address)
 }
 
 fn row(node: &NodeStatus) -> [String; 7] {
@@ -98,6 +150,9 @@ pub(super) fn verdict(status: &ClusterStatus) -> anyhow::Result<()> {
             EXIT_UNAVAILABLE,
             "the node cannot reach a majority. Start the offline nodes, or restore the network",
         ),
+        _ if !status.shards.is_empty() => {
+            (EXIT_UNAVAILABLE, "a shard has no leader. An election takes a few seconds")
+        }
         _ => (EXIT_UNAVAILABLE, "the cluster has no leader. An election takes a few seconds"),
     };
     Err(Coded { code, message: message.to_owned() }.into())
@@ -136,6 +191,27 @@ Problems:
 - b:1 is offline
 ";
         assert_eq!(text(&status("degraded", &["b:1 is offline"])), expected);
+    }
+
+    #[test]
+    fn shards_have_their_own_table() {
+        let replicas = json!([{"address": "a:1", "role": "leader", "online": true, "lag": 0},
+            {"address": "b:1", "role": "follower", "lag": 12},
+            {"address": "c:1", "role": "joining", "online": true}]);
+        let mut status = status("degraded", &[]);
+        let shards = json!([{"state": "degraded", "leader": "a:1", "term": 7, "replicas": replicas},
+            {"shard": 1, "state": "no-leader"}]);
+        status.shards = serde_json::from_value(shards).unwrap();
+        status.placement = serde_json::from_value(json!({"replicas": 3})).unwrap();
+        let text = text(&status);
+        for line in [
+            "Leader       a:1 (shard 0, term 7)",
+            "Shards       2, not balanced",
+            "    0  degraded   a:1        7   12  a:1, b:1 (offline), c:1 (joining)",
+            "    1  no-leader  -          0    -",
+        ] {
+            assert!(text.lines().any(|it| it.trim_end() == line), "{line}\n{text}");
+        }
     }
 
     #[test]
