@@ -4,15 +4,13 @@
 //! shard, those of the second are on two others, and the third reaches its kept queue as a dead
 //! letter from another shard. Each shard also owns a schedule that publishes to the next shard.
 
-use anyhow::Result;
-
-use super::session::Session;
 use crate::cluster::shards::name_on;
 
 /// The kept messages expire after six hours, so a day of clock skew must not affect them.
 const KEPT_TTL_MS: u64 = 21_600_000;
 /// How long a message waits before it becomes a dead letter.
 const EXPIRING_TTL_MS: u64 = 200;
+const EVERY_SECOND: &str = "*%20*%20*%20*%20*%20*";
 
 /// A topic, and the two queues that must receive each of its messages.
 #[derive(Debug)]
@@ -108,17 +106,15 @@ impl Layout {
         u16::MAX >> (16 - self.shards)
     }
 
-    /// Declares everything. It can be repeated after a failure.
-    pub(super) fn declare(&self, session: &mut Session) -> Result<()> {
-        for command in self.routes.iter().flat_map(Route::declarations) {
-            session.call(&command)?;
-        }
+    /// Returns the commands that declare everything. Each can be repeated after a failure.
+    pub(super) fn declarations(&self) -> Vec<String> {
+        let mut commands: Vec<_> = self.routes.iter().flat_map(Route::declarations).collect();
         for Ticker { schedule, queue } in &self.tickers {
-            session.call(&format!("DECLARE queue:{queue}"))?;
-            session.call(&format!(
-                "DECLARE schedule:{schedule} cron:*%20*%20*%20*%20*%20* to:queue:{queue} missed:all"
-            ))?;
+            commands.push(format!("DECLARE queue:{queue}"));
+            commands.push(format!(
+                "DECLARE schedule:{schedule} cron:{EVERY_SECOND} to:queue:{queue} missed:all"
+            ));
         }
-        Ok(())
+        commands
     }
 }

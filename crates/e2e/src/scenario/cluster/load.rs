@@ -55,7 +55,12 @@ impl Load {
 
     /// Declares the topics, queues and schedules.
     pub(super) fn declare(&self) -> Result<()> {
-        with_session(&self.shared.nodes, |session| self.layout().declare(session))
+        for commands in self.layout().declarations().chunks(10) {
+            with_session(&self.shared.nodes, |session| {
+                Ok(commands.iter().try_for_each(|command| session.call(command).map(drop))?)
+            })?;
+        }
+        Ok(())
     }
 
     pub(super) fn start(&mut self, seed: u64) {

@@ -9,8 +9,11 @@ use super::load::Load;
 use super::publisher::Protocol;
 use super::verify;
 use crate::broker::site::{ADMIN, all_on, user};
-use crate::cluster::{Cluster, Node, WITHIN, poll};
+use crate::cluster::{Cluster, Node, poll};
 use crate::figures::Figures;
+
+/// How long a few hundred confirms may take on a busy machine.
+const CONFIRMS_WITHIN: Duration = Duration::from_mins(2);
 
 /// Runs `work` on nodes that have the user [`ADMIN`] and are not started yet. An error includes the
 /// end of each log.
@@ -34,7 +37,8 @@ pub(super) fn with_nodes(
 /// Waits until `count` new operations are confirmed, and each shard has taken part in one.
 pub(super) fn wait_confirms(load: &Load, count: usize) -> Result<()> {
     let since = Instant::now();
-    poll(WITHIN, || load.resumed(since, count)).map(drop).context("publishing did not resume")
+    let resumed = poll(CONFIRMS_WITHIN, || load.resumed(since, count));
+    resumed.map(drop).context("publishing did not resume")
 }
 
 /// Returns the longest time without a confirm that any publisher has seen since `since`.

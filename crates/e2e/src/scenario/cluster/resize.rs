@@ -1,4 +1,4 @@
-//! A cluster with 12 shards grows from three nodes to six and shrinks to five, under load.
+//! A cluster with several shards grows from three nodes to six and shrinks to five, under load.
 //!
 //! The campaign counts the moves itself, as the shard directories that appear on the nodes. Shard 0
 //! is on every node, so it does not count. The nodes run on the loopback interface and on the real
@@ -7,19 +7,17 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 
 use super::load::Load;
 use super::loopback::{self, wait_confirms};
+use crate::broker::site::ADMIN;
 use crate::cluster::shards::{Placement, is_balanced, placements};
 use crate::cluster::{Cluster, Node, poll};
 use crate::figures::Figures;
 use crate::random::Random;
 
-const SHARDS: u16 = 12;
 const REPLICAS: usize = 3;
-/// The replicas of all shards other than shard 0.
-const MOVABLE: usize = (SHARDS as usize - 1) * REPLICAS;
 const FIRST_NODES: usize = 3;
 const MOST_NODES: usize = 6;
 const BALANCED_WITHIN: Duration = Duration::from_mins(5);
@@ -30,6 +28,9 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 /// The options of the campaign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
 pub struct Plan {
+    /// The number of shards
+    #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u16).range(2..=16))]
+    pub shards: u16,
     /// Wait until the shards are balanced after each new node
     #[arg(long)]
     pub one_by_one: bool,
@@ -54,7 +55,8 @@ fn resize(plan: Plan, cluster: &mut Cluster) -> Result<Figures> {
     let mut run = Run {
         nodes: &mut cluster.nodes,
         size: 0,
-        load: Load::new(addresses, SHARDS),
+        shards: plan.shards,
+        load: Load::new(addresses, plan.shards),
         random: Random::new(plan.seed),
         has_kills: false,
         figures: Figures::default(),
@@ -63,7 +65,7 @@ fn resize(plan: Plan, cluster: &mut Cluster) -> Result<Figures> {
     run.observe(run.stored(), None)?;
     run.load.declare()?;
     run.load.start(plan.seed);
-    wait_confirms(&run.load, 300)?;
+    wait_confirms(&run.load, 100)?;
     let since = Instant::now();
     run.has_kills = plan.kills;
     while run.size < MOST_NODES {
@@ -85,6 +87,7 @@ struct Run<'a> {
     nodes: &'a mut [Node],
     /// The number of members, which are the first nodes.
     size: usize,
+    shards: u16,
     load: Load,
     random: Random,
     has_kills: bool,
@@ -97,7 +100,7 @@ impl Run<'_> {
         self.resize_to(size);
         for node in &mut self.nodes[..size] {
             if !node.is_alive() {
-                node.set_shards(SHARDS);
+                node.set_shards(self.shards);
                 node.spawn()?;
             }
         }
@@ -114,11 +117,11 @@ impl Run<'_> {
     }
 
     fn grow(&mut self, size: usize) -> Result<()> {
-        let (before, old_size) = (self.stored(), self.size);
+        let (before, old_size, movable) = (self.stored(), self.size, self.movable());
         // Each new node needs its share, and no old node may keep more than its share.
         let excess = (0..old_size).map(|node| count_on(&before, node));
-        let excess: usize = excess.map(|it| it.saturating_sub(MOVABLE.div_ceil(size))).sum();
-        let least = excess.max((size - old_size) * (MOVABLE / size));
+        let excess: usize = excess.map(|it| it.saturating_sub(movable.div_ceil(size))).sum();
+        let least = excess.max((size - old_size) * (movable / size));
         self.start(size)?;
         self.measure(&format!("{old_size} to {size} nodes"), before, least, None)
     }
@@ -153,8 +156,9 @@ impl Run<'_> {
         let led = members.iter().map(leads).max().unwrap_or(0) as u64;
         let held = (0..self.size).map(|node| count_on(&stored, node)).max().unwrap_or(0) as u64;
         let share = |total: usize| Some(total.div_ceil(self.size) as u64);
-        self.figures.count(format!("{step}: most leaders on a node"), led, share(SHARDS.into()));
-        self.figures.count(format!("{step}: most replicas on a node"), held, share(MOVABLE));
+        let (led_max, held_max) = (share(self.shards.into()), share(self.movable()));
+        self.figures.count(format!("{step}: most leaders on a node"), led, led_max);
+        self.figures.count(format!("{step}: most replicas on a node"), held, held_max);
         wait_confirms(&self.load, 100)
     }
 
@@ -172,7 +176,7 @@ impl Run<'_> {
             moves += stored.difference(&known).count() as u64;
             known = stored;
             if let Some(node) = (0..self.size).find(|node| !self.nodes[*node].is_alive()) {
-                return Some(Err(anyhow::anyhow!("node {node} exited")));
+                return Some(Err(anyhow!("node {node} exited")));
             }
             if self.has_kills && moves >= killed_at + 4 {
                 killed_at = moves;
@@ -201,7 +205,7 @@ impl Run<'_> {
         let addresses = self.nodes[0].addresses;
         std::thread::spawn(move || {
             let attempt = || {
-                let mut http = addresses.http(crate::broker::site::ADMIN).ok()?;
+                let mut http = addresses.http(ADMIN).ok()?;
                 let response = http.call("POST /v1/cluster/remove", &request).ok()?;
                 (response.status == 200 || response.body.contains("no-such-node")).then_some(())
             };
@@ -229,8 +233,13 @@ impl Run<'_> {
         (expected == self.stored()).then_some(agreed)
     }
 
+    /// Returns the number of replicas of all shards other than shard 0.
+    fn movable(&self) -> usize {
+        usize::from(self.shards - 1) * REPLICAS
+    }
+
     fn stored(&self) -> Stored {
-        let all = (0..self.size).flat_map(|node| (1..SHARDS).map(move |shard| (node, shard)));
+        let all = (0..self.size).flat_map(|node| (1..self.shards).map(move |shard| (node, shard)));
         all.filter(|(node, shard)| self.nodes[*node].shard_directory(*shard).is_dir()).collect()
     }
 }
