@@ -26,7 +26,7 @@ pub(crate) struct RivalsOptions {
     /// Install nothing: measure what is there
     #[arg(long)]
     no_install: bool,
-    /// For the program: workloads, --cluster, --seconds, --rounds, --peers, --folder, --json
+    /// For the program: workloads, --cluster, --shards, --seconds, --rounds, --peers, --json
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<String>,
 }
@@ -35,7 +35,8 @@ pub(crate) struct RivalsOptions {
 pub(crate) fn run(options: &RivalsOptions) -> Result<()> {
     let root = workspace::root()?;
     let environment = root.join("target/peers");
-    if !options.no_install {
+    // The shard benchmark measures no other broker.
+    if !options.no_install && !options.rest.iter().any(|word| word == "--shards") {
         for outcome in [nats(&environment), packages()] {
             if let Err(error) = outcome {
                 eprintln!("rivals: {error:#}; what is missing is not measured");

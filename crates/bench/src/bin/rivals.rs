@@ -92,6 +92,9 @@ struct Arguments {
     /// Compare Courant's gRPC streams with its AMQP listener, on a durable queue
     #[arg(long, conflicts_with_all = ["workloads", "cluster", "peers"])]
     grpc: bool,
+    /// Compare the CPU time of Courant's nodes with 1 and 12 shards, and measure links
+    #[arg(long, conflicts_with_all = ["workloads", "cluster", "peers", "grpc", "json"])]
+    shards: bool,
     /// Where data folders are made: its file system is measured too
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     folder: PathBuf,
@@ -109,6 +112,11 @@ fn main() -> Result<()> {
     let mut arguments = Arguments::parse();
     if arguments.cluster {
         return compare_clusters(&arguments);
+    }
+    if arguments.shards {
+        let (time, rounds) = (Duration::from_secs_f64(arguments.seconds), arguments.rounds);
+        let plan = cluster::shards::Plan { time, rounds, directory: &arguments.folder };
+        return cluster::shards::run(&plan, &mut std::io::stdout());
     }
     if arguments.grpc {
         let time = Duration::from_secs_f64(arguments.seconds);

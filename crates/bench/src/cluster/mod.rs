@@ -7,6 +7,7 @@ mod nats;
 mod nodes;
 mod own;
 mod rabbitmq;
+pub mod shards;
 
 use std::path::Path;
 use std::process::Command;

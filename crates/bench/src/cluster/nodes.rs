@@ -125,7 +125,12 @@ impl Reading {
 
 /// Returns an unused loopback address for each node.
 pub(super) fn free_addresses() -> Result<Vec<SocketAddr>> {
-    (0..NODES).map(|_| Ok(SocketAddr::from(([127, 0, 0, 1], free_port()?)))).collect()
+    free_addresses_for(NODES)
+}
+
+/// Like [`free_addresses`], for another number of nodes.
+pub(super) fn free_addresses_for(nodes: usize) -> Result<Vec<SocketAddr>> {
+    (0..nodes).map(|_| Ok(SocketAddr::from(([127, 0, 0, 1], free_port()?)))).collect()
 }
 
 /// Returns the body of an HTTP resource. Fails unless the status is 200.

@@ -16,7 +16,7 @@ use courant_load::watch::Watch;
 use courant_wire::text::Login;
 use serde_json::Value;
 
-use super::nodes::{NODES, Nodes, free_addresses, http_get};
+use super::nodes::{NODES, Nodes, free_addresses_for, http_get};
 use super::{Cluster, Column};
 use crate::amqp::RABBITMQ_QUORUM;
 use crate::durable::DurablePeer;
@@ -37,6 +37,12 @@ pub(super) struct Own {
 impl Own {
     /// Starts the nodes. Returns when all of them are voters and there is a leader.
     pub(super) fn start(parent: &Path) -> Result<Own> {
+        Self::start_with(parent, NODES, 1)
+    }
+
+    /// Like [`Own::start`], for any cluster. It also waits until the shards are balanced.
+    pub(super) fn start_with(parent: &Path, size: usize, shards: u16) -> Result<Own> {
+        let free_addresses = || free_addresses_for(size);
         let (binary, mut nodes) = (binary()?, Nodes::new(parent)?);
         let secret = Command::new(&binary).args(["cluster", "secret"]).output()?;
         let error = String::from_utf8_lossy(&secret.stderr);
@@ -56,24 +62,41 @@ impl Own {
             command.arg("--cluster-address").arg(address);
             command.arg("--cluster-peers").arg(peers.join(","));
             command.arg("--cluster-secret-file").arg(&secret_file);
+            if shards > 1 {
+                command.env("COURANT_CLUSTER_SHARDS", shards.to_string());
+            }
             nodes.spawn(command.arg("--data").arg(nodes.directory().join(node.to_string())))?;
         }
         for address in &http {
             nodes.retry(|| http_get(*address, "/readyz/cluster"))?;
+            nodes.retry(|| healthy_status(*address))?;
         }
         Ok(Own { nodes, peers, native, amqp, http, queues: 0 })
     }
 
-    /// Returns the index of the leader. Fails unless all nodes are replicating.
-    fn leader(&mut self) -> Result<usize> {
+    /// Returns the AMQP listener of each node.
+    pub(super) fn amqp(&self) -> &[SocketAddr] {
+        &self.amqp
+    }
+
+    /// Returns the index of a shard's leader. Fails unless all nodes are replicating.
+    pub(super) fn leader_of(&mut self, shard: usize) -> Result<usize> {
         let (address, peers) = (self.http[0], &self.peers);
         self.nodes.retry(|| {
-            let status: Value = serde_json::from_str(&http_get(address, "/v1/cluster")?)?;
-            ensure!(status["state"] == "healthy", "its state is {}", status["state"]);
-            let leader = status["leader"].as_str();
+            let status = healthy_status(address)?;
+            let of_shard = if shard == 0 { &status } else { &status["shards"][shard] };
+            let leader = of_shard["leader"].as_str();
             peers.iter().position(|peer| Some(peer.as_str()) == leader).context("it has no leader")
         })
     }
+}
+
+/// Returns the status on a node. Fails unless the cluster is healthy and balanced.
+fn healthy_status(http: SocketAddr) -> Result<Value> {
+    let status: Value = serde_json::from_str(&http_get(http, "/v1/cluster")?)?;
+    ensure!(status["state"] == "healthy", "its state is {}", status["state"]);
+    ensure!(status["placement"]["balanced"] != false, "its shards are not balanced");
+    Ok(status)
 }
 
 impl Cluster for Own {
@@ -82,7 +105,7 @@ impl Cluster for Own {
     }
 
     fn run(&mut self, column: Column, load: &AnsweredLoad, mark: Mark<'_>) -> Result<AnsweredRun> {
-        let leader = self.leader()?;
+        let leader = self.leader_of(0)?;
         if column == Column::Amqp {
             let path = DurablePeer::new(self.amqp[leader], RABBITMQ_QUORUM);
             return answered::run(&path, load, &Watch::default(), mark);

@@ -1,0 +1,250 @@
+//! Measures how shards spread CPU time over the nodes. `docs/internals/cluster-testing.md`
+//! describes the method.
+//!
+//! All nodes share one machine, so the rate of a cluster says little. The CPU time of the busiest
+//! node per message is what limits a cluster of separate machines.
+
+mod client;
+mod model;
+
+use std::io::Write;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow};
+use courant_engine::partition::{SHARDS_MAX, shard_of};
+use courant_load::figure::float;
+
+use super::Cluster as _;
+use super::own::Own;
+use client::Connection;
+use model::Roles;
+
+const QUEUES: u16 = 48;
+const SHARDS: u16 = 12;
+/// The unconfirmed messages of each publisher, and the prefetch of each consumer.
+const WINDOW: u16 = 250;
+/// The same for the single connection that measures a link.
+const LINK_WINDOW: u16 = 1000;
+/// How often a round that fails is repeated.
+const REPEATS_MAX: usize = 3;
+/// The sizes of the clusters, each with the goal for its busiest node in percent of one shard's.
+const GOALS: [(u16, u16); 2] = [(3, 75), (6, 50)];
+
+/// The parameters of the benchmark.
+#[derive(Debug, Clone, Copy)]
+pub struct Plan<'a> {
+    /// The duration of each load on 48 queues. The other measurements take half as long.
+    pub time: Duration,
+    /// The number of times that each load runs.
+    pub rounds: usize,
+    /// The parent of the data directories.
+    pub directory: &'a Path,
+}
+
+/// One queue, and the nodes that its publisher and its consumer connect to.
+#[derive(Debug, Clone, Copy)]
+struct Flow {
+    shard: u16,
+    publisher: usize,
+    consumer: usize,
+}
+
+/// The flows that run at the same time, and the settings of their connections.
+#[derive(Debug)]
+struct Load {
+    flows: Vec<Flow>,
+    channels: u16,
+    window: u16,
+    time: Duration,
+}
+
+/// The result of one round.
+#[derive(Debug)]
+struct Round {
+    /// Messages per second.
+    rate: f64,
+    /// The CPU time of each node per message, in microseconds.
+    nodes: Vec<f64>,
+}
+
+impl Round {
+    fn busiest(&self) -> f64 {
+        self.nodes.iter().copied().fold(0.0, f64::max)
+    }
+
+    fn total(&self) -> f64 {
+        self.nodes.iter().sum()
+    }
+}
+
+/// Runs all measurements, and prints each result as a row of a Markdown table.
+pub fn run(plan: &Plan<'_>, out: &mut dyn Write) -> Result<()> {
+    let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    writeln!(out, "Load average at the start: {}", load.split(' ').next().unwrap_or_default())?;
+    writeln!(out, "CPU time is in µs per message. Each row is the median of {}.", plan.rounds)?;
+    let single = spread(plan, out)?;
+    let mut bench = Bench::start(plan, 3, 3)?;
+    links(&mut bench, out)?;
+    let roles = roles(&mut bench)?;
+    heading(out, "Role | CPU time")?;
+    writeln!(out, "| Client connections | {:.2} |", roles.clients)?;
+    writeln!(out, "| Links, both ends | {:.2} |", roles.link)?;
+    writeln!(out, "| Leader | {:.2} |", roles.leader)?;
+    writeln!(out, "| Follower | {:.2} |", roles.follower)?;
+    heading(out, "Model: nodes | Shards | Busiest node | Msg/s, a core per node | × one shard")?;
+    let advised = (3..=9).map(|nodes| (nodes, (2 * nodes).min(SHARDS_MAX)));
+    for (nodes, shards) in [(3, SHARDS)].into_iter().chain(advised) {
+        let cost = roles.busiest(nodes, shards);
+        let (rate, gain) = (1e6 / cost, single / cost);
+        writeln!(out, "| {nodes} | {shards} | {cost:.2} | {rate:.0} | {gain:.1} |")?;
+    }
+    Ok(())
+}
+
+fn heading(out: &mut dyn Write, columns: &str) -> Result<()> {
+    let rule = " --- |".repeat(columns.split('|').count());
+    Ok(writeln!(out, "\n| {columns} |\n|{rule}")?)
+}
+
+/// Compares one shard with several. Returns the busiest node's CPU time with three nodes and one
+/// shard.
+fn spread(plan: &Plan<'_>, out: &mut dyn Write) -> Result<f64> {
+    heading(
+        out,
+        "Nodes | Shards | Msg/s | Each node | All nodes | Busiest node | Of one shard | \
+         Idle, % of a core",
+    )?;
+    let mut baselines = Vec::new();
+    for (nodes, goal) in GOALS {
+        for shards in [1, SHARDS] {
+            let mut bench = Bench::start(plan, nodes, shards)?;
+            bench.cluster.nodes().wait_until_quiet()?;
+            let idle = bench.cluster.nodes().highest_cpu_use(plan.time / 2)? * 100.0;
+            // The clients of each shard's four queues are on different nodes.
+            let flow = |queue: u16| Flow {
+                shard: (queue / (QUEUES / SHARDS)) % shards,
+                publisher: usize::from(queue % nodes),
+                consumer: usize::from((queue + 1) % nodes),
+            };
+            let flows = (0..QUEUES).map(flow).collect();
+            let round =
+                bench.median(&Load { flows, channels: 1, window: WINDOW, time: plan.time })?;
+            let (rate, total, busiest) = (round.rate, round.total(), round.busiest());
+            let mut share = String::new();
+            if shards == 1 {
+                baselines.push(busiest);
+            } else if let Some(baseline) = baselines.last() {
+                share = format!("{:.0}% (goal: {goal}%)", busiest / baseline * 100.0);
+            }
+            let each: Vec<_> = round.nodes.iter().map(|cost| format!("{cost:.2}")).collect();
+            let each = each.join(", ");
+            write!(out, "| {nodes} | {shards} | {rate:.0} | {each} | {total:.2} | {busiest:.2} ")?;
+            writeln!(out, "| {share} | {idle:.1} |")?;
+        }
+    }
+    baselines.first().copied().context("nothing was measured")
+}
+
+/// Compares one publisher and consumer of a local queue with those of a remote one.
+fn links(bench: &mut Bench<'_>, out: &mut dyn Write) -> Result<()> {
+    heading(out, "Channels | Queue | Msg/s | Clients' node | All nodes")?;
+    let owner = bench.cluster.leader_of(1)?;
+    for channels in [1, 100] {
+        for (place, node) in [("local", owner), ("remote", (owner + 1) % 3)] {
+            let flows = vec![Flow { shard: 1, publisher: node, consumer: node }];
+            let time = bench.plan.time / 2;
+            let round = bench.median(&Load { flows, channels, window: LINK_WINDOW, time })?;
+            let (rate, entry, total) = (round.rate, round.nodes[node], round.total());
+            writeln!(out, "| {channels} | {place} | {rate:.0} | {entry:.2} | {total:.2} |")?;
+        }
+    }
+    Ok(())
+}
+
+/// Measures the roles with the load that one shard has in [`spread`].
+fn roles(bench: &mut Bench<'_>) -> Result<Roles> {
+    let owner = bench.cluster.leader_of(1)?;
+    let (entry, other, time) = ((owner + 1) % 3, (owner + 2) % 3, bench.plan.time / 2);
+    let mut clients_on = |node: usize| {
+        let flow = Flow { shard: 1, publisher: node, consumer: node };
+        let flows = vec![flow; usize::from(QUEUES / SHARDS)];
+        bench.median(&Load { flows, channels: 1, window: WINDOW, time })
+    };
+    let (local, remote) = (clients_on(owner)?.nodes, clients_on(entry)?.nodes);
+    Ok(Roles::derive(local[owner], remote[entry], remote[owner], remote[other]))
+}
+
+/// A running cluster.
+struct Bench<'a> {
+    plan: Plan<'a>,
+    cluster: Own,
+    shards: u16,
+    /// The number in the name of the last queue.
+    queues: u64,
+}
+
+impl<'a> Bench<'a> {
+    fn start(plan: &Plan<'a>, nodes: u16, shards: u16) -> Result<Self> {
+        let cluster = Own::start_with(plan.directory, nodes.into(), shards)?;
+        Ok(Self { plan: *plan, cluster, shards, queues: 0 })
+    }
+
+    /// Runs all rounds, and returns the one with the median CPU time of the busiest node.
+    fn median(&mut self, load: &Load) -> Result<Round> {
+        let rounds = (0..self.plan.rounds.max(1)).map(|_| self.round_or_repeat(load));
+        let mut rounds = rounds.collect::<Result<Vec<_>>>()?;
+        rounds.sort_by(|a, b| a.busiest().total_cmp(&b.busiest()));
+        Ok(rounds.swap_remove(rounds.len() / 2))
+    }
+
+    /// On an overloaded machine, a leader can lose its role and disconnect its clients.
+    fn round_or_repeat(&mut self, load: &Load) -> Result<Round> {
+        for _ in 0..REPEATS_MAX {
+            match self.round(load) {
+                Ok(round) => return Ok(round),
+                Err(error) => eprintln!("repeating a round that failed: {error:#}"),
+            }
+            self.cluster.nodes().wait_until_quiet()?;
+            self.cluster.leader_of(0)?;
+        }
+        self.round(load)
+    }
+
+    fn round(&mut self, load: &Load) -> Result<Round> {
+        let Load { channels, window, time, .. } = *load;
+        let mut pairs = Vec::new();
+        for flow in &load.flows {
+            let (queue, amqp) = (self.new_queue(flow.shard), self.cluster.amqp());
+            let publisher = Connection::publisher(amqp[flow.publisher], &queue, channels)?;
+            let consumer = Connection::consumer(amqp[flow.consumer], &queue, channels, window)?;
+            pairs.push((publisher, consumer));
+        }
+        let gauge = self.cluster.nodes().gauge();
+        let (before, started) = (gauge.read()?, Instant::now());
+        let messages = std::thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for (publisher, consumer) in &mut pairs {
+                threads.push(scope.spawn(move || publisher.publish(window, started + time)));
+                threads.push(scope.spawn(move || consumer.consume().map(|()| 0)));
+            }
+            let results = threads.into_iter().map(std::thread::ScopedJoinHandle::join);
+            results.map(|it| it.map_err(|_| anyhow!("a client panicked"))?).sum::<Result<u64>>()
+        })?;
+        let (seconds, messages) = (started.elapsed().as_secs_f64(), float(messages));
+        let spent = gauge.read()?.cpu_ns_since(&before);
+        let nodes = spent.into_iter().map(|ns| float(ns) / messages / 1e3).collect();
+        Ok(Round { rate: messages / seconds, nodes })
+    }
+
+    /// Returns an unused name that a shard owns.
+    fn new_queue(&mut self, shard: u16) -> String {
+        loop {
+            self.queues += 1;
+            let name = format!("bench-{}", self.queues);
+            if shard_of("/", &name, self.shards) == shard {
+                return name;
+            }
+        }
+    }
+}
