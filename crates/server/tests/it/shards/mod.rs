@@ -1,0 +1,10 @@
+//! Clusters of real nodes with several shards, on the loopback interface.
+
+mod adapters;
+mod backups;
+mod exchanges;
+mod failover;
+mod forwarding;
+mod front;
+mod raft;
+mod views;
