@@ -19,6 +19,12 @@ pub enum ConfigError {
     /// The node's own address is not in the list of peers.
     #[error("cluster.peers does not contain {0}, which is this node's cluster.address. Add it")]
     NotAPeer(String),
+    /// The number of shards is out of range.
+    #[error("cluster.shards is {0}, but must be between 1 and 16")]
+    Shards(u16),
+    /// The number of replicas is not supported.
+    #[error("cluster.replicas is {0}, but must be 3 or 5")]
+    Replicas(u16),
     /// The secret file cannot be read.
     #[error("cannot read the cluster secret {}: {cause}", path.display())]
     ReadSecret {
@@ -59,6 +65,28 @@ pub enum ClusterError {
         /// The address in the configuration.
         configured: String,
     },
+    /// The directory comes from a cluster with another number of shards or replicas.
+    #[error(
+        "{key} is {configured}, but the data directory was created with {stored}. The value is \
+         fixed when the data is created, so set {key} to {stored}. To change it, form a new \
+         cluster from empty directories and migrate the clients"
+    )]
+    LayoutChanged {
+        /// The configuration key.
+        key: &'static str,
+        /// The value in the directory.
+        stored: u32,
+        /// The value in the configuration.
+        configured: u16,
+    },
+    /// A new cluster needs the data of every shard.
+    #[error(
+        "{} is missing or incomplete, but a new cluster needs all shards. Copy that directory \
+         from another node, or restore it from a backup. If no copy is left, create an empty \
+         directory there and run `courant cluster recover`",
+        .0.display()
+    )]
+    MissingShard(PathBuf),
     /// A standalone directory cannot join an existing cluster.
     #[error(
         "{0} already belongs to a cluster, and joining would overwrite the standalone data in \

@@ -3,9 +3,10 @@
 use crate::clock;
 use crate::error::ClusterError;
 use crate::files::identity::Identity;
+use crate::files::shards::shard_count;
 use crate::files::{self, Paths};
 use crate::raft::log::RaftLog;
-use crate::raft::machine::Machine;
+use crate::raft::machine::{Machine, Setup};
 use crate::raft::types::count;
 use courant::cluster::{Missing, Peers};
 use std::fs;
@@ -14,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// A description of a member's Raft log.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Recovered {
     /// The member's cluster address.
@@ -32,8 +33,8 @@ pub fn is_member(data: &Path) -> bool {
     Paths::new(data).raft().exists()
 }
 
-/// Describes the Raft log of a stopped member. The member with the highest term, and then the
-/// highest index, has the most recent data.
+/// Describes the Raft log in the directory of one shard of a stopped node. The member with the
+/// highest term, and then the highest index, has the most recent data.
 pub fn describe(data: &Path) -> Result<Recovered, ClusterError> {
     let (log, description) = open(&Paths::new(data))?;
     log.close();
@@ -43,13 +44,11 @@ pub fn describe(data: &Path) -> Result<Recovered, ClusterError> {
 fn open(paths: &Paths) -> Result<(RaftLog, Recovered), ClusterError> {
     let identity =
         Identity::read(paths)?.ok_or_else(|| ClusterError::NotAMember(paths.data.clone()))?;
-    let log =
-        RaftLog::open(files::disk(&paths.log())?, RaftLog::options()).map_err(
-            |error| match error {
-                ClusterError::CorruptLog(_) => corrupt(paths, &error.to_string()),
-                error => error,
-            },
-        )?;
+    let options = RaftLog::options(identity.place.shards);
+    let log = RaftLog::open(files::disk(&paths.log())?, options).map_err(|error| match error {
+        ClusterError::CorruptLog(_) => corrupt(paths, &error.to_string()),
+        error => error,
+    })?;
     let (checkpoint, last) = (log.state().checkpoint.ok_or(ClusterError::NoCopy)?, log.last_id());
     let description = Recovered {
         address: identity.address,
@@ -70,12 +69,66 @@ fn corrupt(paths: &Paths, cause: &str) -> ClusterError {
 
 /// Makes the directory of a stopped member standalone. All entries in its Raft log are applied,
 /// because any of them may have been confirmed.
+///
+/// With several shards, the directory must contain all of them, and can then found a new cluster. A
+/// shard that has data but no Raft log is left as it is, and an empty directory becomes an empty
+/// shard. The result describes the lowest shard that had a Raft log.
 pub fn recover(data: &Path) -> Result<Recovered, ClusterError> {
-    let paths = Paths::new(data);
-    let (log, description) = open(&paths)?;
+    let shards = shard_count(data)?;
+    if shards == 1 {
+        let paths = Paths::new(data);
+        if Identity::read(&paths)?.is_some_and(|identity| identity.place.shards > 1) {
+            return Err(ClusterError::Failed(format!(
+                "{} is only one shard of a cluster. Pass the node's whole data directory",
+                data.display()
+            )));
+        }
+        return recover_shard(&paths, None);
+    }
+    let (members, empty) = survey(data, shards)?;
+    if members.is_empty() && empty.is_empty() {
+        return Err(ClusterError::NotAMember(data.to_owned()));
+    }
+    for shard in empty {
+        let paths = Paths::of(data, shard);
+        drop(setup(&paths, Arc::<Alone>::default()).open()?);
+        skip_ids(&paths, Some(shard))?;
+    }
+    // Shard 0 is last, so that the node still counts as a member after an interruption.
+    let recover = |_: Recovered, shard: &u16| recover_shard(&Paths::of(data, *shard), Some(*shard));
+    members.iter().rev().try_fold(Recovered::default(), recover)
+}
+
+/// Checks all shards before any is changed. Returns those with a Raft log, and the empty ones.
+fn survey(data: &Path, shards: u16) -> Result<(Vec<u16>, Vec<u16>), ClusterError> {
+    let (mut members, mut empty, mut cluster) = (Vec::new(), Vec::new(), None);
+    for shard in 0..shards {
+        let paths = Paths::of(data, shard);
+        if let Some(identity) = Identity::read(&paths)? {
+            identity.check_place(&paths, *cluster.get_or_insert(identity.cluster), shard)?;
+            describe(&paths.data).map_err(|error| match error {
+                ClusterError::NoCopy => ClusterError::MissingShard(paths.data.clone()),
+                error => error,
+            })?;
+            members.push(shard);
+        } else if fs::read_dir(&paths.data).is_ok_and(|mut entries| entries.next().is_none()) {
+            empty.push(shard);
+        } else if !paths.has_data() {
+            return Err(ClusterError::MissingShard(paths.data));
+        }
+    }
+    Ok((members, empty))
+}
+
+fn setup(paths: &Paths, peers: Arc<Alone>) -> Setup {
+    Setup { paths: paths.clone(), options: courant::Options::default(), peers, partition: None }
+}
+
+/// Recovers one directory. `shard` is its number if there are several.
+fn recover_shard(paths: &Paths, shard: Option<u16>) -> Result<Recovered, ClusterError> {
+    let (log, description) = open(paths)?;
     let alone = Arc::<Alone>::default();
-    let peers = Arc::clone(&alone) as Arc<dyn Peers>;
-    let machine = Machine::open(paths.clone(), courant::Options::default(), peers, log.clone())?;
+    let machine = Machine::open(setup(paths, Arc::clone(&alone)), log.clone())?;
     loop {
         let entries =
             log.read_blocking(machine.applied()..u64::MAX).map_err(ClusterError::failed)?;
@@ -85,27 +138,32 @@ pub fn recover(data: &Path) -> Result<Recovered, ClusterError> {
         machine.apply_all(entries.iter()).map_err(ClusterError::failed)?;
     }
     let Some(replica) = machine.close() else {
-        return Err(corrupt(&paths, alone.corruption.get().map_or("", String::as_str)));
+        return Err(corrupt(paths, alone.corruption.get().map_or("", String::as_str)));
     };
     // The last leader may have delivered messages without a trace.
     replica.close_unclean().map_err(ClusterError::failed)?;
     log.close();
-    let removed = data.join("raft.removed");
-    let remove = || {
-        files::remove_directory(&removed)?;
-        fs::rename(paths.raft(), &removed)?;
-        files::sync_directory(data)?;
-        files::remove_directory(&removed)
-    };
-    remove().map_err(ClusterError::file("remove", paths.raft()))?;
-    // The lost nodes may have confirmed messages in terms that this node has not seen.
-    courant::backup::skip_ids(data).map_err(|cause| {
-        ClusterError::Failed(format!(
-            "{cause}. The directory is standalone now, but can repeat message IDs. Copy it with \
-             `courant copy --restored`, and use the copy"
-        ))
-    })?;
+    files::discard_directory(&paths.raft())?;
+    skip_ids(paths, shard)?;
     Ok(description)
+}
+
+/// The lost nodes may have confirmed messages in terms that this node has not seen.
+fn skip_ids(paths: &Paths, shard: Option<u16>) -> Result<(), ClusterError> {
+    match shard {
+        None => courant::backup::skip_ids(&paths.data).map_err(|cause| {
+            ClusterError::Failed(format!(
+                "{cause}. The directory is standalone now, but can repeat message IDs. Copy it \
+                 with `courant copy --restored`, and use the copy"
+            ))
+        }),
+        Some(shard) => courant::backup::skip_ids_of_shard(&paths.data, shard).map_err(|cause| {
+            ClusterError::Failed(format!(
+                "{cause}. Shard {shard} is recovered, but can repeat message IDs. Back it up, \
+                 restore the backup in its place, and run this command again"
+            ))
+        }),
+    }
 }
 
 /// Asks the running member to catch up with the leader and to sync its write-ahead log, so that a

@@ -2,11 +2,19 @@
 
 use crate::error::ConfigError;
 use crate::secret::Secret;
+use courant::cluster::SHARDS_MAX;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 const DEFAULT_PORT: u16 = 7533;
+const DEFAULT_REPLICAS: u16 = 3;
 /// The most nodes in a cluster.
 pub(crate) const NODES_MAX: usize = 9;
+/// The smallest part of a memory limit that a shard gets.
+const MEMORY_BYTES_MIN: u64 = 1 << 20;
+/// A smaller limit on uncommitted bytes would slow down a single busy shard.
+const IN_FLIGHT_BYTES_MIN: u64 = 4 << 20;
+/// The smallest part of the segment size that a shard gets.
+pub(crate) const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 
 /// The validated settings of a node.
 #[derive(Debug, Clone)]
@@ -20,6 +28,11 @@ pub struct ClusterOptions {
     pub peers: Vec<String>,
     /// The shared secret.
     pub secret: Secret,
+    /// The number of shards, which is fixed when the cluster forms.
+    pub shards: u16,
+    /// The number of replicas of each shard other than shard 0, which is on every node. It is fixed
+    /// when the cluster forms, and has no effect with one shard.
+    pub replicas: u16,
 }
 
 impl ClusterOptions {
@@ -51,8 +64,60 @@ impl ClusterOptions {
             _ => Ipv4Addr::UNSPECIFIED.into(),
         };
         let listen = listen.unwrap_or(SocketAddr::new(interface, port));
-        Ok(Self { address, listen, peers, secret })
+        Ok(Self { address, listen, peers, secret, shards: 1, replicas: DEFAULT_REPLICAS })
     }
+
+    /// Validates and sets the number of shards and of their replicas.
+    pub fn with_shards(self, shards: u16, replicas: u16) -> Result<Self, ConfigError> {
+        if !(1..=SHARDS_MAX).contains(&shards) {
+            return Err(ConfigError::Shards(shards));
+        }
+        if ![3, 5].contains(&replicas) {
+            return Err(ConfigError::Replicas(replicas));
+        }
+        Ok(Self { shards, replicas, ..self })
+    }
+
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.shards > 1
+    }
+
+    /// Describes how the settings of another node or of a directory differ, if they do.
+    pub(crate) fn difference(&self, shards: u32, replicas: u32) -> Option<Difference> {
+        let differ = |key, theirs, ours: u16| {
+            (theirs != u32::from(ours)).then_some(Difference { key, theirs, ours })
+        };
+        let of_replicas = differ("cluster.replicas", replicas, self.replicas);
+        differ("cluster.shards", shards.max(1), self.shards)
+            .or(of_replicas.filter(|_| self.is_sharded()))
+    }
+
+    /// Returns one shard's part of a node's options. Any node may have to lead all shards. The
+    /// limits apply to the whole process, and are not divided.
+    pub(crate) fn share(&self, mut node: courant::Options) -> courant::Options {
+        let part = |bytes: u64, least| part_of(bytes, self.shards, least);
+        let size =
+            |bytes: usize, least| usize::try_from(part(bytes as u64, least)).unwrap_or(bytes);
+        node.cache_bytes_max = size(node.cache_bytes_max, MEMORY_BYTES_MIN);
+        node.in_flight_bytes_max = size(node.in_flight_bytes_max, IN_FLIGHT_BYTES_MIN);
+        node.outboxes_bytes_max = size(node.outboxes_bytes_max, MEMORY_BYTES_MIN);
+        node.transient_bytes_max = size(node.transient_bytes_max, MEMORY_BYTES_MIN);
+        node.chunk_bytes_max = part(node.chunk_bytes_max, MEMORY_BYTES_MIN);
+        node.segment_bytes = part(node.segment_bytes, SEGMENT_BYTES_MIN);
+        node
+    }
+}
+
+/// A setting that must be equal on all nodes, but is not.
+pub(crate) struct Difference {
+    pub(crate) key: &'static str,
+    pub(crate) theirs: u32,
+    pub(crate) ours: u16,
+}
+
+/// Returns one shard's part of a size. It is at least `least`, unless the whole size is smaller.
+pub(crate) fn part_of(bytes: u64, shards: u16, least: u64) -> u64 {
+    (bytes / u64::from(shards)).max(least.min(bytes))
 }
 
 /// Returns the form of an address that all nodes compare: lower case, with a port.
@@ -105,6 +170,25 @@ mod tests {
         }
         for bad in ["", ":7533", "a:0", "a:b", "a b", "http://a", "0.0.0.0:7533", "a:70000"] {
             assert!(normalize(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn shards_divide_the_memory_and_must_match() {
+        let (one, node) = (options("a", "a").unwrap(), courant::Options::default());
+        assert_eq!(format!("{:?}", one.share(node.clone())), format!("{node:?}"));
+        assert!(one.difference(0, 0).is_none() && one.difference(1, 5).is_none());
+        let four = one.clone().with_shards(4, 3).unwrap();
+        let node = courant::Options { transient_bytes_max: 64 << 20, segment_bytes: 4096, ..node };
+        let share = four.share(node);
+        assert_eq!((share.transient_bytes_max, share.segment_bytes), (16 << 20, 4096));
+        let key = |shards, replicas| four.difference(shards, replicas).map(|it| it.key);
+        assert_eq!(
+            [key(4, 3), key(0, 0), key(4, 5)],
+            [None, Some("cluster.shards"), Some("cluster.replicas")]
+        );
+        for (shards, replicas) in [(0, 3), (17, 3), (2, 4)] {
+            assert!(one.clone().with_shards(shards, replicas).is_err());
         }
     }
 

@@ -5,15 +5,10 @@ use crate::access::{Access, Authenticator, Credentials};
 use crate::broker::Broker;
 use crate::clock::Stopwatch;
 use crate::error::{OpenError, Refused};
-use bytes::Bytes;
+use crate::options::partition::{Boxed, Tunnel};
 use courant_engine::{Principal, Refusal};
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use tokio::sync::mpsc::{Receiver, Sender};
-
-/// The future of a trait method.
-pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Describes a client whose connection is forwarded to the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,28 +23,27 @@ pub struct Origin {
     pub certified: Option<String>,
 }
 
-/// The client's end of a forwarded connection. Dropping a half closes that direction.
-#[derive(Debug)]
-pub struct Tunnel {
-    /// Takes the bytes that the client has sent.
-    pub requests: Sender<Bytes>,
-    /// Returns the bytes for the client.
-    pub responses: Receiver<Bytes>,
-}
-
-/// The way to the leader.
+/// The way to the leader of a shard.
 #[derive(Debug)]
 pub enum Route {
-    /// This node is the leader.
-    Local,
+    /// This node is the leader of this shard.
+    Local(u16),
     /// Another node has accepted the connection.
     Remote(Tunnel),
 }
 
 /// The cluster, as the listeners see it.
 pub trait Cluster: Send + Sync {
-    /// Connects a client to the leader. Waits a few seconds if there is none.
-    fn connect<'a>(&'a self, origin: &'a Origin) -> Boxed<'a, Result<Route, Refused>>;
+    /// Returns the number of shards, which never changes.
+    fn shards(&self) -> u16;
+
+    /// Connects a client to the leader of a shard. Waits a few seconds if there is none. Without a
+    /// shard, it takes the shards that this node leads in turn, or else those of other nodes.
+    fn connect<'a>(
+        &'a self,
+        shard: Option<u16>,
+        origin: &'a Origin,
+    ) -> Boxed<'a, Result<Route, Refused>>;
 
     /// Returns the status as this node sees it.
     fn status(&self) -> ClusterStatus;
@@ -60,29 +54,30 @@ pub trait Cluster: Send + Sync {
     /// Returns the reason why this node has to be restarted, if there is one.
     fn failure(&self) -> Option<String>;
 
-    /// Makes the node with this address or ID the leader.
+    /// Makes the node with this address or ID the leader of shard 0.
     fn lead<'a>(&'a self, node: &'a str) -> Boxed<'a, Result<(), Refused>>;
 
-    /// Removes the node with this address or ID from the cluster.
+    /// Removes the node with this address or ID from the cluster, after moving its replicas.
     fn remove<'a>(&'a self, node: &'a str) -> Boxed<'a, Result<(), Refused>>;
 }
 
-/// The listeners, as the cluster sees them.
+/// The listeners, as the cluster sees them. The terms of different shards start and end
+/// independently, so the calls for different shards can overlap.
 pub trait Frontend: Send + Sync {
     /// Starts to serve clients with the broker of a new leadership term.
-    fn start(&self, broker: Broker) -> Boxed<'_, ()>;
+    fn start(&self, shard: u16, broker: Broker) -> Boxed<'_, ()>;
 
-    /// Stops passing clients to the current broker.
-    fn stop(&self);
+    /// Stops passing clients to the current broker of a shard.
+    fn stop(&self, shard: u16);
 
-    /// Serves a client of another node. Returns `None` if no broker is running.
-    fn accept(&self, origin: Origin) -> Option<Tunnel>;
+    /// Serves a client of another node. Returns `None` if the shard's broker is not running.
+    fn accept(&self, shard: u16, origin: Origin) -> Option<Tunnel>;
 }
 
 /// Authenticates the requests that a node serves without a broker.
 #[derive(Debug)]
 pub struct Logins {
-    authenticator: Authenticator,
+    authenticator: Arc<Authenticator>,
     started: Stopwatch,
 }
 
@@ -90,7 +85,13 @@ impl Logins {
     /// Creates an authenticator without users.
     pub fn new() -> Result<Self, OpenError> {
         let authenticator = Authenticator::new().map_err(|_| OpenError::Randomness)?;
-        Ok(Self { authenticator, started: Stopwatch::start() })
+        Ok(Self { authenticator: Arc::new(authenticator), started: Stopwatch::start() })
+    }
+
+    /// Makes a broker authenticate its clients here, so that all shards of a node share one login
+    /// backoff.
+    pub fn lend_to(&self, broker: &Broker) {
+        broker.authenticator().delegate_to(Arc::clone(&self.authenticator), self.started);
     }
 
     /// Replaces all users and roles.

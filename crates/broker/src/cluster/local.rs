@@ -9,7 +9,7 @@ use crate::error::OpenError;
 use crate::limits::SHARD;
 use crate::log::snapshot::fetch;
 use crate::options::Options;
-use courant_storage::limits::UPKEEP_BYTES_MAX;
+use courant_storage::limits::{RESERVE_BYTES, RESERVE_BYTES_MIN, UPKEEP_BYTES_MAX};
 use courant_storage::{
     AppendError, Batch, Disk, LaneId, Listener, OpenBatch, Poison, Purpose, ReadError, Recovered,
     Store, Ticket, Urgency, Wal, WalOptions,
@@ -60,11 +60,13 @@ impl LocalWal {
     pub(super) fn open(
         disk: Arc<dyn Disk>,
         options: &Options,
+        shards: u16,
     ) -> Result<(Self, Recovered), OpenError> {
         let options = WalOptions {
             cache_bytes_max: options.cache_bytes_max.min(CACHE_BYTES_MAX),
             // Writing zeros ahead only pays off for frequent syncs.
             fill_ahead_bytes: 0,
+            reserve_bytes: (RESERVE_BYTES / u64::from(shards)).max(RESERVE_BYTES_MIN),
             write_delay_ms: WRITE_DELAY_MS,
             sync_delay_ms: SYNC_DELAY_MS,
             ..options.wal()

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The status of a cluster.
+/// The status of a cluster. With several shards, the leader, the term, and the roles and lags of
+/// the nodes are those of shard 0, and the state is the worst one of any shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -25,6 +26,64 @@ pub struct ClusterStatus {
     pub leader_changes: u64,
     /// The number of repairs from other nodes since this node started.
     pub repairs: u64,
+    /// The shards in order, if there are several.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<ShardStatus>,
+    /// The distribution of the shards over the nodes, if there are several shards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<PlacementStatus>,
+}
+
+/// The status of one shard.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ShardStatus {
+    /// The shard's number, from 0.
+    pub shard: u16,
+    /// Whether the shard accepts clients.
+    pub state: ClusterState,
+    /// The cluster address of the leader, if this node knows a working one.
+    pub leader: Option<String>,
+    /// The Raft term, which increases with each election.
+    pub term: u64,
+    /// The replicas, sorted by address.
+    pub replicas: Vec<ReplicaStatus>,
+}
+
+/// The status of one node's copy of a shard.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReplicaStatus {
+    /// The cluster address of the node.
+    pub address: String,
+    /// The replica's role in its shard.
+    pub role: NodeRole,
+    /// Whether the node has reported the replica within the last three seconds.
+    pub online: bool,
+    /// The index of the last Raft entry that the replica has applied.
+    pub applied_index: Option<u64>,
+    /// The number of Raft entries that the replica is behind the leader.
+    pub lag: Option<u64>,
+    /// Whether the replica is replacing corrupt data with a copy from another node.
+    pub repairing: bool,
+}
+
+/// The distribution of the shards over the nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PlacementStatus {
+    /// The number of replicas of each shard other than shard 0, if there are enough nodes.
+    pub replicas: u16,
+    /// Whether every shard has a leader, and no replica or leadership remains to be moved.
+    pub balanced: bool,
+    /// A description of the move that is running or is next.
+    pub moving: Option<String>,
+    /// The number of replicas that the online nodes have received since they started, not counting
+    /// those of shard 0 or of a new cluster.
+    pub replica_moves: u64,
 }
 
 /// Whether a cluster accepts clients.

@@ -59,6 +59,11 @@ pub trait Peers: Send + Sync {
     fn check_format(&self, _format: u32) -> Result<(), String> {
         Ok(())
     }
+
+    /// Returns the number of shards, which share the node's disk.
+    fn shards(&self) -> u16 {
+        1
+    }
 }
 
 /// Replicates the entries of one leadership term.

@@ -1,14 +1,35 @@
 //! `member.json`, which ties a data directory to a cluster.
 
-use super::{Paths, disk, sync_directory};
+use super::{Paths, write_atomically};
 use crate::bugs::Bug;
 use crate::error::ClusterError;
+use crate::options::ClusterOptions;
 use serde::{Deserialize, Serialize};
-use std::io::{self, Write as _};
-use std::{fs, path::PathBuf};
+use std::{fs, io, path::PathBuf};
 
-/// The format of this file and of the Raft log.
-pub(crate) const FORMAT: u32 = 1;
+/// The format of this file and of the Raft log in a cluster with one shard.
+const SINGLE_FORMAT: u32 = 1;
+/// The newest format, which adds [`Place`]. An earlier release would serve only shard 0.
+const FORMAT: u32 = 2;
+
+/// The shard of a member, and the settings that were fixed when its cluster formed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Place {
+    pub(crate) shard: u16,
+    pub(crate) shards: u16,
+    pub(crate) replicas: u16,
+}
+
+impl Place {
+    fn single() -> Self {
+        Self { shard: 0, shards: 1, replicas: 0 }
+    }
+
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+    fn is_single(&self) -> bool {
+        self.shards == 1
+    }
+}
 
 /// The identity of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,16 +43,47 @@ pub(crate) struct Identity {
     pub(crate) joined: Option<u64>,
     /// On the node that created the cluster, the number of nodes that it waits for. Otherwise 0.
     pub(crate) founders: usize,
+    #[serde(default = "Place::single", skip_serializing_if = "Place::is_single")]
+    pub(crate) place: Place,
 }
 
 impl Identity {
     /// Creates an identity with a new member ID.
-    pub(crate) fn new(cluster: u64, address: &str) -> Result<Self, ClusterError> {
+    pub(crate) fn new(
+        cluster: u64,
+        options: &ClusterOptions,
+        shard: u16,
+    ) -> Result<Self, ClusterError> {
+        let address = options.address.clone();
         let by_address = |id: u64, byte| id.wrapping_mul(257).wrapping_add(u64::from(byte));
-        let node =
-            if Bug::ReusedId.is_on() { address.bytes().fold(1, by_address) } else { random_id()? };
-        let address = address.to_owned();
-        Ok(Self { format: FORMAT, cluster, node, address, joined: None, founders: 0 })
+        let node = if Bug::ReusedId.is_on() {
+            address.bytes().fold(1 + u64::from(shard), by_address)
+        } else {
+            random_id()?
+        };
+        let format = if options.is_sharded() { FORMAT } else { SINGLE_FORMAT };
+        let place = Place { shard, shards: options.shards, replicas: options.replicas };
+        Ok(Self { format, cluster, node, address, joined: None, founders: 0, place })
+    }
+
+    /// Checks that the directory was found at the place of its shard, in the right cluster.
+    pub(crate) fn check_place(
+        &self,
+        paths: &Paths,
+        cluster: u64,
+        shard: u16,
+    ) -> Result<(), ClusterError> {
+        if (self.cluster, self.place.shard) == (cluster, shard) {
+            return Ok(());
+        }
+        Err(ClusterError::Failed(format!(
+            "{} must be shard {shard} of cluster {}, but is shard {} of cluster {}. Use the node's \
+             whole data directory, with each shard in its original place",
+            paths.data.display(),
+            show(cluster),
+            self.place.shard,
+            show(self.cluster)
+        )))
     }
 
     pub(crate) fn path(paths: &Paths) -> PathBuf {
@@ -65,17 +117,8 @@ impl Identity {
 
     /// Replaces the file atomically and durably.
     pub(crate) fn write(&self, paths: &Paths) -> Result<(), ClusterError> {
-        let (directory, path) = (paths.raft(), Self::path(paths));
-        disk(&directory)?;
-        let new = path.with_extension("new");
-        let write = || {
-            let mut file = fs::File::create(&new)?;
-            file.write_all(&serde_json::to_vec_pretty(self)?)?;
-            file.sync_all()?;
-            fs::rename(&new, &path)?;
-            sync_directory(&directory)
-        };
-        write().map_err(ClusterError::file("write", &path))
+        let bytes = serde_json::to_vec_pretty(self).map_err(ClusterError::failed)?;
+        write_atomically(&Self::path(paths), &bytes)
     }
 }
 

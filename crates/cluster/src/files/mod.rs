@@ -6,18 +6,22 @@
 //!  DATA/raft/log/            the Raft log
 //!  DATA/raft/incoming/       a copy from another node, while it arrives (`copy.rs`)
 //!  DATA/raft/sync-request    exists while a backup waits for the node to catch up
+//!  DATA/shards/count         the number of shards, if there are several (`shards.rs`)
+//!  DATA/shards/N/            shard N, with the same layout; DATA itself is shard 0
 //! ```
 
 pub(crate) mod copy;
 pub(crate) mod identity;
+pub(crate) mod shards;
 
 use crate::error::ClusterError;
 use courant_storage::{CLUSTER_DIRECTORY, Disk, RealDisk};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-/// The paths in a data directory.
+/// The paths in the directory of one shard.
 #[derive(Debug, Clone)]
 pub(crate) struct Paths {
     pub(crate) data: PathBuf,
@@ -26,6 +30,11 @@ pub(crate) struct Paths {
 impl Paths {
     pub(crate) fn new(data: &Path) -> Self {
         Self { data: data.to_owned() }
+    }
+
+    /// Returns the paths of a shard in a node's data directory.
+    pub(crate) fn of(data: &Path, shard: u16) -> Self {
+        Self { data: shards::shard_directory(data, shard) }
     }
 
     pub(crate) fn raft(&self) -> PathBuf {
@@ -54,6 +63,35 @@ pub(crate) fn disk(path: &Path) -> Result<Arc<dyn Disk>, ClusterError> {
 /// Makes the changes to a directory's entries durable.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     fs::File::open(path)?.sync_all()
+}
+
+/// Replaces a file atomically and durably, and creates its directory if it is missing.
+pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), ClusterError> {
+    let (directory, new) = (path.parent().unwrap_or(path), path.with_extension("new"));
+    disk(directory)?;
+    let write = || {
+        let mut file = fs::File::create(&new)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(&new, path)?;
+        sync_directory(directory)
+    };
+    write().map_err(ClusterError::file("write", path))
+}
+
+/// Removes a directory so that a crash leaves either all of it or only a renamed remainder, which
+/// the next call removes.
+pub(crate) fn discard_directory(path: &Path) -> Result<(), ClusterError> {
+    let removed = path.with_extension("removed");
+    let discard = || {
+        remove_directory(&removed)?;
+        if path.exists() {
+            fs::rename(path, &removed)?;
+            sync_directory(path.parent().unwrap_or(path))?;
+        }
+        remove_directory(&removed)
+    };
+    discard().map_err(ClusterError::file("remove", path))
 }
 
 /// Removes a directory with its contents, if it exists.

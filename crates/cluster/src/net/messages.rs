@@ -57,6 +57,10 @@ methods! {
     Remove on Control;
     /// Streams a client's connection as [`Forwarded`] in both directions.
     Forward on Clients;
+    /// Streams a link to the leader of a shard as [`Forwarded`] in both directions.
+    Link on Clients;
+    /// The [`Number`] of a shard that the node should get a replica of, to `()`.
+    Host on Control;
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -65,7 +69,7 @@ pub(crate) struct Number {
     pub(crate) value: u64,
 }
 
-/// What a node reports about itself. An ID of 0 means none.
+/// What a node reports about itself. An ID of 0 means none. The fields about Raft describe shard 0.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Hello {
@@ -107,6 +111,68 @@ pub(crate) struct Hello {
     pub(crate) is_repairing: bool,
     #[prost(bool, tag = "16")]
     pub(crate) is_stopping: bool,
+    /// The configured number of shards. A release without sharding sends 0.
+    #[prost(uint32, tag = "17")]
+    pub(crate) shards: u32,
+    #[prost(uint32, tag = "18")]
+    pub(crate) replicas: u32,
+    /// The node's members, if there are several shards. See [`Self::completed`].
+    #[prost(message, repeated, tag = "19")]
+    pub(crate) reports: Vec<Report>,
+    /// The number of replicas that the node has received since it started.
+    #[prost(uint64, tag = "20")]
+    pub(crate) replica_moves: u64,
+}
+
+impl Hello {
+    /// Adds the report of shard 0, which a node with one shard does not send.
+    pub(crate) fn completed(mut self) -> Self {
+        if self.reports.is_empty() && self.node != 0 {
+            let Self { node, applied, engine_ms, is_repairing, .. } = self;
+            let (leading, rest) = (self.leading.clone(), Report::default());
+            self.reports.push(Report { node, applied, engine_ms, is_repairing, leading, ..rest });
+        }
+        self
+    }
+
+    pub(crate) fn report(&self, shard: u16) -> Option<&Report> {
+        self.reports.iter().find(|report| report.shard == u32::from(shard))
+    }
+}
+
+/// What a node reports about its member of one shard.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Report {
+    #[prost(uint32, tag = "1")]
+    pub(crate) shard: u32,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) node: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) term: u64,
+    /// The number of entries that the member has applied.
+    #[prost(uint64, tag = "4")]
+    pub(crate) applied: u64,
+    #[prost(uint64, tag = "5")]
+    pub(crate) engine_ms: u64,
+    #[prost(bool, tag = "6")]
+    pub(crate) is_repairing: bool,
+    /// Present if the member is the leader and reaches a majority.
+    #[prost(message, optional, tag = "7")]
+    pub(crate) leading: Option<Leading>,
+    /// The latest membership that the member knows.
+    #[prost(message, repeated, tag = "8")]
+    pub(crate) seats: Vec<Seat>,
+}
+
+/// One member in the membership of a shard.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Seat {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) node: u64,
+    #[prost(string, tag = "2")]
+    pub(crate) address: String,
+    #[prost(bool, tag = "3")]
+    pub(crate) is_voter: bool,
 }
 
 /// What only the leader knows.
@@ -121,6 +187,9 @@ pub(crate) struct Leading {
     /// Every member, with the number of entries that it lacks.
     #[prost(btree_map = "fixed64, uint64", tag = "3")]
     pub(crate) lags: BTreeMap<u64, u64>,
+    /// Whether it has created the group, and is waiting for the other members.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_forming: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -129,6 +198,8 @@ pub(crate) struct Join {
     pub(crate) node: u64,
     #[prost(string, tag = "2")]
     pub(crate) address: String,
+    #[prost(uint32, tag = "3")]
+    pub(crate) shard: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -197,7 +268,8 @@ pub(crate) struct Piece {
     pub(crate) data: Bytes,
 }
 
-/// Bytes of a client's connection. The first request describes the client instead.
+/// Bytes of a client's connection, or a chunk of a link. The first request of a client's connection
+/// describes the client instead.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Forwarded {
     #[prost(bytes = "bytes", tag = "1")]

@@ -1,8 +1,8 @@
 //! gRPC between the nodes, over HTTP/2 and mutual TLS 1.3.
 //!
 //! A node has up to three connections to each other node, one per [`Lane`](wire::Lane), so that
-//! bulk data never delays a heartbeat. Each connection sends a ping after a second of silence, and
-//! closes if that gets no response within two seconds.
+//! bulk data never delays a heartbeat. All shards share them. Each connection sends a ping after a
+//! second of silence, and closes if that gets no response within two seconds.
 
 pub(crate) mod channel;
 pub(crate) mod messages;

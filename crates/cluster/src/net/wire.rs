@@ -32,7 +32,7 @@ pub(crate) enum Lane {
     Control = 0,
     /// Entries and copies of the data.
     Data = 1,
-    /// Forwarded clients.
+    /// Forwarded clients and links.
     Clients = 2,
 }
 
@@ -75,7 +75,8 @@ pub(super) async fn read_preface(stream: &mut TcpStream) -> io::Result<Lane> {
 }
 
 /// The member that a request is meant for. A node rejects requests for its predecessor at the same
-/// address, because it does not remember that member's votes and entries.
+/// address, because it does not remember that member's votes and entries. Each replica has its own
+/// member ID, so the ID also identifies the shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Target {
     pub(crate) cluster: u64,

@@ -1,33 +1,29 @@
 //! Makes a node a member: resumes an existing member, creates the cluster, or joins it.
 //!
 //! A cluster is created only if *all* configured peers respond and none of them is a member, so a
-//! node that has lost its data never starts a second cluster.
+//! node that has lost its data never starts a second cluster. The founder creates the groups of all
+//! shards at once, and no node ever creates one later. None of them runs before the identity of
+//! shard 0 has been written, so a founder that crashes earlier can start over.
 
-use super::core::{Core, Member};
+use super::core::Core;
 use super::peers::Peer;
-use super::repair::Link;
+use super::replicas;
 use crate::bugs::Bug;
 use crate::error::ClusterError;
-use crate::files::identity::{Identity, random_id, show};
-use crate::files::{self, remove_directory};
-use crate::net::messages::{Hello, Join, Method, Number};
-use crate::net::replication::Network;
-use crate::net::wire::Target;
-use crate::options::ClusterOptions;
+use crate::files::identity::{Identity, Place, random_id, show};
+use crate::files::{remove_directory, shards};
+use crate::net::messages::Hello;
+use crate::options::{ClusterOptions, Difference};
 use crate::raft::log::RaftLog;
-use crate::raft::machine::{Machine, StateMachine};
 use crate::raft::record::Checkpoint;
-use crate::raft::{Raft, types};
 use crate::sync::{blocking, lock};
-use courant::cluster::Replica;
-use openraft::BasicNode;
+use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(50);
-const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The next step of a node that is not a member.
 #[derive(Debug, PartialEq, Eq)]
@@ -42,24 +38,70 @@ enum Plan {
     },
 }
 
-/// Starts Raft if the directory belongs to a member whose Raft log is intact.
+/// Starts Raft for each shard whose directory belongs to a member with an intact Raft log.
 pub(super) async fn resume(core: Arc<Core>) -> Result<(), ClusterError> {
-    let Some(identity) = Identity::read(&core.paths)? else { return Ok(()) };
-    if identity.address != core.options.address {
-        let (stored, configured) = (identity.address, core.options.address.clone());
-        return Err(ClusterError::AddressChanged { stored, configured });
+    let Some(identity) = Identity::read(&core.paths(0))? else {
+        let Core { has_data, data, options, .. } = &*core;
+        return if *has_data { shards::check_founder(data, options.shards) } else { Ok(()) };
+    };
+    let cluster = identity.cluster;
+    if identity.joined.is_none() && !core.has_data && forget_if_empty(&core, &identity).await? {
+        return Ok(());
     }
-    let cause = match open_log(&core).await {
-        // A node that never received anything is still free to join any cluster.
-        Ok(log) if identity.joined.is_none() && !core.has_data && log.last_id().is_none() => {
-            let path = core.paths.raft();
-            return blocking(move || {
-                log.close();
-                remove_directory(&path).map_err(ClusterError::file("remove", &path))
-            })
-            .await;
+    check(&core, &identity, cluster, 0)?;
+    let mut identities = vec![identity];
+    for shard in core.shards().skip(1) {
+        if let Some(identity) = Identity::read(&core.paths(shard))? {
+            check(&core, &identity, cluster, shard)?;
+            identities.push(identity);
         }
-        Ok(log) if log.state().node == identity.node => return start(&core, identity, log).await,
+    }
+    let resumed: Vec<_> = identities.into_iter().map(|it| resume_member(&core, it)).collect();
+    try_join_all(resumed).await.map(drop)
+}
+
+/// Checks that the identity in a shard's directory matches the configuration.
+fn check(core: &Core, identity: &Identity, cluster: u64, shard: u16) -> Result<(), ClusterError> {
+    check_address(core, identity)?;
+    identity.check_place(&core.paths(shard), cluster, shard)?;
+    let Place { shards, replicas, .. } = identity.place;
+    match core.options.difference(shards.into(), replicas.into()) {
+        Some(Difference { key, theirs, ours }) => {
+            Err(ClusterError::LayoutChanged { key, stored: theirs, configured: ours })
+        }
+        None => Ok(()),
+    }
+}
+
+fn check_address(core: &Core, identity: &Identity) -> Result<(), ClusterError> {
+    if identity.address == core.options.address {
+        return Ok(());
+    }
+    let (stored, configured) = (identity.address.clone(), core.options.address.clone());
+    Err(ClusterError::AddressChanged { stored, configured })
+}
+
+/// Deletes the identity of a node that never received anything, so that it can join any cluster.
+async fn forget_if_empty(core: &Core, identity: &Identity) -> Result<bool, ClusterError> {
+    check_address(core, identity)?;
+    let Ok(log) = replicas::open_log(core, 0).await else { return Ok(false) };
+    let (is_empty, path) = (log.last_id().is_none(), core.paths(0).raft());
+    blocking(move || {
+        log.close();
+        if is_empty {
+            remove_directory(&path).map_err(ClusterError::file("remove", &path))?;
+        }
+        Ok(is_empty)
+    })
+    .await
+}
+
+async fn resume_member(core: &Arc<Core>, identity: Identity) -> Result<(), ClusterError> {
+    let shard = core.label(identity.place.shard);
+    let cause = match replicas::open_log(core, identity.place.shard).await {
+        Ok(log) if log.state().node == identity.node => {
+            return replicas::start(core, identity, log).await;
+        }
         Ok(log) => {
             blocking(move || log.close()).await;
             "it is missing or belongs to another member".to_owned()
@@ -67,43 +109,23 @@ pub(super) async fn resume(core: Arc<Core>) -> Result<(), ClusterError> {
         Err(ClusterError::CorruptLog(cause)) => cause,
         Err(error) => return Err(error),
     };
-    tracing::error!(cause, "the Raft log is corrupt, so this node will join again with a new ID");
+    tracing::error!(
+        shard,
+        cause,
+        "the Raft log is corrupt, so this node will join again with a new ID"
+    );
     Ok(())
 }
 
-/// Runs until the node is a member.
+/// Runs until the node has a member of shard 0.
 pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
-    if core.member().is_none() {
-        match Identity::read(&core.paths)? {
-            Some(old) => rejoin(&core, old.cluster).await?,
-            None => discover(&core).await?,
-        }
+    if core.member(0).is_some() {
+        return Ok(());
     }
-    let member = core.joined().await;
-    while lock(&member.identity).joined.is_none() {
-        match ask_to_join(&core, member).await {
-            Ok(index) => update(&core, member, |identity| identity.joined = Some(index)).await?,
-            Err(reason) => {
-                core.wait_for(format!("waiting to join the cluster: {reason}"));
-                tokio::time::sleep(4 * POLL).await;
-            }
-        }
+    match Identity::read(&core.paths(0))? {
+        Some(old) => rejoin(&core, old.cluster).await,
+        None => discover(&core).await,
     }
-    *lock(&core.health.waiting) = None;
-    Ok(())
-}
-
-/// Changes the stored identity.
-pub(super) async fn update(
-    core: &Core,
-    member: &Member,
-    change: impl FnOnce(&mut Identity),
-) -> Result<(), ClusterError> {
-    let (mut identity, paths) = (lock(&member.identity).clone(), core.paths.clone());
-    change(&mut identity);
-    let identity = blocking(move || identity.write(&paths).map(|()| identity)).await?;
-    *lock(&member.identity) = identity;
-    Ok(())
 }
 
 async fn discover(core: &Arc<Core>) -> Result<(), ClusterError> {
@@ -111,27 +133,22 @@ async fn discover(core: &Arc<Core>) -> Result<(), ClusterError> {
         match plan(&core.options, core.has_data, &core.peers.all()) {
             Plan::Wait(reason) => core.wait_for(reason),
             Plan::Misconfigured(reason) => {
-                if lock(&core.health.waiting).replace(reason.clone()).as_ref() != Some(&reason) {
+                if lock(&core.waiting).replace(reason.clone()).as_ref() != Some(&reason) {
                     tracing::error!("{reason}");
                 }
             }
-            Plan::Create => {
-                let mut identity = Identity::new(random_id()?, &core.options.address)?;
-                (identity.joined, identity.founders) = (Some(0), core.options.peers.len());
-                tracing::info!(cluster = show(identity.cluster), "creating the cluster");
-                return begin(core, identity, Some(first_checkpoint(core).await?)).await;
-            }
+            Plan::Create => return found(core).await,
             Plan::Join { member, .. } if core.has_data => {
                 return Err(ClusterError::HasData(member));
             }
             Plan::Join { cluster, .. } => {
-                let mut identity = Identity::new(cluster, &core.options.address)?;
+                let mut identity = Identity::new(cluster, &core.options, 0)?;
                 tracing::info!(cluster = show(cluster), "joining the cluster");
                 // Forming a cluster takes fewer entries, so this node was a member before.
                 if Bug::ReusedId.is_on() && core.peers.online().iter().any(|it| it.applied > 20) {
                     identity.joined = Some(0);
                 }
-                return begin(core, identity, None).await;
+                return begin(core, identity).await;
             }
         }
         tokio::time::sleep(POLL).await;
@@ -201,80 +218,48 @@ async fn rejoin(core: &Arc<Core>, cluster: u64) -> Result<(), ClusterError> {
         );
         tokio::time::sleep(POLL).await;
     }
-    core.health.repairs.fetch_add(1, Ordering::Relaxed);
-    begin(core, Identity::new(cluster, &core.options.address)?, None).await
+    core.counts.repairs.fetch_add(1, Ordering::Relaxed);
+    begin(core, Identity::new(cluster, &core.options, 0)?).await
 }
 
-/// Opens or creates the founder's data, which becomes the cluster's.
-async fn first_checkpoint(core: &Arc<Core>) -> Result<Checkpoint, ClusterError> {
-    let core = Arc::clone(core);
-    blocking(move || {
-        let (disk, peers) = (files::disk(&core.paths.data)?, Link::to(&core));
-        let replica = Replica::open(disk, core.broker.clone(), peers)?;
-        let (last_seq, is_clean) = (replica.handle().last_seq(), replica.was_clean());
-        Ok(Checkpoint { last_seq, is_clean, ..Checkpoint::default() })
-    })
-    .await
+/// Starts a new member of shard 0, which then asks the leader to add it.
+async fn begin(core: &Arc<Core>, identity: Identity) -> Result<(), ClusterError> {
+    let (data, count) = (core.data.clone(), core.options.shards);
+    blocking(move || shards::set_shard_count(&data, count)).await?;
+    let log = replicas::create(core, &identity, None).await?;
+    replicas::start(core, identity, log).await
 }
 
-/// Writes a new identity with an empty Raft log, and starts Raft.
-async fn begin(
-    core: &Arc<Core>,
-    identity: Identity,
-    checkpoint: Option<Checkpoint>,
-) -> Result<(), ClusterError> {
-    let path = core.paths.log();
-    blocking(move || remove_directory(&path).map_err(ClusterError::file("remove", &path))).await?;
-    let log = open_log(core).await?;
-    let saved =
-        log.save(|state| (state.node, state.checkpoint) = (identity.node, checkpoint.clone()));
-    saved.await.map_err(ClusterError::failed)?;
-    let (stored, paths) = (identity.clone(), core.paths.clone());
-    blocking(move || stored.write(&paths)).await?;
-    start(core, identity, log).await
-}
-
-async fn open_log(core: &Core) -> Result<RaftLog, ClusterError> {
-    let path = core.paths.log();
-    let mut options = RaftLog::options();
-    options.segment_bytes = options.segment_bytes.min(core.broker.segment_bytes);
-    blocking(move || RaftLog::open(files::disk(&path)?, options)).await
-}
-
-async fn start(core: &Arc<Core>, identity: Identity, log: RaftLog) -> Result<(), ClusterError> {
-    let (paths, options, peers) = (core.paths.clone(), core.broker.clone(), Link::to(core));
-    let own_log = log.clone();
-    let machine = blocking(move || Machine::open(paths, options, peers, own_log)).await?;
-    let Identity { cluster, node: id, founders, .. } = identity;
-    let address = identity.address.clone();
-    let network =
-        Network { channels: Arc::clone(&core.channels), cluster, address: address.clone() };
-    let config = Arc::new(types::config().validate().map_err(ClusterError::failed)?);
-    let is_new = founders > 0 && log.last_id().is_none();
-    let raft =
-        Raft::new(id, config, network, log.clone(), StateMachine(Arc::clone(&machine))).await;
-    let raft = raft.map_err(|cause| ClusterError::Failed(format!("cannot start Raft: {cause}")))?;
-    if is_new {
-        let alone = BTreeMap::from([(id, BasicNode::new(address))]);
-        raft.initialize(alone).await.map_err(ClusterError::failed)?;
+/// Creates the cluster, with this node as the only member of every shard.
+async fn found(core: &Arc<Core>) -> Result<(), ClusterError> {
+    let (cluster, own) = (random_id()?, Arc::clone(core));
+    tracing::info!(cluster = show(cluster), "creating the cluster");
+    let checkpoints = blocking(move || first_checkpoints(&own)).await?;
+    let mut created: Vec<(Identity, RaftLog)> = Vec::new();
+    for (shard, checkpoint) in core.shards().zip(checkpoints).rev() {
+        let mut identity = Identity::new(cluster, &core.options, shard)?;
+        (identity.joined, identity.founders) = (Some(0), core.options.peers.len());
+        let log = replicas::create(core, &identity, Some(checkpoint)).await?;
+        created.push((identity, log));
     }
-    let (identity, changing) = (identity.into(), tokio::sync::Mutex::default());
-    let _ = core.member.set(Member { id, cluster, identity, raft, log, machine, changing });
+    for (identity, log) in created {
+        replicas::start(core, identity, log).await?;
+    }
     Ok(())
 }
 
-/// Asks the leader to add this node. Returns the index of the entry that did so.
-async fn ask_to_join(core: &Core, member: &Member) -> Result<u64, String> {
-    let online = core.peers.online();
-    let mut members = online.iter().filter(|hello| hello.cluster == member.cluster);
-    let leader = members.clone().find(|hello| hello.leading.is_some()).map(|it| &it.address);
-    let leader =
-        leader.or_else(|| members.find_map(|it| Some(&it.leader).filter(|it| !it.is_empty())));
-    let client = core
-        .channels
-        .to(leader.ok_or("it has no leader")?, Target { cluster: member.cluster, node: 0 });
-    let request = Join { node: member.id, address: core.options.address.clone() };
-    let joined = tokio::time::timeout(JOIN_TIMEOUT, client.call(Method::Join, request)).await;
-    let joined = joined.map_err(|_| "the leader does not respond")?;
-    joined.map(|Number { value }| value).map_err(|status| status.message().to_owned())
+/// Opens or creates the founder's data, which becomes the cluster's. Blocks on disk I/O.
+fn first_checkpoints(core: &Arc<Core>) -> Result<Vec<Checkpoint>, ClusterError> {
+    if core.options.is_sharded() && !core.has_data {
+        shards::set_creating(&core.data, true)?;
+    }
+    shards::set_shard_count(&core.data, core.options.shards)?;
+    let mut checkpoints = Vec::new();
+    for shard in core.shards() {
+        let replica = replicas::setup(core, shard, Arc::default()).open()?;
+        let (last_seq, is_clean) = (replica.handle().last_seq(), replica.was_clean());
+        checkpoints.push(Checkpoint { last_seq, is_clean, ..Checkpoint::default() });
+    }
+    shards::set_creating(&core.data, false)?;
+    Ok(checkpoints)
 }

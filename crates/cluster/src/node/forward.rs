@@ -1,14 +1,17 @@
-//! Carries the connections of a follower's clients to the leader, one gRPC stream each.
+//! Connects clients and links to the leaders of the shards, over one gRPC stream each.
 
 use super::core::Core;
-use super::{members, status};
+use super::member::Member;
+use super::{members, status, watch as greetings};
 use crate::net::messages::{Forwarded, Method};
 use crate::net::server::Responses;
 use bytes::Bytes;
-use courant::Refused;
-use courant::cluster::{Origin, Route, Tunnel};
+use courant::cluster::{Boxed, Origin, Partition, Route, Shards, Tunnel};
+use courant::{Broker, Refusal, Refused};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::watch;
@@ -23,36 +26,110 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The chunks that wait in each direction.
 const CHUNKS: usize = 4;
 
-/// Finds the leader for a client. Nothing has been sent to a leader if this fails.
-pub(super) async fn connect(core: &Core, origin: &Origin) -> Result<Route, Refused> {
-    let mut leaders = core.leader.subscribe();
+/// The leader of a shard.
+enum Found {
+    Local(u16, Broker),
+    Remote(Tunnel),
+}
+
+/// Finds a leader for a client. Nothing has been sent to a leader if this fails.
+pub(super) async fn connect(
+    core: &Arc<Core>,
+    shard: Option<u16>,
+    origin: &Origin,
+) -> Result<Route, Refused> {
+    Ok(match find(core, shard, Some(origin)).await? {
+        Found::Local(shard, _) => Route::Local(shard),
+        Found::Remote(tunnel) => Route::Remote(tunnel),
+    })
+}
+
+/// Returns the place of a shard among the others, if there are several.
+pub(super) fn partition(core: &Arc<Core>, shard: u16) -> Option<Partition> {
+    let _runtime = core.runtimes.clients.enter();
+    let links = Arc::new(Links(Arc::downgrade(core)));
+    core.options.is_sharded().then(|| Partition::new(shard, core.options.shards, links))
+}
+
+/// The other shards, as a broker sees them.
+struct Links(Weak<Core>);
+
+impl Shards for Links {
+    fn connect(&self, shard: u16) -> Boxed<'_, Result<Tunnel, Refused>> {
+        Box::pin(async move {
+            let core = self.0.upgrade().ok_or_else(|| Refused::about(Refusal::NoLeader, ""))?;
+            Ok(match find(&core, Some(shard), None).await? {
+                Found::Local(_, broker) => broker.accept_link(),
+                Found::Remote(tunnel) => tunnel,
+            })
+        })
+    }
+}
+
+/// Waits for the leader of a shard, or of any shard. A link has no origin.
+async fn find(
+    core: &Arc<Core>,
+    wanted: Option<u16>,
+    origin: Option<&Origin>,
+) -> Result<Found, Refused> {
+    if wanted.is_some_and(|shard| !core.shards().contains(&shard)) {
+        return Err(Refused::about(Refusal::NoLeader, ""));
+    }
     let search = async {
-        while !core.is_serving() {
+        loop {
+            let shard = wanted.unwrap_or_else(|| any_shard(core));
+            let (mut leaders, member) = (core.slot(shard).leader.subscribe(), core.member(shard));
+            if let Some(broker) = member.as_ref().and_then(|it| it.role.serving.borrow().clone()) {
+                return Found::Local(shard, broker);
+            }
             let leader = *leaders.borrow_and_update();
-            if let Some(leader) = leader.filter(|id| core.member().is_some_and(|it| it.id != *id)) {
+            let own = member.map(|member| member.id);
+            if let Some(leader) = leader.filter(|id| Some(*id) != own) {
                 tokio::select! {
-                    opened = open(core, leader, origin) => if let Some(tunnel) = opened {
-                        return Route::Remote(tunnel);
+                    opened = open(core, shard, leader, origin) => if let Some(tunnel) = opened {
+                        return Found::Remote(tunnel);
                     },
                     _ = leaders.changed() => continue,
                 }
             }
+            if own.is_none() && core.options.is_sharded() {
+                // Without a replica, this node learns of a new leader only from the greetings.
+                greetings::greet_due(core, 4 * RETRY);
+            }
             let _ = timeout(RETRY, leaders.changed()).await;
         }
-        Route::Local
     };
-    timeout(LEADER_TIMEOUT, search).await.map_err(|_| status::no_leader(core))
+    timeout(LEADER_TIMEOUT, search).await.map_err(|_| status::no_leader(core, wanted.unwrap_or(0)))
 }
 
-async fn open(core: &Core, leader: u64, origin: &Origin) -> Option<Tunnel> {
-    let Origin { protocol, source, is_tls, certified } = origin.clone();
-    let first =
-        Forwarded { data: Bytes::new(), protocol, source: source.to_string(), is_tls, certified };
+/// Takes the shards that this node leads in turn, or else those that have a leader.
+fn any_shard(core: &Core) -> u16 {
+    if !core.options.is_sharded() {
+        return 0;
+    }
+    let mut shards: Vec<_> =
+        core.members().filter(|it| it.is_serving()).map(|it| it.shard).collect();
+    if shards.is_empty() {
+        shards.extend(core.shards().filter(|shard| status::serving_leader(core, *shard).is_some()));
+    }
+    let turn = core.turn.fetch_add(1, Ordering::Relaxed);
+    shards.get(turn % shards.len().max(1)).copied().unwrap_or(0)
+}
+
+async fn open(core: &Core, shard: u16, leader: u64, origin: Option<&Origin>) -> Option<Tunnel> {
+    let first = origin.cloned().map(|Origin { protocol, source, is_tls, certified }| Forwarded {
+        data: Bytes::new(),
+        protocol,
+        source: source.to_string(),
+        is_tls,
+        certified,
+    });
+    let method = if first.is_some() { Method::Forward } else { Method::Link };
     let ((requests, outgoing), (incoming, responses)) =
         (mpsc::channel(CHUNKS), mpsc::channel(CHUNKS));
-    let outgoing = stream::iter([first]).chain(messages(outgoing)).boxed();
-    let stream = core.client(leader)?.stream(Method::Forward, outgoing).await.ok()?;
-    let leaders = core.leader.subscribe();
+    let outgoing = stream::iter(first).chain(messages(outgoing)).boxed();
+    let stream = core.client(leader)?.stream(method, outgoing).await.ok()?;
+    let leaders = core.slot(shard).leader.subscribe();
     tokio::spawn(async move {
         tokio::select! {
             () = pass_on(stream, incoming) => {}
@@ -95,6 +172,7 @@ async fn pass_on(mut stream: Streaming<Forwarded>, chunks: Sender<Bytes>) {
 /// Serves a client of another node.
 pub(super) async fn accept(
     core: &Core,
+    member: &Member,
     mut requests: Streaming<Forwarded>,
 ) -> Result<Responses<Forwarded>, Status> {
     let invalid = || Status::invalid_argument("the stream does not describe a client");
@@ -102,14 +180,34 @@ pub(super) async fn accept(
         requests.message().await?.ok_or_else(invalid)?;
     let origin =
         Origin { protocol, source: source.parse().map_err(|_| invalid())?, is_tls, certified };
-    // A new leader needs a moment to start its broker.
-    let (mut serving, mut leading) = (core.serving.subscribe(), core.leading.subscribe());
+    broker(member).await;
+    let tunnel = core.frontend.get().and_then(|frontend| frontend.accept(member.shard, origin));
+    serve(tunnel, requests)
+}
+
+/// Serves a link from a shard on another node.
+pub(super) async fn accept_link(
+    member: &Member,
+    requests: Streaming<Forwarded>,
+) -> Result<Responses<Forwarded>, Status> {
+    serve(broker(member).await.map(|broker| broker.accept_link()), requests)
+}
+
+/// Returns the broker of a member that leads. A new leader needs a moment to start it.
+async fn broker(member: &Member) -> Option<Broker> {
+    let (mut serving, mut leading) =
+        (member.role.serving.subscribe(), member.role.leading.subscribe());
     tokio::select! {
         biased;
-        () = async { drop(serving.wait_for(|it| *it).await) } => {}
-        () = async { drop(leading.wait_for(Option::is_none).await) } => {}
+        broker = async { serving.wait_for(Option::is_some).await.ok()?.clone() } => broker,
+        () = async { drop(leading.wait_for(Option::is_none).await) } => None,
     }
-    let tunnel = core.frontend.get().and_then(|frontend| frontend.accept(origin));
+}
+
+fn serve(
+    tunnel: Option<Tunnel>,
+    requests: Streaming<Forwarded>,
+) -> Result<Responses<Forwarded>, Status> {
     let tunnel = tunnel.ok_or_else(members::not_leader)?;
     tokio::spawn(pass_on(requests, tunnel.requests));
     Ok(messages(tunnel.responses).map(Ok).boxed())

@@ -5,11 +5,11 @@
 //! 3. Serve until the majority is lost, or until another node should take over.
 //! 4. Close the broker, and reopen the replica as a follower.
 
-use super::core::{Core, Member};
-use super::{members, watch};
+use super::core::Core;
+use super::member::Member;
+use super::{balance, members, watch};
 use crate::bugs::{Bug, Gap};
 use crate::error::ClusterError;
-use crate::raft::Raft;
 use crate::raft::types::{LEASE, LeaderId, Payload};
 use crate::sync::{blocking, lock};
 use bytes::Bytes;
@@ -29,19 +29,25 @@ const CHECK: Duration = Duration::from_secs(1);
 /// The proposed bytes after which the free disk space is checked.
 const DISK_CHECK_BYTES: usize = 256 << 10;
 
-/// Runs the node's terms until it stops.
-pub(super) async fn run(core: Arc<Core>, frontend: Arc<dyn Frontend>) -> Result<(), ClusterError> {
-    let (mut leading, mut stopping) = (core.leading.subscribe(), core.stopping.subscribe());
+/// Runs a member's terms until it is removed or the node stops.
+pub(super) async fn run(
+    core: Arc<Core>,
+    member: Arc<Member>,
+    frontend: Arc<dyn Frontend>,
+) -> Result<(), ClusterError> {
+    let (mut leading, mut stopping) = (member.role.leading.subscribe(), core.stopping.subscribe());
+    let mut removed = member.role.removed.subscribe();
     loop {
         tokio::select! {
             () = async { drop(leading.wait_for(Option::is_some).await) } => {}
             () = async { drop(stopping.wait_for(|it| *it).await) } => {}
+            () = async { drop(removed.wait_for(|it| *it).await) } => {}
         }
-        let id = *core.leading.borrow();
-        if let Some((id, member)) = id.zip(core.member()) {
-            Term::new(&core, member, id).run(member, &*frontend).await?;
+        let id = *member.role.leading.borrow();
+        if let Some(id) = id.filter(|_| !member.is_removed()) {
+            Term::new(&core, &member, id).run(&*frontend).await?;
         }
-        if *core.stopping.borrow() {
+        if core.is_stopping() || member.is_removed() {
             return Ok(());
         }
         sleep(RETRY).await;
@@ -51,7 +57,7 @@ pub(super) async fn run(core: Arc<Core>, frontend: Arc<dyn Frontend>) -> Result<
 /// One leadership term.
 struct Term {
     core: Arc<Core>,
-    raft: Raft,
+    member: Arc<Member>,
     id: LeaderId,
     /// Whether a proposal has failed.
     is_deposed: AtomicBool,
@@ -60,47 +66,50 @@ struct Term {
 }
 
 impl Term {
-    fn new(core: &Arc<Core>, member: &Member, id: LeaderId) -> Arc<Self> {
+    fn new(core: &Arc<Core>, member: &Arc<Member>, id: LeaderId) -> Arc<Self> {
         let (is_deposed, unchecked_bytes, gap) = Default::default();
-        let (core, raft) = (Arc::clone(core), member.raft.clone());
-        Arc::new(Self { core, raft, id, is_deposed, unchecked_bytes, gap })
+        let (core, member) = (Arc::clone(core), Arc::clone(member));
+        Arc::new(Self { core, member, id, is_deposed, unchecked_bytes, gap })
     }
 
-    async fn run(
-        self: Arc<Self>,
-        member: &Member,
-        frontend: &dyn Frontend,
-    ) -> Result<(), ClusterError> {
-        let core = &self.core;
-        core.successor.send_replace(None);
-        let is_unfit = core.corruption().is_some() || *core.stopping.borrow();
-        if is_unfit && let Some(successor) = self.best_successor(member).await {
+    async fn run(self: Arc<Self>, frontend: &dyn Frontend) -> Result<(), ClusterError> {
+        let (core, member) = (&*self.core, &*self.member);
+        let (requested, is_held) =
+            (member.role.successor.send_replace(None), members::is_held(core));
+        let successor = if member.is_corrupt() || core.is_stopping() {
+            self.best_successor().await
+        } else {
+            requested.filter(|_| is_held)
+        };
+        if let Some(successor) = successor {
             self.transfer(successor).await;
             return Ok(());
         }
-        if members::is_forming(core, member)
+        if is_held
+            || members::is_forming(core, member)
             || member.machine.handle().is_none()
-            || *core.stopping.borrow()
+            || core.is_stopping()
         {
             sleep(5 * RETRY).await;
             return Ok(());
         }
-        let _term = core.term.lock().await;
+        let _term = member.role.term.lock().await;
         let barrier =
-            async { self.raft.write_blank().await.ok().map(|done| done.log_id.leader_id) };
+            async { member.raft.write_blank().await.ok().map(|done| done.log_id.leader_id) };
         if self.while_leading(barrier).await.flatten() != Some(self.id) {
             return Ok(());
         }
-        if let Some(broker) = Arc::clone(&self).start_broker(member).await? {
-            frontend.start(broker.clone()).await;
-            core.serving.send_replace(true);
-            tracing::info!(term = self.id.term, "this node is the leader and accepts clients");
-            let successor = self.serve(member, &broker).await;
-            core.serving.send_replace(false);
-            frontend.stop();
+        if let Some(broker) = Arc::clone(&self).start_broker().await? {
+            frontend.start(member.shard, broker.clone()).await;
+            member.role.serving.send_replace(Some(broker.clone()));
+            let (shard, term) = (core.label(member.shard), self.id.term);
+            tracing::info!(shard, term, "this node is the leader and accepts clients");
+            let successor = self.serve(&broker).await;
+            member.role.serving.send_replace(None);
+            frontend.stop(member.shard);
             self.end(&broker, successor).await?;
         }
-        if *core.stopping.borrow() {
+        if core.is_stopping() {
             return Ok(());
         }
         let machine = Arc::clone(&member.machine);
@@ -108,11 +117,8 @@ impl Term {
     }
 
     /// Returns `None` if the term ends before the broker has started.
-    async fn start_broker(
-        self: Arc<Self>,
-        member: &Member,
-    ) -> Result<Option<Broker>, ClusterError> {
-        let (machine, clock) = (Arc::clone(&member.machine), Arc::clone(&self.core.clock));
+    async fn start_broker(self: Arc<Self>) -> Result<Option<Broker>, ClusterError> {
+        let (machine, clock) = (Arc::clone(&self.member.machine), Arc::clone(&self.core.clock));
         let started = blocking(move || {
             let was_clean = machine.position().is_clean;
             let promotion = machine.with_replica(|replica| replica.promote(self, clock, was_clean));
@@ -125,19 +131,20 @@ impl Term {
     }
 
     /// Waits for the end of the term. Returns the node that should take over, if there is one.
-    async fn serve(&self, member: &Member, broker: &Broker) -> Option<u64> {
-        let core = &self.core;
-        let (mut stopping, mut requested) = (core.stopping.subscribe(), core.successor.subscribe());
+    async fn serve(&self, broker: &Broker) -> Option<u64> {
+        let (core, member) = (&*self.core, &*self.member);
+        let mut stopping = core.stopping.subscribe();
+        let mut requested = member.role.successor.subscribe();
         let better = async {
             loop {
                 sleep(CHECK).await;
-                let is_low = core.health.is_disk_low.load(Ordering::Relaxed)
-                    && !core.health.is_majority_low.load(Ordering::Relaxed);
-                let is_corrupt = core.corruption().is_some();
+                let is_low =
+                    member.is_disk_low() && !member.health.is_majority_low.load(Ordering::Relaxed);
+                let is_corrupt = member.is_corrupt();
                 if (is_low || is_corrupt)
-                    && let Some(successor) = self.best_successor(member).await
+                    && let Some(successor) = self.best_successor().await
                     && (is_corrupt
-                        || core.peers.member(successor).is_some_and(|it| !it.is_disk_low))
+                        || core.peers.member(successor).is_some_and(|it| !it.host.is_disk_low))
                 {
                     return successor;
                 }
@@ -149,7 +156,7 @@ impl Term {
                 successor = better => Some(successor),
                 successor = async { *requested.wait_for(Option::is_some).await.ok()? } => successor,
                 () = async { drop(stopping.wait_for(|it| *it).await) } => {
-                    self.best_successor(member).await
+                    self.best_successor().await
                 }
             }
         };
@@ -158,11 +165,15 @@ impl Term {
 
     /// Closes the broker, cleanly if the node still leads, and transfers the leadership.
     async fn end(&self, broker: &Broker, successor: Option<u64>) -> Result<(), ClusterError> {
-        let is_leading = *self.core.leading.borrow() == Some(self.id);
+        let is_leading = *self.member.role.leading.borrow() == Some(self.id);
         if broker.is_poisoned() || !is_leading {
             let is_internal = broker.is_poisoned() && !self.is_deposed.load(Ordering::Relaxed);
             let _ = broker.close().await;
-            tracing::warn!("this node is no longer the leader, so its clients were disconnected");
+            let shard = self.core.label(self.member.shard);
+            tracing::warn!(
+                shard,
+                "this node is no longer the leader, so its clients were disconnected"
+            );
             let cause = "the broker stopped after an internal error. See the log, and restart it";
             return if is_internal { Err(ClusterError::failed(cause)) } else { Ok(()) };
         }
@@ -175,24 +186,28 @@ impl Term {
         Ok(())
     }
 
-    /// Returns the healthy voter that has applied the most entries.
-    async fn best_successor(&self, member: &Member) -> Option<u64> {
-        watch::greet_members(&self.core, member).await;
-        members::best_successor(&self.core, member, member.id)
+    /// Returns a healthy voter. The shards of a node that is stopping spread over the other nodes.
+    async fn best_successor(&self) -> Option<u64> {
+        let (core, member) = (&*self.core, &*self.member);
+        watch::greet_members(core, member).await;
+        balance::successor(core, member)
+            .or_else(|| members::best_successor(core, member, member.id))
     }
 
     /// Lets another voter take over, and waits until it has.
     async fn transfer(&self, successor: u64) {
-        tracing::info!(to = self.core.address_of(successor), "transferring the leadership");
-        let (mut leader, own) = (self.core.leader.subscribe(), self.id.node_id);
-        if self.raft.trigger().transfer_leader(successor).await.is_ok() {
+        let (core, shard) = (&self.core, self.member.shard);
+        let to = core.address_of(successor);
+        tracing::info!(shard = core.label(shard), to, "transferring the leadership");
+        let (mut leader, own) = (core.slot(shard).leader.subscribe(), self.id.node_id);
+        if self.member.raft.trigger().transfer_leader(successor).await.is_ok() {
             let _ = timeout(LEASE, leader.wait_for(|it| it.is_some_and(|id| id != own))).await;
         }
     }
 
     /// Runs `work` until it is done or the term has ended.
     async fn while_leading<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let mut leading = self.core.leading.subscribe();
+        let mut leading = self.member.role.leading.subscribe();
         tokio::select! {
             biased;
             () = async { drop(leading.wait_for(|id| *id != Some(self.id)).await) } => None,
@@ -205,7 +220,7 @@ impl Term {
         let write = async {
             loop {
                 let (responder, done) = ProgressResponder::complete_only();
-                let write = self.raft.write(Payload(entry.clone())).with_leader(self.id);
+                let write = self.member.raft.write(Payload(entry.clone())).with_leader(self.id);
                 let is_sent = write.responder(responder).await.is_ok();
                 if !is_sent || Bug::EarlyConfirm.is_on() {
                     return is_sent;
@@ -231,11 +246,9 @@ impl Proposer for Term {
             let Some(other) = lock(&self.gap).filter(&entry) else { return true };
             entry = other.into();
         }
-        if self.unchecked_bytes.fetch_add(entry.len(), Ordering::Relaxed) >= DISK_CHECK_BYTES
-            && let Some(member) = self.core.member()
-        {
+        if self.unchecked_bytes.fetch_add(entry.len(), Ordering::Relaxed) >= DISK_CHECK_BYTES {
             self.unchecked_bytes.store(0, Ordering::Relaxed);
-            self.core.check_disk(&member.log);
+            self.member.check_disk();
         }
         let is_committed = self.core.runtimes.clients.block_on(self.commit(entry));
         self.is_deposed.fetch_or(!is_committed, Ordering::Relaxed);

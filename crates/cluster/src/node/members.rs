@@ -1,77 +1,112 @@
-//! Changes of the membership and of the leader.
+//! Changes of the membership and of the leader, in the Raft group of one shard.
 //!
-//! A new node is a learner until it has caught up. It then becomes a voter, and replaces the voter
-//! that had its address.
+//! A new member is a learner until it has caught up. It then becomes a voter, and replaces the
+//! voter that had its address.
 
-use super::core::{Core, Member};
-use super::{bootstrap, status, watch};
-use crate::clock;
+use super::core::Core;
+use super::member::Member;
+use super::watch;
 use crate::error::ClusterError;
 use crate::files::identity::show;
-use crate::net::messages::{Join, Method, Number};
-use crate::options::{NODES_MAX, normalize};
-use crate::raft::types::count;
+use crate::net::messages::{Hello, Join, Method, Number};
+use crate::net::wire::Target;
+use crate::options::NODES_MAX;
 use crate::sync::lock;
-use courant::{Refusal, Refused};
 use openraft::{BasicNode, ChangeMembers};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
 const POLL: Duration = Duration::from_millis(200);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for the commit of one change.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest wait for the result of an administrator's request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// The number of missing entries up to which a node counts as caught up.
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of missing entries up to which a member counts as caught up.
 pub(super) const LAG_MAX: u64 = 100;
 
-/// Promotes the learners that have caught up, while this node leads.
-pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
-    let (member, mut leading) = (core.joined().await, core.leading.subscribe());
+/// Runs until the leader has added a new member to its group.
+pub(super) async fn join(core: &Core, member: &Member) -> Result<(), ClusterError> {
+    while lock(&member.identity).joined.is_none() {
+        match ask_to_join(core, member).await {
+            Ok(index) => member.update_identity(|identity| identity.joined = Some(index)).await?,
+            Err(reason) => {
+                if member.shard == 0 {
+                    core.wait_for(format!("waiting to join the cluster: {reason}"));
+                }
+                sleep(POLL).await;
+            }
+        }
+    }
+    if member.shard == 0 {
+        *lock(&core.waiting) = None;
+    }
+    Ok(())
+}
+
+/// Asks the leader to add this member. Returns the index of the entry that did so.
+async fn ask_to_join(core: &Core, member: &Member) -> Result<u64, String> {
+    let (cluster, shard) = (core.cluster(), member.shard);
+    let leader = core.peers.leader(shard).map(|it| it.host.address.clone()).or_else(|| {
+        let online = core.peers.online();
+        let known = online.iter().find(|hello| shard == 0 && !hello.leader.is_empty());
+        known.map(|hello| hello.leader.clone())
+    });
+    let client = core.channels.to(&leader.ok_or("it has no leader")?, Target { cluster, node: 0 });
+    let address = core.options.address.clone();
+    let request = Join { node: member.id, address, shard: shard.into() };
+    let joined = timeout(JOIN_TIMEOUT, client.call(Method::Join, request)).await;
+    let joined = joined.map_err(|_| "the leader does not respond")?;
+    joined.map(|Number { value }| value).map_err(|status| status.message().to_owned())
+}
+
+/// Promotes the learners that have caught up, while this member leads.
+pub(super) async fn promote(core: &Core, member: &Member) -> Result<(), ClusterError> {
+    let mut leading = member.role.leading.subscribe();
     loop {
         drop(leading.wait_for(Option::is_some).await);
-        if lock(&member.identity).founders > 1 && member.voters().len() > 1 {
-            bootstrap::update(&core, member, |identity| identity.founders = 0).await?;
-        }
-        let changing = member.changing.lock().await;
-        if let Some(voters) = next_voters(&core, member) {
+        let changing = member.role.changing.lock().await;
+        if let Some(voters) = next_voters(core, member) {
             let addresses: Vec<_> = voters.iter().filter_map(|id| core.address_of(*id)).collect();
             if change(member, ChangeMembers::ReplaceAllVoters(voters)).await.is_ok() {
-                tracing::info!(members = addresses.join(","), "the cluster's members have changed");
+                let (shard, members) = (core.label(member.shard), addresses.join(","));
+                tracing::info!(shard, members, "the cluster's members have changed");
             }
         }
         drop(changing);
+        if lock(&member.identity).founders > 1 && member.voters().len() > 1 {
+            member.update_identity(|identity| identity.founders = 0).await?;
+        }
         sleep(POLL).await;
     }
 }
 
-/// Returns true while a new cluster waits for its peers. Until they have joined, a confirm would
+/// Returns true while a new group waits for its members. Until they have joined, a confirm would
 /// mean only one copy.
 pub(super) fn is_forming(core: &Core, member: &Member) -> bool {
     founders(core, member) > 1 && member.voters().len() == 1
 }
 
+/// Returns true while a new cluster places its shards. Shard 0 forms last, and no shard serves
+/// before that, so that the first clients are not disconnected by those moves.
+pub(super) fn is_held(core: &Core) -> bool {
+    let is_reported = || {
+        let leader = core.peers.leader(0);
+        leader.is_some_and(|it| it.leading.as_ref().is_some_and(|leading| leading.is_forming))
+    };
+    core.options.is_sharded()
+        && core
+            .member(0)
+            .is_some_and(|first| is_forming(core, &first) || !first.is_voter() && is_reported())
+}
+
 fn founders(core: &Core, member: &Member) -> usize {
-    lock(&member.identity).founders.min(core.options.peers.len())
+    let most = if member.shard == 0 { NODES_MAX } else { core.options.replicas.into() };
+    lock(&member.identity).founders.min(core.options.peers.len()).min(most)
 }
 
-/// Returns the number of entries that each member lacks. Only the leader knows that.
-pub(super) fn lags(member: &Member) -> BTreeMap<u64, u64> {
-    member.metrics(|metrics| {
-        let last = metrics.last_log_index.map_or(0, |index| index + 1);
-        let lag = |id: &u64| match metrics.replication.as_ref().and_then(|all| all.get(id)) {
-            _ if *id == member.id => 0,
-            matched => last.saturating_sub(count(matched.and_then(Option::as_ref))),
-        };
-        let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
-        memberships.iter().flat_map(|it| it.nodes()).map(|(id, _)| (*id, lag(id))).collect()
-    })
-}
-
-/// Returns the voters that the cluster should change to, if it should.
+/// Returns the voters that the group should change to, if it should.
 fn next_voters(core: &Core, member: &Member) -> Option<BTreeSet<u64>> {
     let stored = member.membership();
     let membership = stored.membership();
@@ -80,13 +115,16 @@ fn next_voters(core: &Core, member: &Member) -> Option<BTreeSet<u64>> {
         return Some(next.clone());
     }
     membership.learner_ids().next()?;
-    let lags = lags(member);
+    let lags = member.lags();
     let is_ready = |id: &u64| {
         let has_data = core.peers.member(*id).is_some_and(|it| it.applied > 0 && !it.is_repairing);
         has_data && lags.get(id).is_some_and(|lag| *lag <= LAG_MAX)
     };
     let ready: Vec<u64> = membership.learner_ids().filter(is_ready).collect();
-    if ready.is_empty() || is_forming(core, member) && ready.len() + 1 < founders(core, member) {
+    let is_placing =
+        member.shard == 0 && core.options.is_sharded() && !core.is_placed.load(Ordering::Relaxed);
+    let is_early = is_placing || ready.len() + 1 < founders(core, member);
+    if ready.is_empty() || is_early && is_forming(core, member) {
         return None;
     }
     let is_replaced =
@@ -107,24 +145,31 @@ pub(super) fn not_leader() -> Status {
 }
 
 /// Adds a node as a learner. Returns the index of an entry whose membership has it.
-pub(super) async fn add(core: &Core, member: &Member, join: Join) -> Result<u64, Status> {
-    let Join { node, address } = join;
-    if core.leading.borrow().is_none() {
-        return Err(Status::unavailable("it has no leader"));
-    }
+pub(super) async fn add(core: &Core, join: Join) -> Result<u64, Status> {
+    let Join { node, address, shard } = join;
+    let member = u16::try_from(shard).ok().and_then(|shard| core.member(shard));
+    let member = member.filter(|member| member.is_leading());
+    let member = &*member.ok_or_else(|| Status::unavailable("it has no leader"))?;
     // A new node has to receive a copy, because the log does not contain the founder's data.
     if member.metrics(|metrics| metrics.purged.is_none()) {
         return Err(Status::unavailable("the leader is starting"));
     }
-    let client = core.channels.to(&address, crate::net::wire::Target::default());
-    let hello = timeout(CHANGE_TIMEOUT, client.call(Method::Hello, ())).await;
-    if !matches!(hello, Ok(Ok(crate::net::messages::Hello { node: found, .. })) if found == node) {
+    let client = core.channels.to(&address, Target::default());
+    let hello = timeout(CHANGE_TIMEOUT, client.call::<_, Hello>(Method::Hello, ())).await;
+    let hello = hello.ok().and_then(Result::ok).unwrap_or_default().completed();
+    if hello.report(member.shard).is_none_or(|report| report.node != node) {
         return Err(Status::unavailable(format!(
             "the leader cannot reach this node at {address}. Check cluster.address and \
              cluster.listen"
         )));
     }
-    let _changing = member.changing.lock().await;
+    if let Some(difference) = core.options.difference(hello.shards, hello.replicas) {
+        return Err(Status::unavailable(format!(
+            "its {} is {}. Use the same value on this node, which needs a version that has it",
+            difference.key, difference.ours
+        )));
+    }
+    let _changing = member.role.changing.lock().await;
     let stored = member.membership();
     let elsewhere = stored.nodes().map(|(_, it)| &it.addr).filter(|it| **it != address);
     if elsewhere.collect::<BTreeSet<_>>().len() >= NODES_MAX {
@@ -138,14 +183,15 @@ pub(super) async fn add(core: &Core, member: &Member, join: Join) -> Result<u64,
     let changes =
         vec![ChangeMembers::RemoveNodes(stale), ChangeMembers::AddNodes([(node, new)].into())];
     let index = change(member, ChangeMembers::Batch(changes)).await?;
-    tracing::info!(node = address, id = show(node), "a node is joining the cluster");
+    let shard = core.label(member.shard);
+    tracing::info!(shard, node = address, id = show(node), "a node is joining the cluster");
     Ok(index)
 }
 
 /// Removes a member other than the leader, which this node must be.
 pub(super) async fn remove(core: &Core, member: &Member, id: u64) -> Result<(), Status> {
-    let _changing = member.changing.lock().await;
-    if core.leading.borrow().is_none() || id == member.id {
+    let _changing = member.role.changing.lock().await;
+    if !member.is_leading() || id == member.id {
         return Err(not_leader());
     }
     watch::greet_members(core, member).await;
@@ -159,22 +205,35 @@ pub(super) async fn remove(core: &Core, member: &Member, id: u64) -> Result<(), 
             "only {online} of the remaining {left} members would be online, which is not a majority"
         )));
     }
-    tracing::info!(node = core.address_of(id), "removing a node from the cluster");
+    let node = core.address_of(id);
+    if member.shard == 0 {
+        tracing::info!(node, "removing a node from the cluster");
+    } else if left < replicas_needed(core) {
+        // The request was planned before another one took effect.
+        return Err(Status::aborted("the shard would have too few replicas"));
+    } else {
+        tracing::info!(shard = member.shard, node, "removing a replica from its shard");
+    }
     change(member, ChangeMembers::RemoveVoters([id].into())).await.map(drop)
+}
+
+/// Returns the number of replicas that each shard other than shard 0 must keep.
+fn replicas_needed(core: &Core) -> usize {
+    core.member(0).map_or(NODES_MAX, |it| it.voters().len()).min(core.options.replicas.into())
 }
 
 /// Returns the healthy voter other than `leader` that has applied the most entries.
 pub(super) fn best_successor(core: &Core, member: &Member, leader: u64) -> Option<u64> {
     let others = member.voters().into_iter().filter(|id| *id != leader);
     let online = others.filter_map(|id| core.peers.member(id));
-    let healthy = online.filter(|hello| !hello.is_repairing && !hello.is_stopping);
-    healthy.max_by_key(|hello| (!hello.is_disk_low, hello.applied)).map(|hello| hello.node)
+    let healthy = online.filter(|it| !it.is_repairing && !it.host.is_stopping);
+    healthy.max_by_key(|it| (!it.host.is_disk_low, it.applied)).map(|it| it.node)
 }
 
 /// Starts the transfer of this node's leadership.
 pub(super) async fn lead(core: &Core, member: &Member, id: u64) -> Result<(), Status> {
     watch::greet_members(core, member).await;
-    if !core.is_serving() {
+    if !(member.is_serving() || member.is_leading() && is_held(core)) {
         return Err(not_leader());
     }
     if id == member.id {
@@ -182,95 +241,33 @@ pub(super) async fn lead(core: &Core, member: &Member, id: u64) -> Result<(), St
     }
     let problem = match core.peers.member(id) {
         None => "is offline",
-        Some(hello) if hello.is_repairing => "is repairing its data",
-        Some(hello) if hello.is_stopping => "is shutting down",
+        Some(it) if it.is_repairing => "is repairing its data",
+        Some(it) if it.host.is_stopping => "is shutting down",
         Some(_) if !member.voters().contains(&id) => "is still joining",
-        Some(_) if lags(member).get(&id).is_none_or(|lag| *lag > LAG_MAX) => "is still catching up",
+        Some(_) if member.lags().get(&id).is_none_or(|lag| *lag > LAG_MAX) => {
+            "is still catching up"
+        }
         Some(_) => {
-            core.successor.send_replace(Some(id));
+            member.role.successor.send_replace(Some(id));
             return Ok(());
         }
     };
     Err(Status::aborted(format!("{} {problem}", core.address_of(id).unwrap_or_else(|| show(id)))))
 }
 
-/// Returns the member with this address or ID.
-fn resolve<'c>(core: &'c Core, name: &str) -> Result<(&'c Member, u64), Refused> {
-    let member = core.member().ok_or_else(|| status::no_leader(core))?;
-    let (membership, address) = (member.membership(), normalize(name).ok());
-    let is_named = |(id, node): &(&u64, &BasicNode)| {
-        Some(&node.addr) == address.as_ref() || show(**id).eq_ignore_ascii_case(name.trim())
-    };
-    match membership.nodes().filter(is_named).map(|(id, _)| *id).collect::<Vec<_>>()[..] {
-        [id] => Ok((member, id)),
-        [] => Err(Refused::about(Refusal::NoSuchNode, &format!("{name:?}"))),
-        _ => Err(conflict(
-            "two members have this address while one replaces the other, so use an ID",
-        )),
-    }
-}
-
-fn conflict(reason: &str) -> Refused {
-    Refused::about(Refusal::ClusterConflict, reason)
-}
-
-/// Repeats `step` until it reports that the request is done.
-async fn repeat<F>(core: &Core, member: &Member, step: impl Fn() -> F) -> Result<(), Refused>
-where
-    F: Future<Output = Result<bool, Status>>,
-{
-    let start = clock::now();
-    while start.elapsed() < REQUEST_TIMEOUT {
-        let done = timeout(CHANGE_TIMEOUT, step()).await;
-        watch::greet_members(core, member).await;
-        match done {
-            Ok(Ok(true)) => return Ok(()),
-            Ok(Err(status)) if status.code() == Code::Aborted => {
-                return Err(conflict(status.message()));
-            }
-            _ => sleep(POLL / 4).await,
-        }
-    }
-    Err(status::serving_leader(core)
-        .map_or_else(|| status::no_leader(core), |_| conflict("the change timed out")))
-}
-
-/// Sends `Lead` or `Remove` to the leader, which may be this node.
-async fn ask_leader(core: &Core, member: &Member, method: Method, id: u64) -> Result<(), Status> {
-    let leader = (*core.leader.borrow()).ok_or_else(not_leader)?;
-    match method {
-        _ if leader != member.id => {
+/// Sends `Lead` or `Remove` to the leader of a shard, which may be this node.
+pub(super) async fn ask_leader(
+    core: &Core,
+    shard: u16,
+    method: Method,
+    id: u64,
+) -> Result<(), Status> {
+    let leader = core.leader(shard).ok_or_else(not_leader)?;
+    match core.member(shard).filter(|member| member.id == leader) {
+        None => {
             core.client(leader).ok_or_else(not_leader)?.call(method, Number { value: id }).await
         }
-        Method::Lead => lead(core, member, id).await,
-        _ => remove(core, member, id).await,
+        Some(member) if method == Method::Lead => lead(core, &member, id).await,
+        Some(member) => remove(core, &member, id).await,
     }
-}
-
-/// Makes a node the leader, and waits until it accepts clients.
-pub(super) async fn request_lead(core: &Core, name: &str) -> Result<(), Refused> {
-    let (member, id) = resolve(core, name)?;
-    let step = || async move {
-        if status::serving_leader(core) == Some(id) {
-            return Ok(true);
-        }
-        ask_leader(core, member, Method::Lead, id).await.map(|()| false)
-    };
-    repeat(core, member, step).await
-}
-
-/// Removes a node. If it is the leader, another one takes over first.
-pub(super) async fn request_removal(core: &Core, name: &str) -> Result<(), Refused> {
-    let (member, id) = resolve(core, name)?;
-    let step = || async move {
-        if *core.leader.borrow() != Some(id) {
-            return ask_leader(core, member, Method::Remove, id).await.map(|()| true);
-        }
-        let own = Some(member.id).filter(|own| *own != id && member.voters().contains(own));
-        let successor = own.or_else(|| best_successor(core, member, id));
-        let successor =
-            successor.ok_or_else(|| Status::aborted("no other member can take over"))?;
-        ask_leader(core, member, Method::Lead, successor).await.map(|()| false)
-    };
-    repeat(core, member, step).await
 }

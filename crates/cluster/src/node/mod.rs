@@ -4,26 +4,41 @@
 //!
 //! | File | Task |
 //! | --- | --- |
-//! | `bootstrap.rs` | Creates or joins the cluster, and starts Raft |
-//! | `watch.rs` | Follows Raft's state, greets the other nodes, and checks clocks and disks |
+//! | `bootstrap.rs` | Creates or joins the cluster |
+//! | `watch.rs` | Greets the other nodes |
+//! | `balance.rs` | Moves replicas and leaders between the nodes, as `placement/` plans |
+//! | `service.rs` | Answers the RPCs of other nodes |
+//!
+//! For each shard of which it has a replica, the node has a [`Member`](member::Member).
+//! `replicas.rs` starts and stops it, together with these tasks:
+//!
+//! | File | Task |
+//! | --- | --- |
+//! | `watch.rs` | Follows Raft's state, and checks clocks and disks |
 //! | `leader.rs` | Runs a broker during each leadership term |
 //! | `members.rs` | Adds, promotes, replaces and removes members |
 //! | `upkeep.rs` | Writes checkpoints and purges the Raft log |
 //! | `repair.rs` | Fetches copies of the data and of single messages from other nodes |
-//! | `service.rs` | Answers the RPCs of other nodes |
 //!
-//! `forward.rs` connects clients to the leader, and `status.rs` reports on the cluster.
+//! `forward.rs` connects clients and links to the leaders, and `admin.rs` serves the requests of
+//! administrators. `view.rs` reports to other nodes, and `status.rs` reports to users.
 
+mod admin;
+mod balance;
 mod bootstrap;
 mod core;
 mod forward;
 mod leader;
+mod member;
 mod members;
 mod peers;
+mod placement;
 mod repair;
+mod replicas;
 mod service;
 mod status;
 mod upkeep;
+mod view;
 mod watch;
 
 use self::core::Core;
@@ -32,26 +47,23 @@ use crate::net::channel::{Channels, Runtimes};
 use crate::net::server;
 use crate::net::tls::Tls;
 use crate::options::ClusterOptions;
-use crate::sync::{blocking, lock};
+use crate::sync::lock;
 use courant::Refused;
 use courant::cluster::{Boxed, Cluster, ClusterStatus, Frontend, Origin, Route};
+use futures_util::future::join_all;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// The longest wait for the transfer of leadership at shutdown.
 const HANDOVER_TIME_MAX: Duration = Duration::from_secs(3);
-/// The longest wait for each later step of the shutdown.
-const STEP_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A node of a cluster.
 pub struct Node {
     core: Arc<Core>,
-    leading: Option<JoinHandle<()>>,
     /// Dropping this ends the Raft thread.
     _thread: oneshot::Sender<()>,
 }
@@ -59,6 +71,7 @@ pub struct Node {
 impl Node {
     /// Opens the cluster port and, if it belongs to a member, the data directory. A node that is
     /// not a member yet changes nothing before [`Self::serve`]. Requires a tokio runtime.
+    /// The shards share the memory limits of `broker`.
     pub async fn start(
         options: ClusterOptions,
         data: &Path,
@@ -85,21 +98,25 @@ impl Node {
         resumed.await.map_err(ClusterError::failed)??;
         let service = Arc::clone(&core) as Arc<dyn server::Service>;
         runtimes.raft.spawn(server::run(listener, tls, runtimes.clone(), service));
-        Ok(Self { core, leading: None, _thread: thread })
+        Ok(Self { core, _thread: thread })
     }
 
     /// Takes part in the cluster, and passes the broker of each leadership term to `frontend`.
     pub fn serve(&mut self, frontend: Arc<dyn Frontend>) {
         let core = &self.core;
-        let _ = core.frontend.set(Arc::clone(&frontend));
+        // Members that start from here on activate themselves.
+        let resumed: Vec<_> = core.members().collect();
+        let _ = core.frontend.set(frontend);
+        for member in &resumed {
+            replicas::activate(core, member);
+        }
         let raft = &core.runtimes.raft;
         core.spawn(raft, watch::run(Arc::clone(core)));
         core.spawn(raft, bootstrap::run(Arc::clone(core)));
-        core.spawn(raft, members::run(Arc::clone(core)));
-        core.spawn(raft, upkeep::run(Arc::clone(core)));
-        core.spawn(raft, repair::run(Arc::clone(core)));
-        let leading = leader::run(Arc::clone(core), frontend);
-        self.leading = Some(core.spawn(&core.runtimes.clients, leading));
+        if core.options.is_sharded() {
+            core.spawn(raft, balance::run(Arc::clone(core)));
+            core.spawn(raft, replicas::delete_unused(Arc::clone(core)));
+        }
     }
 
     /// Returns the interface for the listeners.
@@ -120,29 +137,22 @@ impl Node {
         failed.ok().flatten().unwrap_or_default()
     }
 
-    /// Transfers the leadership if this node has it, and runs for no further term.
+    /// Transfers the leadership of all shards that this node leads, and runs for no further term.
     pub async fn step_down(&mut self) {
         self.core.stopping.send_replace(true);
-        if let Some(member) = self.core.member() {
+        let mut terms = Vec::new();
+        for member in self.core.members() {
             member.raft.runtime_config().elect(false);
+            terms.extend(lock(&member.role.terms).take());
         }
-        if let Some(leading) = self.leading.take() {
-            let _ = timeout(HANDOVER_TIME_MAX, leading).await;
-        }
+        let _ = timeout(HANDOVER_TIME_MAX, join_all(terms)).await;
     }
 
     /// Leaves the cluster's work to the other nodes, and closes the data directory.
     pub async fn stop(mut self) {
         self.step_down().await;
-        let Some(member) = self.core.member() else { return };
-        let _ = timeout(STEP_TIME_MAX, member.raft.shutdown()).await;
-        let _ = timeout(STEP_TIME_MAX, member.machine.checkpoint()).await;
-        let (machine, log) = (Arc::clone(&member.machine), member.log.clone());
-        blocking(move || {
-            drop(machine.close());
-            log.close();
-        })
-        .await;
+        let stops: Vec<_> = self.core.members().map(replicas::stop).collect();
+        join_all(stops).await;
     }
 }
 
@@ -150,8 +160,16 @@ impl Node {
 struct Interface(Arc<Core>);
 
 impl Cluster for Interface {
-    fn connect<'a>(&'a self, origin: &'a Origin) -> Boxed<'a, Result<Route, Refused>> {
-        Box::pin(forward::connect(&self.0, origin))
+    fn shards(&self) -> u16 {
+        self.0.options.shards
+    }
+
+    fn connect<'a>(
+        &'a self,
+        shard: Option<u16>,
+        origin: &'a Origin,
+    ) -> Boxed<'a, Result<Route, Refused>> {
+        Box::pin(forward::connect(&self.0, shard, origin))
     }
 
     fn status(&self) -> ClusterStatus {
@@ -167,10 +185,10 @@ impl Cluster for Interface {
     }
 
     fn lead<'a>(&'a self, node: &'a str) -> Boxed<'a, Result<(), Refused>> {
-        Box::pin(members::request_lead(&self.0, node))
+        Box::pin(admin::lead(&self.0, node))
     }
 
     fn remove<'a>(&'a self, node: &'a str) -> Boxed<'a, Result<(), Refused>> {
-        Box::pin(members::request_removal(&self.0, node))
+        Box::pin(admin::remove(&self.0, node))
     }
 }

@@ -3,7 +3,8 @@
 use crate::clock::{self, Instant};
 use crate::files::identity::show;
 use crate::net::channel::Client;
-use crate::net::messages::{Hello, Method};
+use crate::net::messages::{Hello, Method, Report};
+use crate::options::{ClusterOptions, Difference};
 use crate::sync::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -43,6 +44,20 @@ impl Peer {
     }
 }
 
+/// The report of a member on a node that is online.
+pub(super) struct Online {
+    pub(super) host: Arc<Hello>,
+    index: usize,
+}
+
+impl std::ops::Deref for Online {
+    type Target = Report;
+
+    fn deref(&self) -> &Report {
+        &self.host.reports[self.index]
+    }
+}
+
 /// The other nodes, by address.
 #[derive(Debug, Default)]
 pub(super) struct Peers(Mutex<BTreeMap<String, Peer>>);
@@ -57,12 +72,26 @@ impl Peers {
         lock(&self.0).values().filter_map(Peer::online).cloned().collect()
     }
 
-    /// Returns the `Hello` of a member if it is online.
-    pub(super) fn member(&self, id: u64) -> Option<Arc<Hello>> {
-        lock(&self.0).values().filter_map(Peer::online).find(|hello| hello.node == id).cloned()
+    /// Returns the report of a member of any shard if it is online.
+    pub(super) fn member(&self, id: u64) -> Option<Online> {
+        self.latest(|report| report.node == id)
     }
 
-    /// Estimates the wall clock of a member, even if it is offline.
+    /// Returns the report of the member that claims to lead a shard in the latest term.
+    pub(super) fn leader(&self, shard: u16) -> Option<Online> {
+        self.latest(|report| report.shard == u32::from(shard) && report.leading.is_some())
+    }
+
+    fn latest(&self, is_wanted: impl Fn(&Report) -> bool) -> Option<Online> {
+        let peers = lock(&self.0);
+        let found = peers.values().filter_map(Peer::online).filter_map(|hello| {
+            let index = hello.reports.iter().position(&is_wanted)?;
+            Some(Online { host: Arc::clone(hello), index })
+        });
+        found.max_by_key(|report| report.term)
+    }
+
+    /// Estimates the wall clock of a member of shard 0, even if it is offline.
     pub(super) fn wall_ms(&self, id: u64) -> Option<u64> {
         let is_it = |peer: &&Peer| peer.hello.as_ref().is_some_and(|hello| hello.node == id);
         lock(&self.0).values().find(is_it)?.wall_ms()
@@ -90,6 +119,7 @@ impl Peers {
         client: Client,
         address: &str,
         cluster: u64,
+        options: &ClusterOptions,
     ) -> Option<Arc<Hello>> {
         let start = clock::now();
         let result = tokio::time::timeout(OFFLINE_AFTER, client.call(Method::Hello, ())).await;
@@ -98,7 +128,7 @@ impl Peers {
         let mut peers = lock(&self.0);
         let peer = peers.entry(address.to_owned()).or_default();
         peer.is_pending = false;
-        match result.and_then(|hello| check(hello, address, cluster)) {
+        match result.and_then(|hello| check(hello, address, cluster, options)) {
             Ok(hello) => {
                 if is_accurate || peer.wall.is_none() {
                     peer.wall = Some((hello.wall_ms, clock::now()));
@@ -123,7 +153,13 @@ impl Peers {
 }
 
 /// Rejects a response that comes from the wrong node.
-fn check(hello: Hello, address: &str, cluster: u64) -> Result<Hello, Status> {
+fn check(
+    hello: Hello,
+    address: &str,
+    cluster: u64,
+    options: &ClusterOptions,
+) -> Result<Hello, Status> {
+    let difference = options.difference(hello.shards, hello.replicas);
     if hello.address != address {
         Err(Status::failed_precondition(format!(
             "its cluster.address is {}. Use exactly that address in cluster.peers",
@@ -138,7 +174,13 @@ fn check(hello: Hello, address: &str, cluster: u64) -> Result<Hello, Status> {
             show(hello.cluster),
             show(cluster)
         )))
+    } else if let Some(Difference { key, theirs, ours }) = difference {
+        let fix = if hello.shards == 0 { "Upgrade that node, and use" } else { "Use" };
+        Err(Status::failed_precondition(format!(
+            "its {key} is {theirs}, but this node's is {ours}. {fix} the same value on all nodes. \
+             It is fixed when the cluster forms"
+        )))
     } else {
-        Ok(hello)
+        Ok(hello.completed())
     }
 }

@@ -1,6 +1,7 @@
 //! Copies data from other nodes: all of it for a new or corrupt node, or a single message.
 
-use super::core::{Core, Member};
+use super::core::Core;
+use super::member::{Health, Member};
 use crate::error::ClusterError;
 use crate::files::copy::Incoming;
 use crate::net::channel::Client;
@@ -24,27 +25,27 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one node may take to return a message.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Replaces the node's data whenever it is corrupt.
-pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
-    let (member, mut attempts) = (core.joined().await, 0);
+/// Replaces a member's data whenever it is corrupt.
+pub(super) async fn run(core: &Core, member: &Member) -> Result<(), ClusterError> {
+    let (shard, mut attempts) = (core.label(member.shard), 0);
     loop {
         sleep(2 * POLL).await;
-        if core.corruption().is_none() || core.is_serving() {
+        if !member.is_corrupt() || member.is_serving() {
             continue;
         }
         let mut sources = member.voters();
-        sources.retain(|id| core.peers.member(*id).is_some_and(|hello| !hello.is_repairing));
+        sources.retain(|id| core.peers.member(*id).is_some_and(|it| !it.is_repairing));
         attempts += 1;
         let source = sources.get(attempts % sources.len().max(1));
         let Some(client) = source.and_then(|id| core.client(*id)) else { continue };
         let _copying = member.machine.copying.lock().await;
         let covered = member.machine.applied();
-        match download(&core, &client, covered).await {
+        match download(core, member, &client, covered).await {
             Ok(copy) => {
-                let (_term, machine) = (core.term.lock().await, Arc::clone(&member.machine));
+                let (_term, machine) = (member.role.term.lock().await, Arc::clone(&member.machine));
                 blocking(move || machine.repair(copy, covered)).await?;
-                core.health.repairs.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!("replaced the corrupt data with a copy from another node");
+                core.counts.repairs.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!(shard, "replaced the corrupt data with a copy from another node");
             }
             Err(_) => sleep(RETRY).await,
         }
@@ -52,24 +53,32 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
 }
 
 /// Receives a copy that has at least `covered` entries. The caller holds the `copying` lock.
-pub(super) async fn download(core: &Core, source: &Client, covered: u64) -> io::Result<Incoming> {
+pub(super) async fn download(
+    core: &Core,
+    member: &Member,
+    source: &Client,
+    covered: u64,
+) -> io::Result<Incoming> {
+    let shard = core.label(member.shard);
     let receive = async {
         let failed = |status: Status| io::Error::other(status.message().to_owned());
         let request = stream::iter([Number { value: covered }]).boxed();
         let mut pieces =
             source.stream::<_, Piece>(Method::Snapshot, request).await.map_err(failed)?;
-        let paths = core.paths.clone();
+        let paths = member.paths.clone();
         let (mut copy, mut bytes) = (blocking(move || Incoming::begin(&paths)).await?, 0);
-        tracing::info!("receiving a copy of the data from another node");
+        tracing::info!(shard, "receiving a copy of the data from another node");
         while let Some(Piece { file, data }) = pieces.message().await.map_err(failed)? {
             bytes += data.len();
             copy = blocking(move || copy.write(&file, &data).map(|()| copy)).await?;
         }
-        tracing::info!(bytes, "received a copy of the data");
+        tracing::info!(shard, bytes, "received a copy of the data");
         blocking(move || copy.finish().map(|()| copy)).await
     };
     let received: io::Result<Incoming> = receive.await;
-    received.inspect_err(|error| tracing::warn!(%error, "cannot copy the data from another node"))
+    received.inspect_err(|error| {
+        tracing::warn!(shard, %error, "cannot copy the data from another node");
+    })
 }
 
 /// Streams a copy of this node's data that has at least `covered` entries.
@@ -106,8 +115,8 @@ pub(super) async fn serve_body(member: &Member, seq: u64) -> Result<Piece, Statu
 }
 
 /// Asks the other voters for a body.
-async fn fetch_body(core: &Core, seq: u64) -> Result<Vec<u8>, Missing> {
-    let (member, mut missing) = (core.member().ok_or(Missing::ForNow)?, Missing::Everywhere);
+async fn fetch_body(core: &Core, shard: u16, seq: u64) -> Result<Vec<u8>, Missing> {
+    let (member, mut missing) = (core.member(shard).ok_or(Missing::ForNow)?, Missing::Everywhere);
     for id in member.voters().into_iter().filter(|id| *id != member.id) {
         let Some(client) = core.peers.member(id).and_then(|_| core.client(id)) else {
             missing = Missing::ForNow;
@@ -122,43 +131,55 @@ async fn fetch_body(core: &Core, seq: u64) -> Result<Vec<u8>, Missing> {
     Err(missing)
 }
 
-/// The node as its replica sees it.
-pub(super) struct Link(Weak<Core>);
+/// The rest of the cluster, as a replica sees it.
+pub(super) struct Others {
+    core: Weak<Core>,
+    shard: u16,
+    shards: u16,
+    health: Arc<Health>,
+}
 
-impl Link {
-    pub(super) fn to(core: &Arc<Core>) -> Arc<dyn Peers> {
-        Arc::new(Self(Arc::downgrade(core)))
+impl Others {
+    pub(super) fn of(core: &Arc<Core>, shard: u16, health: Arc<Health>) -> Arc<dyn Peers> {
+        Arc::new(Self { core: Arc::downgrade(core), shard, shards: core.options.shards, health })
     }
 }
 
-impl Peers for Link {
+impl Peers for Others {
     fn read_body(&self, seq: u64) -> Result<Vec<u8>, Missing> {
-        let (core, (sender, result)) =
-            (self.0.upgrade().ok_or(Missing::ForNow)?, mpsc::sync_channel(1));
-        core.runtimes.raft.clone().spawn(async move { sender.send(fetch_body(&core, seq).await) });
+        let (core, shard) = (self.core.upgrade().ok_or(Missing::ForNow)?, self.shard);
+        let (runtime, (sender, result)) = (core.runtimes.raft.clone(), mpsc::sync_channel(1));
+        runtime.spawn(async move { sender.send(fetch_body(&core, shard, seq).await) });
         result.recv().unwrap_or(Err(Missing::ForNow))
     }
 
     fn note_repair(&self) {
-        if let Some(core) = self.0.upgrade() {
-            core.health.repairs.fetch_add(1, Ordering::Relaxed);
+        if let Some(core) = self.core.upgrade() {
+            core.counts.repairs.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     fn report_corruption(&self, cause: &str) {
-        self.0.upgrade().inspect(|core| core.report_corruption(cause));
+        let Some(core) = self.core.upgrade() else { return };
+        if self.health.report_corruption(core.member(self.shard).map_or(0, |it| it.installs())) {
+            let shard = core.label(self.shard);
+            tracing::error!(shard, cause, "found corrupt data; fetching a copy from another node");
+        }
     }
 
     fn is_disk_low(&self) -> bool {
-        self.0.upgrade().is_some_and(|core| {
-            core.health.is_disk_low.load(Ordering::Relaxed)
-                || core.health.is_majority_low.load(Ordering::Relaxed)
-        })
+        self.health.is_disk_low.load(Ordering::Relaxed)
+            || self.health.is_majority_low.load(Ordering::Relaxed)
     }
 
+    fn shards(&self) -> u16 {
+        self.shards
+    }
+
+    /// A replica can move to any node, so this checks the members of shard 0.
     fn check_format(&self, format: u32) -> Result<(), String> {
-        let core = self.0.upgrade().ok_or("this node is stopping. Try again")?;
-        let member = core.member().ok_or("this node is not a member. Try another node")?;
+        let core = self.core.upgrade().ok_or("this node is stopping. Try again")?;
+        let member = core.member(0).ok_or("this node is not a member. Try another node")?;
         let (membership, peers) = (member.membership(), core.peers.all());
         let mut others = membership.nodes().filter(|(id, _)| **id != member.id);
         others.try_for_each(|(_, node)| {

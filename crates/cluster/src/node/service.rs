@@ -1,7 +1,8 @@
 //! Answers the RPCs of other nodes.
 
-use super::core::{Core, Member};
-use super::{forward, members, repair, status, upkeep};
+use super::core::Core;
+use super::member::Member;
+use super::{forward, members, repair, replicas, upkeep, view};
 use crate::net::channel::only;
 use crate::net::messages::{Append, Appended, Ballot, Install, Method, Number, Transfer};
 use crate::net::server::{Call, Response, Responses, Service, reject};
@@ -16,14 +17,10 @@ use std::fmt::Display;
 use std::sync::Arc;
 use tonic::{Status, Streaming};
 
-/// A node that is known to be a member.
-#[derive(Clone)]
-struct Joined(Arc<Core>);
-
-impl Joined {
-    fn member(&self) -> Result<&Member, Status> {
-        self.0.member().ok_or_else(not_it)
-    }
+/// The member that a request is meant for.
+struct Joined {
+    core: Arc<Core>,
+    member: Arc<Member>,
 }
 
 fn not_it() -> Status {
@@ -36,49 +33,67 @@ fn stopped(cause: impl Display) -> Status {
 
 impl Service for Core {
     fn serve(self: Arc<Self>, call: Call) -> BoxFuture<'static, Response> {
-        let Target { cluster, node } = call.target;
-        let is_target = self.member().is_some_and(|member| {
-            member.cluster == cluster && (member.id == node || call.method == Method::Join)
-        });
-        let (core, method) = (Joined(self), call.method);
-        match method {
-            Method::Hello => call.unary(move |(): ()| async move { Ok(status::hello(&core.0)) }),
-            _ if !is_target => reject(not_it()),
-            Method::Append => call.stream(move |requests| async move { core.append(requests) }),
-            Method::Heartbeat => call.unary(move |request| core.heartbeat(request)),
-            Method::Vote | Method::PreVote => call.unary(move |ballot| core.vote(method, ballot)),
-            Method::TransferLeader => call.unary(move |request| core.transfer(request)),
-            Method::Install => call.unary(move |request| core.install(request)),
-            Method::Join => call.unary(move |join| async move {
-                Ok(Number { value: members::add(&core.0, core.member()?, join).await? })
-            }),
-            Method::Snapshot => call.stream(move |request: Streaming<Number>| async move {
-                repair::upload(core.member()?, only(request).await?.value).await
-            }),
-            Method::ReadBody => call.unary(move |seq: Number| async move {
-                repair::serve_body(core.member()?, seq.value).await
-            }),
-            Method::Barrier => call.unary(move |(): ()| async move {
-                Ok(Number { value: upkeep::confirmed(&core.0, core.member()?)? })
-            }),
-            Method::Lead => call.unary(move |id: Number| async move {
-                members::lead(&core.0, core.member()?, id.value).await
-            }),
-            Method::Remove => call.unary(move |id: Number| async move {
-                members::remove(&core.0, core.member()?, id.value).await
-            }),
-            Method::Forward => {
-                call.stream(move |requests| async move { forward::accept(&core.0, requests).await })
-            }
+        let (Target { cluster, node }, method) = (call.target, call.method);
+        if method == Method::Hello {
+            return call.unary(move |(): ()| async move { Ok(view::hello(&self)) });
+        }
+        if self.cluster.get() != Some(&cluster) {
+            return reject(not_it());
+        }
+        if method == Method::Join {
+            return call.unary(move |join| async move {
+                Ok(Number { value: members::add(&self, join).await? })
+            });
+        }
+        let member = self.members().find(|member| member.id == node);
+        match member {
+            Some(member) => Joined { core: self, member }.serve(call),
+            None => reject(not_it()),
         }
     }
 }
 
 impl Joined {
+    fn serve(self, call: Call) -> BoxFuture<'static, Response> {
+        let method = call.method;
+        match method {
+            Method::Hello | Method::Join => reject(not_it()),
+            Method::Append => call.stream(move |requests| async move { Ok(self.append(requests)) }),
+            Method::Heartbeat => call.unary(move |request| self.heartbeat(request)),
+            Method::Vote | Method::PreVote => call.unary(move |ballot| self.vote(method, ballot)),
+            Method::TransferLeader => call.unary(move |request| self.transfer(request)),
+            Method::Install => call.unary(move |request| self.install(request)),
+            Method::Snapshot => call.stream(move |request: Streaming<Number>| async move {
+                repair::upload(&self.member, only(request).await?.value).await
+            }),
+            Method::ReadBody => call.unary(move |seq: Number| async move {
+                repair::serve_body(&self.member, seq.value).await
+            }),
+            Method::Barrier => call.unary(move |(): ()| async move {
+                Ok(Number { value: upkeep::confirmed(&self.member)? })
+            }),
+            Method::Lead => call.unary(move |id: Number| async move {
+                members::lead(&self.core, &self.member, id.value).await
+            }),
+            Method::Remove => call.unary(move |id: Number| async move {
+                members::remove(&self.core, &self.member, id.value).await
+            }),
+            Method::Host => call.unary(move |shard: Number| async move {
+                replicas::host(&self.core, shard.value).await
+            }),
+            Method::Forward => call.stream(move |requests| async move {
+                forward::accept(&self.core, &self.member, requests).await
+            }),
+            Method::Link => call.stream(move |requests| async move {
+                forward::accept_link(&self.member, requests).await
+            }),
+        }
+    }
+
     /// Passes entries to Raft. The stream ends at entries for which the disk has no space, because
     /// Raft would otherwise wait for it and stop answering heartbeats.
-    fn append(&self, requests: Streaming<Append>) -> Result<Responses<Appended>, Status> {
-        let member = self.member()?;
+    fn append(&self, requests: Streaming<Append>) -> Responses<Appended> {
+        let member = &self.member;
         let (log, machine) = (member.log.clone(), Arc::clone(&member.machine));
         let fits = move |request: &Append| {
             let batches = request.entries.iter().filter_map(|entry| entry.batch.as_ref());
@@ -89,13 +104,13 @@ impl Joined {
             std::future::ready(request.ok().filter(&fits).map(AppendEntriesRequest::<Types>::from))
         });
         let responses = member.raft.stream_append(requests);
-        Ok(responses.map(|result| result.map(|it| Appended::of(&it)).map_err(stopped)).boxed())
+        responses.map(|result| result.map(|it| Appended::of(&it)).map_err(stopped)).boxed()
     }
 
     async fn heartbeat(self, request: Append) -> Result<Appended, Status> {
         let request = AppendEntriesRequest::<Types>::from(request);
         let previous = request.prev_log_id;
-        let response = self.member()?.raft.append_entries(request).await.map_err(stopped)?;
+        let response = self.member.raft.append_entries(request).await.map_err(stopped)?;
         Ok(Appended::of(&response.into_stream_result(previous, previous)))
     }
 
@@ -105,7 +120,7 @@ impl Joined {
             last_log_id: ballot.last.map(Into::into),
             leadership_transfer: ballot.is_transfer,
         };
-        let raft = &self.member()?.raft;
+        let raft = &self.member.raft;
         let response = if method == Method::Vote {
             raft.vote(request).await
         } else {
@@ -118,16 +133,16 @@ impl Joined {
 
     async fn transfer(self, Transfer { from, to, last }: Transfer) -> Result<(), Status> {
         let request = TransferLeaderRequest::new(from.into(), to, last.map(Into::into));
-        self.member()?.raft.handle_transfer_leader(request).await.map_err(stopped)?.map_err(stopped)
+        self.member.raft.handle_transfer_leader(request).await.map_err(stopped)?.map_err(stopped)
     }
 
     /// Fetches the leader's files and installs them as a Raft snapshot.
     async fn install(self, request: Install) -> Result<record::Vote, Status> {
-        let (member, vote) = (self.member()?, crate::raft::types::Vote::from(request.vote));
-        let target = Target { cluster: member.cluster, node: vote.leader_id.node_id };
-        let leader = self.0.channels.to(&request.source, target);
+        let (member, vote) = (&self.member, crate::raft::types::Vote::from(request.vote));
+        let target = Target { cluster: self.core.cluster(), node: vote.leader_id.node_id };
+        let leader = self.core.channels.to(&request.source, target);
         let _copying = member.machine.copying.lock().await;
-        let copy = repair::download(&self.0, &leader, request.checkpoint.count()).await;
+        let copy = repair::download(&self.core, member, &leader, request.checkpoint.count()).await;
         let snapshot =
             Snapshot { meta: request.checkpoint.meta(), snapshot: Some(copy.map_err(stopped)?) };
         let response = member.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;

@@ -1,119 +1,136 @@
-//! Reports on the node and the cluster: to other nodes, to clients and to administrators.
+//! Reports on the node and the cluster, to clients and to administrators.
 
-use super::core::{Core, Member};
+use super::core::Core;
+use super::member::Member;
 use super::members::{self, LAG_MAX};
 use super::peers::Peer;
+use super::balance;
+use super::view::{self, View};
 use super::watch::SKEW_MS_MAX;
 use crate::files::identity::show;
-use crate::net::messages::{Hello, Leading};
+use crate::net::messages::Seat;
 use crate::sync::lock;
-use courant::cluster::{ClusterState, ClusterStatus, NodeRole, NodeStatus};
+use courant::cluster::{
+    ClusterState, ClusterStatus, NodeRole, NodeStatus, ReplicaStatus, ShardStatus,
+};
 use courant::{Refusal, Refused};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-/// Describes this node to another one.
-pub(super) fn hello(core: &Core) -> Hello {
-    let (member, leader) = (core.member(), *core.leader.borrow());
-    let is_leading = core.leading.borrow().is_some();
-    let leading = member.filter(|_| is_leading).map(|member| Leading {
-        is_serving: core.is_serving(),
-        // This is read first, so the list of members is at least as new.
-        membership_index: member
-            .metrics(|it| it.committed_membership_config.log_id().map_or(0, |id| id.index)),
-        lags: members::lags(member),
-    });
-    Hello {
-        address: core.options.address.clone(),
-        cluster: member.map_or(0, |it| it.cluster),
-        node: member.map_or(0, |it| it.id),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        format: courant_storage::FORMAT_VERSION,
-        peers: core.options.peers.clone(),
-        has_data: core.has_data,
-        wall_ms: core.clock.local_ms(),
-        engine_ms: member.and_then(|it| it.machine.handle()).map_or(0, |it| it.engine_ms()),
-        applied: member.map_or(0, |it| it.machine.applied()),
-        leader: leader.and_then(|id| core.address_of(id)).unwrap_or_default(),
-        leading,
-        users: lock(&core.users).clone(),
-        is_disk_low: core.health.is_disk_low.load(Ordering::Relaxed),
-        is_repairing: core.corruption().is_some(),
-        is_stopping: *core.stopping.borrow(),
-    }
-}
+/// The states of a member's cluster, from the best to the worst.
+const STATES: [ClusterState; 5] = [
+    ClusterState::Healthy,
+    ClusterState::Degraded,
+    ClusterState::NoLeader,
+    ClusterState::NoMajority,
+    ClusterState::Forming,
+];
 
-/// Returns the ID of the leader if it is online and accepts clients.
-pub(super) fn serving_leader(core: &Core) -> Option<u64> {
-    if core.is_serving() {
-        return Some(core.member()?.id);
+/// Returns the ID of a shard's leader if it is online and accepts clients.
+pub(super) fn serving_leader(core: &Core, shard: u16) -> Option<u64> {
+    if let Some(member) = core.member(shard).filter(|member| member.is_serving()) {
+        return Some(member.id);
     }
-    let leader = (*core.leader.borrow())?;
+    let leader = core.leader(shard)?;
     core.peers.member(leader)?.leading.as_ref()?.is_serving.then_some(leader)
 }
 
-/// Returns true if there is a leader, this node has caught up, and no node is joining.
-pub(super) fn is_settled(core: &Core) -> bool {
-    let is_complete = |member: &Member| member.membership().membership().learner_ids().count() == 0;
-    serving_leader(core).is_some() && core.is_caught_up() && core.member().is_some_and(is_complete)
+/// Returns true if a shard has a leader and, if this node has a replica of it, that has caught up
+/// and no other one is joining.
+pub(super) fn is_settled(core: &Core, shard: u16) -> bool {
+    let is_current = |member: &Member| {
+        member.is_caught_up() && member.membership().membership().learner_ids().count() == 0
+    };
+    serving_leader(core, shard).is_some()
+        && core.member(shard).map_or(shard != 0, |member| is_current(&member))
 }
 
-/// Returns the state of a cluster without a leader, and what to do about it.
-fn without_leader(core: &Core) -> (ClusterState, String) {
-    let member =
-        core.member().filter(|it| it.voters().contains(&it.id) && !members::is_forming(core, it));
-    let Some(member) = member else {
-        let reason = lock(&core.health.waiting).clone();
+/// Returns the state of a shard without a leader, and what to do about it.
+fn without_leader(core: &Core, shard: u16) -> (ClusterState, String) {
+    let is_formed = |it: &Member| it.voters().contains(&it.id) && !members::is_forming(core, it);
+    let Some(first) = core.member(0).filter(|member| is_formed(member)) else {
+        let reason = lock(&core.waiting).clone();
         let reason = reason.unwrap_or_else(|| "waiting for all nodes to copy the data".to_owned());
         return (ClusterState::Forming, format!("no leader: {reason}"));
     };
-    let (voters, online) = (member.voters().len(), core.online_voters(member).len());
+    let (voters, online) = if shard == 0 {
+        (first.voters().len(), core.online_voters(&first).len())
+    } else {
+        let view = View::of(core);
+        let voters = view.seats(shard).iter().filter(|seat| seat.is_voter);
+        let online = voters.clone().filter(|seat| view.member(seat).is_some()).count();
+        let known = Some(voters.count()).filter(|count| *count > 0);
+        (known.unwrap_or(core.options.replicas.into()), online)
+    };
+    let of = core.label(shard).map(|shard| format!(" for shard {shard}")).unwrap_or_default();
     if online > voters / 2 {
-        let text = "no leader: the nodes are electing one; try again in a few seconds";
-        return (ClusterState::NoLeader, text.to_owned());
+        let text = format!("no leader{of}: the nodes are electing one; try again in a few seconds");
+        return (ClusterState::NoLeader, text);
     }
     let text = format!(
-        "no majority: {} reaches {online} of {voters} members, and needs {}; start the other nodes \
-         or repair the network",
+        "no majority{of}: {} reaches {online} of {voters} members, and needs {}; start the other \
+         nodes or repair the network",
         core.options.address,
         voters / 2 + 1
     );
     (ClusterState::NoMajority, text)
 }
 
-/// Returns the error for a client that has waited for a leader in vain.
-pub(super) fn no_leader(core: &Core) -> Refused {
-    Refused { refusal: Refusal::NoLeader, sentence: without_leader(core).1 }
+/// Returns the error for a client that has waited for the leader of a shard in vain.
+pub(super) fn no_leader(core: &Core, shard: u16) -> Refused {
+    Refused { refusal: Refusal::NoLeader, sentence: without_leader(core, shard).1 }
 }
 
 /// Returns the reason why a load balancer should prefer other nodes, if there is one.
 pub(super) fn unready(core: &Core) -> Option<String> {
-    let reason = if *core.stopping.borrow() {
-        "the node is shutting down"
-    } else if serving_leader(core).is_none() {
-        return Some(without_leader(core).1);
-    } else if !core.member().is_some_and(|member| member.voters().contains(&member.id)) {
-        "the node is joining the cluster"
-    } else if core.corruption().is_some() && !core.is_serving() {
-        "the node is repairing its data"
-    } else if !core.is_caught_up() && !core.is_serving() {
-        "the node is catching up with the leader"
-    } else {
-        return None;
+    if core.is_stopping() {
+        return Some("the node is shutting down".to_owned());
+    }
+    if let Some(shard) = core.shards().find(|shard| serving_leader(core, *shard).is_none()) {
+        return Some(without_leader(core, shard).1);
+    }
+    let first = core.member(0);
+    let reason = match first.as_deref() {
+        Some(first) if first.is_removed() => Some("the node is leaving the cluster"),
+        Some(first) if first.is_voter() => unfit(first),
+        _ => Some("the node is joining the cluster"),
     };
-    Some(reason.to_owned())
+    if reason.is_some() || !core.options.is_sharded() {
+        return reason.map(str::to_owned);
+    }
+    // A shard relies on its voters only, so a replica that is moving here does not count.
+    let view = View::of(core);
+    core.shards().skip(1).find_map(|shard| {
+        let is_own = |seat: &&Seat| seat.is_voter && seat.address == core.options.address;
+        let seat = view.seats(shard).iter().find(is_own)?;
+        let member = core.member(shard).filter(|member| member.id == seat.node);
+        let reason =
+            member.map_or(Some("the node is restoring a lost replica"), |it| unfit(&it))?;
+        Some(format!("shard {shard}: {reason}"))
+    })
+}
+
+/// Returns the reason why a voter could not take over, if there is one.
+fn unfit(member: &Member) -> Option<&'static str> {
+    if member.is_serving() {
+        None
+    } else if member.is_corrupt() {
+        Some("the node is repairing its data")
+    } else {
+        (!member.is_caught_up()).then_some("the node is catching up with the leader")
+    }
 }
 
 /// Returns the status of the cluster.
 pub(super) fn report(core: &Core) -> ClusterStatus {
-    let (member, peers, leader) = (core.member(), core.peers.all(), serving_leader(core));
+    let (member, peers, leader) = (core.member(0), core.peers.all(), serving_leader(core, 0));
     let mut status = ClusterStatus::default();
-    status.id = member.map(|it| show(it.cluster));
+    status.id = core.cluster.get().copied().map(show);
     status.node = Some(core.options.address.clone());
     status.leader = leader.and_then(|id| core.address_of(id));
     status.term = member.map_or(0, |it| it.metrics(|metrics| metrics.current_term));
-    status.leader_changes = core.health.leader_changes.load(Ordering::Relaxed);
-    status.repairs = core.health.repairs.load(Ordering::Relaxed);
+    status.leader_changes = core.counts.leader_changes.load(Ordering::Relaxed);
+    status.repairs = core.counts.repairs.load(Ordering::Relaxed);
     status.nodes = nodes(core, &peers, leader);
     let is_healthy = |node: &NodeStatus| {
         let is_current = node.online && !node.repairing && node.lag.is_none_or(|it| it <= LAG_MAX);
@@ -125,7 +142,7 @@ pub(super) fn report(core: &Core) -> ClusterStatus {
         }
     };
     status.state = if leader.is_none() {
-        let (state, problem) = without_leader(core);
+        let (state, problem) = without_leader(core, 0);
         status.problems.push(problem);
         state
     } else if status.nodes.iter().all(is_healthy) && unready(core).is_none() {
@@ -139,18 +156,80 @@ pub(super) fn report(core: &Core) -> ClusterStatus {
             "schedules are paused because no majority of the clocks agrees; synchronize them";
         status.problems.push(problem.to_owned());
     }
+    if core.options.is_sharded() {
+        add_shards(core, &mut status);
+    }
     status
 }
 
+/// Completes the status of a cluster that has several shards.
+fn add_shards(core: &Core, status: &mut ClusterStatus) {
+    let view = View::of(core);
+    for shard in core.shards() {
+        let (mut item, leader) = (ShardStatus::default(), serving_leader(core, shard));
+        item.shard = shard;
+        item.leader = leader.and_then(|id| core.address_of(id));
+        item.term = view.shard(shard).map_or(0, |report| report.term);
+        let seats = view.seats(shard).iter();
+        item.replicas = seats.map(|seat| replica(&view, shard, seat, leader)).collect();
+        item.replicas.sort_by(|a, b| a.address.cmp(&b.address));
+        let is_healthy = |it: &ReplicaStatus| {
+            let is_current = it.online && !it.repairing && it.lag.is_none_or(|it| it <= LAG_MAX);
+            is_current && it.role != NodeRole::Joining
+        };
+        item.state = if leader.is_none() {
+            let (state, problem) = without_leader(core, shard);
+            if !status.problems.contains(&problem) {
+                status.problems.push(problem);
+            }
+            state
+        } else if item.replicas.iter().all(is_healthy) {
+            ClusterState::Healthy
+        } else {
+            ClusterState::Degraded
+        };
+        let rank = |state| STATES.iter().position(|it| *it == state);
+        if rank(item.state) > rank(status.state) {
+            status.state = item.state;
+        }
+        status.shards.push(item);
+    }
+    let is_node = |address: &&String| view.seats(0).iter().any(|seat| seat.address == **address);
+    let used = core.shards().flat_map(|shard| view.seats(shard)).map(|seat| &seat.address);
+    let removed: BTreeSet<_> = used.filter(|it| status.leader.is_some() && !is_node(it)).collect();
+    status.problems.extend(removed.into_iter().map(|address| {
+        format!(
+            "{address} was removed, but its replicas are still being moved; if it is running, \
+             leave it running until it stops by itself"
+        )
+    }));
+    status.placement = Some(balance::status(core, &view));
+}
+
+fn replica(view: &View, shard: u16, seat: &Seat, leader: Option<u64>) -> ReplicaStatus {
+    let (mut replica, report) = (ReplicaStatus::default(), view.member(seat));
+    replica.address.clone_from(&seat.address);
+    replica.role = match seat {
+        _ if Some(seat.node) == leader => NodeRole::Leader,
+        Seat { is_voter: true, .. } => NodeRole::Follower,
+        _ => NodeRole::Joining,
+    };
+    replica.online = report.is_some();
+    replica.applied_index = report.and_then(|report| report.applied.checked_sub(1));
+    replica.lag = view.lag(shard, seat);
+    replica.repairing = report.is_some_and(|report| report.is_repairing);
+    replica
+}
+
 fn nodes(core: &Core, peers: &BTreeMap<String, Peer>, leader: Option<u64>) -> Vec<NodeStatus> {
-    let own = hello(core);
-    let membership = core.member().map(Member::membership).unwrap_or_default();
+    let own = view::hello(core);
+    let membership = core.member(0).map(|member| member.membership()).unwrap_or_default();
     let mut all: Vec<_> = membership.nodes().map(|(id, node)| (node.addr.clone(), *id)).collect();
     let is_member = |address: &&String| membership.nodes().any(|(_, node)| node.addr == **address);
     all.extend(core.options.peers.iter().filter(|it| !is_member(it)).map(|it| (it.clone(), 0)));
     all.sort();
     let reported = leader.and_then(|id| core.peers.member(id));
-    let leading = reported.as_deref().unwrap_or(&own).leading.as_ref();
+    let leading = reported.as_deref().map_or(&own.leading, |it| &it.leading).as_ref();
     let describe = |(address, id): (String, u64)| {
         let (peer, is_own) = (peers.get(&address), address == own.address);
         let hello = if is_own { Some(&own) } else { peer.and_then(|it| it.hello.as_deref()) };

@@ -1,27 +1,26 @@
 //! Keeps the Raft log short, and syncs the data directory when a backup asks for it.
 
-use super::core::{Core, Member};
+use super::core::Core;
+use super::member::Member;
 use super::{members, status};
 use crate::clock;
 use crate::error::ClusterError;
 use crate::net::messages::{Method, Number};
 use crate::sync::blocking;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const PASS: Duration = Duration::from_millis(500);
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
-/// The entries that are kept even if all members have them.
+/// The entries that are kept even if all members have them. The shards share all of these limits.
 const KEEP_BYTES_MIN: u64 = 8 << 20;
 /// The entries that are kept for an offline member. If it needs more, it gets a full copy.
 const KEEP_BYTES: u64 = 1 << 30;
 /// The entries that are kept for a member that is online, and may be receiving a full copy.
 const KEEP_BYTES_MAX: u64 = 8 << 30;
 
-pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
-    let (member, mut last_checkpoint) = (core.joined().await, None);
+pub(super) async fn run(core: &Core, member: &Member) -> Result<(), ClusterError> {
+    let mut last_checkpoint = None;
     loop {
         let state = member.log.state();
         // The founder cannot add nodes before its first purge.
@@ -31,9 +30,9 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
             last_checkpoint = Some(clock::now());
             member.machine.checkpoint().await;
         }
-        purge(&core, member).await?;
+        purge(core, member).await?;
         let (log, replica) = (member.log.clone(), member.machine.handle());
-        let request = core.paths.sync_request();
+        let request = member.paths.sync_request();
         let check = move || {
             let failure = log.failure().map(|cause| cause.to_string());
             (failure.or_else(|| replica?.failure()), request.exists())
@@ -44,7 +43,7 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
                     "cannot write to the data directory: {cause}"
                 )));
             }
-            (None, true) => drop(timeout(4 * PASS, sync_for_backup(&core, member)).await),
+            (None, true) => drop(timeout(4 * PASS, sync_for_backup(core, member)).await),
             (None, false) => {}
         }
         sleep(if is_new { PASS / 10 } else { PASS }).await;
@@ -80,10 +79,11 @@ fn unneeded(core: &Core, member: &Member) -> u64 {
     let at_all = applied.iter().map(|it| it.unwrap_or(0)).min().unwrap_or(u64::MAX);
     let at_online = applied.iter().flatten().copied().min().unwrap_or(u64::MAX);
     let (total, free) = log.space().map_or((u64::MAX, u64::MAX), |it| (it.total, it.available));
-    let keep = KEEP_BYTES.min(total / 16);
-    let least = KEEP_BYTES_MIN.min(keep / 4);
-    let for_offline = if core.health.is_disk_low.load(Ordering::Relaxed) { least } else { keep };
-    let for_online = (free / 2).clamp(keep, KEEP_BYTES_MAX);
+    let shards = u64::from(core.options.shards);
+    let keep = KEEP_BYTES.min(total / 16) / shards;
+    let least = (KEEP_BYTES_MIN / shards).min(keep / 4);
+    let for_offline = if member.is_disk_low() { least } else { keep };
+    let for_online = ((free / 2).min(KEEP_BYTES_MAX) / shards).max(keep);
     at_all
         .min(log.excess(least))
         .max(at_online.min(log.excess(for_offline)))
@@ -91,19 +91,19 @@ fn unneeded(core: &Core, member: &Member) -> u64 {
 }
 
 /// Returns the number of entries that contain all confirmed messages. Only the leader knows that.
-pub(super) fn confirmed(core: &Core, member: &Member) -> Result<u64, tonic::Status> {
-    core.is_serving().then(|| member.machine.applied()).ok_or_else(members::not_leader)
+pub(super) fn confirmed(member: &Member) -> Result<u64, tonic::Status> {
+    member.is_serving().then(|| member.machine.applied()).ok_or_else(members::not_leader)
 }
 
 /// Catches up with the leader and syncs. Deleting the request then tells the backup to start.
 async fn sync_for_backup(core: &Core, member: &Member) -> Option<()> {
-    let needed = match status::serving_leader(core)? {
-        leader if leader == member.id => confirmed(core, member).ok()?,
+    let needed = match status::serving_leader(core, member.shard)? {
+        leader if leader == member.id => confirmed(member).ok()?,
         leader => core.client(leader)?.call::<_, Number>(Method::Barrier, ()).await.ok()?.value,
     };
     while member.machine.applied() < needed {
         sleep(PASS / 50).await;
     }
-    let (replica, request) = (member.machine.handle()?, core.paths.sync_request());
+    let (replica, request) = (member.machine.handle()?, member.paths.sync_request());
     blocking(move || replica.sync().ok().and_then(|()| std::fs::remove_file(request).ok())).await
 }

@@ -1,6 +1,7 @@
-//! The task that keeps the node's view current: who leads, who is online, the clocks and the disks.
+//! Keeps the node's view current: who leads, who is online, the clocks and the disks.
 
-use super::core::{Core, Member, update};
+use super::core::{Core, update};
+use super::member::Member;
 use super::status;
 use crate::clock::{self, Instant};
 use crate::error::ClusterError;
@@ -9,6 +10,7 @@ use crate::raft::types::{LeaderId, QUORUM_TIMEOUT};
 use crate::sync::lock;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,117 +18,172 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(100);
 /// The longer tick while nothing is changing.
 const SETTLED_TICK: Duration = Duration::from_millis(250);
-/// The interval between greetings, and the shorter one while the node is not ready.
-const GREETING_INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(190)];
+/// The interval between greetings while nothing is changing.
+const GREETING_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between greetings while the node is not ready.
+pub(super) const SHORT_GREETING_INTERVAL: Duration = Duration::from_millis(190);
 /// The largest difference between wall clocks that count as agreeing.
 pub(super) const SKEW_MS_MAX: u64 = 60_000;
 
+/// Greets the other nodes until this node has been removed.
 pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
-    while core.member().is_none() {
-        greet_due(&core);
-        tokio::time::sleep(TICK / 2).await;
+    loop {
+        let is_settled = core.shards().all(|shard| status::is_settled(&core, shard));
+        greet_due(&core, if is_settled { GREETING_INTERVAL } else { SHORT_GREETING_INTERVAL });
+        let Some(member) = core.member(0) else {
+            tokio::time::sleep(TICK / 2).await;
+            continue;
+        };
+        // A node that has been removed keeps running until its other replicas have been moved.
+        if member.is_removed() && core.members().count() == 1 {
+            return Err(ClusterError::Removed);
+        }
+        tokio::time::sleep(if is_settled { SETTLED_TICK } else { TICK }).await;
     }
-    let member = core.joined().await;
+}
+
+/// Follows the state of a member's Raft.
+pub(super) async fn follow(core: &Core, member: &Member) -> Result<(), ClusterError> {
     let (mut changes, mut elected) = (member.raft.server_metrics(), None);
     loop {
         member.metrics(|it| it.running_state.clone()).map_err(|cause| {
             ClusterError::Failed(format!("replication has stopped: {cause}. Restart the node"))
         })?;
-        follow_leader(&core, member, &mut elected);
-        greet_due(&core);
-        check_membership(&core, member)?;
-        check_disks(&core, member);
-        let voters = member.voters();
-        let others = voters.iter().filter_map(|id| core.peers.wall_ms(*id));
-        let clocks: Vec<_> = std::iter::once(core.clock.local_ms()).chain(others).collect();
-        core.clock.agree(agreed_ms(&clocks, voters.len()));
-        let tick = if status::is_settled(&core) { SETTLED_TICK } else { TICK };
+        follow_leader(core, member, &mut elected);
+        check_membership(core, member);
+        check_disks(core, member);
+        if member.shard == 0 {
+            compare_clocks(core, member);
+        }
+        let tick = if status::is_settled(core, member.shard) { SETTLED_TICK } else { TICK };
         if let Ok(Err(_)) = tokio::time::timeout(tick, changes.changed()).await {
             tokio::time::sleep(TICK).await;
         }
     }
 }
 
-/// Updates who leads. `elected` is this node's latest election, which counts as a response from a
+/// Updates who leads. `elected` is this member's latest election, which counts as a response from a
 /// majority. Raft keeps a leader without a majority in its role, so that is checked here.
 fn follow_leader(core: &Core, member: &Member, elected: &mut Option<(LeaderId, Instant)>) {
-    let (leader, own, is_acked) = member.metrics(|metrics| {
+    let (own, is_acked) = member.metrics(|metrics| {
         let own = metrics.state.is_leader().then_some(metrics.vote.leader_id);
         let is_acked =
             metrics.last_quorum_acked.is_some_and(|then| then.elapsed() <= QUORUM_TIMEOUT);
-        (metrics.current_leader, own, is_acked)
+        (own, is_acked)
     });
     if elected.map(|(id, _)| id) != own {
         *elected = own.map(|id| (id, clock::now()));
     }
     let is_fresh = is_acked || clock::is_within(elected.map(|(_, then)| then), QUORUM_TIMEOUT);
-    update(&core.leading, own.filter(|_| is_fresh || member.voters() == [member.id]));
-    if update(&core.leader, leader)
-        && let Some(leader) = leader
+    update(&member.role.leading, own.filter(|_| is_fresh || member.voters() == [member.id]));
+    find_leader(core, member.shard);
+    let leader = core.leader(member.shard).and_then(|id| core.peers.member(id));
+    let reported = leader.filter(|it| it.leading.is_some());
+    if member.is_serving() || reported.is_some_and(|it| member.machine.applied() >= it.applied) {
+        *lock(&member.health.caught_up) = Some(clock::now());
+    }
+}
+
+/// Updates the leader of a shard. A voter has that from Raft, and any other node from the reports.
+fn find_leader(core: &Core, shard: u16) {
+    let is_sharded = core.options.is_sharded();
+    let leader = match core.member(shard).filter(|member| !is_sharded || member.is_voter()) {
+        Some(member) => member.metrics(|metrics| metrics.current_leader),
+        None => core.peers.leader(shard).map(|leader| leader.node),
+    };
+    if update(&core.slot(shard).leader, leader)
+        && let Some(leader) = leader.filter(|_| shard == 0)
     {
-        core.health.leader_changes.fetch_add(1, Ordering::Relaxed);
-        tracing::info!(leader = core.address_of(leader), "the cluster has a new leader");
-    }
-    let reported = leader.and_then(|id| core.peers.member(id)).filter(|it| it.leading.is_some());
-    if core.is_serving() || reported.is_some_and(|it| member.machine.applied() >= it.applied) {
-        *lock(&core.health.caught_up) = Some(clock::now());
+        core.counts.leader_changes.fetch_add(1, Ordering::Relaxed);
+        let (shard, leader) = (core.label(shard), core.address_of(leader));
+        tracing::info!(shard, leader, "the cluster has a new leader");
     }
 }
 
-/// Greets the configured peers and the members whose turn it is.
-fn greet_due(core: &Arc<Core>) {
-    let mut addresses = core.options.peers.clone();
-    if let Some(member) = core.member() {
-        addresses.extend(member.membership().nodes().map(|(_, node)| node.addr.clone()));
-    }
-    addresses.retain(|address| *address != core.options.address);
-    let interval = GREETING_INTERVALS[usize::from(!status::is_settled(core))];
-    for address in core.peers.take_due(addresses, interval) {
-        let core = Arc::clone(core);
-        tokio::spawn(async move { greet(&core, &address).await });
+/// Returns the addresses of the configured peers and of all members, except this node's.
+fn addresses(core: &Core) -> Vec<String> {
+    let (memberships, online): (Vec<_>, _) =
+        (core.members().map(|member| member.membership()).collect(), core.peers.online());
+    let known = memberships.iter().flat_map(|it| it.nodes()).map(|(_, node)| &node.addr);
+    // A node that has been removed from shard 0 may still lead a shard that this node lacks.
+    let reports = online.iter().flat_map(|hello| &hello.reports);
+    let reported = reports.flat_map(|report| &report.seats).map(|seat| &seat.address);
+    let mut all: BTreeSet<_> = core.options.peers.iter().chain(known).chain(reported).collect();
+    all.remove(&core.options.address);
+    all.into_iter().cloned().collect()
+}
+
+/// Greets the nodes that have not been greeted within `interval`.
+pub(super) fn greet_due(core: &Arc<Core>, interval: Duration) {
+    for address in core.peers.take_due(addresses(core), interval) {
+        let own = Arc::clone(core);
+        core.runtimes.raft.spawn(async move { greet(&own, &address).await });
     }
 }
 
-/// Greets a node, and adopts its engine time if it is the leader.
-pub(super) async fn greet(core: &Core, address: &str) {
+/// Greets a node, and adopts the engine time of the shards that it leads.
+async fn greet(core: &Core, address: &str) {
     let client = core.channels.to(address, Target::default());
-    let hello = core.peers.greet(client, address, core.member().map_or(0, |it| it.cluster)).await;
-    if let Some(hello) = hello.filter(|hello| hello.leading.is_some() && hello.engine_ms > 0)
-        && core.leading.borrow().is_none()
-        && let Some(replica) = core.member().and_then(|member| member.machine.handle())
-    {
-        replica.adopt_time(hello.engine_ms);
+    let hello = core.peers.greet(client, address, core.cluster(), &core.options).await;
+    if core.options.is_sharded() {
+        core.shards().for_each(|shard| find_leader(core, shard));
+    }
+    let Some(hello) = hello else { return };
+    for member in core.members().filter(|member| !member.is_leading()) {
+        let report = hello.report(member.shard);
+        if let Some(leader) = report.filter(|it| it.leading.is_some() && it.engine_ms > 0)
+            && let Some(replica) = member.machine.handle()
+        {
+            replica.adopt_time(leader.engine_ms);
+        }
     }
 }
 
-/// Greets all other members now, and waits briefly for their responses.
+/// Greets the other members of a shard now, and waits briefly for their responses.
 pub(super) async fn greet_members(core: &Core, member: &Member) {
-    let membership = member.membership();
-    let addresses = membership.nodes().map(|(_, node)| &node.addr[..]);
+    let mut all: Vec<_> = member.membership().nodes().map(|(_, it)| it.addr.clone()).collect();
+    all.retain(|address| *address != core.options.address);
+    greet_now(core, all).await;
+}
+
+/// Greets all other nodes now, and waits briefly for their responses.
+pub(super) async fn greet_all(core: &Core) {
+    greet_now(core, addresses(core)).await;
+}
+
+async fn greet_now(core: &Core, addresses: Vec<String>) {
     let mut greetings = Vec::new();
-    for address in addresses.filter(|address| *address != core.options.address) {
+    for address in &addresses {
         greetings.push(greet(core, address));
     }
     let _ = tokio::time::timeout(2 * TICK, futures_util::future::join_all(greetings)).await;
 }
 
-/// Fails if a leader's membership no longer has this node.
-fn check_membership(core: &Core, member: &Member) -> Result<(), ClusterError> {
-    let Some(joined) = lock(&member.identity).joined else { return Ok(()) };
+/// Notes if a leader's membership no longer has this member.
+fn check_membership(core: &Core, member: &Member) {
+    let Some(joined) = lock(&member.identity).joined else { return };
     let online = core.peers.online();
-    let mut leaders = online.iter().filter_map(|hello| hello.leading.as_ref());
-    let is_removed =
-        leaders.any(|it| it.membership_index >= joined && !it.lags.contains_key(&member.id));
-    if is_removed { Err(ClusterError::Removed) } else { Ok(()) }
+    let mut leaders = online.iter().filter_map(|it| it.report(member.shard)?.leading.as_ref());
+    if leaders.any(|it| it.membership_index >= joined && !it.lags.contains_key(&member.id)) {
+        update(&member.role.removed, true);
+    }
 }
 
 fn check_disks(core: &Core, member: &Member) {
-    core.check_disk(&member.log);
-    let is_low = |id: &&u64| core.peers.member(**id).is_some_and(|hello| hello.is_disk_low);
+    member.check_disk();
+    let is_low = |id: &&u64| core.peers.member(**id).is_some_and(|it| it.host.is_disk_low);
     let (voters, online) = (member.voters(), core.online_voters(member));
     let low = online.iter().filter(is_low).count();
     let is_majority_low = low > 0 && online.len() - low <= voters.len() / 2;
-    core.health.is_majority_low.store(is_majority_low, Ordering::Relaxed);
+    member.health.is_majority_low.store(is_majority_low, Ordering::Relaxed);
+}
+
+/// Sets the time of day from the clocks of the voters of shard 0, which are all nodes.
+fn compare_clocks(core: &Core, member: &Member) {
+    let voters = member.voters();
+    let others = voters.iter().filter_map(|id| core.peers.wall_ms(*id));
+    let clocks: Vec<_> = std::iter::once(core.clock.local_ms()).chain(others).collect();
+    core.clock.agree(agreed_ms(&clocks, voters.len()));
 }
 
 /// Returns the first of the clocks with which a majority of the voters agrees.

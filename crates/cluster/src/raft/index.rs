@@ -25,8 +25,6 @@ const STATE: u8 = 0x13;
 
 /// The largest piece of a batch in one frame.
 const PART_BYTES: usize = 16 << 20;
-/// The memory for the batches of the most recent entries.
-const CACHE_BYTES: usize = 16 << 20;
 /// The size that an entry counts as in addition to its batch. It also limits the index's memory.
 pub(super) const ENTRY_BYTES: usize = 4 << 10;
 
@@ -68,6 +66,7 @@ pub(super) struct Index {
     /// The entries from this index on may be cached.
     first_cached: u64,
     cached_bytes: usize,
+    pub(super) cached_bytes_max: usize,
     /// The first seq and the total size of the parts that precede the next entry.
     parts: Option<(u64, usize)>,
 }
@@ -163,7 +162,7 @@ impl Index {
         new.for_each(|slot| slot.ticket = ticket);
         let first = self.slots.front().map_or(0, |slot| slot.id().index);
         self.first_cached = self.first_cached.max(first);
-        while self.cached_bytes > CACHE_BYTES
+        while self.cached_bytes > self.cached_bytes_max
             && let Ok(at) = usize::try_from(self.first_cached - first)
             && let Some(slot) = self.slots.get_mut(at).filter(|slot| slot.ticket <= committed)
         {

@@ -8,7 +8,9 @@ use super::record::{Checkpoint, State};
 use super::types::{Entry, LogId, Types, Vote, count};
 use crate::bugs::Bug;
 use crate::error::ClusterError;
+use crate::options::{SEGMENT_BYTES_MIN, part_of};
 use crate::sync::{blocking, lock};
+use courant_storage::limits::{FILL_AHEAD_BYTES, RESERVE_BYTES, RESERVE_BYTES_MIN};
 use courant_storage::{
     AppendError, Batch, Disk, Listener, OpenBatch, OpenError, Poison, Purpose, Seq, Space, Store,
     Ticket, Urgency, Wal, WalOptions,
@@ -23,6 +25,12 @@ use std::ops::{Bound, ControlFlow, Range, RangeBounds};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+const SEGMENT_BYTES: u64 = 32 << 20;
+const FILL_AHEAD_BYTES_MIN: u64 = 2 << 20;
+/// The WAL's own cache, for all shards together.
+const WAL_CACHE_BYTES: usize = 1 << 20;
+/// The batches of the most recent entries take this multiple of the WAL's cache.
+const CACHE_FACTOR: usize = 16;
 /// The size at which one read of entries stops.
 const READ_BYTES: usize = 512 << 10;
 /// The largest append that may use the space that the WAL reserves for a full disk.
@@ -88,14 +96,22 @@ impl Listener for Flushes {
 }
 
 impl RaftLog {
-    /// Returns the default options of the log's WAL.
-    pub(crate) fn options() -> WalOptions {
-        WalOptions { segment_bytes: 32 << 20, cache_bytes_max: 1 << 20, ..WalOptions::default() }
+    /// Returns the options of the log's WAL on a node with this number of shards.
+    pub(crate) fn options(shards: u16) -> WalOptions {
+        let part = |bytes, least| part_of(bytes, shards, least);
+        WalOptions {
+            segment_bytes: part(SEGMENT_BYTES, SEGMENT_BYTES_MIN),
+            reserve_bytes: part(RESERVE_BYTES, RESERVE_BYTES_MIN),
+            fill_ahead_bytes: part(FILL_AHEAD_BYTES, FILL_AHEAD_BYTES_MIN),
+            cache_bytes_max: WAL_CACHE_BYTES / usize::from(shards),
+            ..WalOptions::default()
+        }
     }
 
     /// Opens the log, or creates an empty one that belongs to no member. Blocks on disk I/O.
     pub(crate) fn open(disk: Arc<dyn Disk>, options: WalOptions) -> Result<Self, ClusterError> {
         let corrupt = |cause: &dyn std::fmt::Display| ClusterError::CorruptLog(cause.to_string());
+        let cached_bytes_max = CACHE_FACTOR * options.cache_bytes_max;
         let (wal, recovered) = Wal::open(disk, options).map_err(|error| match error {
             OpenError::Rotten { file, offset, what } => {
                 corrupt(&format!("{file} at offset {offset}: {what}"))
@@ -104,6 +120,7 @@ impl RaftLog {
             error => courant::OpenError::from(error).into(),
         })?;
         let (mut index, mut result) = (Index::default(), Ok(()));
+        index.cached_bytes_max = cached_bytes_max;
         wal.scan(&mut |frame| {
             result = index.recover(&frame);
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

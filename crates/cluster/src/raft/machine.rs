@@ -16,7 +16,7 @@ use crate::files::copy::Incoming;
 use crate::files::{self, Paths};
 use crate::sync::{blocking, lock};
 use courant::OpenError;
-use courant::cluster::{ApplyError, Peers, Replica, ReplicaHandle};
+use courant::cluster::{ApplyError, Partition, Peers, Replica, ReplicaHandle};
 use courant_storage::{OpenError as WalError, ScanError};
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -34,11 +34,30 @@ const STALLED_AFTER: u32 = 250;
 /// The size of the entries that are applied in one step.
 const STEP_BYTES: usize = 1 << 20;
 
-/// The replica of a node, and its position in the Raft log.
+/// The arguments for opening a replica.
+pub(crate) struct Setup {
+    pub(crate) paths: Paths,
+    pub(crate) options: courant::Options,
+    pub(crate) peers: Arc<dyn Peers>,
+    /// `None` unless there are several shards.
+    pub(crate) partition: Option<Partition>,
+}
+
+impl Setup {
+    /// Opens the replica as a follower. Blocks on disk I/O.
+    pub(crate) fn open(&self) -> Result<Replica, ClusterError> {
+        let disk = files::disk(&self.paths.data)?;
+        let replica = Replica::open(disk, self.options.clone(), Arc::clone(&self.peers))?;
+        if let Some(partition) = &self.partition {
+            replica.set_partition(partition.clone());
+        }
+        Ok(replica)
+    }
+}
+
+/// A node's replica of one shard, and its position in the Raft log.
 pub(crate) struct Machine {
-    paths: Paths,
-    options: courant::Options,
-    peers: Arc<dyn Peers>,
+    setup: Setup,
     log: RaftLog,
     /// This lock is held during disk I/O, so async code must not wait for it.
     replica: Mutex<Option<Replica>>,
@@ -60,29 +79,14 @@ struct View {
 
 impl Machine {
     /// Opens the replica, if the node has one. Blocks on disk I/O.
-    pub(crate) fn open(
-        paths: Paths,
-        options: courant::Options,
-        peers: Arc<dyn Peers>,
-        log: RaftLog,
-    ) -> Result<Arc<Self>, ClusterError> {
-        files::copy::resume(&paths).map_err(ClusterError::file("update", &paths.data))?;
+    pub(crate) fn open(setup: Setup, log: RaftLog) -> Result<Arc<Self>, ClusterError> {
+        let paths = &setup.paths;
+        files::copy::resume(paths).map_err(ClusterError::file("update", &paths.data))?;
         let checkpoint = log.state().checkpoint;
         let has_replica = checkpoint.is_some();
         let view = Mutex::new(View { position: checkpoint.unwrap_or_default(), handle: None });
         let (replica, copying, installs, is_stalled, is_closed) = Default::default();
-        let machine = Self {
-            paths,
-            options,
-            peers,
-            log,
-            replica,
-            view,
-            copying,
-            installs,
-            is_stalled,
-            is_closed,
-        };
+        let machine = Self { setup, log, replica, view, copying, installs, is_stalled, is_closed };
         if has_replica {
             machine.reopen()?;
         }
@@ -125,13 +129,14 @@ impl Machine {
     /// requests a repair and leaves `slot` empty.
     fn open_replica(&self, slot: &mut Option<Replica>, last_seq: u64) -> Result<(), ClusterError> {
         self.set_replica(slot, None);
-        let disk = files::disk(&self.paths.data)?;
-        match Replica::open(disk, self.options.clone(), Arc::clone(&self.peers)) {
+        let peers = &self.setup.peers;
+        match self.setup.open() {
             Ok(replica) if replica.handle().last_seq() >= last_seq => {
                 self.set_replica(slot, Some(replica));
             }
-            Ok(_) => self.peers.report_corruption("the write-ahead log has lost committed records"),
-            Err(error) => self.peers.report_corruption(&corruption(error)?),
+            Ok(_) => peers.report_corruption("the write-ahead log has lost committed records"),
+            Err(ClusterError::Open(error)) => peers.report_corruption(&corruption(error)?),
+            Err(error) => return Err(error),
         }
         Ok(())
     }
@@ -187,7 +192,7 @@ impl Machine {
                 Err(ApplyError::Busy) => std::thread::sleep(RETRY),
                 Err(ApplyError::Corrupt(cause)) => {
                     self.set_replica(slot, None);
-                    self.peers.report_corruption(&cause);
+                    self.setup.peers.report_corruption(&cause);
                 }
                 Err(ApplyError::Failed(cause)) => break Err(io::Error::other(cause)),
             }
@@ -238,7 +243,7 @@ impl Machine {
             return Err(ClusterError::failed("the node is shutting down"));
         }
         self.set_replica(slot, None);
-        copy.install().map_err(ClusterError::file("update", &self.paths.data))?;
+        copy.install().map_err(ClusterError::file("update", &self.setup.paths.data))?;
         self.installs.fetch_add(1, Ordering::Relaxed);
         self.open_replica(slot, 0)
     }

@@ -16,7 +16,8 @@ use openraft::{EntryPayload, RaftLogReader as _, RaftSnapshotBuilder, Snapshot, 
 use std::io;
 
 fn open(disk: &SimDisk) -> RaftLog {
-    let options = WalOptions { segment_bytes: 64 << 10, fill_ahead_bytes: 0, ..RaftLog::options() };
+    let options =
+        WalOptions { segment_bytes: 64 << 10, fill_ahead_bytes: 0, ..RaftLog::options(1) };
     RaftLog::open(disk.mount(), options).unwrap()
 }
 

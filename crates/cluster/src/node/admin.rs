@@ -1,0 +1,130 @@
+//! The requests of administrators, which change the leader or the members of shard 0.
+
+use super::core::Core;
+use super::member::Member;
+use super::members::{self, CHANGE_TIMEOUT, ask_leader};
+use super::view::View;
+use super::{status, watch};
+use crate::clock::{self, Instant};
+use crate::files::identity::show;
+use crate::net::messages::Method;
+use crate::options::normalize;
+use courant::{Refusal, Refused};
+use openraft::BasicNode;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+const POLL: Duration = Duration::from_millis(50);
+/// The longest wait for the result of a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Returns the member with this address or ID.
+fn resolve(member: &Member, name: &str) -> Result<u64, Refused> {
+    let (membership, address) = (member.membership(), normalize(name).ok());
+    let is_named = |(id, node): &(&u64, &BasicNode)| {
+        Some(&node.addr) == address.as_ref() || show(**id).eq_ignore_ascii_case(name.trim())
+    };
+    match membership.nodes().filter(is_named).map(|(id, _)| *id).collect::<Vec<_>>()[..] {
+        [id] => Ok(id),
+        [] => Err(Refused::about(Refusal::NoSuchNode, &format!("{name:?}"))),
+        _ => Err(conflict(
+            "two members have this address while one replaces the other, so use an ID",
+        )),
+    }
+}
+
+fn conflict(reason: &str) -> Refused {
+    Refused::about(Refusal::ClusterConflict, reason)
+}
+
+/// Repeats `step` until it reports that the request is done.
+async fn repeat<F>(core: &Core, member: &Member, step: impl Fn() -> F) -> Result<(), Refused>
+where
+    F: Future<Output = Result<bool, Status>>,
+{
+    let start = clock::now();
+    while start.elapsed() < REQUEST_TIMEOUT {
+        let done = timeout(CHANGE_TIMEOUT, step()).await;
+        watch::greet_members(core, member).await;
+        match done {
+            Ok(Ok(true)) => return Ok(()),
+            Ok(Err(status)) if status.code() == Code::Aborted => {
+                return Err(conflict(status.message()));
+            }
+            _ => sleep(POLL).await,
+        }
+    }
+    Err(status::serving_leader(core, 0)
+        .map_or_else(|| status::no_leader(core, 0), |_| conflict("the change timed out")))
+}
+
+/// Makes a node the leader of shard 0, and waits until it accepts clients.
+pub(super) async fn lead(core: &Core, name: &str) -> Result<(), Refused> {
+    let member = core.member(0).ok_or_else(|| status::no_leader(core, 0))?;
+    let id = resolve(&member, name)?;
+    let step = || async move {
+        if status::serving_leader(core, 0) == Some(id) {
+            return Ok(true);
+        }
+        ask_leader(core, 0, Method::Lead, id).await.map(|()| false)
+    };
+    repeat(core, &member, step).await
+}
+
+/// Removes a node from shard 0, and waits until its other replicas have been moved. If it is the
+/// leader, another node takes over first.
+pub(super) async fn remove(core: &Core, name: &str) -> Result<(), Refused> {
+    let start = clock::now();
+    let member = &*core.member(0).ok_or_else(|| status::no_leader(core, 0))?;
+    if let Some(address) = normalize(name).ok().filter(|it| replicas_left(core, it) > 0) {
+        return drained(core, &address, start).await;
+    }
+    let id = resolve(member, name)?;
+    let address = core.address_of(id).unwrap_or_default();
+    let step = || async move {
+        if core.leader(0) != Some(id) {
+            return ask_leader(core, 0, Method::Remove, id).await.map(|()| true);
+        }
+        let own = Some(member.id).filter(|own| *own != id && member.voters().contains(own));
+        let successor = own.or_else(|| members::best_successor(core, member, id));
+        let successor =
+            successor.ok_or_else(|| Status::aborted("no other member can take over"))?;
+        ask_leader(core, 0, Method::Lead, successor).await.map(|()| false)
+    };
+    repeat(core, member, step).await?;
+    if !core.options.is_sharded() {
+        return Ok(());
+    }
+    // The report of a busy leader may still list the node.
+    let is_listed = || View::of(core).seats(0).iter().any(|seat| seat.node == id);
+    while is_listed() {
+        if start.elapsed() >= REQUEST_TIMEOUT {
+            return Err(conflict("the change timed out"));
+        }
+        sleep(POLL).await;
+    }
+    drained(core, &address, start).await
+}
+
+/// Returns the number of replicas at an address that no longer belongs to a member of shard 0.
+fn replicas_left(core: &Core, address: &str) -> usize {
+    let view = View::of(core);
+    let is_there = |shard: &u16| view.seats(*shard).iter().any(|seat| seat.address == address);
+    if is_there(&0) { 0 } else { core.shards().filter(is_there).count() }
+}
+
+/// Waits until the replicas of a node that has been removed are on other nodes.
+async fn drained(core: &Core, address: &str, start: Instant) -> Result<(), Refused> {
+    while replicas_left(core, address) > 0 {
+        if start.elapsed() >= REQUEST_TIMEOUT {
+            return Err(conflict(&format!(
+                "{address} was removed, but its replicas are still being moved. If it is running, \
+                 leave it running until it stops by itself"
+            )));
+        }
+        sleep(POLL).await;
+        watch::greet_all(core).await;
+    }
+    Ok(())
+}
