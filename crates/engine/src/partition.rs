@@ -2,7 +2,6 @@
 //!
 //! The assignment decides where stored data is found, so it must never change.
 
-use crate::exchange::{ALL_TOPICS, has_wildcard};
 use serde::{Deserialize, Serialize};
 
 /// The most shards in a cluster.
@@ -18,14 +17,12 @@ const GENERATED: [&str; 2] = ["$q.", "amq.gen-"];
 /// Returns the shard, out of `count`, that owns a queue, topic or exchange.
 ///
 /// Only the part before the first `/` counts, so a topic shares a shard with its subscribers and a
-/// queue with its dead letters. Shard 0 has [`ALL_TOPICS`], the names whose first part is a topic
+/// queue with its dead letters. Shard 0 has `amq.topic`, the names whose first part is a topic
 /// pattern, and MQTT's state.
 pub fn shard_of(namespace: &str, name: &str, count: u16) -> u16 {
     let prefix = name.split('/').next().unwrap_or(name);
-    if count < 2
-        || matches!(prefix, "mqtt" | "$mqtt" | ALL_TOPICS)
-        || has_wildcard(prefix.as_bytes())
-    {
+    let is_pattern = prefix.split('.').any(|segment| matches!(segment, "*" | "#"));
+    if count < 2 || is_pattern || matches!(prefix, "mqtt" | "$mqtt" | "amq.topic") {
         return 0;
     }
     let prefix = GENERATED.iter().find_map(|it| prefix.strip_prefix(it)).unwrap_or(prefix);

@@ -7,7 +7,7 @@
 use crate::delivery::live_router::LiveTargets;
 use crate::delivery::outlet::LiveMessage;
 use crate::session::Session;
-use crate::session::linked::part::Share;
+use crate::session::links::Share;
 use crate::session::publish::{Backpressure, Outgoing, PublishBuffers, Published};
 use crate::session::route_cache::CachedRoute;
 use crate::shard::{Shard, Touched, touch};

@@ -16,6 +16,7 @@ pub(crate) mod forwarded;
 pub(crate) mod in_flight;
 pub(crate) mod keyed;
 pub(crate) mod linked;
+pub(crate) mod links;
 pub(crate) mod live;
 pub(crate) mod publish;
 mod receive;
@@ -85,7 +86,7 @@ pub struct Session {
     /// The wait for queue capacity, if a message is blocked.
     pub(crate) hold: Option<Hold>,
     /// Set if the broker is one of several shards, unless the session itself serves a link.
-    pub(crate) links: Option<Box<linked::Links>>,
+    pub(crate) links: Option<Box<links::Links>>,
     is_open: bool,
 }
 

@@ -3,7 +3,7 @@
 use crate::delivery::live_router::{LiveId, LiveTarget};
 use crate::delivery::outlet::{LiveFormat, Tag};
 use crate::session::Session;
-use crate::session::linked::consume::Change;
+use crate::session::links::Change;
 use courant_engine::{
     Engine, Operation, QueueId, Refusal, SessionId, SubscribeOptions, SubscriptionId,
 };

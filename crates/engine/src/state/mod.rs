@@ -12,6 +12,7 @@ pub(crate) mod queues;
 pub(crate) mod quota;
 pub(crate) mod route;
 pub(crate) mod schedule;
+pub(crate) mod serialized;
 pub mod session;
 pub(crate) mod snapshots;
 pub mod subscription;

@@ -16,7 +16,7 @@ use crate::message::confirm::ConfirmLevel;
 use crate::options::partition::Tunnel;
 use crate::session::Session;
 use crate::session::linked::batch::{Received, put_outcomes};
-use crate::session::linked::part::{Outcome, Wait};
+use crate::session::links::{Outcome, Wait};
 use bytes::Bytes;
 use courant_storage::Ticket;
 use outlet::{LinkOutlet, Window, put_closed};

@@ -3,7 +3,7 @@
 
 use super::Link;
 use super::hello::Hello;
-use crate::options::partition::Partition;
+use crate::options::partition::{Boxed, Partition};
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use futures_util::future::join_all;
@@ -93,7 +93,7 @@ impl Partition {
 ///   returns `Result<Reply, Refusal>`, whose error means that the link has failed.
 /// - `request::name(arguments)`, for `Session::gather` and links without a session.
 ///
-/// It also generates `serve`, which `cluster/link/dispatch.rs` must list.
+/// `Session` must be in scope. It also generates `serve`, which `cluster/link/dispatch.rs` must list.
 macro_rules! calls {
     ($(
         $(#[$meta:meta])*
@@ -102,14 +102,14 @@ macro_rules! calls {
     )*) => {
         #[allow(dead_code, reason = "a method may be called only through its request")]
         #[allow(clippy::pedantic, clippy::too_many_arguments, clippy::type_complexity)]
-        impl $crate::Session {
+        impl Session {
             $(
                 $(#[$meta])*
                 $vis fn $name(
                     &mut self,
                     shard: u16,
                     $($argument: $type),*
-                ) -> $crate::options::partition::Boxed<'_, Result<$reply, $crate::Refusal>> {
+                ) -> $crate::delivery::link::Reply<'_, $reply> {
                     self.call(shard, request::$name($($argument),*), serve)
                 }
             )*
@@ -121,7 +121,9 @@ macro_rules! calls {
             #[allow(unused_imports, reason = "the arguments may have only primitive types")]
             use super::*;
             $(
-                pub(crate) fn $name($($argument: $type),*) -> $crate::delivery::link::Request<$reply> {
+                pub(crate) fn $name(
+                    $($argument: $type),*
+                ) -> $crate::delivery::link::Request<$reply> {
                     $crate::delivery::link::Request::new(stringify!($name), &($($argument,)*))
                 }
             )*
@@ -129,17 +131,19 @@ macro_rules! calls {
 
         /// Returns the handler of a remote method of this file.
         #[allow(clippy::pedantic, clippy::too_many_arguments, clippy::type_complexity)]
-        pub(crate) fn serve(name: &str) -> Option<$crate::delivery::link::Handler<$crate::Session>> {
+        pub(crate) fn serve(
+            name: &str,
+        ) -> Option<$crate::delivery::link::Handler<Session>> {
             $(
                 if name == stringify!($name) {
                     #[allow(clippy::needless_pass_by_ref_mut, clippy::unused_unit)]
                     async fn body_of_call(
-                        $session: &mut $crate::Session,
+                        $session: &mut Session,
                         $($argument: $type),*
                     ) -> $reply $body
 
                     fn handler_of_call<'a>(
-                        session: &'a mut $crate::Session,
+                        session: &'a mut Session,
                         bytes: &'a [u8],
                     ) -> $crate::options::partition::Boxed<'a, Option<Vec<u8>>> {
                         Box::pin(async move {
@@ -159,6 +163,8 @@ macro_rules! calls {
 
 pub(crate) use calls;
 
+/// The result of a remote method. The error means that the link has failed.
+pub(crate) type Reply<'a, R> = Boxed<'a, Result<R, Refusal>>;
+
 /// Decodes the arguments of a remote method, runs it on a session, and encodes the result.
-pub(crate) type Handler<S> =
-    for<'a> fn(&'a mut S, &'a [u8]) -> crate::options::partition::Boxed<'a, Option<Vec<u8>>>;
+pub(crate) type Handler<S> = for<'a> fn(&'a mut S, &'a [u8]) -> Boxed<'a, Option<Vec<u8>>>;

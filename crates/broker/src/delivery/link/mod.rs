@@ -13,7 +13,7 @@ mod events;
 pub(crate) mod frame;
 mod hello;
 
-pub(crate) use call::{Handler, Request, calls, decode, encode};
+pub(crate) use call::{Handler, Reply, Request, calls, decode, encode};
 pub(crate) use hello::{Hello, Permissions};
 
 use crate::delivery::outbox::Outbox;

@@ -4,7 +4,6 @@
 //! body as a field. A destination is its type (u8), and fields with its exchange, its further queue
 //! and, after their number (u32), its keys.
 
-use super::part::{Outcome, Share};
 use crate::delivery::link::frame::{Fields, put_field, put_field_with};
 use crate::delivery::link::{decode, encode};
 use crate::limits::SHARD;
@@ -12,6 +11,7 @@ use crate::message::confirm::ConfirmLevel;
 use crate::message::destination::Destination;
 use crate::message::envelope;
 use crate::session::Session;
+use crate::session::links::{Outcome, Share};
 use crate::session::publish::{DestinationId, Outgoing, Published};
 use crate::session::route_cache::CachedRoute;
 use courant_engine::{Header, MessageId, Properties, Publish};

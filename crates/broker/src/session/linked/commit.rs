@@ -2,11 +2,11 @@
 //! its messages and acks must concern the same shard.
 
 use super::batch::{Received, put_messages, put_outcomes, read_outcome};
-use super::part::{Outcome, Share};
 use super::settle::Sent;
 use crate::delivery::link::calls;
 use crate::delivery::link::frame::Fields;
 use crate::session::Session;
+use crate::session::links::{Outcome, Share};
 use crate::session::publish::{Outgoing, Published};
 use crate::session::transaction::TransactionError;
 use courant_engine::partition::ShardSet;

@@ -8,6 +8,7 @@ use crate::limits::SHARD;
 use crate::message::envelope;
 use crate::session::Session;
 use crate::session::claim::Claimed;
+use crate::session::links::Change;
 use crate::session::subscribe::{Held, Subscribed};
 use courant_engine::partition::ShardSet;
 use courant_engine::{Delivery, MessageId, Refusal, Settling, SubscribeOptions};
@@ -28,16 +29,6 @@ pub(crate) enum Source {
     Durable,
     Live,
     Copies,
-}
-
-/// A change of a subscription.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) enum Change {
-    Credit(u32),
-    Priority(i32),
-    Exclusive,
-    Unsubscribe,
-    Forget,
 }
 
 /// A claimed message with its body.

@@ -17,51 +17,19 @@ pub(crate) mod settle;
 mod spread;
 
 use super::Session;
+use super::links::{Connection, Links, Spread};
 use crate::delivery::joint::Part;
 use crate::delivery::link::{Ending, Handler, Hello, Link, Request, decode};
 use crate::delivery::outbox::Outbox;
-use crate::options::partition::{Boxed, Partition};
+use crate::options::partition::Boxed;
 use courant_engine::Refusal;
 use courant_engine::internal::{DELAYED, RECEIPTS};
 use courant_engine::partition::ShardSet;
 use courant_storage::Ticket;
 use serde::de::DeserializeOwned;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-
-/// The links of a session.
-pub(crate) struct Links {
-    partition: Partition,
-    hello: Hello,
-    open: BTreeMap<u16, Link>,
-    /// Set for the sessions of a connection that has several.
-    connection: OnceLock<Arc<Connection>>,
-    /// The last joint ticket of a publish.
-    published: Ticket,
-    /// The shards that may have acks that are not on disk.
-    unsynced: ShardSet,
-    /// The shards with subscriptions whose deliveries have not started.
-    begun: ShardSet,
-    spread: spread::Spread,
-    /// The messages whose next nack prefers the retry delay of their queue.
-    fallbacks: Mutex<HashSet<u64>>,
-    /// The settings that every link's session needs.
-    credit: (Option<u32>, Option<u64>),
-    counts_every_return: bool,
-    ignores_orphans: bool,
-    publishes_locally: bool,
-}
-
-/// What the sessions of one connection share.
-struct Connection {
-    id: (u64, u64),
-    /// The outbox of the first session.
-    outbox: Arc<Outbox>,
-    /// Idle links that keep the exclusive queues on a shard while channels come and go. `None` once
-    /// the first session has ended.
-    anchors: Mutex<Option<BTreeMap<u16, Link>>>,
-}
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -118,7 +86,7 @@ impl Session {
             published: Ticket::default(),
             unsynced: ShardSet::NONE,
             begun: ShardSet::NONE,
-            spread: spread::Spread::default(),
+            spread: Spread::default(),
             fallbacks: Mutex::default(),
             credit: (None, None),
             counts_every_return: false,

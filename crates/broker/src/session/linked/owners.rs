@@ -3,8 +3,9 @@
 //! Listeners are never cached, so a message that is published after a binding was confirmed on any
 //! node always finds it.
 
-use crate::delivery::link::{Pending, calls, decode};
+use crate::delivery::link::{calls, decode};
 use crate::session::Session;
+use crate::session::links::{Owners, Question};
 use crate::session::publish::DestinationId;
 use crate::session::route_cache::CachedRoute;
 use courant_engine::exchange::ALL_TOPICS;
@@ -19,21 +20,6 @@ calls! {
         let engine = &session.shard.lock().engine;
         destinations.into_iter().map(|to| engine.listeners(session.id, to)).collect()
     }
-}
-
-/// The shards that own the names in a destination.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Owners {
-    /// The owner of the first name. It counts the message as published.
-    pub(crate) first: u16,
-    /// Empty until it has been computed.
-    pub(crate) all: ShardSet,
-}
-
-/// A question to one owner, about the destinations with these indexes.
-pub(super) struct Question {
-    pending: Pending,
-    indexes: Vec<usize>,
 }
 
 impl Question {

@@ -1,35 +1,9 @@
 //! One shard's part of a batch, and the combination of the outcomes on several shards.
 
 use crate::session::Session;
+use crate::session::links::{Outcome, Share, Wait};
 use crate::session::publish::{DestinationId, Outgoing, Published, REFUSED_PAUSE};
 use courant_engine::Refusal;
-
-/// What a shard has of a message.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Share {
-    /// It goes to this shard only.
-    #[default]
-    Whole,
-    /// It also goes to other shards, so only its home can tell whether it is unroutable.
-    First,
-    /// Like `First`, and another shard counts it as published.
-    Further,
-}
-
-/// The outcome of a message on one or more shards.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Outcome {
-    pub(crate) result: Result<Published, Refusal>,
-    /// Whether some queue has rejected a message that was accepted.
-    pub(crate) is_partial: bool,
-}
-
-/// The reason why a shard has not taken all of its part.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wait {
-    Capacity,
-    Alarm,
-}
 
 impl Outcome {
     /// Combines the outcomes on two shards into what one shard would have reported. The ID and the

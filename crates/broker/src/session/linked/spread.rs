@@ -7,46 +7,14 @@
 //! publisher to each queue.
 
 use super::batch::{put_messages, read_outcome};
-use super::owners::Question;
-use super::part::{Outcome, Share, Wait};
 use crate::delivery::joint::Part;
-use crate::delivery::link::Pending;
 use crate::delivery::link::frame::{Fields, request};
 use crate::session::Session;
+use crate::session::links::{Entry, Outcome, Share, Spread};
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, Published};
 use courant_engine::partition::ShardSet;
 use courant_engine::{Denial, Refusal};
 use courant_storage::{Ticket, crc32c_seeded};
-
-/// The batch that is on its way.
-#[derive(Default)]
-pub(super) struct Spread {
-    /// Its messages whose outcomes have not been returned.
-    entries: Vec<Entry>,
-    /// The shards of each run of messages with the same destination, while owners are being asked.
-    runs: Vec<ShardSet>,
-    questions: Vec<Question>,
-    sent: Vec<(u16, Pending)>,
-    /// The publishes on links whose commit the confirms wait for.
-    parts: Vec<Part>,
-    /// Set while this shard has not taken all of its part.
-    wait: Option<Wait>,
-    /// Whether the last offer ended early only because its batch on the links had.
-    has_rest: bool,
-}
-
-struct Entry {
-    /// A checksum of the destination and the payload. It keeps an adapter that has given up on a
-    /// batch from taking its outcomes for those of other messages.
-    checksum: u32,
-    /// Its index in [`Spread::runs`].
-    run: usize,
-    first: u16,
-    shards: ShardSet,
-    /// The shards that have not reported an outcome.
-    left: ShardSet,
-    outcome: Option<Outcome>,
-}
 
 impl Entry {
     fn share(&self, shard: u16) -> Share {

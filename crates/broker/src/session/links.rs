@@ -1,0 +1,129 @@
+//! The state of a session that uses other shards. `linked/` has the operations on it.
+
+use super::publish::Published;
+use crate::delivery::joint::Part;
+use crate::delivery::link::{Hello, Link, Pending};
+use crate::delivery::outbox::Outbox;
+use crate::options::partition::Partition;
+use courant_engine::Refusal;
+use courant_engine::partition::ShardSet;
+use courant_storage::Ticket;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, Mutex, OnceLock};
+
+/// The links of a session.
+pub(crate) struct Links {
+    pub(super) partition: Partition,
+    pub(super) hello: Hello,
+    pub(super) open: BTreeMap<u16, Link>,
+    /// Set for the sessions of a connection that has several.
+    pub(super) connection: OnceLock<Arc<Connection>>,
+    /// The last joint ticket of a publish.
+    pub(super) published: Ticket,
+    /// The shards that may have acks that are not on disk.
+    pub(super) unsynced: ShardSet,
+    /// The shards with subscriptions whose deliveries have not started.
+    pub(super) begun: ShardSet,
+    pub(super) spread: Spread,
+    /// The messages whose next nack prefers the retry delay of their queue.
+    pub(super) fallbacks: Mutex<HashSet<u64>>,
+    /// The settings that every link's session needs.
+    pub(super) credit: (Option<u32>, Option<u64>),
+    pub(super) counts_every_return: bool,
+    pub(super) ignores_orphans: bool,
+    pub(super) publishes_locally: bool,
+}
+
+/// What the sessions of one connection share.
+pub(super) struct Connection {
+    pub(super) id: (u64, u64),
+    /// The outbox of the first session.
+    pub(super) outbox: Arc<Outbox>,
+    /// Idle links that keep the exclusive queues on a shard while channels come and go. `None` once
+    /// the first session has ended.
+    pub(super) anchors: Mutex<Option<BTreeMap<u16, Link>>>,
+}
+
+/// The batch that is on its way.
+#[derive(Default)]
+pub(super) struct Spread {
+    /// Its messages whose outcomes have not been returned.
+    pub(super) entries: Vec<Entry>,
+    /// The shards of each run of messages with the same destination, while owners are being asked.
+    pub(super) runs: Vec<ShardSet>,
+    pub(super) questions: Vec<Question>,
+    pub(super) sent: Vec<(u16, Pending)>,
+    /// The publishes on links whose commit the confirms wait for.
+    pub(super) parts: Vec<Part>,
+    /// Set while this shard has not taken all of its part.
+    pub(super) wait: Option<Wait>,
+    /// Whether the last offer ended early only because its batch on the links had.
+    pub(super) has_rest: bool,
+}
+
+/// A message of that batch.
+pub(super) struct Entry {
+    /// A checksum of the destination and the payload. It keeps an adapter that has given up on a
+    /// batch from taking its outcomes for those of other messages.
+    pub(super) checksum: u32,
+    /// Its index in [`Spread::runs`].
+    pub(super) run: usize,
+    pub(super) first: u16,
+    pub(super) shards: ShardSet,
+    /// The shards that have not reported an outcome.
+    pub(super) left: ShardSet,
+    pub(super) outcome: Option<Outcome>,
+}
+
+/// A question to one owner, about the destinations with these indexes.
+pub(super) struct Question {
+    pub(super) pending: Pending,
+    pub(super) indexes: Vec<usize>,
+}
+
+/// The shards that own the names in a destination.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Owners {
+    /// The owner of the first name. It counts the message as published.
+    pub(crate) first: u16,
+    /// Empty until it has been computed.
+    pub(crate) all: ShardSet,
+}
+
+/// What a shard has of a message.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Share {
+    /// It goes to this shard only.
+    #[default]
+    Whole,
+    /// It also goes to other shards, so only its home can tell whether it is unroutable.
+    First,
+    /// Like `First`, and another shard counts it as published.
+    Further,
+}
+
+/// The outcome of a message on one or more shards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    pub(crate) result: Result<Published, Refusal>,
+    /// Whether some queue has rejected a message that was accepted.
+    pub(crate) is_partial: bool,
+}
+
+/// The reason why a shard has not taken all of its part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Capacity,
+    Alarm,
+}
+
+/// A change of a subscription.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Change {
+    Credit(u32),
+    Priority(i32),
+    Exclusive,
+    Unsubscribe,
+    Forget,
+}
