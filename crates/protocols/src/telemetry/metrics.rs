@@ -153,12 +153,15 @@ pub(crate) fn gather(brokers: &[Broker], is_visible: impl Fn(&str) -> bool) -> V
     all
 }
 
+fn label(name: &'static str, value: &str) -> Labels {
+    Labels::from([(name, value.to_owned())])
+}
+
 fn of_broker(
     broker: &Broker,
     is_visible: &impl Fn(&str) -> bool,
     queues_max: usize,
 ) -> Vec<Metric> {
-    let label = |name, value: &str| Labels::from([(name, value.to_owned())]);
     let version = label("version", env!("CARGO_PKG_VERSION"));
     let mut all = vec![Metric::new("build_info", BUILD_INFO, [(version, 1)])];
     let stats = broker.stats();
@@ -194,13 +197,8 @@ fn of_broker(
     }
     let connections = metrics.connections.iter().map(|(it, count)| (label("protocol", it), *count));
     let denials = metrics.denials.iter().map(|((protocol, permission), count)| {
-        (
-            Labels::from([
-                ("protocol", (*protocol).to_owned()),
-                ("permission", (*permission).to_owned()),
-            ]),
-            *count,
-        )
+        let labels = [("protocol", *protocol), ("permission", *permission)];
+        (Labels::from(labels.map(|(name, value)| (name, value.to_owned()))), *count)
     });
     let drops = metrics.drops.iter().map(|(reason, count)| (label("reason", reason), *count));
     all.extend([
