@@ -1,6 +1,6 @@
 //! What is typed, and what comes: literal bytes, over a socket, each on a broker of its own.
 
-use courant::{Broker, Options};
+use courant::Broker;
 use courant_protocols::{Listening, NativeOptions, native};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn open() -> (Broker, Listening) {
-    let broker = Broker::in_memory(Options::default()).expect("a broker in memory");
+    let broker = crate::shards::broker();
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let options = NativeOptions { address, ..NativeOptions::default() };
     let listening = native::listen(broker.clone(), options).await.expect("a free port");
@@ -378,4 +378,16 @@ async fn namespaces_keep_names_apart() {
     assert_eq!(said_as(&listening, team, "DECLARE queue:q max_length:1\n").await, "OK\n");
     let other = said_as(&listening, r#"{"namespace":"other"}"#, "").await;
     assert!(other.starts_with("ERR 204 no-such-namespace namespace other "), "{other}");
+}
+
+#[test]
+fn other_shards_behave_the_same() {
+    crate::shards::run(&[
+        queues_have_policies,
+        lives_follow_patterns,
+        time_to_live_credit_and_names_given,
+        subscribers_are_declared_and_deleted,
+        typed_headers_reach_the_consumer,
+        namespaces_keep_names_apart,
+    ]);
 }

@@ -9,6 +9,7 @@ mod commands;
 mod full_queue;
 mod ranges;
 mod router;
+mod shards;
 mod silence;
 mod slow_disk;
 mod tls;

@@ -21,7 +21,9 @@ pub(crate) const TOPIC: DestinationKind = DestinationKind::Topic;
 pub(crate) const EXCHANGE: DestinationKind = DestinationKind::Exchange;
 
 pub(crate) async fn open() -> (Broker, Listening) {
-    open_with(Options::default()).await
+    let broker = crate::shards::broker();
+    let listening = listen(&broker).await;
+    (broker, listening)
 }
 
 pub(crate) async fn open_with(options: Options) -> (Broker, Listening) {

@@ -148,3 +148,12 @@ async fn a_client_overrides_the_brokers_default_for_first_use() {
         client.hears(&[expected]).await;
     }
 }
+
+#[test]
+fn other_shards_behave_the_same() {
+    crate::shards::run(&[
+        duplicates_are_marked_only_on_request,
+        a_fallback_delay_yields_to_the_retry_delay_of_the_queue,
+        first_use_creates_queues_and_topics_and_keeps_the_order,
+    ]);
+}

@@ -435,3 +435,16 @@ async fn who_does_not_begin_with_connect_is_closed() {
         client.hears(&[refused, "end"]).await;
     }
 }
+
+#[test]
+fn other_shards_behave_the_same() {
+    crate::shards::run(&[
+        what_is_published_is_delivered_settled_and_gone,
+        live_messages_come_with_what_is_said_of_them_to_both_doors,
+        a_queue_hands_over_properties_and_where_it_came_from,
+        what_reaches_nobody_comes_back_before_its_confirm,
+        messages_are_refused_one_by_one,
+        settles_are_read_behind_a_large_frame_that_waits,
+        what_is_no_command_costs_itself_and_a_length_beyond_the_limit_the_connection,
+    ]);
+}
