@@ -186,7 +186,9 @@ struct Bench<'a> {
 
 impl<'a> Bench<'a> {
     fn start(plan: &Plan<'a>, nodes: u16, shards: u16) -> Result<Self> {
-        let cluster = Own::start_with(plan.directory, nodes.into(), shards)?;
+        // A port that was free can be taken by an outgoing connection before its node starts.
+        let start = || Own::start_with(plan.directory, nodes.into(), shards);
+        let cluster = start().or_else(|_| start())?;
         Ok(Self { plan: *plan, cluster, shards, queues: 0 })
     }
 
