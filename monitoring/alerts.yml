@@ -136,7 +136,7 @@ groups:
   - name: courant-cluster
     rules:
       - alert: CourantClusterNoLeader
-        expr: courant_cluster_has_leader == 0
+        expr: courant_cluster_has_leader == 0 or courant_cluster_shard_has_leader == 0
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -417,8 +417,11 @@ impl Shard {
             state.stall(&waiting);
             waiting
         };
+        // A session may have started since the others were closed.
+        let error =
+            if self.is_replicated() { Refusal::LeaderChanged } else { Refusal::LogPoisoned };
         for outbox in &waiting {
-            outbox.close(Refusal::LogPoisoned);
+            outbox.close(error);
         }
         flush(&waiting);
         self.room.notify_waiters();

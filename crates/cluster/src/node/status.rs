@@ -1,10 +1,10 @@
 //! Reports on the node and the cluster, to clients and to administrators.
 
+use super::balance;
 use super::core::Core;
 use super::member::Member;
 use super::members::{self, LAG_MAX};
 use super::peers::Peer;
-use super::balance;
 use super::view::{self, View};
 use super::watch::SKEW_MS_MAX;
 use crate::files::identity::show;
@@ -86,8 +86,15 @@ pub(super) fn unready(core: &Core) -> Option<String> {
     if core.is_stopping() {
         return Some("the node is shutting down".to_owned());
     }
-    if let Some(shard) = core.shards().find(|shard| serving_leader(core, *shard).is_none()) {
-        return Some(without_leader(core, shard).1);
+    // No other node could serve a shard without a majority, and clients still need the others.
+    let is_lost = |shard| {
+        shard > 0
+            && serving_leader(core, shard).is_none()
+            && without_leader(core, shard).0 == ClusterState::NoMajority
+    };
+    let needed: Vec<_> = core.shards().filter(|shard| !is_lost(*shard)).collect();
+    if let Some(shard) = needed.iter().find(|shard| serving_leader(core, **shard).is_none()) {
+        return Some(without_leader(core, *shard).1);
     }
     let first = core.member(0);
     let reason = match first.as_deref() {
@@ -100,7 +107,7 @@ pub(super) fn unready(core: &Core) -> Option<String> {
     }
     // A shard relies on its voters only, so a replica that is moving here does not count.
     let view = View::of(core);
-    core.shards().skip(1).find_map(|shard| {
+    needed.into_iter().skip(1).find_map(|shard| {
         let is_own = |seat: &&Seat| seat.is_voter && seat.address == core.options.address;
         let seat = view.seats(shard).iter().find(is_own)?;
         let member = core.member(shard).filter(|member| member.id == seat.node);

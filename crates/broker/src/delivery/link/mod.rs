@@ -219,7 +219,12 @@ impl Shared {
         if state.failure.is_some() {
             return;
         }
-        let refusal = if refusal == Refusal::Closing { Refusal::LeaderChanged } else { refusal };
+        let refusal = match refusal {
+            Refusal::Closing => Refusal::LeaderChanged,
+            // The home has the namespace, so its creation is waiting for an unavailable shard.
+            Refusal::NoSuchNamespace if self.outbox.is_some() => Refusal::NoLeader,
+            refusal => refusal,
+        };
         state.failure = Some(refusal);
         let outbox = self.outbox.as_ref().filter(|_| !state.is_ended);
         drop(state);

@@ -138,6 +138,7 @@ fn a_shard_without_a_majority_is_named() {
     until("the shard is missing", || {
         get(&cluster, node, "/v1/queues")["missing_shards"] == json!([1])
     });
+    cluster[node].wait_ready().expect("the other shard keeps its clients");
     for path in ["overview", "history", "users", "sessions", "queues?sort=ready"] {
         assert_eq!(get(&cluster, node, &format!("/v1/{path}"))["missing_shards"], json!([1]));
     }
