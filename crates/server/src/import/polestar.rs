@@ -37,7 +37,8 @@ use Fate::{Left, Needed, Taken};
 
 const PER_QUEUE: &str = "each queue has its own limit: courant declare queue NAME --max-length N";
 const NO_WORKERS: &str = "Courant has no worker pool to configure";
-const NO_DIAL: &str = "consumers connect to the broker, so the broker never dials them";
+const NO_DIAL: &str =
+    "consumers connect to the broker. To have it dial one instead, see courant push set --help";
 const NO_WRITE: &str =
     "data for slow clients is limited by size instead. See memory.send_buffers_bytes";
 const IN_CLIENT: &str = "set this in the client library";

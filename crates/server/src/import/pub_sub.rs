@@ -19,8 +19,9 @@ pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
         match key.to_ascii_uppercase().as_str() {
             "HTTP_PORT" => page.port("HTTP_PORT", value)?,
             "ALLOWED_HOSTS" => {
-                page.set("http", "hosts", value);
-                page.set("http", "origins", value);
+                let (hosts, origins) = allowlists(value);
+                page.set("http", "hosts", &hosts);
+                page.set("http", "origins", &origins);
             }
             "DATABASE_NAME" => {
                 page.database(&sqlite_url(if value.is_empty() { "pub-sub" } else { value }), None);
@@ -43,6 +44,22 @@ pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
         }
     }
     page.finish()
+}
+
+/// Converts a list of host names or origins into a list of each. A name allows both schemes.
+fn allowlists(value: &str) -> (String, String) {
+    let (mut hosts, mut origins) = (Vec::new(), Vec::new());
+    for entry in value.split(',').map(|it| it.trim().trim_end_matches('/')) {
+        let place = entry.split_once("://").map_or(entry, |(_, place)| place);
+        let port = place.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+        hosts.push(port.map_or(place, |(name, _)| name));
+        if matches!(entry, "" | "*") || place != entry {
+            origins.push(entry.to_owned());
+        } else {
+            origins.extend(["http", "https"].map(|scheme| format!("{scheme}://{entry}")));
+        }
+    }
+    (hosts.join(","), origins.join(","))
 }
 
 /// Returns a value without its quotes, or without the comment after it.
@@ -69,6 +86,14 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "HTTP_PORT=http").unwrap();
         assert!(import(file.path()).unwrap_err().to_string().contains("a port number"));
+    }
+
+    #[test]
+    fn each_allowed_host_is_both_a_host_and_an_origin() {
+        let (_, settings) = imported(".env", "ALLOWED_HOSTS=a.test, http://b.test:3000/", import);
+        assert_eq!(settings.http_hosts, ["a.test", "b.test"]);
+        let origins = ["http://a.test", "https://a.test", "http://b.test:3000"];
+        assert_eq!(settings.http_origins, origins);
     }
 
     #[test]
