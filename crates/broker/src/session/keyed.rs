@@ -63,7 +63,14 @@ impl Session {
             return Ok(false);
         }
         let mut sent = Sent::default();
-        Box::pin(self.publish_beyond(message, key, &mut sent)).await?;
+        match Box::pin(self.publish_beyond(message, key, &mut sent)).await {
+            Err(full @ (Refusal::QueueFull | Refusal::MessageTooLargeForQueue))
+                if self.buffers.accepts_partial && sent.is_routed =>
+            {
+                self.drop_rejected(message.to, full);
+            }
+            published => published?,
+        }
         match sent.missing {
             Some(refusal @ Refusal::NoSuchQueue) => Err(refusal),
             _ => Ok(sent.is_routed),
