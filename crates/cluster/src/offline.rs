@@ -33,6 +33,20 @@ pub fn is_member(data: &Path) -> bool {
     Paths::new(data).raft().exists()
 }
 
+/// Returns the cluster's ID if the directory of a shard belongs to a member.
+pub fn cluster_id(directory: &Path) -> Option<u64> {
+    Identity::read(&Paths::new(directory)).ok().flatten().map(|identity| identity.cluster)
+}
+
+/// Fails if a node's directory has a member of another shard or cluster in the place of `shard`.
+/// The lowest shard that is a member determines the cluster.
+pub fn check_place(data: &Path, shard: u16) -> Result<(), ClusterError> {
+    let paths = Paths::of(data, shard);
+    let Some(identity) = Identity::read(&paths)? else { return Ok(()) };
+    let first = (0..shard).find_map(|lower| cluster_id(&Paths::of(data, lower).data));
+    identity.check_place(&paths, first.unwrap_or(identity.cluster), shard)
+}
+
 /// Describes the Raft log in the directory of one shard of a stopped node. The member with the
 /// highest term, and then the highest index, has the most recent data.
 pub fn describe(data: &Path) -> Result<Recovered, ClusterError> {

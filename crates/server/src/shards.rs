@@ -6,7 +6,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
-use courant::cluster::ShardSet;
+use courant::backup::ShardLabel;
+use courant::cluster::{ShardSet, shard_of_seq};
+use courant::inspect::Report;
 use courant_cluster::{shard_count, shard_directory};
 
 const SHARDS_DIRECTORY: &str = "shards";
@@ -59,6 +61,12 @@ impl Shards {
         bail!("{root} does not contain shard {shard}. `courant cluster status` lists its nodes")
     }
 
+    /// Returns the label for a backup of a shard in a node's data directory.
+    pub(crate) fn label(&self, shard: u16) -> ShardLabel {
+        let cluster = courant_cluster::cluster_id(&shard_directory(&self.root, shard));
+        ShardLabel::new(shard, self.count).with_cluster(cluster)
+    }
+
     /// Returns a sentence that names the missing shards, if there are any.
     pub(crate) fn lack(&self) -> Option<String> {
         let (root, missing) =
@@ -70,6 +78,28 @@ impl Shards {
 /// Returns the number of shards of the cluster that a directory comes from, or else 1.
 pub(crate) fn count_in(root: &Path) -> anyhow::Result<u16> {
     Ok(if root.join(SHARDS_DIRECTORY).is_dir() { shard_count(root)? } else { 1 })
+}
+
+/// Returns `DIR` for the path `DIR/shards`, to which `DIR/*` expands, and any other path as it is.
+pub(crate) fn root_of(path: &Path) -> &Path {
+    if !(path.ends_with(SHARDS_DIRECTORY) && path.join("count").is_file()) {
+        return path;
+    }
+    path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Fails if the records that were found at `path`, the place of `shard`, are those of another one.
+pub(crate) fn check_records(path: &Path, shard: u16, report: &Report) -> anyhow::Result<()> {
+    let last_seq = report.last_seq();
+    let found = shard_of_seq(last_seq);
+    if last_seq > 0 && found != shard {
+        bail!(
+            "{} must be shard {shard}, but contains the data of shard {found}. Put each shard in \
+             its original place",
+            path.display()
+        );
+    }
+    Ok(())
 }
 
 /// Returns the directory that has the backups of a shard.

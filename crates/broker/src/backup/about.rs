@@ -24,12 +24,21 @@ pub struct ShardLabel {
     pub number: u16,
     /// The number of shards in the cluster.
     pub count: u16,
+    /// The cluster's ID. Restored or recovered data has none until it founds a new cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<u64>,
 }
 
 impl ShardLabel {
     /// Describes the shard with this number, out of `count`.
     pub fn new(number: u16, count: u16) -> Self {
-        Self { number, count }
+        Self { number, count, cluster: None }
+    }
+
+    /// Sets the ID of the cluster.
+    #[must_use]
+    pub fn with_cluster(self, cluster: Option<u64>) -> Self {
+        Self { cluster, ..self }
     }
 
     /// Reads the start of a backup, and returns its label if it contains one of several shards.

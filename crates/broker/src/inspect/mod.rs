@@ -317,6 +317,16 @@ impl Inspection {
 }
 
 impl Report {
+    /// Returns the sequence number of the last record, or 0 if there is none. Of two replicas, the
+    /// one with the higher number has more of the cluster's data.
+    pub fn last_seq(&self) -> u64 {
+        let spans = self.log.segments.iter().flat_map(|segment| &segment.lanes);
+        let stored = spans.filter(|span| span.lane == LaneId(SHARD)).map(|span| span.last.0);
+        // Records that the snapshot covers may have been reclaimed.
+        let origin = self.log.origins.iter().filter(|(lane, _)| *lane == LaneId(SHARD));
+        stored.chain(origin.map(|(_, seq)| seq.0.saturating_sub(1))).max().unwrap_or(0)
+    }
+
     /// Returns true if no data is corrupt or missing.
     pub fn is_whole(&self) -> bool {
         let is_whole = |queue: &QueueSeen| queue.lost_count == 0 && queue.unread.is_none();

@@ -66,29 +66,30 @@ impl Check {
     /// Checks the directory and prints the result. Corruption is an error.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         copy::reject_url("check", &self.folder)?;
+        let root = shards::root_of(&self.folder);
         if let Some(shard) = self.shard {
-            return self.check_one(&shards::select(&self.folder, shard)?);
+            return self.check_one(&shards::select(root, shard)?, Some(shard));
         }
-        let Some(shards) = Shards::find(&self.folder)? else {
-            warn_of_one_shard(&self.folder);
-            return self.check_one(&self.folder);
+        let Some(shards) = Shards::find(root)? else {
+            warn_of_one_shard(root);
+            return self.check_one(root, None);
         };
         let mut each = EachShard::new(&shards, self.json);
         for (shard, path) in &shards.present {
-            each.run(*shard, || self.check(path))?;
+            each.run(*shard, || self.check(path, Some(*shard)))?;
         }
         each.finish()?;
         match shards.lack() {
             // A node stores only its own replicas.
-            Some(lack) if courant_cluster::is_member(&self.folder) => folder_report::warn(&lack),
+            Some(lack) if courant_cluster::is_member(root) => folder_report::warn(&lack),
             Some(lack) => return Err(each_shard::incomplete(lack)),
             None => {}
         }
         Ok(())
     }
 
-    fn check_one(&self, path: &Path) -> anyhow::Result<()> {
-        let (json, verdict) = self.check(path)?;
+    fn check_one(&self, path: &Path, shard: Option<u16>) -> anyhow::Result<()> {
+        let (json, verdict) = self.check(path, shard)?;
         if self.json {
             folder_report::print(&format!("{json}\n"))?;
         }
@@ -96,8 +97,12 @@ impl Check {
     }
 
     /// Checks one WAL, and prints the result unless JSON was requested. Returns the result as JSON,
-    /// and an error if the data is corrupt.
-    fn check(&self, path: &Path) -> anyhow::Result<(Value, anyhow::Result<()>)> {
+    /// and an error if the data is corrupt. `shard` is the one that belongs at the path.
+    fn check(
+        &self,
+        path: &Path,
+        shard: Option<u16>,
+    ) -> anyhow::Result<(Value, anyhow::Result<()>)> {
         let cannot = || format!("cannot check {}", path.display());
         if self.quarantine && backup_at(path).with_context(cannot)?.is_some() {
             bail!(
@@ -114,6 +119,10 @@ impl Check {
         }
         let (mut inspection, is_backup) = begin(path).with_context(cannot)?;
         let mut report = read(&mut inspection, is_backup).with_context(cannot)?;
+        if let Some(shard) = shard {
+            shards::check_records(path, shard, &report)?;
+            courant_cluster::check_place(shards::root_of(&self.folder), shard)?;
+        }
         let mut set_aside = None;
         if self.quarantine && report.needs_quarantine() {
             let into = free_folder(path);

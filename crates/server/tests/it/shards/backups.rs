@@ -73,6 +73,7 @@ fn backups_and_survivors_bring_back_all_shards() {
     // This also makes the survivor catch up.
     site.shell(&format!("courant backup later/ --data {}", site.data(survivor)));
     partial_results_are_reported(&site, survivor, missing[0]);
+    the_copy_with_the_most_data_is_restored(&site, survivor, missing[0]);
 
     for node in (0..4).filter(|node| *node != survivor) {
         site.cluster[node].wipe().unwrap();
@@ -92,6 +93,7 @@ fn backups_and_survivors_bring_back_all_shards() {
         node.wipe().unwrap();
     }
     restore_to_one_node(&mut site);
+    clusters_are_not_mixed(&site, survivor, missing[0]);
 }
 
 fn back_up(site: &Site, node: usize) {
@@ -125,12 +127,54 @@ fn partial_results_are_reported(site: &Site, node: usize, missing: u16) {
     site.fails("courant serve --data piped --native 127.0.0.1:0", "cannot run standalone");
 }
 
+/// A backup that is taken later can have older data, as that of a stopped node does.
+fn the_copy_with_the_most_data_is_restored(site: &Site, node: usize, missing: u16) {
+    site.shell(&format!("courant restore b{node}/* --shard 0 --data old")).success().unwrap();
+    let postdate = r#"LC_ALL=C sed -i 's/"created_ms":1/"created_ms":2/' stale/shards/0/*.tar"#;
+    site.shell(&format!("cp -r b{node} stale && {postdate}")).success().unwrap();
+    let restored = parse(&site.shell("courant restore later stale --shard 0 --data new --json"));
+    let shard = &restored["shards"][0];
+    assert!(shard["file"].as_str().unwrap().starts_with("later/"), "{restored}");
+    assert_eq!(shard["messages"], 2, "{restored}");
+
+    // Restored data has no member identity, so only its records show that it is misplaced.
+    let other = (1..SHARDS).find(|it| site.path(&format!("later/shards/{it}")).exists()).unwrap();
+    let misplace = format!(
+        "courant restore later --shard {other} --data new && \
+         mv new/shards/{other} new/shards/{missing}"
+    );
+    site.shell(&misplace).success().unwrap();
+    let error = format!("contains the data of shard {other}");
+    site.fails("courant check new", &error);
+    site.fails("courant cluster recover --data new --dry-run", &error);
+}
+
+/// The running cluster was restored from `b0` to `b3`, and therefore has another ID.
+fn clusters_are_not_mixed(site: &Site, node: usize, missing: u16) {
+    let back_up = format!("courant backup b{node}/ --data {}", site.data(0));
+    site.shell(&format!("{back_up} --shard 0")).success().unwrap();
+    site.fails("courant restore b0 b1 b2 b3 --data mixed", "different clusters");
+    site.fails(&format!("courant restore b{node} --data mixed"), "from another cluster");
+    assert!(!site.path("mixed").exists());
+
+    site.shell(&back_up).success().unwrap();
+    site.shell(&format!("courant restore b{node} --data current")).success().unwrap();
+    let add = format!("courant restore b{node} --shard {missing} --data piped");
+    site.fails(&add, "has shards of cluster");
+}
+
 /// Follows the runbook for the loss of a majority, with one surviving node.
 fn recover(site: &Site, node: usize, missing: &[u16]) {
     let data = site.data(node);
     let recover = format!("courant cluster recover --data {data} --yes");
     site.fails(&recover, "nothing was changed");
     assert!(Path::new(&data).join("raft").exists());
+    let place = |shard: u16| Path::new(&data).join(format!("shards/{shard}"));
+    let stored = place((1..SHARDS).find(|it| !missing.contains(it)).unwrap());
+    std::fs::rename(&stored, place(missing[0])).unwrap();
+    site.fails(&format!("courant cluster recover --data {data} --dry-run"), "must be shard");
+    site.fails(&format!("courant check {data}"), "must be shard");
+    std::fs::rename(place(missing[0]), &stored).unwrap();
     let list = missing.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
     let restore = format!("courant restore b0 b1 b2 b3 --shard {list} --data {data}");
     assert!(site.shell(&restore).success().unwrap().contains("courant cluster recover"));

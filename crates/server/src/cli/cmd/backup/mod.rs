@@ -102,7 +102,7 @@ impl Backup {
         let (data, shard) = match (stored, self.shard) {
             (None, None) => (data, None),
             (Some(stored), Some(shard)) => {
-                (stored.directory(shard)?.to_owned(), Some(ShardLabel::new(shard, stored.count)))
+                (stored.directory(shard)?.to_owned(), Some(stored.label(shard)))
             }
             (Some(stored), None) => bail!(
                 "the cluster has {} shards, but a backup file contains only one. Specify a \

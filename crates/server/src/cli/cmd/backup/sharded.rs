@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use courant::backup::ShardLabel;
 
 use super::each_shard::{EachShard, incomplete};
 use super::output::Output;
@@ -54,7 +53,7 @@ pub(super) fn write(
     // All shards are opened before the first is copied, so that they show nearly the same moment.
     let (now_ms, mut config_left, mut started) = (now_ms(), config, Vec::new());
     for ((shard, data), (earlier, to)) in chosen.iter().zip(&series) {
-        let label = ShardLabel::new(*shard, stored.count);
+        let label = stored.label(*shard);
         let part = Part { data, shard: Some(label), config: config_left.take() };
         started.push((*shard, part.start(now_ms, earlier), part, to));
     }

@@ -8,7 +8,7 @@ use clap::Args;
 use courant::cluster::ShardSet;
 use courant_cluster::{Recovered, is_member, shard_directory};
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::cmd::{COMMON_EXIT_CODES, check};
 use crate::cli::folder_report::print;
 use crate::cli::table::{Align, Table};
 use crate::shards::{self, Shards};
@@ -86,7 +86,8 @@ impl Recover {
         ];
         let (mut rows, mut failure, mut missing) = (Vec::new(), None, ShardSet::NONE);
         for shard in 0..shards.count {
-            let [term, last_index, source] = match shards.directory(shard).map(describe) {
+            let described = shards.directory(shard).map(|it| describe(&self.data, shard, it));
+            let [term, last_index, source] = match described {
                 Ok(Ok(row)) => row,
                 Ok(Err(error)) => {
                     let row = without_log(&format!("unusable: {error}"));
@@ -133,8 +134,11 @@ impl Recover {
 }
 
 /// Returns the term, the last index and the source of a shard's directory.
-fn describe(directory: &Path) -> anyhow::Result<[String; 3]> {
+fn describe(data: &Path, shard: u16, directory: &Path) -> anyhow::Result<[String; 3]> {
+    courant_cluster::check_place(data, shard)?;
     if !is_member(directory) {
+        let (mut inspection, is_backup) = check::begin(directory)?;
+        shards::check_records(directory, shard, &check::read(&mut inspection, is_backup)?.report)?;
         return Ok(without_log("a backup or an earlier recovery"));
     }
     let Recovered { term, last_index, address, .. } = courant_cluster::describe(directory)?;

@@ -1,5 +1,6 @@
 //! `courant restore`: creates a data directory from a backup.
 
+mod choice;
 mod sharded;
 
 use std::io::{self, Read, Write};
@@ -15,7 +16,7 @@ use crate::cli::folder_report::{Contents, plural, print};
 use crate::cli::moment::{moment_text, parse_past};
 use crate::cli::progress::Progress;
 use crate::serve::descriptors;
-use crate::shards::Shards;
+use crate::shards::{self, Shards};
 use crate::shell;
 
 const HELP: &str = "\
@@ -23,8 +24,9 @@ The data directory must be new or empty. The command verifies all restored data
 before it reports success.
 
 For a cluster with several shards, list the backup directories of enough nodes to
-cover all shards. The command uses the latest backup of each shard. With --shard,
-or with the file of one shard, it adds shards to a directory that has others.
+cover all shards. For each shard, the command compares the latest backups in these
+directories, and uses the one with the most data. With --shard, or with the file
+of one shard, it adds shards to a directory that has others of the same cluster.
 
 Examples:
   courant restore /backups --data ./courant-data
@@ -69,7 +71,7 @@ impl Restore {
         }
         descriptors::raise_limit();
         let from = match &self.from[..] {
-            [from] if Shards::find(from)?.is_none() => from,
+            [from] if Shards::find(shards::root_of(from))?.is_none() => from,
             _ => return sharded::from_directories(self),
         };
         if !self.shard.is_empty() {
@@ -77,7 +79,7 @@ impl Restore {
         }
         let source = self.source(from)?;
         if let Some(label) = source.shard() {
-            return sharded::restore(self, label.count, vec![(label.number, source)]);
+            return sharded::restore(self, label.count, &[(label.number, source)]);
         }
         let (restored, report) = source.restore(&self.data)?;
         if report.is_whole() || self.json {
@@ -161,6 +163,14 @@ impl Source {
         match self {
             Self::File(archive, _) => archive.shard(),
             Self::Stdin(_, label) => *label,
+        }
+    }
+
+    /// Returns the backup's file, unless it comes from stdin.
+    fn file(&self) -> Option<&Path> {
+        match self {
+            Self::File(archive, _) => Some(archive.path()),
+            Self::Stdin(..) => None,
         }
     }
 

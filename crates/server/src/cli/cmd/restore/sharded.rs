@@ -4,17 +4,18 @@
 //! starts neither standalone nor as a cluster.
 
 use std::collections::BTreeMap;
-use std::fs::DirBuilder;
+use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use courant::backup::{Archive, BackupError, Restored, ShardLabel};
+use courant::backup::{BackupError, Restored};
 use courant::cluster::ShardSet;
 use courant_cluster::shard_directory;
 use serde_json::{Value, json};
 
-use super::{Restore, Source, series, verdict};
+use super::choice::{self, Candidate};
+use super::{Restore, Source, verdict};
 use crate::cli::cmd::backup::each_shard::EachShard;
 use crate::cli::folder_report::{Contents, plural, print, warn};
 use crate::cli::moment::moment_text;
@@ -23,58 +24,22 @@ use crate::shell;
 
 /// A larger difference between the times of the chosen backups causes a warning.
 const SPREAD_MS_MAX: u64 = 3_600_000;
+/// The file in `shards` that has the ID of the cluster from which the shards were restored.
+const ORIGIN_FILE: &str = "restored-from";
 
-/// Restores the latest backup of each shard that any of the directories has.
+/// Restores the most complete backup of each shard that any of the directories has.
 pub(super) fn from_directories(command: &Restore) -> anyhow::Result<()> {
-    let (mut count, mut latest) = (None, BTreeMap::<u16, (Archive, Vec<Archive>)>::new());
-    let is_wanted = |shard: &u16| command.shard.is_empty() || command.shard.contains(shard);
-    for from in &command.from {
-        let Some(found) = Shards::find(from)? else {
-            bail!(
-                "{} is not a directory with backups of several shards, so it cannot be combined \
-                 with other backups. Restore it by itself",
-                from.display()
-            );
-        };
-        if *count.get_or_insert(found.count) != found.count {
-            bail!("the directories have different numbers of shards. Use those of one cluster");
-        }
-        for (shard, directory) in found.present.iter().filter(|(it, _)| is_wanted(it)) {
-            let all = series(directory)?;
-            let Some(archive) = command.latest(&all).cloned() else { continue };
-            if archive.shard() != Some(ShardLabel::new(*shard, found.count)) {
-                let file = archive.path().display();
-                bail!("{file} is not a backup of shard {shard}. Move it out of that directory");
-            }
-            if latest.get(shard).is_none_or(|(it, _)| it.created_ms() < archive.created_ms()) {
-                latest.insert(*shard, (archive, all));
-            }
-        }
-    }
-    let count = count.unwrap_or(1);
-    if let Some(shard) = command.shard.iter().find(|shard| **shard >= count) {
-        bail!("there is no shard {shard}, because the cluster's shards are 0 to {}", count - 1);
-    }
-    let lacking = (0..count).filter(|shard| is_wanted(shard) && !latest.contains_key(shard));
-    let lacking = lacking.fold(ShardSet::NONE, ShardSet::with);
-    if !lacking.is_empty() {
-        let when = command.before.map(|it| format!(" from before {}", moment_text(it)));
-        bail!(
-            "nothing was restored, because there is no backup of {}{}. Also list the backup \
-             directories of the other nodes, or select the remaining shards with --shard",
-            shards::names(lacking),
-            when.unwrap_or_default()
-        );
-    }
-    warn_of_spread(&latest);
-    let sources = latest.into_iter().map(|(shard, (it, all))| (shard, Source::File(it, all)));
-    restore(command, count, sources.collect())
+    let (count, chosen) = choice::choose(command)?;
+    warn_of_spread(&chosen);
+    let sources =
+        chosen.into_iter().map(|(shard, it)| (shard, Source::File(it.archive, it.series)));
+    restore(command, count, &sources.collect::<Vec<_>>())
 }
 
 /// Warns of a shard whose backups have stopped, which happens when it moves to another node.
-fn warn_of_spread(latest: &BTreeMap<u16, (Archive, Vec<Archive>)>) {
-    let newest_ms = latest.values().map(|(it, _)| it.created_ms()).max().unwrap_or(0);
-    for (shard, (archive, _)) in latest {
+fn warn_of_spread(chosen: &BTreeMap<u16, Candidate>) {
+    let newest_ms = chosen.values().map(|it| it.archive.created_ms()).max().unwrap_or(0);
+    for (shard, Candidate { archive, .. }) in chosen {
         if newest_ms - archive.created_ms() > SPREAD_MS_MAX {
             warn(&format!(
                 "the backup of shard {shard} is from {}, but another shard's is from {}. Another \
@@ -90,31 +55,36 @@ fn warn_of_spread(latest: &BTreeMap<u16, (Archive, Vec<Archive>)>) {
 pub(super) fn restore(
     command: &Restore,
     count: u16,
-    sources: Vec<(u16, Source)>,
+    sources: &[(u16, Source)],
 ) -> anyhow::Result<()> {
     let data = &command.data;
-    prepare(
-        data,
-        count,
-        sources.iter().map(|(shard, _)| *shard).fold(ShardSet::NONE, ShardSet::with),
-    )?;
-    let results: Vec<_> =
-        sources.into_iter().map(|(shard, it)| (shard, restore_shard(data, shard, &it))).collect();
+    let added = sources.iter().map(|(shard, _)| *shard).fold(ShardSet::NONE, ShardSet::with);
+    prepare(data, count, added)?;
+    if let Some(cluster) = sources.iter().find_map(|(_, source)| source.shard()?.cluster) {
+        record_origin(data, count, cluster)?;
+    }
+    let results: Vec<_> = sources
+        .iter()
+        .map(|(shard, it)| (*shard, it.file(), restore_shard(data, *shard, it)))
+        .collect();
     let stored = Shards::find(data)?.context("the number of shards was not recorded")?;
     let (mut each, mut config) = (EachShard::new(&stored, command.json), None);
-    for (shard, result) in results {
+    for (shard, file, result) in results {
         each.run(shard, || -> anyhow::Result<(Value, _)> {
             let ((restored, report), to) = (result?, shard_directory(data, shard));
             let (created, queues) = (moment_text(restored.created_ms), report.queue_count());
             if !command.json {
                 let queues = plural(queues, "queue", "queues");
                 let (messages, to) = (plural(report.queued(), "message", "messages"), to.display());
+                let source = file.unwrap_or(Path::new("stdin")).display();
                 print(&format!(
-                    "restored the backup from {created} into {to}: {queues}, {messages}\n"
+                    "restored the backup from {created} into {to}: {queues}, {messages}\n\
+                     source: {source}\n"
                 ))?;
             }
             let json = json!({"data": to, "created": created, "config": restored.config,
-                "queues": queues, "messages": report.queued(), "whole": report.is_whole()});
+                "file": file, "queues": queues, "messages": report.queued(),
+                "whole": report.is_whole()});
             config = config.take().or(restored.config);
             Ok((json, verdict(&report, data)))
         })?;
@@ -149,11 +119,32 @@ fn prepare(data: &Path, count: u16, added: ShardSet) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Records the cluster that the shards come from. Fails if the directory has shards of another one.
+fn record_origin(data: &Path, count: u16, cluster: u64) -> anyhow::Result<()> {
+    let (path, id) =
+        (shard_directory(data, 1).with_file_name(ORIGIN_FILE), format!("{cluster:016x}"));
+    let member = (0..count).find_map(|it| courant_cluster::cluster_id(&shard_directory(data, it)));
+    let has_shards = Shards::find(data)?.is_some_and(|it| !it.present.is_empty());
+    let recorded = fs::read_to_string(&path).ok().filter(|it| has_shards && !it.is_empty());
+    let there = member.map(|it| format!("{it:016x}")).or(recorded);
+    if let Some(there) = there.as_deref().map(str::trim).filter(|it| *it != id) {
+        bail!(
+            "nothing was restored, because {} has shards of cluster {there}, but the backup is \
+             from cluster {id}. Use a backup of that cluster. If there is only one from before a \
+             restore or recovery, restore it into an empty directory, and move shards/N from there",
+            data.display()
+        );
+    }
+    fs::write(&path, id + "\n").with_context(|| format!("cannot write {}", path.display()))?;
+    give_owner(data, &path);
+    Ok(())
+}
+
 fn restore_shard(data: &Path, shard: u16, source: &Source) -> anyhow::Result<(Restored, Contents)> {
     let to = shard_directory(data, shard);
     create(data, &to)?;
     // `courant cluster recover` would take an empty directory as a shard that was given up.
-    source.restore(&to).inspect_err(|_| drop(std::fs::remove_dir(&to)))
+    source.restore(&to).inspect_err(|_| drop(fs::remove_dir(&to)))
 }
 
 /// Creates a directory in the data directory.
