@@ -3,7 +3,7 @@
 //! A subscription is stored and runs on the shard that owns its name. It consumes a queue of
 //! another shard over a link, like any other client.
 
-use super::merged::{merge_by_name, unavailable};
+use super::merged::{Merged, merge_by_name};
 use super::push::{PAGE_MAX, failed, note_missing_queue};
 use crate::admin::{AdminAnswer, AdminRequest};
 use crate::error::Refused;
@@ -121,21 +121,19 @@ impl Session {
         let wanted = || PushRequest::List(after.map(str::to_owned), count);
         let mut replies = self.gather(request::push_at(wanted())).await;
         replies.push((self.here(), Ok(self.serve_push(wanted()).await)));
-        let (mut parts, mut missing) = (Vec::new(), ShardSet::NONE);
+        let mut parts = Merged::whole(Vec::new());
         for (shard, reply) in replies {
             match reply {
                 Ok(Ok(PushReply::Pushes(reports, next))) => {
                     let named = reports.into_iter().map(|report| (report.name.clone(), report));
-                    parts.push((named.collect::<Vec<_>>(), next));
+                    parts.value.push((named.collect::<Vec<_>>(), next));
                 }
                 Ok(Err(refused)) => return Err(refused),
-                _ => missing = missing.with(shard),
+                Ok(Ok(_)) => parts.note(shard, Refusal::NotSupported),
+                Err(cause) => parts.note(shard, cause),
             }
         }
-        if !missing.is_empty() {
-            return Err(unavailable(missing));
-        }
-        let (merged, next) = merge_by_name(parts, count);
+        let (merged, next) = merge_by_name(parts.complete()?, count);
         let mut reports: Vec<_> = merged.into_iter().map(|(_, report)| report).collect();
         self.note_missing_queues(&mut reports).await;
         Ok(AdminAnswer::Pushes(reports, next))

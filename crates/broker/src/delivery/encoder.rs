@@ -89,10 +89,16 @@ impl Pipe {
                 Item::Refused(refusal) if self.waiting.items.is_empty() => {
                     self.outlet.refused(refusal);
                 }
+                Item::Explained(refused) if self.waiting.items.is_empty() => {
+                    self.outlet.refused_because(&refused);
+                }
                 Item::ClosedByAdmin if self.waiting.items.is_empty() => {
                     self.outlet.closed_by_admin();
                 }
-                Item::Cancelled(..) | Item::Refused(_) | Item::ClosedByAdmin => {
+                Item::Cancelled(..)
+                | Item::Refused(_)
+                | Item::Explained(_)
+                | Item::ClosedByAdmin => {
                     self.waiting.items.push_back(item);
                 }
             }
@@ -176,6 +182,7 @@ impl Pipe {
                 }
                 Item::Cancelled(tag, cause) => self.outlet.cancelled(*tag, *cause),
                 Item::Refused(refusal) => self.outlet.refused(*refusal),
+                Item::Explained(refused) => self.outlet.refused_because(refused),
                 Item::ClosedByAdmin => self.outlet.closed_by_admin(),
                 // These never wait.
                 Item::Bytes(_) | Item::Blocked(_) | Item::Unblocked => {}
@@ -193,6 +200,7 @@ impl Pipe {
             match item {
                 Item::Cancelled(tag, cause) => self.outlet.cancelled(tag, cause),
                 Item::Refused(refusal) => self.outlet.refused(refusal),
+                Item::Explained(refused) => self.outlet.refused_because(&refused),
                 Item::ClosedByAdmin => self.outlet.closed_by_admin(),
                 Item::Run(..) | Item::Bytes(_) | Item::Blocked(_) | Item::Unblocked => {}
             }

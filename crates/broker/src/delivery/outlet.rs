@@ -1,6 +1,7 @@
 //! The interface that a protocol adapter implements to encode and send data to its client.
 
 use crate::delivery::client_info::Client;
+use crate::error::Refused;
 use crate::message::envelope;
 use crate::stats::alarm::Alarm;
 use courant_engine::{Cause, Delivery, Header, Lease, MessageId, Properties, Refusal};
@@ -125,6 +126,11 @@ pub trait Outlet: Send {
 
     /// Notifies the client of the error that ends the session. No events follow it.
     fn refused(&mut self, refusal: Refusal);
+
+    /// Like [`Self::refused`], with a message that is more specific than the catalog's.
+    fn refused_because(&mut self, refused: &Refused) {
+        self.refused(refused.refusal);
+    }
 
     /// Notifies the client that an administrator has closed its connection. No events follow it.
     fn closed_by_admin(&mut self) {

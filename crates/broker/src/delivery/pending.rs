@@ -6,6 +6,7 @@
 use crate::delivery::body::{Placed, Source};
 use crate::delivery::joint::Joint;
 use crate::delivery::outlet::Tag;
+use crate::error::Refused;
 use crate::message::confirm::ConfirmLevel;
 use crate::stats::alarm::{Alarm, AlarmSet};
 use courant_engine::{Cause, Refusal};
@@ -27,6 +28,8 @@ pub(crate) enum Item {
     Unblocked,
     /// The session ends.
     Refused(Refusal),
+    /// The session ends with an error that has its own message.
+    Explained(Box<Refused>),
     /// An administrator has closed the connection.
     ClosedByAdmin,
 }

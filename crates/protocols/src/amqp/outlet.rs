@@ -194,6 +194,16 @@ impl Outlet for ChannelOutlet {
         }
     }
 
+    fn refused_because(&mut self, refused: &courant::Refused) {
+        if self.channel == 0 {
+            let problem =
+                Problem { code: code::CONNECTION_FORCED, ..Problem::from(refused.clone()) };
+            write_close(&mut self.out, 0, &problem, MethodId::default());
+        } else if let Some(first) = self.line.first.get().and_then(Weak::upgrade) {
+            first.close_because(refused.clone());
+        }
+    }
+
     fn closed_by_admin(&mut self) {
         let problem = Problem::connection(code::CONNECTION_FORCED, CLOSED_BY_ADMIN);
         write_close(&mut self.out, 0, &problem, MethodId::default());

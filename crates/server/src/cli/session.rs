@@ -5,6 +5,7 @@
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::anyhow;
 use courant_client::{Client, ConnectError, Lost, Options, RequestError, TlsError};
@@ -32,6 +33,8 @@ pub(crate) struct Session {
     pub(crate) command: String,
     /// Whether a shard has failed to respond, after which [`Self::read`] asks for partial results.
     accepts_partial: AtomicBool,
+    /// The broker's explanation if a missing shard has rejected the request.
+    rejection: Mutex<Option<String>>,
 }
 
 impl Session {
@@ -51,7 +54,8 @@ impl Session {
         match Client::connect(options).await {
             Ok(client) => {
                 let (address, accepts_partial) = (client.address().to_owned(), false.into());
-                Ok(Self { client, address, flags: endpoint.flags(), command, accepts_partial })
+                let (flags, rejection) = (endpoint.flags(), Mutex::default());
+                Ok(Self { client, address, flags, command, accepts_partial, rejection })
             }
             Err(error) => Err(unconnected(error, endpoint)),
         }
@@ -101,6 +105,8 @@ impl Session {
                 Ok(answer) => return Ok((answer, Vec::new())),
                 Err(RequestError::Refused(refusal)) if refusal.name == "shard-unavailable" => {
                     self.accepts_partial.store(true, Ordering::Relaxed);
+                    let cause = Some(&refusal.sentence).filter(|it| it.contains(" rejected "));
+                    *self.rejection.lock().unwrap_or_else(PoisonError::into_inner) = cause.cloned();
                 }
                 Err(error) => return Err(self.admin_failed(error).await),
             }
@@ -112,7 +118,13 @@ impl Session {
     }
 
     /// Describes a result that lacks these shards.
-    pub(crate) fn incomplete(missing_shards: &[u16]) -> String {
+    pub(crate) fn incomplete(&self, missing_shards: &[u16]) -> String {
+        let rejection = self.rejection.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(sentence) = rejection {
+            // A partial result has no causes, so the next read has to ask for a complete one.
+            self.accepts_partial.store(false, Ordering::Relaxed);
+            return sentence.replacen("would be", "is", 1);
+        }
         let numbers: Vec<_> = missing_shards.iter().map(u16::to_string).collect();
         format!(
             "the result is incomplete, because {} {} did not respond. Check courant cluster status",

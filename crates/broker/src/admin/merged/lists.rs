@@ -138,7 +138,8 @@ impl Session {
             let left = count - page.value.entries.len();
             part.count = share.min(left);
             let responsive = ShardSet(shards.0 & !page.missing.0);
-            let Merged { value: parts, missing } = self.parts(responsive, &part).await?;
+            let parts = self.parts(responsive, &part).await?;
+            let parts = page.absorb(parts);
             let sorted = parts.into_iter().map(|(shard, EntryPage { entries, next })| {
                 let keyed = |it: Entry| Some((Position::of(&it.item, shard)?, (shard, it)));
                 let next = next.and_then(|cursor| Position::after(what, shard, cursor));
@@ -151,7 +152,6 @@ impl Session {
             let (all, next) = merge_by_name(vec![(all, next)], left);
             page.value.entries.extend(all.into_iter().map(|(_, (_, entry))| entry));
             page.value.next = next.map(Position::cursor);
-            page.missing = page.missing.union(missing);
             if page.value.next.is_none() || page.value.entries.len() >= count {
                 break;
             }
@@ -239,19 +239,19 @@ impl Session {
         };
         let others = self.gather_from(shards, request::list_part_at(part.clone())).await;
         let others = others.into_iter().map(|(shard, it)| (shard, it.map(|it| it.map(received))));
-        let Merged { value: results, mut missing } = Merged::of(own, others);
-        let (mut pages, owner) = (Vec::new(), part.of_exchange.as_ref().map(|it| self.owner(it)));
-        for (shard, result) in results {
+        let mut pages = Merged::whole(Vec::new());
+        let owner = part.of_exchange.as_ref().map(|it| self.owner(it));
+        for (shard, result) in pages.absorb(Merged::of(own, others)) {
             match result {
-                Ok(page) => pages.push((shard, page)),
+                Ok(page) => pages.value.push((shard, page)),
                 Err(Refusal::NoSuchExchange) if owner != Some(shard) => {}
                 Err(it @ (Refusal::NoSuchExchange | Refusal::BadOption | Refusal::NotAllowed)) => {
                     return Err(it);
                 }
-                Err(_) => missing = missing.with(shard),
+                Err(cause) => pages.note(shard, cause),
             }
         }
-        Ok(Merged { value: pages, missing })
+        Ok(pages)
     }
 
     /// Returns this shard's part of a page.

@@ -29,14 +29,20 @@ type Response<T> = Result<Result<T, Refusal>, Refusal>;
 pub struct Merged<T> {
     /// The combined results.
     pub value: T,
-    /// The shards that did not respond in time. It is always empty with one shard.
+    /// The shards that did not respond in time, or that rejected the request. It is always empty
+    /// with one shard.
     pub missing: ShardSet,
+    /// Those of the missing shards whose nodes deny access to the user.
+    denying: ShardSet,
+    /// Those of the missing shards that do not have the namespace.
+    without_namespace: ShardSet,
 }
 
 impl<T> Merged<T> {
     /// Wraps a result from which no shard is missing.
     pub fn whole(value: T) -> Self {
-        Self { value, missing: ShardSet::NONE }
+        let none = ShardSet::NONE;
+        Self { value, missing: none, denying: none, without_namespace: none }
     }
 
     /// Returns the numbers of the missing shards, in ascending order.
@@ -46,12 +52,52 @@ impl<T> Merged<T> {
 
     /// Converts the value.
     pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Merged<U> {
-        Merged { value: convert(self.value), missing: self.missing }
+        let Self { value, missing, denying, without_namespace } = self;
+        Merged { value: convert(value), missing, denying, without_namespace }
     }
 
     /// Returns the value if every shard responded, and otherwise an error that names the others.
     pub fn complete(self) -> Result<T, Refused> {
-        if self.missing.is_empty() { Ok(self.value) } else { Err(unavailable(self.missing)) }
+        if self.missing.is_empty() { Ok(self.value) } else { Err(self.error()) }
+    }
+
+    /// Records that a shard is missing because of this error.
+    pub(super) fn note(&mut self, shard: u16, cause: Refusal) {
+        self.missing = self.missing.with(shard);
+        match cause {
+            Refusal::AccessRevoked | Refusal::NotAllowed => self.denying = self.denying.with(shard),
+            Refusal::NoSuchNamespace => self.without_namespace = self.without_namespace.with(shard),
+            _ => {}
+        }
+    }
+
+    /// Returns the value of another result, and records the shards that it lacks.
+    fn absorb<U>(&mut self, other: Merged<U>) -> U {
+        self.missing = self.missing.union(other.missing);
+        self.denying = self.denying.union(other.denying);
+        self.without_namespace = self.without_namespace.union(other.without_namespace);
+        other.value
+    }
+
+    /// Returns the error that names the missing shards, and why each is missing.
+    fn error(&self) -> Refused {
+        let silent = ShardSet(self.missing.0 & !self.denying.union(self.without_namespace).0);
+        if silent == self.missing {
+            return Refused::about(Refusal::ShardUnavailable, &names(silent));
+        }
+        let causes = [
+            (silent, "did not respond", "check courant cluster status"),
+            (self.denying, "rejected the user", "give all nodes the same users and roles"),
+            (self.without_namespace, "rejected the namespace as unknown", "declare it again"),
+        ];
+        let (causes, fixes): (Vec<_>, Vec<_>) = causes
+            .into_iter()
+            .filter(|(shards, ..)| !shards.is_empty())
+            .map(|(shards, cause, fix)| (format!("{} {cause}", names(shards)), fix))
+            .unzip();
+        let (causes, fixes) = (causes.join(", and "), fixes.join(", and "));
+        let sentence = format!("the result would be incomplete, because {causes}; {fixes}");
+        Refused { refusal: Refusal::ShardUnavailable, sentence }
     }
 }
 
@@ -65,7 +111,7 @@ impl<T> Merged<Vec<(u16, T)>> {
         for (shard, response) in others {
             match response {
                 Ok(value) => merged.value.push((shard, value)),
-                Err(_) => merged.missing = merged.missing.with(shard),
+                Err(cause) => merged.note(shard, cause),
             }
         }
         merged.value.sort_by_key(|(shard, _)| *shard);
@@ -79,11 +125,11 @@ impl<T> Merged<Vec<(u16, T)>> {
     }
 }
 
-/// Returns the error for a result that would lack these shards.
-pub(crate) fn unavailable(shards: ShardSet) -> Refused {
+/// Formats a set as `shard 2` or `shards 2, 5`.
+fn names(shards: ShardSet) -> String {
     let numbers: Vec<_> = shards.iter().map(|shard| shard.to_string()).collect();
     let noun = if numbers.len() == 1 { "shard" } else { "shards" };
-    Refused::about(Refusal::ShardUnavailable, &format!("{noun} {}", numbers.join(", ")))
+    format!("{noun} {}", numbers.join(", "))
 }
 
 /// Sorted items with their keys, and the key after which the list continues, if it does.
@@ -120,6 +166,18 @@ mod tests {
         let part = |(keys, more): &(&[u8], _)| (keys.iter().map(|key| (*key, ())).collect(), *more);
         let (items, next) = merge_by_name(parts.iter().map(part).collect(), count);
         (items.into_iter().map(|(key, ())| key).collect(), next)
+    }
+
+    #[test]
+    fn the_error_tells_why_each_shard_is_missing() {
+        let causes = [Refusal::AccessRevoked, Refusal::NoLeader, Refusal::NoSuchNamespace];
+        let parts = Merged::<Vec<(u16, ())>>::of(None, (0..).zip(causes.map(Err)));
+        let mut page = Merged::whole(());
+        assert!(page.absorb(parts).is_empty());
+        let error = page.complete().unwrap_err().sentence;
+        for cause in ["0 rejected the user", "1 did not respond", "2 rejected the namespace"] {
+            assert!(error.contains(cause), "{error}");
+        }
     }
 
     #[test]

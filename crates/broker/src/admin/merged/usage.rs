@@ -93,13 +93,13 @@ impl Session {
         let own = (self.here(), self.link_usage(&connections));
         let shards = ShardSet(self.shards().0 & !page.missing.0);
         let others = self.gather_from(shards, request::link_usage_at(connections)).await;
-        let Merged { value: parts, missing } = Merged::of(Some(own), others);
-        for usage in parts.iter().flat_map(|(_, links)| links) {
+        let parts = Merged::of(Some(own), others);
+        for usage in parts.value.iter().flat_map(|(_, links)| links) {
             if let Some((report, channels)) = reports.get_mut(&usage.connection) {
                 usage.add_to(report, channels);
             }
         }
-        page.missing = page.missing.union(missing);
+        page.absorb(parts);
     }
 
     /// Describes the links that these connections have to this shard.

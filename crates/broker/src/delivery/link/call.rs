@@ -93,7 +93,8 @@ impl Partition {
 ///   returns `Result<Reply, Refusal>`, whose error means that the link has failed.
 /// - `request::name(arguments)`, for `Session::gather` and links without a session.
 ///
-/// `Session` must be in scope. It also generates `serve`, which `cluster/link/dispatch.rs` must list.
+/// `Session` must be in scope. It also generates `serve`, which `cluster/link/dispatch.rs` must
+/// list.
 macro_rules! calls {
     ($(
         $(#[$meta:meta])*

@@ -16,16 +16,22 @@ mod hello;
 pub(crate) use call::{Handler, Reply, Request, calls, decode, encode};
 pub(crate) use hello::{Hello, Permissions};
 
+use crate::clock::Clocks;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::{LiveFormat, Tag};
+use crate::error::Refused;
 use crate::options::partition::Partition;
 use bytes::Bytes;
 use courant_engine::Refusal;
 use frame::{Reader, Writer, put_field, request};
 use serde::de::DeserializeOwned;
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
+
+/// The interval in which at most one client of an unavailable shard is logged.
+const LOG_INTERVAL_MS: u64 = 10_000;
 
 /// How the session at the other end of a link ends. These match the methods of `Session`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +95,7 @@ impl Link {
                     };
                     tokio::select! { biased; () = requests => {}, () = events => {} }
                 }
-                Err(refused) => shared.fail(refused.refusal, false),
+                Err(refused) => shared.fail_to_connect(refused),
             }
         });
         Self(shared)
@@ -213,8 +219,26 @@ impl Shared {
         }
     }
 
+    /// Breaks a link that has found no leader. Not every protocol passes the message to its client,
+    /// so it is also logged.
+    fn fail_to_connect(&self, Refused { refusal, sentence }: Refused) {
+        static LOGGED: AtomicU64 = AtomicU64::new(0);
+        if self.outbox.is_some() {
+            let interval = (Clocks::of_machine().wall_ms)() / LOG_INTERVAL_MS;
+            if LOGGED.swap(interval, Ordering::Relaxed) != interval {
+                let (shard, cause) = (self.shard, sentence.as_str());
+                tracing::warn!(shard, cause, "a client's request needs an unavailable shard");
+            }
+        }
+        self.fail_with(refusal, Some(sentence), false);
+    }
+
     /// Breaks the link, and closes the client's session unless that has ended the link.
     fn fail(&self, refusal: Refusal, is_by_admin: bool) {
+        self.fail_with(refusal, None, is_by_admin);
+    }
+
+    fn fail_with(&self, refusal: Refusal, mut sentence: Option<String>, is_by_admin: bool) {
         let mut state = self.lock();
         if state.failure.is_some() {
             return;
@@ -222,7 +246,14 @@ impl Shared {
         let refusal = match refusal {
             Refusal::Closing => Refusal::LeaderChanged,
             // The home has the namespace, so its creation is waiting for an unavailable shard.
-            Refusal::NoSuchNamespace if self.outbox.is_some() => Refusal::NoLeader,
+            Refusal::NoSuchNamespace if self.outbox.is_some() => {
+                sentence = Some(format!(
+                    "the namespace does not exist on shard {} yet; check courant cluster status, \
+                     and declare the namespace again",
+                    self.shard
+                ));
+                Refusal::NoLeader
+            }
             refusal => refusal,
         };
         state.failure = Some(refusal);
@@ -232,6 +263,8 @@ impl Shared {
         if let Some(outbox) = outbox {
             if is_by_admin {
                 outbox.close_by_admin();
+            } else if let Some(sentence) = sentence {
+                outbox.close_because(Refused { refusal, sentence });
             } else {
                 outbox.close(refusal);
             }

@@ -30,6 +30,7 @@ use crate::delivery::client_info::Client;
 use crate::delivery::encoder::Pipe;
 use crate::delivery::outlet::{Outlet, Tag};
 use crate::delivery::pending::{Inbox, Item, Span};
+use crate::error::Refused;
 use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX};
 use crate::memory::budget::Share;
 use crate::message::confirm::ConfirmLevel;
@@ -481,6 +482,11 @@ impl Outbox {
     /// Returns false if the session had already ended.
     pub fn close(&self, refusal: Refusal) -> bool {
         self.close_with(refusal, Item::Refused(refusal))
+    }
+
+    /// Like [`Self::close`], with a message that is more specific than the catalog's.
+    pub fn close_because(&self, refused: Refused) {
+        self.close_with(refused.refusal, Item::Explained(Box::new(refused)));
     }
 
     /// Like [`Self::close`], at the request of an administrator.

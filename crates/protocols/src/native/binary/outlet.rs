@@ -99,6 +99,10 @@ impl Outlet for BinaryOutlet {
         write_refused(self.out(), &Refused::about(refusal, ""), 0, (0, 0));
     }
 
+    fn refused_because(&mut self, refused: &courant::Refused) {
+        write_refused(self.out(), &refused.clone().into(), 0, (0, 0));
+    }
+
     fn closed_by_admin(&mut self) {
         write_refused(self.out(), &Refused::closed_by_admin(), 0, (0, 0));
     }

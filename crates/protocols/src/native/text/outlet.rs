@@ -74,6 +74,10 @@ impl Outlet for TextOutlet {
         refusal::write(&mut self.sending.out, refusal, "");
     }
 
+    fn refused_because(&mut self, refused: &courant::Refused) {
+        refusal::write_reply(&mut self.sending.out, &refused.clone().into(), None, None);
+    }
+
     fn closed_by_admin(&mut self) {
         refusal::write_reply(&mut self.sending.out, &Refused::closed_by_admin(), None, None);
     }

@@ -196,7 +196,7 @@ impl List {
         }
         print(&columns.as_ref().map(Columns::footer).unwrap_or_default())?;
         if !pages.missing_shards.is_empty() {
-            anyhow::bail!(Session::incomplete(&pages.missing_shards));
+            anyhow::bail!(session.incomplete(&pages.missing_shards));
         }
         if is_empty && self.of.is_none() {
             session.warn_if_restricted(&self.endpoint).await;

@@ -80,7 +80,7 @@ impl Stats {
             }
             print(&text)?;
             let incomplete =
-                (!missing_shards.is_empty()).then(|| Session::incomplete(&missing_shards));
+                (!missing_shards.is_empty()).then(|| session.incomplete(&missing_shards));
             let Some(seconds) = self.watch else {
                 return incomplete.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)));
             };

@@ -156,4 +156,6 @@ fn a_shard_without_a_majority_is_named() {
         assert!(ended.stderr.contains("shard 1 did not respond"), "{ended:?}");
     }
     assert!(cluster.done(node, "top").contains("missing shards: 1"));
+    let ended = cluster.run(node, &format!("pub {} lost", queues[1]));
+    assert!(ended.stderr.contains("no majority for shard 1"), "{ended:?}");
 }

@@ -3,11 +3,14 @@
 use std::fmt::Write as _;
 
 use anyhow::bail;
-use courant::cluster::{ClusterState, ClusterStatus, NodeRole, NodeStatus, ReplicaStatus};
+use courant::cluster::{
+    ClusterState, ClusterStatus, NodeRole, NodeStatus, ReplicaStatus, ShardSet,
+};
 
 use crate::cli::failure::Coded;
 use crate::cli::folder_report::plural;
 use crate::cli::table::{Align, Table};
+use crate::shards;
 use crate::visible::one_line;
 
 /// The exit code for a cluster that accepts clients but needs attention.
@@ -24,7 +27,10 @@ pub(super) fn text(status: &ClusterStatus) -> String {
         return text;
     }
     let online = status.nodes.iter().filter(|node| node.online).count();
-    let nodes = plural(status.nodes.len() as u64, "node", "nodes");
+    // A removed node stays in `cluster.peers` until the next restart.
+    let is_forming = status.state == ClusterState::Forming;
+    let is_counted = |node: &&NodeStatus| is_forming || node.online || node.role != NodeRole::Peer;
+    let nodes = plural(status.nodes.iter().filter(is_counted).count() as u64, "node", "nodes");
     let leader = status.leader.as_deref().unwrap_or("none");
     let of_shard = if status.shards.is_empty() { "" } else { "shard 0, " };
     let summary = [
@@ -133,7 +139,20 @@ fn or_unknown(value: Option<impl ToString>) -> String {
 
 /// Fails with the exit code of a cluster that is not healthy.
 pub(super) fn verdict(status: &ClusterStatus) -> anyhow::Result<()> {
+    let down = status.shards.iter().filter(|it| it.state == status.state);
+    let down = down.map(|it| it.shard).fold(ShardSet::NONE, ShardSet::with);
+    let about = |problem: &str, fix: &str| -> anyhow::Result<()> {
+        let message = format!("{problem} for {}. {fix}", shards::names(down));
+        Err(Coded { code: EXIT_UNAVAILABLE, message }.into())
+    };
     let (code, message) = match status.state {
+        ClusterState::NoMajority if !down.is_empty() => {
+            let fix = "Start the offline nodes, or restore the network";
+            return about("the node cannot reach a majority", fix);
+        }
+        ClusterState::NoLeader if !down.is_empty() => {
+            return about("there is no leader", "An election takes a few seconds");
+        }
         ClusterState::Standalone => {
             bail!("the broker is standalone. To make it a cluster node, set cluster.peers")
         }
@@ -150,9 +169,6 @@ pub(super) fn verdict(status: &ClusterStatus) -> anyhow::Result<()> {
             EXIT_UNAVAILABLE,
             "the node cannot reach a majority. Start the offline nodes, or restore the network",
         ),
-        _ if !status.shards.is_empty() => {
-            (EXIT_UNAVAILABLE, "a shard has no leader. An election takes a few seconds")
-        }
         _ => (EXIT_UNAVAILABLE, "the cluster has no leader. An election takes a few seconds"),
     };
     Err(Coded { code, message: message.to_owned() }.into())
@@ -178,7 +194,7 @@ mod tests {
     #[test]
     fn nodes_and_problems_are_listed() {
         let expected = "\
-State        degraded, 1 of 2 nodes online
+State        degraded, 1 of 1 node online
 Leader       a:1 (term 7)
 Cluster ID   c1
 Reported by  a:1
@@ -203,6 +219,8 @@ Problems:
             {"shard": 1, "state": "no-leader"}]);
         status.shards = serde_json::from_value(shards).unwrap();
         status.placement = serde_json::from_value(json!({"replicas": 3})).unwrap();
+        status.state = ClusterState::NoLeader;
+        assert!(verdict(&status).unwrap_err().to_string().contains("no leader for shard 1."));
         let text = text(&status);
         for line in [
             "Leader       a:1 (shard 0, term 7)",
