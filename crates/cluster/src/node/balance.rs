@@ -9,10 +9,10 @@
 //!    takes over first.
 //! 4. The node of the removed voter notices that, and deletes the replica.
 
-use super::placement::{Action, Condition, Host, Layout, Replica, Shard, Step};
 use super::core::Core;
 use super::member::Member;
 use super::members::{self, CHANGE_TIMEOUT, LAG_MAX};
+use super::placement::{Action, Condition, Host, Layout, Replica, Shard, Step};
 use super::view::View;
 use super::{replicas, status, watch};
 use crate::clock;

@@ -4,8 +4,8 @@ use super::figures::{OverviewPart, StatsPart, StoredTotals};
 use super::lists::{PartRequest, SentPart};
 use super::sent::SentEntry;
 use super::usage::LinkUsage;
-use crate::session::Session;
 use crate::admin::overview::{Find, FoundQueue, History, SortBy};
+use crate::session::Session;
 use courant_engine::{Refusal, SessionId};
 use std::collections::HashSet;
 
