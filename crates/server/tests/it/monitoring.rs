@@ -16,7 +16,7 @@ fn alerts_and_dashboard_name_metrics_that_there_are() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/orders"]).is(204);
     let metrics = broker.curl(&["/metrics"]).body;
-    let node = Cluster::start(3)[0].call("GET /metrics", "").expect("a response").body;
+    let node = Cluster::sharded(3, 2)[0].call("GET /metrics", "").expect("a response").body;
     let mut there = names(&metrics);
     there.extend(names(&node));
     // It exists only with TLS, and `certificates.rs` checks it.

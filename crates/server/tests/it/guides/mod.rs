@@ -172,7 +172,8 @@ fn backup() {
         r#"echo 'data = "/var/lib/courant"' > /etc/courant/courant.toml"#,
         "courant pub queue:orders hello --declare",
     ];
-    Page::read("docs/operations/backup.md")
+    // `shards/backups.rs` tests that section on a cluster.
+    Page::read_without("docs/operations/backup.md", "## Clusters with several shards")
         .before("courant backup", &site)
         .replace("DIR", "$(echo restored-$$)")
         .replace("FILE", "orders.tar")

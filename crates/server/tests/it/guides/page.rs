@@ -30,6 +30,14 @@ impl Page {
         Self { steps: steps::parse(&text), replacements: Vec::new() }
     }
 
+    /// Reads a page without the section that has this heading.
+    pub(super) fn read_without(path: &str, heading: &str) -> Self {
+        let text = std::fs::read_to_string(binary::workspace().join(path)).expect(path);
+        let (before, rest) = text.split_once(heading).expect(heading);
+        let after = rest.find("\n## ").map_or("", |end| &rest[end..]);
+        Self { steps: steps::parse(&[before, after].concat()), replacements: Vec::new() }
+    }
+
     /// Skips the command that is exactly `command`.
     pub(super) fn skip(mut self, command: &str) -> Self {
         let position = self.steps.iter().position(|step| step.text() == command);
