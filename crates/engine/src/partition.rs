@@ -17,8 +17,8 @@ const GENERATED: [&str; 2] = ["$q.", "amq.gen-"];
 /// Returns the shard, out of `count`, that owns a queue, topic or exchange.
 ///
 /// Only the part before the first `/` counts, so a topic shares a shard with its subscribers and a
-/// queue with its dead letters. Shard 0 has `amq.topic`, the names whose first part is a topic
-/// pattern, and MQTT's state.
+/// queue with its dead letters. Shard 0 has `amq.topic`, the names whose first part has a `*`
+/// or `#` segment, and MQTT's state.
 pub fn shard_of(namespace: &str, name: &str, count: u16) -> u16 {
     let prefix = name.split('/').next().unwrap_or(name);
     let is_pattern = prefix.split('.').any(|segment| matches!(segment, "*" | "#"));
