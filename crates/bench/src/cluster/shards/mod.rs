@@ -24,7 +24,7 @@ const QUEUES: u16 = 48;
 const SHARDS: u16 = 12;
 /// The unconfirmed messages of each publisher, and the prefetch of each consumer.
 const WINDOW: u16 = 250;
-/// The same for the single connection that measures a link.
+/// The unconfirmed messages and the prefetch of the connection that measures a link.
 const LINK_WINDOW: u16 = 1000;
 /// How often a round that fails is repeated.
 const REPEATS_MAX: usize = 3;
