@@ -6,15 +6,18 @@ use crate::jobs::report::WorkerReport;
 use crate::session::Session;
 use crate::stats::StatsSnapshot;
 use courant_engine::{
-    BindTo, BindingPlace, ListedBinding, ListedExchange, ListedQueue, Operation, Part, Refusal,
-    WorkerId,
+    BindTo, BindingPlace, Engine, ListedBinding, ListedExchange, ListedQueue, Name, Operation,
+    Part, Refusal, WorkerId,
 };
+
+/// The items of one step through objects that the user may not inspect.
+const SKIP_COUNT: usize = 1000;
 
 impl Session {
     /// Lists the queues whose names follow `after`, sorted by name. Returns at most `count`, and
     /// never more than 1,000.
     pub fn queues(&self, after: Option<&str>, count: usize) -> Result<Part<ListedQueue>, Refusal> {
-        self.shard.lock().engine.list_queues(self.id, after, count)
+        self.by_name(after, count, |engine, after, count| engine.list_queues(self.id, after, count))
     }
 
     /// Returns one queue in the same form as [`Session::queues`].
@@ -35,7 +38,24 @@ impl Session {
         after: Option<&BindingPlace>,
         count: usize,
     ) -> Result<(Vec<ListedBinding>, Option<BindingPlace>), Refusal> {
-        self.shard.lock().engine.list_bindings(self.id, of, after, count)
+        self.bindings_from(of, (after, false), count)
+    }
+
+    /// Like [`Session::bindings`], with the start of [`Engine::list_bindings_from`].
+    pub(super) fn bindings_from(
+        &self,
+        of: Option<BindTo<'_>>,
+        start: (Option<&BindingPlace>, bool),
+        count: usize,
+    ) -> Result<(Vec<ListedBinding>, Option<BindingPlace>), Refusal> {
+        let list = |engine: &Engine, cursor: Option<&BindingPlace>, count| {
+            let start = cursor.map_or(start, |cursor| (Some(cursor), false));
+            engine.list_bindings_from(self.id, of, start, count)
+        };
+        self.visible_page(count, list, |binding| BindingPlace {
+            exchange: binding.exchange.clone(),
+            at: Some((binding.key.clone(), binding.target)),
+        })
     }
 
     /// Lists exchanges and topics, paginated like [`Session::queues`].
@@ -44,7 +64,10 @@ impl Session {
         after: Option<&str>,
         count: usize,
     ) -> Result<Part<ListedExchange>, Refusal> {
-        self.shard.lock().engine.list_exchanges(self.id, after, count)
+        let list = |engine: &Engine, after: Option<&str>, count| {
+            engine.list_exchanges(self.id, after, count)
+        };
+        self.by_name(after, count, list)
     }
 
     /// Returns one exchange or topic in the same form as [`Session::exchanges`].
@@ -79,5 +102,43 @@ impl Session {
     pub fn stats(&self) -> Result<StatsSnapshot, Refusal> {
         self.shard.lock().engine.allow_all(self.id, Operation::Inspect)?;
         Ok(self.shard.stats.snapshot())
+    }
+
+    /// Runs [`Self::visible_page`] on a list that is sorted by name.
+    pub(super) fn by_name<T>(
+        &self,
+        after: Option<&str>,
+        count: usize,
+        list: impl Fn(&Engine, Option<&str>, usize) -> Result<Part<T>, Refusal>,
+    ) -> Result<Part<T>, Refusal> {
+        let list = |engine: &Engine, cursor: Option<&Name>, count| {
+            list(engine, cursor.map(Name::as_str).or(after), count).map(|it| (it.items, it.more))
+        };
+        let (items, more) = self.visible_page(count, list, |(name, _)| name.clone())?;
+        Ok(Part { items, more })
+    }
+
+    /// Returns a page whose cursor reveals no object that the user may not inspect.
+    ///
+    /// The engine's cursor is the last object that it has examined. For a user with limited
+    /// permissions, this continues until it has an item, and makes the last item the cursor. `list`
+    /// starts where the caller wants if it gets no cursor. The lock is released after each step.
+    fn visible_page<T, C>(
+        &self,
+        count: usize,
+        list: impl Fn(&Engine, Option<&C>, usize) -> Result<(Vec<T>, Option<C>), Refusal>,
+        cursor_of: impl Fn(&T) -> C,
+    ) -> Result<(Vec<T>, Option<C>), Refusal> {
+        let (mut items, mut cursor) = list(&self.shard.lock().engine, None, count)?;
+        if cursor.is_none() || self.view()?.sees_all() {
+            return Ok((items, cursor));
+        }
+        while items.is_empty() && cursor.is_some() {
+            (items, cursor) = list(&self.shard.lock().engine, cursor.as_ref(), SKIP_COUNT)?;
+        }
+        let has_more = cursor.is_some() || items.len() > count.max(1);
+        items.truncate(count.max(1));
+        let cursor = items.last().filter(|_| has_more).map(cursor_of);
+        Ok((items, cursor))
     }
 }

@@ -133,7 +133,9 @@ impl Session {
         match wanted.what {
             Collection::Queues => {
                 let part = if wanted.with_internal {
-                    self.shard.lock().engine.list_all_queues(self.id, after, count)
+                    self.by_name(after, count, |engine, after, count| {
+                        engine.list_all_queues(self.id, after, count)
+                    })
                 } else {
                     self.queues(after, count)
                 };

@@ -237,7 +237,7 @@ impl View {
         dead.map(|row| row.queue.name.to_string()).collect()
     }
 
-    fn sees_all(&self) -> bool {
+    pub(super) fn sees_all(&self) -> bool {
         self.principal.may_with_all(Operation::Inspect, self.namespace_name.as_str())
     }
 

@@ -280,8 +280,7 @@ impl Session {
         let BindingPlace { exchange, at } = read_place(place).ok_or(Refusal::BadOption)?;
         let place = BindingPlace { exchange, at: at.filter(|_| shard == self.here()) };
         let (of, start) = (of.map(Resource::bind_to), (Some(&place), self.here() > shard));
-        let (found, next) =
-            self.shard.lock().engine.list_bindings_from(self.id, of, start, count)?;
+        let (found, next) = self.bindings_from(of, start, count)?;
         let items = found.into_iter().map(Item::Binding).collect();
         Ok(Page { items, next: next.map(|place| write_place(&place)) })
     }

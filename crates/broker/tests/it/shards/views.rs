@@ -148,6 +148,38 @@ async fn every_page_size_and_home_lists_what_one_shard_does() {
 }
 
 #[tokio::test]
+async fn a_cursor_names_only_what_the_user_may_inspect() {
+    for brokers in [shards(1), shards(SHARDS)] {
+        let mut admin = brokers[0].session("admin").unwrap();
+        for name in ["a.secret", "b.secret", "c", "d.secret", "e", "f.secret", "g.secret"] {
+            let options = ExchangeOptions::of(ExchangeKind::Direct);
+            admin.session().admin(AdminRequest::DeclareExchange(name, options)).await.unwrap();
+            admin.declare_queue(name, QueueOptions::default()).await.unwrap();
+            let (from, to) = (Resource::Exchange(name), Resource::Queue(name));
+            let bind = AdminRequest::Bind(from, to, BindingRule::Key(b"key"));
+            admin.session().admin(bind).await.unwrap();
+        }
+        let mut user = as_user(&brokers[0], "*");
+        for what in [Collection::Queues, Collection::Exchanges, Collection::Bindings] {
+            let (mut names, mut after) = (Vec::new(), None::<String>);
+            for _ in 0..3 {
+                let mut wanted = ListRequest::new(what);
+                (wanted.count, wanted.after) = (1, after.as_deref());
+                let answer = user.session().admin(AdminRequest::List(wanted)).await.unwrap();
+                let AdminAnswer::Listed(page) = answer else { panic!("{answer:?}") };
+                assert!(page.next.is_none() || page.items.len() == 1, "{page:?}");
+                names.extend(lines(&page.items).iter().map(|line| line[..1].to_owned()));
+                after = page.next;
+                let Some(cursor) = &after else { break };
+                assert!(!cursor.contains("secret"), "{cursor}");
+            }
+            assert_eq!((names.concat().as_str(), after), ("ce", None), "{what:?}");
+        }
+        close(&brokers).await;
+    }
+}
+
+#[tokio::test]
 async fn a_list_fails_as_on_one_shard() {
     let (one, several) = (shards(1), shards(SHARDS));
     fill(&one[0]).await;
