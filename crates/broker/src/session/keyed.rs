@@ -6,7 +6,7 @@ use crate::jobs::parcel::{Address, Parcel, is_unroutable};
 use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;
-use crate::session::publish::Outgoing;
+use crate::session::publish::{Outgoing, REFUSED_PAUSE};
 use crate::session::transaction::With;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, Properties, Refusal, Route};
@@ -54,6 +54,7 @@ impl Session {
     /// Consumers do not see `key`. A shard skips a message whose key and destination it has seen
     /// within the `dedup_window` of its queues, so the call can be repeated after any error. An
     /// empty key is never a duplicate. This ignores further routing keys and additional queues.
+    /// After [`Self::block_when_full`], it waits while a shard has an alarm.
     pub async fn publish_elsewhere(
         &mut self,
         message: Outgoing<'_>,
@@ -63,7 +64,18 @@ impl Session {
             return Ok(false);
         }
         let mut sent = Sent::default();
-        match Box::pin(self.publish_beyond(message, key, &mut sent)).await {
+        let published = loop {
+            match Box::pin(self.publish_beyond(message, key, &mut sent)).await {
+                // Waiting here keeps the message from the shards that already have it.
+                Err(Refusal::MemoryAlarm | Refusal::MemoryFull | Refusal::DiskFull)
+                    if self.buffers.blocks_when_full && !self.outbox().is_closed() =>
+                {
+                    tokio::time::sleep(REFUSED_PAUSE).await;
+                }
+                published => break published,
+            }
+        };
+        match published {
             Err(full @ (Refusal::QueueFull | Refusal::MessageTooLargeForQueue))
                 if self.buffers.accepts_partial && sent.is_routed =>
             {
@@ -95,7 +107,11 @@ impl Session {
                     sent.is_routed |= is_routed;
                 }
                 Err(refusal) if is_unroutable(refusal) => sent.missing = Some(refusal),
-                Err(refusal) => rejection = rejection.or(Some(refusal)),
+                // Callers may tolerate a full queue, so it must not hide another error.
+                Err(full @ (Refusal::QueueFull | Refusal::MessageTooLargeForQueue)) => {
+                    rejection = rejection.or(Some(full));
+                }
+                Err(refusal) => rejection = Some(refusal),
             }
         }
         rejection.map_or(Ok(()), Err)

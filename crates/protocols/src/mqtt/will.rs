@@ -1,5 +1,6 @@
 //! Publishes the will of a client whose connection is lost, at once or after its delay.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,6 +84,7 @@ impl Will {
         &self,
         door: &MqttDoor,
         principal: Option<&Arc<Principal>>,
+        key: &[u8],
     ) -> Result<(), Refusal> {
         let Read::Packet(packet) = packet::read(&self.stored.packet, PACKET_BYTES_MAX) else {
             return Err(Refusal::BadFrame);
@@ -116,7 +118,12 @@ impl Will {
         let session = session.session();
         session.accept_partial_delivery();
         let to = session.destination(topic::destination(publish.topic, &mut Vec::new()));
-        let outcome = if publish.is_retained && !publish.topic.starts_with(topic::QUEUE) {
+        let is_for_topic = !publish.topic.starts_with(topic::QUEUE);
+        if is_for_topic && session.is_sharded() {
+            Box::pin(shards::publish_elsewhere(session, (to, &publish), key)).await?;
+            session.publish_locally(true);
+        }
+        let outcome = if publish.is_retained && is_for_topic {
             publish_retained(door, session, to, &publish).await
         } else {
             let (described, mut headers) =
@@ -167,9 +174,11 @@ impl Will {
                 }
             }
             let client_id = &*self.stored.client_id;
+            // The shards that have accepted one attempt skip the later ones.
+            let key = RandomState::new().hash_one(client_id).to_le_bytes();
             while tries > 0 {
                 let turn = door.will_turns.acquire().await;
-                let published = self.publish(&door, principal.as_ref()).await;
+                let published = self.publish(&door, principal.as_ref(), &key).await;
                 drop((turn, id_guard.take()));
                 tries -= 1;
                 match published {
@@ -209,10 +218,6 @@ async fn publish_retained(
     to: DestinationId,
     publish: &Publish<'_>,
 ) -> Result<Published, Refusal> {
-    if session.is_sharded() {
-        Box::pin(shards::publish_elsewhere(session, (to, publish), b"")).await?;
-        session.publish_locally(true);
-    }
     retained::publish(door, session, to, publish).await?;
     session.outcomes().first().copied().unwrap_or(Err(Refusal::TooManyInFlight))
 }

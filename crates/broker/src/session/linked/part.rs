@@ -24,6 +24,12 @@ impl Outcome {
             {
                 Self { result: Ok(published), is_partial: true }
             }
+            // A full queue may be tolerated later, so it must not hide another error.
+            (Err(QueueFull | MessageTooLargeForQueue), Err(next))
+                if !matches!(next, QueueFull | MessageTooLargeForQueue) =>
+            {
+                other
+            }
             (Err(_), _) => self,
             (_, Err(_)) => other,
         }

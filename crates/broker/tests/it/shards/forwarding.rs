@@ -6,9 +6,9 @@ use courant::cluster::shard_of;
 use courant::testing::Network;
 use courant::{
     ALL_TOPICS, AdminAnswer, AdminRequest, BindTo, BrowsedMessage, ConfirmLevel, Destination,
-    EmbeddedSession, ExchangeKind, ExchangeOptions, MessageId, Options, Outgoing, Properties,
-    QueueOptions, QueuePolicies, QueueType, RedriveRequest, Refusal, ScheduleChange, Session,
-    SubscribeOptions, Subscribed, Topology, Value, Verdict,
+    EmbeddedSession, ExchangeKind, ExchangeOptions, Limits, MessageId, Options, Outgoing,
+    Properties, QueueOptions, QueuePolicies, QueueType, RedriveRequest, Refusal, ScheduleChange,
+    Session, SubscribeOptions, Subscribed, Topology, Value, Verdict,
 };
 
 const SHARDS: u16 = 3;
@@ -352,6 +352,37 @@ async fn a_hidden_key_is_independent_of_the_key_of_the_publisher() {
         assert_eq!(site.session().publish_elsewhere(message, b"d").await, Ok(true));
     }
     assert_eq!(payloads(&site.messages(&queue).await)[3..], ["partial"]);
+    site.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alarm_on_one_shard_neither_loses_nor_repeats_a_message() {
+    let mut site = Site::new(0);
+    let (exchange, small, alarmed) = (on(0, "x"), on(1, "small"), on(2, "alarmed"));
+    site.queue(&small, |it| it.options.max_message_bytes = Some(100)).await;
+    site.queue(&alarmed, |_| {}).await;
+    site.fanout(&exchange, &[&small, &alarmed]).await;
+    let broker = site.network.brokers[2].clone();
+    broker.set_limits(Limits { memory_max_bytes: 1 << 20, ..Limits::default() });
+    while broker.stats().memory_alarm_since == 0 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    site.session().accept_partial_delivery();
+    let to = Destination::Exchange(&exchange, b"");
+    let large = durable(site.session(), to, &[0; 200]);
+    assert_eq!(site.session().publish_elsewhere(large, b"").await, Err(Refusal::MemoryAlarm));
+
+    site.session().block_when_full();
+    let message = durable(site.session(), to, b"once");
+    let end_alarm = async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        broker.set_limits(Limits::default());
+    };
+    let (published, ()) = tokio::join!(site.session().publish_elsewhere(message, b""), end_alarm);
+    assert_eq!(published, Ok(true));
+    for queue in [&small, &alarmed] {
+        assert_eq!(payloads(&site.messages(queue).await), ["once"]);
+    }
     site.close().await;
 }
 
