@@ -54,7 +54,9 @@ impl Session {
     /// Consumers do not see `key`. A shard skips a message whose key and destination it has seen
     /// within the `dedup_window` of its queues, so the call can be repeated after any error. An
     /// empty key is never a duplicate. This ignores further routing keys and additional queues.
-    /// After [`Self::block_when_full`], it waits while a shard has an alarm.
+    /// After [`Self::block_when_full`], it waits while a shard has an alarm. After
+    /// [`Self::accept_partial_delivery`], a full queue is an error only if there is no other
+    /// recipient, on this shard or another.
     pub async fn publish_elsewhere(
         &mut self,
         message: Outgoing<'_>,
@@ -77,7 +79,8 @@ impl Session {
         };
         match published {
             Err(full @ (Refusal::QueueFull | Refusal::MessageTooLargeForQueue))
-                if self.buffers.accepts_partial && sent.is_routed =>
+                if self.buffers.accepts_partial
+                    && (sent.is_routed || matches!(self.local_route(&message), Ok(Some(_)))) =>
             {
                 self.drop_rejected(message.to, full);
             }

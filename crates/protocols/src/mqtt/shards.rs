@@ -32,11 +32,6 @@ pub(super) async fn publish_elsewhere(
     let level = if is_durable { ConfirmLevel::Committed } else { ConfirmLevel::Memory };
     let message = Outgoing { to, properties, payload, level, is_durable };
     match session.publish_elsewhere(message, key).await {
-        // A full queue does not keep a message from the other recipients.
-        Err(refusal @ (Refusal::QueueFull | Refusal::MessageTooLargeForQueue)) => {
-            session.drop_rejected(to, refusal);
-            Ok(false)
-        }
         // The local publish reports a denial.
         Err(Refusal::NoSuchTopic | Refusal::NoSuchExchange | Refusal::NotAllowed) => Ok(false),
         published => published,

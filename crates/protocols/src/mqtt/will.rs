@@ -119,11 +119,14 @@ impl Will {
         session.accept_partial_delivery();
         let to = session.destination(topic::destination(publish.topic, &mut Vec::new()));
         let is_for_topic = !publish.topic.starts_with(topic::QUEUE);
+        let mut elsewhere = Ok(false);
         if is_for_topic && session.is_sharded() {
-            Box::pin(shards::publish_elsewhere(session, (to, &publish), key)).await?;
+            elsewhere = Box::pin(shards::publish_elsewhere(session, (to, &publish), key)).await;
             session.publish_locally(true);
         }
-        let outcome = if publish.is_retained && is_for_topic {
+        let outcome = if let Err(refusal) = elsewhere {
+            Err(refusal)
+        } else if publish.is_retained && is_for_topic {
             publish_retained(door, session, to, &publish).await
         } else {
             let (described, mut headers) =

@@ -108,6 +108,22 @@ fn retained_messages_and_wills_reach_the_owner_of_their_topic_once() {
 }
 
 #[test]
+fn a_retained_message_fails_only_if_no_shard_can_take_it() {
+    let shards = Shards::start(1);
+    let topic = name_on("topic", 3);
+    let subscriber = format!("DECLARE topic:{topic} name:full max_length:1 overflow:reject");
+    shards.client().lines(&format!("DECLARE topic:{topic}\n{subscriber}")).unwrap();
+    let mut client = connect(&shards, "publisher", true);
+    assert_eq!(client.publish_acked((&topic, "first"), true, &[]).unwrap(), 0);
+    assert_eq!(client.publish_acked((&topic, "rejected"), true, &[]).unwrap(), 0x97);
+    let mut reader = connect(&shards, "reader", true);
+    assert_eq!(reader.subscribe(&topic, 1).unwrap(), 1);
+    assert_eq!(reader.message().unwrap().payload, "first");
+    assert_eq!(client.publish_acked((&topic, "partial"), true, &[]).unwrap(), 0);
+    assert_eq!(reader.message().unwrap().payload, "partial");
+}
+
+#[test]
 fn a_group_delivers_at_qos_2_whichever_shard_owns_its_topic() {
     let shards = Shards::start(1);
     let (mut publisher, mut member) = (connect(&shards, "p", true), connect(&shards, "m", false));
