@@ -158,7 +158,9 @@ fn clusters_are_not_mixed(site: &Site, node: usize, missing: u16) {
     assert!(!site.path("mixed").exists());
 
     site.shell(&back_up).success().unwrap();
-    site.shell(&format!("courant restore b{node} --data current")).success().unwrap();
+    let current = site.shell(&format!("courant restore b{node} --data current"));
+    assert!(current.stderr.contains("from another cluster"), "{current:?}");
+    current.success().unwrap();
     let add = format!("courant restore b{node} --shard {missing} --data piped");
     site.fails(&add, "has shards of cluster");
 }

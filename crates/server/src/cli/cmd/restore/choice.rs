@@ -108,12 +108,17 @@ fn keep_last_cluster(from: &Path, latest: &mut Vec<Candidate>) -> Option<u64> {
     let known = latest.iter().filter_map(|it| Some((it.archive.created_ms(), it.label.cluster?)));
     let (_, cluster) = known.max()?;
     let is_other = |it: &Candidate| it.label.cluster.is_some_and(|id| id != cluster);
-    let others = latest.iter().filter(|it| is_other(it)).map(|it| it.label.number);
+    let has_earlier = |it: &Candidate| {
+        let earlier = it.series.iter().filter(|old| old.created_ms() < it.archive.created_ms());
+        earlier.filter_map(|old| old.shard()?.cluster).any(|id| id != cluster)
+    };
+    let others = latest.iter().filter(|it| is_other(it) || has_earlier(it));
+    let others = others.map(|it| it.label.number);
     let others = others.fold(ShardSet::NONE, ShardSet::with);
     if !others.is_empty() {
         warn(&format!(
-            "skipped the backups of {} in {}, because its latest backups are from another \
-             cluster. To restore the earlier cluster, use --before",
+            "skipped the backups of {} in {} that are from another cluster than its latest \
+             ones. To restore the earlier cluster, use --before",
             shards::names(others),
             from.display()
         ));
