@@ -129,16 +129,7 @@ impl Will {
         } else if publish.is_retained && is_for_topic {
             publish_retained(door, session, to, &publish).await
         } else {
-            let (described, mut headers) =
-                (PublishProperties::read(&publish, (0, ""), session.now_ms()), Vec::new());
-            let properties = &properties_in(described.as_ref(), &mut headers);
-            let (payload, is_durable) = (publish.payload, publish.qos > 0);
-            let message =
-                Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable };
-            while session.publish_mqtt(message).is_err() {
-                session.room().await;
-            }
-            session.outcomes().first().copied().unwrap_or(Err(Refusal::Closing))
+            publish_plain(session, to, &publish).await
         };
         if outcome.is_ok() && session.is_sharded() {
             // The removal of the stored will must not be committed before the message is.
@@ -212,6 +203,23 @@ impl Will {
             }
         });
     }
+}
+
+/// Publishes a will that is not retained.
+async fn publish_plain(
+    session: &mut Session,
+    to: DestinationId,
+    publish: &Publish<'_>,
+) -> Result<Published, Refusal> {
+    let (described, mut headers) =
+        (PublishProperties::read(publish, (0, ""), session.now_ms()), Vec::new());
+    let properties = &properties_in(described.as_ref(), &mut headers);
+    let (payload, is_durable) = (publish.payload, publish.qos > 0);
+    let message = Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable };
+    while session.publish_mqtt(message).is_err() {
+        session.room().await;
+    }
+    session.outcomes().first().copied().unwrap_or(Err(Refusal::Closing))
 }
 
 /// Publishes a will that has the retain flag, and retains it.
