@@ -158,9 +158,11 @@ impl Mount {
 
     fn end(&mut self) -> io::Result<()> {
         lock(&self.shared).release();
-        match self.session.take() {
-            Some(session) => session.umount_and_join(),
-            None => Ok(()),
+        match self.session.take().map(BackgroundSession::umount_and_join) {
+            // The kernel closes the files of a killed process in the background. A thread that is
+            // reading such a request during the unmount gets this error instead of `ENODEV`.
+            Some(Err(error)) if error.kind() == io::ErrorKind::ConnectionAborted => Ok(()),
+            ended => ended.unwrap_or(Ok(())),
         }
     }
 }
