@@ -268,6 +268,11 @@ pub trait Store: Send + Sync {
         None
     }
 
+    /// Returns true if the store has lost its database for good, so that reads fail too.
+    fn has_lost_database(&self) -> bool {
+        false
+    }
+
     /// Returns the last reading that was passed to [`Store::keep_clock`]. A data directory has its
     /// own file for this, which [`ClockReading::read`] reads.
     fn clock(&self) -> Option<ClockReading> {

@@ -87,6 +87,7 @@ impl Session {
                 return Ok(claimed(batch, at));
             }
             shard.unreadable(Some(self.id), &failed);
+            shard.stop_if_database_lost(&failed)?;
             if failed.iter().any(|(_, error)| matches!(error, ReadError::Io { .. })) {
                 return Err(Refusal::BodyUnreadable);
             }

@@ -87,12 +87,16 @@ impl Session {
         }
         match refusal {
             Some(refusal) if call.received.is_empty() => Err(refusal),
-            _ => Ok(self.with_bodies(queue, &call.received).await),
+            _ => self.with_bodies(queue, &call.received).await,
         }
     }
 
     /// Reads the bodies that are not in memory. Messages that cannot be read are left out.
-    async fn with_bodies(&self, queue: QueueId, received: &[Received]) -> Vec<Claimed> {
+    async fn with_bodies(
+        &self,
+        queue: QueueId,
+        received: &[Received],
+    ) -> Result<Vec<Claimed>, Refusal> {
         let on_disk = received.iter().filter(|(_, body)| body.is_none());
         let on_disk: Vec<_> = on_disk.map(|(delivery, _)| *delivery).collect();
         let mut loaded = None;
@@ -100,6 +104,7 @@ impl Session {
             let (shard, wanted) = (Arc::clone(&self.shard), on_disk.clone());
             let read = move || reader::read(&*shard.store, shard.number, &wanted);
             let (batch, failed) = threads::blocking(read).await;
+            self.shard.stop_if_database_lost(&failed)?;
             self.shard.trace_deliveries((&self.outbox.client, Some(queue)), &batch, &on_disk);
             self.shard.unreadable(Some(self.id), &failed);
             loaded = Some(batch);
@@ -113,7 +118,7 @@ impl Session {
             let id = MessageId { shard, seq: delivery.seq };
             Some(Claimed { id, delivery: *delivery, batch, at })
         };
-        received.iter().filter_map(claimed).collect()
+        Ok(received.iter().filter_map(claimed).collect())
     }
 }
 

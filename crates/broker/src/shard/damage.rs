@@ -8,7 +8,7 @@ use crate::log::snapshot::state_lane;
 use crate::shard::Shard;
 use crate::shard::reader::Failed;
 use crate::stats::Stats;
-use courant_engine::{Delivery, Handle, Lease, Selector, SessionId, Verdict};
+use courant_engine::{Delivery, Handle, Lease, Refusal, Selector, SessionId, Verdict};
 use courant_storage::store::{Damage, Damaged};
 use courant_storage::{ReadError, RottenBody};
 use std::sync::atomic::Ordering;
@@ -17,6 +17,16 @@ use std::sync::atomic::Ordering;
 const GO_BACK_MS: u64 = 1_000;
 
 impl Shard {
+    /// Ends all sessions if reads have failed because the database is lost. Otherwise the messages
+    /// in memory would overtake the unreadable ones.
+    pub(crate) fn stop_if_database_lost(&self, failed: &[Failed]) -> Result<(), Refusal> {
+        if failed.is_empty() || !self.store.has_lost_database() {
+            return Ok(());
+        }
+        self.close_sessions(Refusal::LogPoisoned);
+        Err(Refusal::LogPoisoned)
+    }
+
     /// Handles deliveries whose bodies could not be read. None of them reached the client.
     pub(crate) fn unreadable(&self, session: Option<SessionId>, failed: &[Failed]) {
         for (deliveries, error) in failed {

@@ -107,8 +107,13 @@ impl Reader {
                 Work::Bodies(outbox) => {
                     outbox.wanted(RUN_MAX, &mut wanted);
                     let (bodies, failed) = read(&*shard.store, shard.number, &wanted);
-                    shard.trace_deliveries((&outbox.client, None), &bodies, &wanted);
-                    let again = outbox.supply(&bodies, wanted.len());
+                    let again = if shard.stop_if_database_lost(&failed).is_ok() {
+                        shard.trace_deliveries((&outbox.client, None), &bodies, &wanted);
+                        outbox.supply(&bodies, wanted.len())
+                    } else {
+                        outbox.abandon();
+                        false
+                    };
                     shard.unreadable(outbox.session(), &failed);
                     if again && !self.want(&outbox) {
                         outbox.abandon();

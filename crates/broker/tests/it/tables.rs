@@ -3,7 +3,8 @@
 use courant::copy::{Location, copy};
 use courant::tables::Tables;
 use courant::{
-    Broker, Destination, OpenError, Options, QueueOptions, SqlOptions, SubscribeOptions, Subscribed,
+    Broker, Destination, OpenError, Options, QueueOptions, Refusal, SqlOptions, SubscribeOptions,
+    Subscribed,
 };
 use courant_storage::tables::double::MemoryTables;
 use std::ops::Range;
@@ -114,6 +115,30 @@ async fn a_takeover_or_a_long_outage_stops_the_broker() {
         tokio::time::timeout(PATIENCE, broker.failed()).await.unwrap();
         assert!(broker.database_problem().unwrap().contains(cause));
         assert!(broker.close().await.unwrap_err().to_string().contains(cause));
+    }
+}
+
+/// The last message is in memory, but the ones before it can no longer be read.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_message_overtakes_those_in_a_lost_database() {
+    for is_polling in [false, true] {
+        let (tables, mut storage) = (MemoryTables::default(), SqlOptions::default());
+        storage.outage_max = Duration::from_millis(100);
+        let broker = open(&tables).await;
+        publish(&broker, 0..3).await;
+        broker.close().await.unwrap();
+        let broker = open_with(&tables, storage).await.unwrap();
+        publish(&broker, 3..4).await;
+        let mut consumer = broker.session("consumer").unwrap();
+        tables.set_down(true);
+        let error = if is_polling {
+            consumer.session().receive("q", 10, PATIENCE, None).await.map(|all| all.len()).err()
+        } else {
+            let queue = consumer.subscribe(Subscribed::Queue("q"), SubscribeOptions::default());
+            let queue = queue.await.unwrap();
+            tokio::time::timeout(PATIENCE, consumer.next(queue)).await.unwrap().err()
+        };
+        assert_eq!(error, Some(Refusal::LogPoisoned), "polling: {is_polling}");
     }
 }
 

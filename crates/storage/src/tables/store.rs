@@ -275,6 +275,10 @@ impl Store for TableStore {
         self.catalog.link.problem()
     }
 
+    fn has_lost_database(&self) -> bool {
+        self.catalog.link.failure().is_some()
+    }
+
     fn clock(&self) -> Option<ClockReading> {
         self.catalog.state().clock
     }

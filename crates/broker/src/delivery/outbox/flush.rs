@@ -240,9 +240,11 @@ impl Outbox {
         self.flush();
     }
 
-    /// Called when the reader has stopped. Sends what needs no disk read, such as the final error.
+    /// Discards the deliveries that wait for the reader, and sends the rest, such as the final error.
     pub(crate) fn abandon(self: &Arc<Self>) {
         let mut pipe = lock(&self.pipe);
+        // Later deliveries must join the waiting ones, or they would overtake them.
+        self.drain(&mut pipe);
         pipe.has_reader = false;
         pipe.abandon();
         self.push_out(&mut pipe);
