@@ -42,7 +42,7 @@ class Checks:
         self._cluster_slots = asyncio.Semaphore(3)
         self._setups: dict[str, asyncio.Task[bool]] = {}
         self._counts: Counter[tuple[str, str]] = Counter()
-        self._failures: list[str] = []
+        self._failures: dict[str, str] = {}
 
     async def run(self) -> bool:
         started = time.monotonic()
@@ -68,6 +68,8 @@ class Checks:
             print(f"{name} scenarios: {', '.join(counts)}")
         for failure in self._failures:
             print(f"FAILED {failure}")
+        if self._options.failures:
+            self._options.failures.write_text("\n".join(self._failures.values()))
         print(f"{'FAILED' if self._failures else 'passed'} in {time.monotonic() - started:.0f} s")
         return not self._failures
 
@@ -76,8 +78,8 @@ class Checks:
         try:
             await check
         except (CheckError, OSError, asyncio.TimeoutError) as error:
-            self._failures.append(title)
-            print(f"FAILED {title}: {str(error) or repr(error)}", flush=True)
+            self._failures[title] = f"FAILED {title}: {str(error) or repr(error)}"
+            print(self._failures[title], flush=True)
             return False
         if self._options.verbose or not quiet:
             print(f"ok {time.monotonic() - started:5.1f} s  {title}", flush=True)
@@ -188,6 +190,7 @@ def main() -> int:
     )
     parser.add_argument("-k", default="", metavar="REGEX", help="select scenarios by name")
     parser.add_argument("-j", "--jobs", type=int, default=20, help="concurrent scenarios")
+    parser.add_argument("--failures", type=Path, help="also write the failures to this file")
     parser.add_argument("-v", "--verbose", action="store_true", help="print all driver traffic")
     options = parser.parse_args()
     if not options.broker.is_file():

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 
 use crate::packages;
 use crate::process::{self, Outcome};
@@ -23,5 +23,11 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
         .with_context(|| format!("cargo did not build the example `{DRIVER}`"))?;
     let mut check = Command::new(root.join("sdk/check"));
     check.arg("--broker").arg(binary).env("COURANT_RUST_DRIVER", driver);
-    process::run(&mut check).map(process::passed)
+    // The summary repeats the failures, because CI systems cut long logs.
+    let file = root.join("target/sdk-failures.txt");
+    std::fs::create_dir_all(root.join("target"))?;
+    std::fs::write(&file, "").with_context(|| format!("cannot write {}", file.display()))?;
+    let result = process::run(check.arg("--failures").arg(&file));
+    let failures = std::fs::read_to_string(&file)?;
+    result.map(process::passed).map_err(|error| anyhow!("{error:#}\n{}", failures.trim_end()))
 }

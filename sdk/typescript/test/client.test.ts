@@ -109,6 +109,8 @@ test("a transaction acks a job with its messages, or does neither", async (t) =>
     }),
   );
   await untilEmpty(app, "queue:steps");
+  // The ack shows in the statistics at once, but the message only after the commit.
+  await until(async () => (await app.stats("queue:results")).ready > 0);
   assert.equal((await app.stats("queue:results")).ready, 1);
 });
 
