@@ -219,10 +219,9 @@ impl Handler {
         batch: &mut PublishBatch<'a>,
     ) -> Result<Result<Step, NoRoomAt>, Problem> {
         let version = self.agreed.version;
-        // A batch that waits for other shards is read again, along with the packets within it.
+        // A batch that has to wait is read again, so it must not span any other packet.
         if packet.kind != PacketKind::Publish
             && !batch.is_empty()
-            && self.session.is_sharded()
             && let Err(start) = self.publish(batch)?
         {
             return Ok(Err(start));
@@ -241,9 +240,6 @@ impl Handler {
                 }
             }
             PacketKind::PubRel if !self.state.is_persistent() => {
-                if let Err(start) = self.publish(batch)? {
-                    return Ok(Err(start));
-                }
                 let Answer { id, .. } = Answer::read(packet.body, version)?;
                 self.unreleased.remove(&id);
                 self.answer_with(PacketKind::PubComp, id);
