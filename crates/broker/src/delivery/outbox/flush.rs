@@ -240,7 +240,7 @@ impl Outbox {
         self.flush();
     }
 
-    /// Discards the deliveries that wait for the reader, and sends the rest, such as the final error.
+    /// Discards the deliveries that wait for the reader. Sends the rest, such as the final error.
     pub(crate) fn abandon(self: &Arc<Self>) {
         let mut pipe = lock(&self.pipe);
         // Later deliveries must join the waiting ones, or they would overtake them.
