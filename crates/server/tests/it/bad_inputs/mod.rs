@@ -22,6 +22,7 @@ use cases::{Case, End};
 use courant_e2e::client::{Client, ClientError};
 use courant_e2e::random::soak_seed;
 use courant_e2e::server::{Launch, Server};
+use courant_e2e::watch::wait_until;
 use pairs::PAIRS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -102,7 +103,7 @@ fn bad_inputs_are_refused_and_harm_nobody() {
 
     assert!(server.is_alive(), "the broker ended; stderr:\n{}", server.stderr());
     assert!(!server.stderr().contains("panicked"), "{}", server.stderr());
-    let after = server.resident_bytes().expect("VmRSS");
+    let after = resident_after(&server, before).expect("VmRSS");
     let exchanged = exchanged.expect("the neighbour is served");
     let peak = peak.expect("VmRSS");
     // Straight to stderr, which the test runner does not hold back.
@@ -246,6 +247,14 @@ fn resident_peak(server: &Server, done: &AtomicBool) -> Result<u64> {
         std::thread::sleep(Duration::from_millis(20));
     }
     Ok(peak)
+}
+
+/// Returns the resident memory once it is within the growth limit, or after [`ANSWER_WITHIN`]. The
+/// allocator returns freed memory to the system only after a delay.
+fn resident_after(server: &Server, before: u64) -> Result<u64> {
+    let is_within = || server.resident_bytes().is_ok_and(|now| now < before + GROWTH_BYTES_MAX);
+    wait_until(ANSWER_WITHIN, is_within);
+    server.resident_bytes()
 }
 
 /// Publishes, takes and acks one message after the other until it is told to stop.

@@ -11,7 +11,7 @@ use courant_e2e::cli::{self, Running};
 use courant_e2e::client::Client;
 use courant_e2e::random::soak_seed;
 
-use super::{ANSWER_WITHIN, GROWTH_BYTES_MAX, raise_descriptors};
+use super::{ANSWER_WITHIN, GROWTH_BYTES_MAX, raise_descriptors, resident_after};
 
 type Storm = fn(Ipv4Addr, SocketAddr) -> Result<()>;
 
@@ -113,7 +113,7 @@ fn storms_at_the_door_harm_nobody() {
     assert!(failures.is_empty(), "{failures:#?}");
     let stderr = broker.server().stderr();
     assert!(!stderr.contains("panicked"), "{stderr}");
-    let after = broker.server().resident_bytes().expect("VmRSS");
+    let after = resident_after(broker.server(), before).expect("VmRSS");
     assert!(after < before + GROWTH_BYTES_MAX, "it grew from {before} to {after} bytes");
     let mut late = Client::raw(address).expect("a connection");
     late.call(login("late", PASSWORD).as_bytes()).expect("nobody else is locked out");
