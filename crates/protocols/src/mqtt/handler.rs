@@ -59,6 +59,11 @@ pub(super) struct Handler {
     pub(super) sys: Option<Arc<sys::Listener>>,
     /// The `QoS` 2 messages that the client has sent and not released, with their records.
     pub(super) unreleased: HashMap<u16, SmallVec<[MessageId; 1]>>,
+    /// Whether a `QoS` 2 message has been rejected on this connection.
+    pub(super) has_rejected: bool,
+    /// Set while a message that the other shards have accepted waits for this one. It is true if
+    /// they routed the message.
+    pub(super) forwarded: Option<bool>,
 
     /// Topics by the numbers that the client gave them.
     pub(super) aliases: Vec<Option<Arc<str>>>,
@@ -124,26 +129,11 @@ impl Protocol for Handler {
     }
 
     fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize {
-        let (mut at, mut first) = (0, 0);
-        while let Read::Packet(packet) = self.read(carry.get(at..).unwrap_or_default()) {
-            let (kind, size) = (packet.kind, packet.size);
-            let answer = Answer::read(packet.body, self.agreed.version);
-            match (kind, answer) {
-                (PacketKind::PubAck, Ok(answer))
-                    if self.is_quick(kind, answer.id) && self.acknowledge(kind, answer).is_ok() => {
-                }
-                (PacketKind::PingReq, _) => self.pong(),
-                (PacketKind::Publish, _) => {
-                    at += size;
-                    first = if first == 0 { at } else { first };
-                    continue;
-                }
-                _ => break,
-            }
-            carry.drain(at..at + size);
-        }
-        self.settle();
-        first
+        self.overtake(carry)
+    }
+
+    fn has_overtaken(&self, carry: &[u8]) -> bool {
+        matches!(self.read(carry), Read::Packet(first) if first.kind != PacketKind::Publish)
     }
 
     fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
@@ -208,7 +198,7 @@ impl Handler {
         (at, stop)
     }
 
-    fn read<'a>(&self, input: &'a [u8]) -> Read<'a> {
+    pub(super) fn read<'a>(&self, input: &'a [u8]) -> Read<'a> {
         packet::read_as(input, PACKET_BYTES_MAX, self.agreed.version)
     }
 
@@ -241,8 +231,8 @@ impl Handler {
             }
             PacketKind::PubRel if !self.state.is_persistent() => {
                 let Answer { id, .. } = Answer::read(packet.body, version)?;
-                self.unreleased.remove(&id);
-                self.answer_with(PacketKind::PubComp, id);
+                let is_known = self.unreleased.remove(&id).is_some();
+                self.complete(id, is_known);
             }
             PacketKind::PingReq if packet.body.is_empty() => self.pong(),
             PacketKind::PingReq => {
@@ -254,14 +244,22 @@ impl Handler {
         Ok(Ok(Step::Done))
     }
 
-    fn pong(&mut self) {
+    pub(super) fn pong(&mut self) {
         reply::pong(&mut self.replies);
         self.session.outbox().notice(&self.replies);
         self.replies.clear();
     }
 
-    /// Answers with success, also where a number is not known: after a reconnect the client cannot
-    /// know what was done, and some take the other answer for an error.
+    /// Sends PUBCOMP. An unknown ID normally succeeds, because a client repeats PUBREL after a
+    /// reconnect. But some clients also send it for a rejected message, and report only this reply.
+    fn complete(&mut self, id: u16, is_known: bool) {
+        let code = if is_known || !self.has_rejected { reason::SUCCESS } else { reason::PACKET_ID };
+        reply::answer(&mut self.replies, self.agreed.version, (PacketKind::PubComp, id), code);
+        self.session.outbox().reply(&self.replies, None);
+        self.replies.clear();
+    }
+
+    /// Answers with success, even for an unknown ID, which is normal after a reconnect.
     pub(super) fn answer_with(&mut self, kind: PacketKind, id: u16) {
         reply::answer(&mut self.replies, self.agreed.version, (kind, id), reason::SUCCESS);
         self.session.outbox().reply(&self.replies, None);
@@ -283,7 +281,11 @@ impl Handler {
             PacketKind::Unsubscribe => {
                 self.unsubscribe(&Unsubscribe::read(body, version)?).await?;
             }
-            PacketKind::Publish => self.run_publish(Publish::read(packet, version)?).await?,
+            PacketKind::Publish => {
+                if let Err(wait) = self.run_publish(Publish::read(packet, version)?).await? {
+                    return Ok(Next::Blocked(wait));
+                }
+            }
             kind @ (PacketKind::PubAck | PacketKind::PubRec | PacketKind::PubComp) => {
                 self.acknowledge_stored(kind, Answer::read(body, version)?).await?;
             }
@@ -293,10 +295,10 @@ impl Handler {
                 if let Some(record) = self.state.take_forwarding(id) {
                     records.get_or_insert_default().insert(0, record);
                 }
-                if let Some(records) = records {
-                    self.state.note_released(&mut self.session, &records).await?;
+                if let Some(records) = &records {
+                    self.state.note_released(&mut self.session, records).await?;
                 }
-                self.answer_with(PacketKind::PubComp, id);
+                self.complete(id, records.is_some());
             }
             PacketKind::Disconnect => {
                 self.disconnect(Disconnect::read(body, version)?).await?;

@@ -243,9 +243,7 @@ async fn open(
     if let Some(will) = &connect.will {
         Will::check(door, (&principal, &client), will.message.topic)?;
     }
-    let default = if agreed.version == Version::V5 { CREDIT_MAX } else { IN_FLIGHT };
-    let window = connect.properties.number(id::RECEIVE_MAX).unwrap_or(default);
-    let deliveries = Arc::new(Deliveries::new(window));
+    let deliveries = Arc::new(Deliveries::new(receive_maximum(connect, agreed.version)));
     let id_guard =
         door.state().take_client_id(&client, &principal.name).await.map_err(foreign_id)?;
     let outlet = MqttOutlet::new(
@@ -284,6 +282,8 @@ async fn open(
         subscriptions: BTreeMap::new(),
         sys: None,
         unreleased: HashMap::new(),
+        has_rejected: false,
+        forwarded: None,
         aliases: Vec::new(),
         last_topic: None,
         next_tag: 0,
@@ -291,6 +291,12 @@ async fn open(
     };
     welcome(&mut handler, connect, out).await?;
     Ok(handler)
+}
+
+/// Returns the number of unacked messages that the client accepts.
+fn receive_maximum(connect: &Connect<'_>, version: Version) -> u32 {
+    let default = if version == Version::V5 { CREDIT_MAX } else { IN_FLIGHT };
+    connect.properties.number(id::RECEIVE_MAX).unwrap_or(default)
 }
 
 async fn log_in(

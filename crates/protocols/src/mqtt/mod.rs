@@ -16,6 +16,7 @@ pub(crate) mod handshake;
 mod live;
 mod message;
 mod outlet;
+mod overtake;
 mod problem;
 mod publish;
 mod recorder;

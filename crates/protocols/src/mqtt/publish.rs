@@ -5,6 +5,7 @@ use super::message::PublishProperties;
 use super::problem::{Problem, reason_of};
 use super::retained;
 use super::topic::{self, QUEUE};
+use crate::net::backpressure::Wait;
 use crate::net::connection::Batch;
 use crate::publish;
 use courant::Session;
@@ -16,14 +17,11 @@ use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::{PacketKind, Publish, Version, WireError, reason, reply};
 use smallvec::SmallVec;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Messages of a batch.
 const BATCH_MAX: usize = 1024;
 /// Topics that a client may give numbers to.
 pub(super) const ALIAS_MAX: u16 = 64;
-/// When it is tried again to retain what was refused for now.
-pub(super) const PAUSE: Duration = Duration::from_millis(20);
 /// The size of the largest payload.
 const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 
@@ -65,6 +63,8 @@ impl PublishBatch<'_> {
 
 /// There is no room: the message that begins there has to be read again.
 pub(super) type NoRoomAt = usize;
+/// The result of publishing a single message.
+pub(super) type Attempt = Result<Result<(), Wait>, Problem>;
 
 impl Handler {
     /// The topic of a message, which may be known by a number.
@@ -166,7 +166,7 @@ impl Handler {
 
     /// Adds what became of the messages.
     fn answer(&mut self, batch: &PublishBatch<'_>) -> Result<Result<(), NoRoomAt>, Problem> {
-        let Self { session, unreleased: sent, replies, agreed, .. } = self;
+        let Self { session, unreleased: sent, has_rejected, replies, agreed, .. } = self;
         let (version, outcomes, outbox) = (agreed.version, session.outcomes(), session.outbox());
         let mut last = None;
         for (index, (message, outgoing)) in batch.messages.iter().enumerate() {
@@ -209,6 +209,7 @@ impl Handler {
                 }
                 _ => {
                     sent.remove(&message.id);
+                    *has_rejected = true;
                     PacketKind::PubRec
                 }
             };
@@ -274,33 +275,34 @@ impl Handler {
         self.state.is_persistent() && publish.properties.has(id::MESSAGE_EXPIRY)
     }
 
-    /// Handles a PUBLISH that cannot be part of a batch.
-    pub(super) async fn run_publish(&mut self, publish: Publish<'_>) -> Result<(), Problem> {
+    /// Handles a PUBLISH that cannot be part of a batch. After a wait, it must be called
+    /// again with the same packet.
+    pub(super) async fn run_publish(&mut self, publish: Publish<'_>) -> Attempt {
         let alias = self.topic_of(&publish)?;
         let topic = alias.as_deref().unwrap_or(publish.topic);
         if publish.qos == 2 && self.unreleased.contains_key(&publish.id) {
             self.answer_with(PacketKind::PubRec, publish.id);
-            return Ok(());
+            return Ok(Ok(()));
         }
         if topic::is_reserved(topic) {
             self.deny(&publish, topic);
-            return Ok(());
+            return Ok(Ok(()));
         }
         // A message for a queue is not retained, and the session keeps no copy of it.
         let is_stored =
             (publish.is_retained || self.keeps_copy(&publish)) && !topic.starts_with(QUEUE);
-        if is_stored && self.session.is_sharded() {
-            Box::pin(self.publish_local_last(publish, topic)).await?;
+        let published = if is_stored && self.session.is_sharded() {
+            Box::pin(self.publish_local_last(publish, topic)).await?
         } else {
-            self.publish_one(publish, topic, false).await?;
-        }
+            self.publish_one(publish, topic, false).await?
+        };
         if publish.qos == 2 && self.expires(&publish) && self.unreleased.contains_key(&publish.id) {
             match self.state.note_unreleased(&mut self.session, publish.id).await {
                 Err(Refusal::DiskFull) => {}
                 record => self.unreleased.entry(publish.id).or_default().push(record?),
             }
         }
-        Ok(())
+        Ok(published)
     }
 
     /// Denies a message for a reserved topic. MQTT 3 acks it, as it does for any other denial.
@@ -308,6 +310,7 @@ impl Handler {
         self.session.reporter().denied(courant::Operation::Publish, topic);
         if publish.qos > 0 {
             let kind = if publish.qos == 1 { PacketKind::PubAck } else { PacketKind::PubRec };
+            self.has_rejected |= publish.qos == 2;
             let Problem { reason, text, .. } = Problem::about(Refusal::ReservedName, topic);
             if !self.agreed.explain(&mut self.replies, (kind, publish.id), &[reason], &text) {
                 reply::answer(&mut self.replies, self.agreed.version, (kind, publish.id), reason);
@@ -316,53 +319,43 @@ impl Handler {
         }
     }
 
-    /// Publishes one message, retains it if it has that flag, and waits for capacity.
+    /// Publishes one message, and retains it if it has that flag.
     pub(super) async fn publish_one(
         &mut self,
         publish: Publish<'_>,
         topic: &str,
         is_routed_elsewhere: bool,
-    ) -> Result<(), Problem> {
-        loop {
-            let mut batch = PublishBatch { is_routed_elsewhere, ..PublishBatch::default() };
-            self.add((0, publish), topic, &mut batch);
-            let done = match batch.messages.first() {
-                // Queues have no retained message.
-                Some((_, outgoing)) if publish.is_retained && !topic.starts_with(QUEUE) => {
-                    match retained::publish(
-                        &self.door,
-                        &mut self.session,
-                        outgoing.to,
-                        &Publish { topic, ..publish },
-                    )
-                    .await
-                    {
-                        Ok(()) => {}
-                        Err(Refusal::DiskFull) => {
-                            tokio::time::sleep(PAUSE).await;
-                            continue;
+    ) -> Attempt {
+        let mut batch = PublishBatch { is_routed_elsewhere, ..PublishBatch::default() };
+        self.add((0, publish), topic, &mut batch);
+        let done = match batch.messages.first() {
+            // Queues have no retained message.
+            Some((_, outgoing)) if publish.is_retained && !topic.starts_with(QUEUE) => {
+                let publish = Publish { topic, ..publish };
+                let session = &mut self.session;
+                match retained::publish(&self.door, session, outgoing.to, &publish).await {
+                    Ok(()) => {}
+                    Err(Refusal::DiskFull) => {
+                        // The next attempt must not count as a duplicate.
+                        if publish.qos == 2 {
+                            self.unreleased.remove(&publish.id);
                         }
-                        Err(refusal) => {
-                            if refusal == Refusal::QueueFull {
-                                self.session.reporter().dropped("retained-limit", topic, 1);
-                                let text = RETAINED_FULL.to_owned();
-                                return Err(Problem { text, ..refusal.into() });
-                            }
-                            return Err(Problem::about(refusal, topic));
-                        }
+                        return Ok(Err(Wait::Pause));
                     }
-                    if publish.qos > 0 {
-                        batch.after = Some(self.session.settles_logged().await?);
+                    Err(refusal @ Refusal::QueueFull) => {
+                        self.session.reporter().dropped("retained-limit", topic, 1);
+                        return Err(Problem { text: RETAINED_FULL.to_owned(), ..refusal.into() });
                     }
-                    self.finish(&batch)?
+                    Err(refusal) => return Err(Problem::about(refusal, topic)),
                 }
-                _ => self.publish(&mut batch)?,
-            };
-            if done.is_ok() {
-                return Ok(());
+                if publish.qos > 0 {
+                    batch.after = Some(self.session.settles_logged().await?);
+                }
+                self.finish(&batch)?
             }
-            self.session.room().await;
-        }
+            _ => self.publish(&mut batch)?,
+        };
+        Ok(done.map_err(|_| Wait::Room))
     }
 }
 

@@ -13,9 +13,10 @@ use courant_wire::mqtt::{PacketKind, Publish, reply};
 use super::handler::Handler;
 use super::message::PublishProperties;
 use super::problem::Problem;
-use super::publish::{PAUSE, may_pass, reason_for};
+use super::publish::{Attempt, may_pass, reason_for};
 use super::subscribe::uses_queue;
 use super::topic::{QUEUE, Wanted};
+use crate::net::backpressure::Wait;
 use crate::publish::properties_in;
 
 /// Sends a message to the other shards that it goes to, and waits until they have accepted it. They
@@ -54,25 +55,27 @@ impl Handler {
         &mut self,
         publish: Publish<'_>,
         topic: &str,
-    ) -> Result<(), Problem> {
+    ) -> Attempt {
         let to = self.destination(topic, publish.qos);
-        let forwarded = loop {
-            match self.forward(to, &publish, topic).await {
-                // The client will send the message again, which needs the same key.
-                Err(refusal) if refusal.is_shutdown() || self.session.outbox().is_closed() => {
-                    return Err(refusal.into());
-                }
-                Err(refusal) if may_pass(refusal) => tokio::time::sleep(PAUSE).await,
-                forwarded => break forwarded,
-            }
+        let forwarded = match self.forwarded.take() {
+            Some(is_routed) => Ok(is_routed),
+            None => self.forward(to, &publish, topic).await,
         };
         match forwarded {
             Ok(is_routed) => {
                 self.session.publish_locally(true);
                 let published = self.publish_one(publish, topic, is_routed).await;
                 self.session.publish_locally(false);
-                published?;
+                if let Err(wait) = published? {
+                    self.forwarded = Some(is_routed);
+                    return Ok(Err(wait));
+                }
             }
+            // The client will send the message again, which needs the same key.
+            Err(refusal) if refusal.is_shutdown() || self.session.outbox().is_closed() => {
+                return Err(refusal.into());
+            }
+            Err(refusal) if may_pass(refusal) => return Ok(Err(Wait::Pause)),
             Err(refusal) => self.reject(to, &publish, refusal)?,
         }
         // No PUBREL follows an error.
@@ -82,7 +85,7 @@ impl Handler {
         {
             self.state.note_released(&mut self.session, &[record]).await?;
         }
-        Ok(())
+        Ok(Ok(()))
     }
 
     /// Runs [`publish_elsewhere`]. A `QoS` 2 message of a persistent session gets a key that stays
@@ -116,6 +119,7 @@ impl Handler {
         let reason = reason_for(&self.session, version, (publish.qos, to), &Err(refusal))?;
         if publish.qos > 0 {
             let kind = if publish.qos == 1 { PacketKind::PubAck } else { PacketKind::PubRec };
+            self.has_rejected |= publish.qos == 2;
             let text = self.session.rejection(to, refusal).sentence;
             if !self.agreed.explain(&mut self.replies, (kind, publish.id), &[reason], &text) {
                 reply::answer(&mut self.replies, version, (kind, publish.id), reason);

@@ -7,10 +7,13 @@
 //!
 //! A batch for other shards waits here too, for one round trip.
 
+use crate::clock::ahead;
 use crate::net::connection::{Protocol, read_more};
 use crate::net::socket::Reader;
+use courant::Session;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Bytes that are read ahead while a message waits.
 const AHEAD_BYTES_MAX: usize = 256 * 1024;
@@ -19,11 +22,24 @@ const AHEAD_BYTES_MAX: usize = 256 * 1024;
 /// of these waits end sooner.
 const READ_AFTER: Duration = Duration::from_millis(10);
 
-/// Waits until there may be room again. Returns false if the connection ends.
+/// The length of a [`Wait::Pause`].
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// What a blocked command waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    /// The capacity that the session's last batch lacked.
+    Room,
+    /// A short time, because the session does not know what was lacking.
+    Pause,
+}
+
+/// Waits until there may be room again, or another command can run. Returns false if the
+/// connection ends.
 pub(crate) async fn wait_for_room<P: Protocol>(
     protocol: &mut P,
-    reader: &mut Reader,
-    carry: &mut Vec<u8>,
+    (reader, carry): (&mut Reader, &mut Vec<u8>),
+    wait: Wait,
 ) -> bool {
     let outbox = Arc::clone(protocol.session().outbox());
     let waits_for_shards = protocol.session().waits_for_shards();
@@ -31,7 +47,7 @@ pub(crate) async fn wait_for_room<P: Protocol>(
         // Without the acks between them, the following publishes form one batch.
         protocol.settle_ahead(carry);
     }
-    if waits_for_shards || protocol.session().waits_for_subscriber() {
+    if wait == Wait::Room && (waits_for_shards || protocol.session().waits_for_subscriber()) {
         outbox.flush();
         tokio::select! {
             biased;
@@ -40,19 +56,29 @@ pub(crate) async fn wait_for_room<P: Protocol>(
             () = tokio::time::sleep(READ_AFTER) => {}
         }
     }
-    let mut is_ended = false;
+    let (mut is_ended, pause_end) = (false, (wait == Wait::Pause).then(|| ahead(PAUSE)));
     loop {
         let waiting = protocol.settle_ahead(carry);
         outbox.flush();
+        if protocol.has_overtaken(carry) {
+            return true;
+        }
         let may_read = !is_ended && carry.len() < waiting + AHEAD_BYTES_MAX;
         tokio::select! {
             biased;
-            () = protocol.session().room() => return true,
+            () = retry_due(protocol.session(), pause_end) => return true,
             () = outbox.closed() => return false,
             read = read_more(reader, carry), if may_read => {
                 // What was sent before the end is still done.
                 is_ended = !matches!(read, Ok(1..));
             }
         }
+    }
+}
+
+async fn retry_due(session: &Session, pause_end: Option<Instant>) {
+    match pause_end {
+        Some(end) => tokio::time::sleep_until(end).await,
+        None => session.room().await,
     }
 }

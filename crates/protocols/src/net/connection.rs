@@ -11,7 +11,7 @@
 //! [`NativeOptions::handshake_within`]: crate::NativeOptions::handshake_within
 
 use crate::clock;
-use crate::net::backpressure;
+use crate::net::backpressure::{self, Wait};
 use crate::net::door::Door;
 use crate::net::keepalive::{self, Activity, Ahead};
 use crate::net::log::End;
@@ -48,6 +48,8 @@ pub(crate) enum Stop {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
     Go,
+    /// The command found no capacity. It runs again after a wait, which acks can overtake.
+    Blocked(Wait),
     Close(End),
 }
 
@@ -66,6 +68,11 @@ pub(crate) trait Protocol {
     /// Does settles that want no reply and answers PINGs, wherever they stand behind messages to
     /// publish. Says how many bytes the first command has.
     fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize;
+
+    /// Returns true if [`Self::settle_ahead`] has moved a command in front of the blocked one.
+    fn has_overtaken(&self, _carry: &[u8]) -> bool {
+        false
+    }
 
     /// Answers a PING at the beginning of `input`, out of turn.
     fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead;
@@ -241,20 +248,18 @@ async fn resume(
     stop: Stop,
     outbox: &Outbox,
 ) -> Option<End> {
-    match stop {
-        Stop::Close(end) => Some(end),
-        Stop::Command(bytes) => {
-            let Next::Close(end) = run_first(protocol, (reader, carry), bytes).await else {
-                return None;
-            };
-            Some(end)
-        }
-        Stop::Backpressure => {
-            let has_room = backpressure::wait_for_room(protocol, reader, carry).await;
-            (!has_room).then(|| closed_by(outbox))
-        }
-        Stop::Incomplete(_) => None,
-    }
+    let wait = match stop {
+        Stop::Close(end) => return Some(end),
+        Stop::Command(bytes) => match run_first(protocol, (reader, carry), bytes).await {
+            Next::Go => return None,
+            Next::Close(end) => return Some(end),
+            Next::Blocked(wait) => wait,
+        },
+        Stop::Backpressure => Wait::Room,
+        Stop::Incomplete(_) => return None,
+    };
+    let has_room = backpressure::wait_for_room(protocol, (reader, carry), wait).await;
+    (!has_room).then(|| closed_by(outbox))
 }
 
 /// Enforces the connection's memory limit. Returns an outbox that has to drain before the next
@@ -319,7 +324,7 @@ async fn run_first<P: Protocol>(
     (reader, carry): (&mut Reader, &mut Vec<u8>),
     bytes: usize,
 ) -> Next {
-    let whole = std::mem::take(carry);
+    let mut whole = std::mem::take(carry);
     let (command, after) = whole.split_at(bytes);
     carry.extend_from_slice(after);
     let outbox = Arc::clone(protocol.session().outbox());
@@ -330,5 +335,10 @@ async fn run_first<P: Protocol>(
         never = keepalive::answer::<P>(reader, carry, &outbox, &mut answered) => match never {},
     };
     protocol.note_pongs(answered);
+    if matches!(next, Next::Blocked(_)) {
+        whole.truncate(bytes);
+        whole.append(carry);
+        *carry = whole;
+    }
     next
 }

@@ -108,21 +108,6 @@ fn a_deduplication_key_belongs_to_its_topic_on_every_protocol() {
 }
 
 #[test]
-fn a_packet_behind_a_publish_that_has_to_wait_is_handled_once() {
-    let site = Site::start("");
-    site.declare("DECLARE queue:q\nBIND exchange:amq.topic queue:q key:t");
-    let mut client = site.mqtt(ADMIN, "p", 0);
-    site.reload(&format!("[limits]\ndisk_free_min_bytes = '1TiB'\n{}", user("one", "")));
-    until("the alarm is on", || site.count("courant_alarm{") == 1);
-    let ping = vec![0xc0, 0];
-    client.send(&[packet(0x32, &[&text("t"), &[0, 1, 0], b"x"]), ping].concat()).unwrap();
-    client.expect(PacketKind::PingResp).unwrap();
-    site.reload(&user("two", ""));
-    client.expect(PacketKind::PubAck).unwrap();
-    assert_eq!(bodies(&site.text(ADMIN).drain("q").unwrap()), ["x"]);
-}
-
-#[test]
 fn a_consumer_connects_and_subscribes_during_an_alarm() {
     for limit in ["memory_max_bytes = '1MiB'", "disk_free_min_bytes = '1TiB'"] {
         let site = Site::start("");

@@ -1,6 +1,7 @@
 //! The MQTT door through the real binary: what is promised over `kill -9`, and one message on every
 //! door.
 
+mod backpressure;
 mod rules;
 
 use courant_e2e::broker::{Broker, until};

@@ -108,6 +108,26 @@ fn retained_messages_and_wills_reach_the_owner_of_their_topic_once() {
 }
 
 #[test]
+fn a_retained_message_reaches_other_shards_once_while_its_client_makes_room_for_it() {
+    let shards = Shards::start(1);
+    let (topic, full) = (topic_on(&shards, 2), name_on("full", 0));
+    let declare = format!("DECLARE queue:{full} max_length:1 overflow:block");
+    shards.client().lines(&format!("{declare}\nBIND topic:{topic} queue:{full}")).unwrap();
+    let mut client = connect(&shards, "publisher", false);
+    client.publish_acked((&topic, "first"), true, &[]).unwrap();
+    client.subscribe(&format!("$queue/{full}"), 1).unwrap();
+    let first = client.message().unwrap();
+    client.send(&packet(0x35, &[&text(&topic), &[0, 7, 0], b"second"])).unwrap();
+    assert!(client.is_quiet().unwrap());
+    client.answer(PacketKind::PubRel, 9).unwrap();
+    client.expect(PacketKind::PubComp).unwrap();
+    client.answer(PacketKind::PubAck, first.id).unwrap();
+    let kinds = [(); 2].map(|()| client.hear().unwrap().kind);
+    assert!(kinds.contains(&PacketKind::PubRec) && kinds.contains(&PacketKind::Publish));
+    assert_eq!(shards.drain(&format!("{topic}/copy")), ["first", "second"]);
+}
+
+#[test]
 fn a_retained_message_fails_only_if_no_shard_can_take_it() {
     let shards = Shards::start(1);
     let topic = name_on("topic", 3);
