@@ -104,6 +104,7 @@ pub(super) async fn accept(
         carry,
         about: About::default(),
         frame_max: FIRST_FRAME_MAX,
+        waits_for_log: false,
     };
     let connected = within(deadline, &door.door, greeting.run()).await;
     let parted = match connected {
@@ -115,6 +116,11 @@ pub(super) async fn accept(
             return Some(Connected { handler, reader, writer });
         }
         Ok(Err(parted)) => parted,
+        Err(refusal @ Refusal::HandshakeTimeout) if greeting.waits_for_log => {
+            let text = "timed out storing the built-in exchanges; check the broker's storage with \
+                        courant health, and reconnect later";
+            Problem { refusal, ..Problem::connection(code::CONNECTION_FORCED, text) }.into()
+        }
         Err(refusal) => Problem::about(refusal, "").into(),
     };
     greeting.part(parted).await;
@@ -130,6 +136,8 @@ struct Greeting<'a> {
     carry: &'a mut Vec<u8>,
     about: About,
     frame_max: usize,
+    /// Whether the client has done its part, and the broker is storing the built-in exchanges.
+    waits_for_log: bool,
 }
 
 impl Greeting<'_> {
@@ -319,6 +327,7 @@ impl Greeting<'_> {
             let problem = Problem { refusal, ..Problem::connection(code::NOT_ALLOWED, text) };
             Parted::Problem(problem, MethodId(10, 40))
         })?;
+        self.waits_for_log = true;
         for exchange in super::declare::BUILT_IN {
             if session.is_own(exchange)
                 && session.inspect_exchange(exchange) == Err(Refusal::NoSuchExchange)
