@@ -104,7 +104,11 @@ export async function request<T>(
     throw new ApiError(0, "Cannot reach the broker. Check that it is running.");
   });
   onResponse(true);
-  if (response.status === 401) onLogin();
+  if (response.status === 401) {
+    // A slow response can reject a login that the user has already replaced.
+    if (login !== sessionStorage.getItem(loginKey())) return request(method, path, body, signal);
+    onLogin();
+  }
   const text = await response.text();
   const isJson = response.headers.get("Content-Type")?.includes("json") ?? false;
   const parsed: unknown = isJson && text ? parseJson(text) : undefined;

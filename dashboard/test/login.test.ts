@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { after, before, test } from "node:test";
-import type { Browser } from "playwright-core";
+import type { Browser, Route } from "playwright-core";
 import { startBroker, type Broker } from "./broker.ts";
 import { Client, escaped } from "./client.ts";
 import { startProxy } from "./proxy.ts";
@@ -92,6 +92,30 @@ test("a wrong password is rejected with a message, and the right one is accepted
   await reader.reads("Log in to Courant");
   await reader.page.reload();
   await reader.reads("Log in to Courant");
+  await leave(reader);
+});
+
+test("the late rejection of a wrong password does not undo a later login", async () => {
+  const reader = await Reader.open(browser, broker.url);
+  const { page } = reader;
+  await page.getByLabel("User").fill("ann");
+  await page.getByLabel("Password").fill("wrong");
+  const held: Route[] = [];
+  const wrong = `Basic ${btoa("ann:wrong")}`;
+  await page.route("**/v1/me*", async (route) => {
+    if (route.request().headers().authorization === wrong) held.push(route);
+    else await route.continue();
+  });
+  await reader.button("Log in").click();
+  await page.getByLabel("Password").fill("secret");
+  await reader.button("Log in").click();
+  await reader.reads("Longest queues");
+  assert.equal(held.length, 1);
+  const rejected = page.waitForResponse((response) => response.status() === 401);
+  await held[0]?.continue();
+  await rejected;
+  await reader.click(reader.link("Users"));
+  await reader.reads("bob");
   await leave(reader);
 });
 
