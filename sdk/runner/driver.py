@@ -40,6 +40,10 @@ class Driver:
         )
         return cls(process, trace)
 
+    @property
+    def has_exited(self) -> bool:
+        return self._process.returncode is not None
+
     def send(self, command: Mapping[str, Any]) -> None:
         assert self._process.stdin
         line = json.dumps(command, separators=(",", ":"))

@@ -18,6 +18,9 @@ from .sdks import DriverSpec
 
 Step = dict[str, Any]
 
+#: How often `supervise` starts a driver.
+STARTS_MAX = 8
+
 
 @dataclass
 class Run:
@@ -120,7 +123,12 @@ class Run:
         to = step.get("to", self.variables["queue"])
         content_type = quote(step.get("content_type", "text/plain"))
         head = f"PUB {to} content_type:{content_type} {step.get('options', '')}"
-        await self.text(*(f"{head} {len(body.encode())}\n{body}" for body in bodies))
+        commands = [f"{head} {len(body.encode())}\n{body}" for body in bodies]
+        await self.text(*commands * step.get("repeat", 1))
+
+    async def step_redrive(self, queue: str, _: Step) -> None:
+        for item in (await self.text(f"LIST messages {queue} count:1000"))[:-1]:
+            await self.text(f"MOVE {queue} msg_id:{item['msg_id']}")
 
     async def step_blocked(self, _: None, step: Step) -> None:
         async def error() -> str:
@@ -132,12 +140,25 @@ class Run:
 
         await poll(error, {"$regex": "disk-full|memory-alarm"})
 
-    async def step_stats(self, pattern: Step, step: Step) -> None:
-        async def stats() -> Fields:
-            fields = (await self.text(f"STATS {step.get('of', self.variables['queue'])}"))[0]
-            return {"delayed": 0, **fields}
+    async def _stats(self, step: Step) -> Fields:
+        fields = (await self.text(f"STATS {step.get('of', self.variables['queue'])}"))[0]
+        return {"delayed": 0, **fields}
 
-        await poll(stats, pattern)
+    async def step_stats(self, pattern: Step, step: Step) -> None:
+        await poll(lambda: self._stats(step), pattern)
+
+    async def step_supervise(self, command: Step, step: Step) -> None:
+        async def progress() -> Fields:
+            return {"exited": self.driver(step).has_exited, **await self._stats(step)}
+
+        for _ in range(STARTS_MAX):
+            await self.step_start(command, step)
+            await poll(progress, {"$or": [{"exited": True}, step["until"]]})
+            has_exited = self.driver(step).has_exited
+            await self.drivers.pop(step.get("as", "main")).kill()
+            if not has_exited:
+                return
+        raise CheckError(f"the driver exited {STARTS_MAX} times")
 
     async def step_messages(self, pattern: Any, step: Step) -> None:
         async def messages() -> list[Fields]:

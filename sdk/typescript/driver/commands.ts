@@ -26,7 +26,7 @@ interface Sendable
 
 interface Action
   extends Optional<"sleep_ms" | "block_ms" | "snooze_ms", number>,
-    Optional<"reply" | "fail" | "reject", string> {
+    Optional<"crash_on" | "reply" | "fail" | "reject", string> {
   forward?: Destination;
 }
 
@@ -154,6 +154,7 @@ export class Driver {
       event: "started",
       message: { ...describe(job), id: job.id, attempt: job.attempt },
     });
+    if (action.crash_on === job.data) process.kill(process.pid, "SIGKILL");
     if (action.sleep_ms) await this.#sleep(action.sleep_ms, job.signal);
     if (action.block_ms) block(action.block_ms);
     if (action.forward) await this.#host.forward(this.#client, job, action.forward, "forwarded");

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/signal"
 	"strings"
 	"sync/atomic"
@@ -215,10 +216,14 @@ type action struct {
 	Sleep                        millis `json:"sleep_ms"`
 	Block                        millis `json:"block_ms"`
 	Snooze                       millis `json:"snooze_ms"`
+	CrashOn                      string `json:"crash_on"`
 	Forward, Reply, Fail, Reject string
 }
 
 func (a *action) perform(ctx context.Context, c *courant.Client, m *courant.Message[any]) error {
+	if a.CrashOn != "" && a.CrashOn == string(m.Payload) {
+		os.Exit(1)
+	}
 	select {
 	case <-time.After(a.Sleep.duration()):
 	case <-ctx.Done():
