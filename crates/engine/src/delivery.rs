@@ -127,6 +127,21 @@ pub enum Verdict {
     Extend(Option<u64>),
 }
 
+impl Verdict {
+    /// Like `Reject`, but a queue without a dead-letter destination keeps the message in
+    /// `NAME/dead`. Use it for a reject that the application did not ask for, such as after a
+    /// decoding error.
+    // A new variant would break exhaustive matches, so this is a nack that is never retried. Nodes
+    // of earlier releases return an error for this delay, and keep the message.
+    pub const DEAD_LETTER: Self = Self::NackFor(u64::MAX);
+
+    /// Returns true for `Reject` and [`Self::DEAD_LETTER`].
+    #[inline]
+    pub fn is_reject(self) -> bool {
+        matches!(self, Self::Reject | Self::DEAD_LETTER)
+    }
+}
+
 /// The reason why a message left a queue or a subscription ended. The numbers are part of the
 /// storage format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -218,7 +233,7 @@ impl Cause {
 pub fn outcome(verdict: Verdict) -> Outcome {
     match verdict {
         Verdict::Ack => Outcome::Gone(Cause::Acked),
-        Verdict::Reject => Outcome::Gone(Cause::Rejected),
+        Verdict::Reject | Verdict::DEAD_LETTER => Outcome::Gone(Cause::Rejected),
         Verdict::Nack | Verdict::NackFor(_) => Outcome::Ready(ReturnCause::Nacked),
         Verdict::Snooze(_) => Outcome::Ready(ReturnCause::Snoozed),
         Verdict::Extend(_) => Outcome::Leased,

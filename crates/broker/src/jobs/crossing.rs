@@ -90,7 +90,7 @@ pub(super) struct Crossing {
     replies: Arc<Mutex<Vec<Reply>>>,
 }
 
-fn hash(value: impl std::hash::Hash) -> u64 {
+pub(super) fn hash(value: impl std::hash::Hash) -> u64 {
     FixedState::default().hash_one(value)
 }
 
@@ -288,7 +288,9 @@ impl Crossing {
                 Forwarded::new(leaving, moved, Forwarding { is_routed, ..how }, letter.group)
             });
             match packed {
-                Err(refusal) if !may_pass(refusal) => shard.lose_dead_letter(leaving),
+                Err(refusal) if !may_pass(refusal) => {
+                    waiting.extend(shard.redirect_or_drop(leaving))
+                }
                 packed => return packed.map(Some),
             }
         }
@@ -355,7 +357,7 @@ impl Letter {
             }
         }
         if !progress.is_routed {
-            shard.lose_dead_letter(leaving);
+            waiting.extend(shard.redirect_or_drop(leaving));
             return Ok(());
         }
         Stats::add(&shard.stats.dead_lettered, 1);

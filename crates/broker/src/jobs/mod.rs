@@ -23,6 +23,7 @@ pub(crate) mod report;
 pub(crate) mod sample;
 pub(crate) mod shutdown;
 mod ticks;
+mod waiting;
 
 use crate::log::recovery::Replayed;
 use crate::memory::budget::Budget;

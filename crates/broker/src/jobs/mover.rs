@@ -4,10 +4,11 @@
 //! that adds it to the new queues is applied. After a crash it is still there, and the same cause
 //! dead-letters it again. If the destination has no capacity, the message waits in its old queue.
 
-use crate::jobs::crossing::Crossing;
+use crate::jobs::crossing::{Crossing, hash};
 use crate::jobs::forward::{Forwarding, Moved};
 use crate::jobs::parcel::may_pass;
 use crate::jobs::shutdown::Shutdown;
+use crate::jobs::waiting::{Group, Paused, Waiting};
 use crate::log::snapshot::fetch;
 use crate::message::amqp_extension::AmqpExtension;
 use crate::message::dead_letter::{Death, Letter};
@@ -26,34 +27,31 @@ use std::time::{Duration, Instant};
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The longest sleep while there is nothing to move.
 const IDLE: Duration = Duration::from_millis(500);
-/// The most messages that this job holds for retries. Further ones wait in their queues.
-const WAITING_MAX: usize = 65_536;
 
 /// Moves dead letters until the shutdown.
 pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
-    let (mut waiting, mut tried) = (Vec::new(), Instant::now());
+    let (mut waiting, mut tried) = (Waiting::default(), Instant::now());
     let (mut is_behind, mut pause) = (true, PAUSE);
     let mut crossing = shard.partition.get().cloned().map(Crossing::new);
     while !shutdown.park(pause) {
         is_behind = is_behind && shard.find_dead();
-
-        if !waiting.is_empty() && tried.elapsed() >= PAUSE {
-            tried = Instant::now();
-            let again = std::mem::take(&mut waiting);
-            shard.move_dead_letters(again, &mut waiting, crossing.as_mut());
-        }
         while !shutdown.is_requested() {
+            if !waiting.is_empty() && tried.elapsed() >= PAUSE {
+                waiting.retry(&mut |it, paused| shard.try_move(it, paused, crossing.as_mut()));
+                tried = Instant::now();
+            }
+            let mut dead = Vec::new();
             if let Some(crossing) = &mut crossing {
-                crossing.advance(shard, &mut waiting);
+                crossing.advance(shard, &mut dead);
             }
-            if waiting.len() >= WAITING_MAX {
-                break;
-            }
-            let dead = shard.take_dead(crossing.as_ref());
+            dead.extend(shard.take_dead(&waiting, crossing.as_ref()));
             if dead.is_empty() {
                 break;
             }
-            shard.move_dead_letters(dead, &mut waiting, crossing.as_mut());
+            for next in dead {
+                waiting
+                    .offer(next, &mut |it, paused| shard.try_move(it, paused, crossing.as_mut()));
+            }
         }
         let is_crossing = crossing.as_ref().is_some_and(Crossing::is_busy);
         pause = if is_behind || is_crossing || !waiting.is_empty() { PAUSE } else { IDLE };
@@ -67,53 +65,73 @@ impl Shard {
         self.update(|state| state.engine.find_dead(&mut state.effects)).unwrap_or(false)
     }
 
-    fn take_dead(&self, crossing: Option<&Crossing>) -> Vec<Leaving> {
+    fn take_dead(&self, waiting: &Waiting, crossing: Option<&Crossing>) -> Vec<Leaving> {
         let Ok(mut state) = self.lock_intact() else { return Vec::new() };
-        let waits = |queue| crossing.is_some_and(|it| it.is_full(queue));
+        let waits = |queue| waiting.is_full(queue) || crossing.is_some_and(|it| it.is_full(queue));
         if state.is_closing { Vec::new() } else { state.engine.take_dead_except(&waits) }
     }
 
-    /// Moves dead letters, and the due messages of delayed exchanges. Those that have to wait are
-    /// added to `waiting`.
-    fn move_dead_letters(
+    /// Moves a dead letter, or a due message of a delayed exchange. The error is the group in which
+    /// it has to wait.
+    fn try_move(
         &self,
-        dead: Vec<Leaving>,
-        waiting: &mut Vec<Leaving>,
-        mut crossing: Option<&mut Crossing>,
-    ) {
-        for leaving in dead {
-            if leaving.cause == Cause::Moved {
-                match self.route_delayed(&leaving) {
-                    Ok(()) => {}
-                    Err(refusal) if may_pass(refusal) => waiting.push(leaving),
-                    Err(_) => self.drop_leaving(&leaving, "unroutable"),
-                }
-                continue;
+        leaving: &mut Leaving,
+        paused: &Paused,
+        crossing: Option<&mut Crossing>,
+    ) -> Result<(), Group> {
+        let mut group = Group::Unread;
+        let mut check_order = |moved: &Moved<'_>| {
+            group = Group::Route(hash(moved.name));
+            if paused.contains_key(&group) { Err(Refusal::QueueFull) } else { Ok(()) }
+        };
+        if leaving.cause == Cause::Moved {
+            match self.route_delayed(leaving, check_order) {
+                Ok(()) => {}
+                Err(refusal) if may_pass(refusal) => return Err(group),
+                Err(_) => self.drop_leaving(leaving, "unroutable"),
             }
-            let Some(death) = self.death_of(&leaving) else { continue };
-            let moved = self.with_dead_letter(&leaving, &death, |moved, how| {
-                let crossing = crossing.as_deref_mut().filter(|_| !death.is_own);
-                if crossing.is_some_and(|it| it.take(self, (&leaving, &death), moved, how)) {
-                    return Ok(false);
-                }
-                self.move_dead_letter(&leaving, &death, moved, how).map(|()| true)
-            });
-            match moved.flatten() {
-                Ok(true) => Stats::add(&self.stats.dead_lettered, 1),
-                Ok(false) => {}
-                Err(refusal) if may_pass(refusal) => waiting.push(leaving),
-                Err(_) => self.lose_dead_letter(&leaving),
+            return Ok(());
+        }
+        let Some(death) = self.death_of(leaving) else { return Ok(()) };
+        let moved = self.with_dead_letter(leaving, &death, |moved, how| {
+            check_order(moved)?;
+            let crossing = crossing.filter(|_| !death.is_own);
+            if !crossing.is_some_and(|it| it.take(self, (leaving, &death), moved, how)) {
+                self.move_dead_letter(leaving, &death, moved, how)?;
+                Stats::add(&self.stats.dead_lettered, 1);
+            }
+            Ok(())
+        });
+        match moved {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(refusal)) | Err(refusal) if may_pass(refusal) => Err(group),
+            // `NAME/dead` is the last resort, so a quota or a size limit only delays the move.
+            Ok(Err(_)) if death.is_own && self.lock().engine.must_keep(leaving) => Err(group),
+            _ => {
+                let Some(redirected) = self.redirect_or_drop(leaving) else { return Ok(()) };
+                *leaving = redirected;
+                self.try_move(leaving, paused, None)
             }
         }
     }
 
-    pub(super) fn lose_dead_letter(&self, leaving: &Leaving) {
+    /// Handles a dead letter that its destination has not accepted. Returns it if it has to be
+    /// moved to `NAME/dead` instead.
+    pub(super) fn redirect_or_drop(&self, leaving: &Leaving) -> Option<Leaving> {
+        if !leaving.is_unroutable && self.lock().engine.must_keep(leaving) {
+            return Some(Leaving { is_unroutable: true, ..leaving.clone() });
+        }
         Stats::add(&self.stats.dead_letters_lost, 1);
         self.drop_leaving(leaving, "dead-letter-unroutable");
+        None
     }
 
     /// Routes a message that a delayed exchange has held until now.
-    fn route_delayed(&self, leaving: &Leaving) -> Result<(), Refusal> {
+    fn route_delayed(
+        &self,
+        leaving: &Leaving,
+        check_order: impl FnOnce(&Moved<'_>) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
         let body = self.body_of(leaving.seq, true)?;
         let envelope = envelope::decode(&body).ok_or(Refusal::BodyUnreadable)?;
         let mut room = Vec::new();
@@ -129,6 +147,7 @@ impl Shard {
         let properties = &Properties { headers: &headers, ..stored };
         let moved =
             Moved { to, name: (exchange, key), publisher, is_transient, properties, payload };
+        check_order(&moved)?;
         let more_keys = &AmqpExtension::of(&stored).more_keys();
         self.forward(
             leaving,
@@ -144,11 +163,11 @@ impl Shard {
             let state = self.lock();
             let (queue, policies) = state.engine.policies_of(leaving.queue)?;
             let (to, is_own) = match policies.dead_letters() {
-                DeadLetters::None => (None, false),
-                DeadLetters::Own => (Some(Target::Queue(dead_letter_queue(queue.as_str()))), true),
-                DeadLetters::To(place) => {
+                DeadLetters::None if !state.engine.must_keep(leaving) => (None, false),
+                DeadLetters::To(place) if !leaving.is_unroutable => {
                     (Some(Target::parse(place, policies.dead_letter_key.as_deref())), false)
                 }
+                _ => (Some(Target::Queue(dead_letter_queue(queue.as_str()))), true),
             };
             let (queue, time_ms) = (queue.clone(), self.clock.now_ms());
             let skips_full = policies.follows_rabbitmq();
@@ -207,6 +226,14 @@ impl Shard {
         match self.forward(leaving, moved, how) {
             Err(Refusal::NoSuchQueue) if death.is_own => {
                 self.declare_dead_letter_queue(leaving)?;
+                if leaving.is_unroutable {
+                    tracing::warn!(
+                        queue = death.queue.as_str(),
+                        kept_in = dead_letter_queue(death.queue.as_str()),
+                        "the dead-letter destination did not accept a message; check that it \
+                         exists and has a matching binding"
+                    );
+                }
                 self.forward(leaving, moved, Forwarding::default())
             }
             forwarded => forwarded,

@@ -325,7 +325,7 @@ impl Session {
                 }
                 let count = u64::from(result.unwrap_or(0));
                 settled += count;
-                if verdict == Verdict::Reject {
+                if verdict.is_reject() {
                     rejected += count;
                 }
                 results.push(result);

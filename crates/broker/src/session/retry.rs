@@ -11,7 +11,7 @@ impl Session {
     /// the message and does not count as a failed attempt.
     pub fn prefer_retry_delay(&self, verdicts: &mut [(Selector, Verdict)]) {
         let state = self.shard.lock();
-        for (selector, verdict) in verdicts {
+        for (selector, verdict) in verdicts.iter_mut().filter(|it| !it.1.is_reject()) {
             if matches!(verdict, Verdict::NackFor(_)) && self.is_elsewhere(*selector) {
                 self.note_fallback(*selector);
             } else if let Verdict::NackFor(ms) = verdict {

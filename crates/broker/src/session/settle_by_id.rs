@@ -71,7 +71,7 @@ impl Session {
         }
         let done = results.iter().filter(|result| result.is_ok()).count() as u64;
         Stats::add(&shard.stats.settled, done);
-        if verdict == Verdict::Reject {
+        if verdict.is_reject() {
             Stats::add(&shard.stats.rejected, done);
         }
         Ok(results)

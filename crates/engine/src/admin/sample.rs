@@ -73,13 +73,15 @@ impl Engine {
 
     /// Returns the queues that hold the dead letters of another one.
     fn dead_letters_of(&self, queue: &Queue) -> Vec<QueueId> {
-        if queue.policies.dead_letters() == DeadLetters::Own {
-            let own = dead_letter_queue(queue.name.as_str());
-            return self.find_queue(queue.namespace, &own).into_iter().collect();
-        }
         let route = |to| self.resolve_in(queue.namespace, to, &[], true).ok();
         let route = queue.dead_letter_destination().and_then(route);
-        route.map(|route| route.queues().collect()).unwrap_or_default()
+        let mut found: Vec<_> = route.map(|route| route.queues().collect()).unwrap_or_default();
+        if queue.keeps_failures() {
+            let own = self.find_queue(queue.namespace, &dead_letter_queue(queue.name.as_str()));
+            let own = own.filter(|id| !found.contains(id));
+            found.extend(own);
+        }
+        found
     }
 
     /// Returns the destinations that the `dead_letter` settings in a session's namespace name. This

@@ -18,12 +18,12 @@ use crate::setting::rule::DEAD_SUFFIX;
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::chunks::{Entry, Next};
 use crate::queue::ready::Rank;
-use crate::queue::{Leaving, Need, Overflow, Queue, QueueOptions, QueuePolicies};
+use crate::queue::{DeadLetters, Leaving, Need, Overflow, Queue, QueueOptions, QueuePolicies};
 use crate::refusal::Refusal;
 use crate::state::route::{Publish, Route, RouteBy};
 use crate::state::topology::Admission;
 
-/// The length limit of a dead-letter queue that was created automatically.
+/// The length limit of an automatic dead-letter queue whose source has a TTL or `drop-oldest`.
 pub const DEAD_LETTERS_MAX: u64 = 100_000;
 
 /// Returns the name of a queue's default dead-letter queue.
@@ -93,6 +93,12 @@ impl Engine {
     /// The name of a queue and its policies; `None` if it is gone.
     pub fn policies_of(&self, queue: QueueId) -> Option<(&Name, &QueuePolicies)> {
         self.queues.get(queue).map(|queue| (&queue.name, &queue.policies))
+    }
+
+    /// Returns true if a dead letter without another destination belongs in `NAME/dead`.
+    pub fn must_keep(&self, leaving: &Leaving) -> bool {
+        matches!(leaving.cause, Cause::Rejected | Cause::MaxAttempts)
+            && self.queues.get(leaving.queue).is_some_and(Queue::keeps_failures)
     }
 
     /// The name of the namespace that a queue is in; empty if it is gone.
@@ -197,11 +203,14 @@ impl Engine {
         if self.find_queue(namespace, name.as_str()).is_some() {
             return Ok(Admission::Done);
         }
-        let options = QueueOptions {
-            max_length: Some(DEAD_LETTERS_MAX),
-            overflow: Overflow::DropOldest,
-            ..QueueOptions::default()
-        };
+        let mut options = QueueOptions::default();
+        // Without a limit here, the queue's own limits would free no space.
+        let settings = &there.policies;
+        if settings.dead_letters() == DeadLetters::Own
+            && (settings.message_ttl_ms.is_some() || there.drops_oldest())
+        {
+            (options.max_length, options.overflow) = (Some(DEAD_LETTERS_MAX), Overflow::DropOldest);
+        }
         self.declare_durable(namespace, name, &QueuePolicies::from(options))
     }
 }

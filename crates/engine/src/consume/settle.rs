@@ -41,6 +41,7 @@ impl From<Outcome> for Closing<'_> {
 /// Returns true if a client may say that.
 pub(crate) fn check_verdict(verdict: Verdict) -> Result<(), Refusal> {
     let (ms, max) = match verdict {
+        Verdict::DEAD_LETTER => return Ok(()),
         Verdict::Extend(ms) => (ms.unwrap_or(0), VISIBILITY_MS_MAX),
         Verdict::NackFor(ms) | Verdict::Snooze(ms) => (ms, TTL_MS_MAX),
         _ => return Ok(()),
@@ -217,6 +218,11 @@ impl Engine {
         }
         if verdict == Verdict::Ack {
             return self.close((id, lease), &Closing::ACKED, effects);
+        }
+        if verdict == Verdict::DEAD_LETTER
+            && let Some(open) = self.volatile.leases.at(lease)
+        {
+            self.queues.edit(open.queue, |queue| queue.require_dead_letter(open.taken.seq));
         }
         let outcome = outcome(verdict);
         let delay_ms = match verdict {

@@ -202,6 +202,9 @@ impl Engine {
         };
         self.queues.edit(queue, |there| {
             let attempts = there.past_of(entry.seq).attempts;
+            if verdict == Verdict::DEAD_LETTER {
+                there.require_dead_letter(entry.seq);
+            }
             there.take_out(entry, cause, effects);
             there.note_death(entry.seq, attempts, (ReturnCause::Nacked, text));
         });

@@ -127,6 +127,8 @@ pub struct Leaving {
     pub text: Option<Box<str>>,
     /// The last record with what a consumer said of it before; 0 if there is none.
     pub note: u64,
+    /// Whether the queue's dead-letter destination has not accepted it.
+    pub is_unroutable: bool,
 }
 
 /// One queue.

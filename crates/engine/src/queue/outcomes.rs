@@ -112,6 +112,33 @@ impl Queue {
         }
     }
 
+    /// Returns true if `NAME/dead` may keep the failed messages that have no other destination. A
+    /// temporary queue would leave that queue behind.
+    pub(crate) fn keeps_failures(&self) -> bool {
+        let settings = &self.policies;
+        let is_temporary = !settings.durable && (self.owner.is_some() || settings.auto_delete);
+        let discards =
+            settings.dead_letter.is_some() && settings.dead_letters() == DeadLetters::None;
+        !is_temporary && !discards
+    }
+
+    /// Makes the reject that follows dead-letter a message, also without a destination.
+    #[cold]
+    pub(crate) fn require_dead_letter(&mut self, seq: u64) {
+        let mut past = self.past_of(seq);
+        past.attempts.failed = REJECTED;
+        if self.keeps_failures() {
+            self.past.insert(seq, past);
+        }
+    }
+
+    #[inline(never)]
+    fn becomes_dead_letter(&self, seq: u64, cause: Cause) -> bool {
+        matches!(cause, Cause::Rejected | Cause::Expired | Cause::Overflow | Cause::MaxAttempts)
+            && (self.policies.dead_letters() != DeadLetters::None
+                || self.past_of(seq).attempts.failed == REJECTED && self.keeps_failures())
+    }
+
     /// Why a message with that past is a dead letter, if it is one.
     pub(crate) fn cause_of_death(&self, past: &Past) -> Option<Cause> {
         if past.attempts.failed == REJECTED {
@@ -140,11 +167,7 @@ impl Queue {
         }
         self.left.get_or_insert_default().add(cause, 1);
         effects.note_left(cause, 1);
-        let is_dead = matches!(
-            cause,
-            Cause::Rejected | Cause::Expired | Cause::Overflow | Cause::MaxAttempts
-        );
-        if is_dead && self.policies.dead_letters() != DeadLetters::None {
+        if self.becomes_dead_letter(entry.seq, cause) {
             self.dead.push_back(self.leaving(&entry, cause));
             self.note_settling(entry.size);
             self.needs(Need::Mover);
@@ -330,6 +353,7 @@ impl Queue {
         let Past { attempts, .. } = self.past_of(entry.seq);
         let note = self.stored.past.get(&entry.seq).map_or(0, |past| past.notes[0]);
         let Entry { seq, size, .. } = *entry;
-        Leaving { queue: self.id, seq, size, cause, attempts: attempts.known(), text: None, note }
+        let (queue, attempts) = (self.id, attempts.known());
+        Leaving { queue, seq, size, cause, attempts, text: None, note, is_unroutable: false }
     }
 }

@@ -234,6 +234,7 @@ pub enum Verdict {
 
 /// Deliveries to settle or extend.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the frame")]
 pub struct Settle<'a> {
     /// What becomes of them.
     pub verdict: Verdict,
@@ -243,6 +244,8 @@ pub struct Settle<'a> {
     pub is_upto: bool,
     /// The delay of a nack applies only if the queue has no `retry_delay`.
     pub is_fallback: bool,
+    /// A rejected message is kept, also if its queue has no dead-letter destination.
+    pub is_kept: bool,
     /// What a person may read of it later; empty if nothing was said.
     pub reason: &'a str,
     /// The deliveries, at least one.

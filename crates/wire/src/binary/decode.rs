@@ -41,7 +41,8 @@ pub(super) mod flag {
     pub(in crate::binary) const UPTO: u8 = 0x02;
     pub(in crate::binary) const REASON: u8 = 0x04;
     pub(in crate::binary) const FALLBACK: u8 = 0x08;
-    pub(in crate::binary) const SETTLE: u8 = 0x0f;
+    pub(in crate::binary) const KEEP: u8 = 0x10;
+    pub(in crate::binary) const SETTLE: u8 = 0x1f;
 }
 
 /// Decodes the command at the beginning of `input`. Borrows, allocates nothing, reads no further
@@ -183,6 +184,10 @@ impl<'a> Fields<'a> {
         if is_fallback && !matches!(verdict, Verdict::NackFor { .. }) {
             return self.conflict("a fallback delay", "anything other than a nack with ms");
         }
+        let is_kept = flags & flag::KEEP != 0;
+        if is_kept && verdict != Verdict::Reject {
+            return self.conflict("the keep flag", "a verdict other than reject");
+        }
         let command = self.command;
         match self.body.rest().as_chunks() {
             ([], []) => Err(WireError::Empty { command, what: "handle" }),
@@ -191,7 +196,7 @@ impl<'a> Fields<'a> {
             }
             (handles, []) => {
                 let handles = Handles::new(handles);
-                Ok(Settle { verdict, is_synced, is_upto, is_fallback, reason, handles })
+                Ok(Settle { verdict, is_synced, is_upto, is_fallback, is_kept, reason, handles })
             }
             _ => Err(WireError::TooShort { command }),
         }

@@ -169,6 +169,12 @@ pub fn begin_fallback_nack(
     begin_settle_with_flags(out, req, Verdict::NackFor { milliseconds }, flags, reason)
 }
 
+/// Begins a SETTLE that rejects, and keeps the messages also without a dead-letter destination.
+pub fn begin_dead_letter(out: &mut Vec<u8>, req: u32, is_synced: bool, reason: &str) -> OpenFrame {
+    let flags = bit(is_synced, flag::SYNCED) | flag::KEEP;
+    begin_settle_with_flags(out, req, Verdict::Reject, flags, reason)
+}
+
 #[inline]
 fn begin_settle_with_flags(
     out: &mut Vec<u8>,

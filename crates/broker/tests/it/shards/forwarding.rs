@@ -197,7 +197,7 @@ async fn dead_letters_reach_every_shard_once_in_order_and_can_be_redriven() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_letter_is_lost_only_if_no_shard_takes_it() {
+async fn a_rejected_message_that_no_shard_takes_is_kept_and_a_cycle_ends() {
     let mut site = Site::new(0);
     let [missing, unbound, heard, cycle] = ["a", "b", "c", "d"].map(|stem| on(0, stem));
     let (exchange, topic, listener) = (on(1, "empty"), on(1, "news"), on(2, "listener"));
@@ -212,7 +212,10 @@ async fn a_dead_letter_is_lost_only_if_no_shard_takes_it() {
     for queue in [&missing, &unbound, &heard] {
         site.kill(queue, &numbers(1)).await;
     }
-    site.wait_dead(0, (1, 2)).await;
+    site.wait_dead(0, (3, 0)).await;
+    for queue in [&missing, &unbound] {
+        assert_eq!(payloads(&site.at_least(&format!("{queue}/dead"), 1).await), ["0"]);
+    }
     assert_eq!(payloads(&site.messages(&listener).await), ["0"]);
 
     // Two queues that expire messages into each other stop after one round.
@@ -226,7 +229,7 @@ async fn a_dead_letter_is_lost_only_if_no_shard_takes_it() {
     }
     site.publish(Destination::Queue(&cycle), &numbers(1)).await;
     site.wait_dead(1, (0, 1)).await;
-    site.wait_dead(0, (2, 2)).await;
+    site.wait_dead(0, (4, 0)).await;
     site.close().await;
 }
 

@@ -207,6 +207,9 @@ pub(crate) struct Verdicts {
     reason: Option<String>,
     #[schema(schema_with = schema::ids, required = false)]
     reject: Vec<Id>,
+    /// Keeps the messages in `reject` in the queue `NAME/dead` if there is no other dead-letter
+    /// destination.
+    keep: bool,
     #[schema(schema_with = schema::ids, required = false)]
     extend: Vec<Id>,
     #[schema(schema_with = schema::new_lease, required = false)]
@@ -259,7 +262,7 @@ pub(crate) async fn settle_some(
     Path(queue): Path<String>,
     Json(verdicts): Json<Verdicts>,
 ) -> Result<axum::Json<Settled>, Problem> {
-    let Verdicts { ack, nack, reject, extend, lease, snooze, delay, fallback_delay, reason } =
+    let Verdicts { ack, nack, reject, keep, extend, lease, snooze, delay, fallback_delay, reason } =
         verdicts;
     if delay.is_some() && fallback_delay.is_some() {
         return Err(Problem::bad("cannot set both delay and fallback_delay; remove one of them"));
@@ -284,7 +287,7 @@ pub(crate) async fn settle_some(
         (ack, Verdict::Ack),
         (nack, delay.or(fallback_delay).map_or(Verdict::Nack, Verdict::NackFor)),
         (snooze, Verdict::Snooze(delay.unwrap_or_default())),
-        (reject, Verdict::Reject),
+        (reject, if keep { Verdict::DEAD_LETTER } else { Verdict::Reject }),
         (extend, Verdict::Extend(lease)),
     ] {
         let results = settle(&mut session, &queue, &ids, (verdict, &reason)).await?;

@@ -38,6 +38,7 @@ impl SettleBatch {
         let verdict = match settle.verdict {
             binary::Verdict::Ack => Verdict::Ack,
             binary::Verdict::Nack => Verdict::Nack,
+            binary::Verdict::Reject if settle.is_kept => Verdict::DEAD_LETTER,
             binary::Verdict::Reject => Verdict::Reject,
             binary::Verdict::NackFor { milliseconds } => Verdict::NackFor(milliseconds),
             binary::Verdict::Snooze { milliseconds } => Verdict::Snooze(milliseconds),

@@ -20,12 +20,14 @@ pub(crate) fn command(out: &mut Vec<u8>, req: u32, command: &Command<'_>, bytes:
         Command::Credit { sub, messages, bytes } => {
             request::credit(out, req, *sub, *messages, *bytes);
         }
-        Command::Settle(Settle { verdict, is_synced, is_upto, is_fallback, reason, handles }) => {
+        Command::Settle(settle) => {
+            let Settle { verdict, is_synced, is_upto, reason, handles, .. } = settle;
             assert!(handles.len() > 0);
             let frame = match *verdict {
-                Verdict::NackFor { milliseconds } if *is_fallback => {
+                Verdict::NackFor { milliseconds } if settle.is_fallback => {
                     request::begin_fallback_nack(out, req, milliseconds, *is_synced, reason)
                 }
+                _ if settle.is_kept => request::begin_dead_letter(out, req, *is_synced, reason),
                 _ => {
                     request::begin_settle_saying(out, req, *verdict, (*is_synced, *is_upto), reason)
                 }
