@@ -466,8 +466,7 @@ impl Session {
 
     /// Closes the session of a client whose connection was lost without a clean shutdown.
     ///
-    /// Each consumer is assumed to have been processing its oldest unacked delivery, which counts
-    /// as a failed attempt unless the broker itself ended the session.
+    /// This counts as a crash of its consumers, unless the broker itself ended the session.
     pub fn close_lost(&mut self) {
         if self.is_open && self.outbox.refusal().is_none() {
             let session = self.id;

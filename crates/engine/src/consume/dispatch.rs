@@ -4,6 +4,7 @@
 //! dirty queues in turn. Within a queue, each subscription gets up to [`TURN_MESSAGES_MAX`]
 //! messages and then moves to the back of the line, so shares differ by at most one turn.
 
+use crate::consume::isolation::unacked;
 use crate::delivery::{Cause, Lease};
 use crate::effect::{Delivery, DeliveryRun, Effects};
 use crate::engine::Engine;
@@ -13,8 +14,8 @@ use crate::name::QueueId;
 use crate::queue::consumers::Turn;
 use crate::queue::leases::Leases;
 use crate::queue::{Need, Queue, Taken};
-use crate::slab::Slab;
-use crate::state::session::Session;
+use crate::slab::{Key, Slab};
+use crate::state::session::{Isolation, Session};
 use crate::state::subscription::{Settling, Subscription};
 use crate::state::volatile::VolatileState;
 use std::collections::BTreeSet;
@@ -26,8 +27,11 @@ impl Engine {
         self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
         let mut left = Budget { messages: STEP_MESSAGES_MAX, bytes: STEP_BYTES_MAX };
         while !left.is_spent() {
-            let Some(id) = self.queues.lists.dirty.pop_front() else { return false };
+            let Some(id) = self.queues.lists.dirty.pop_front() else { break };
             self.serve(id, now_ms, &mut left, effects);
+        }
+        if !self.volatile.isolating.is_empty() {
+            self.end_isolations(now_ms, effects);
         }
         self.dirty() > 0
     }
@@ -54,8 +58,9 @@ impl Engine {
 
     /// Hands over messages of one queue.
     fn serve(&mut self, id: QueueId, now_ms: u64, left: &mut Budget, effects: &mut Effects) {
-        let VolatileState { sessions, subscriptions, leases, alarms, is_draining, .. } =
-            &mut self.volatile;
+        let VolatileState {
+            sessions, subscriptions, leases, alarms, is_draining, isolating, ..
+        } = &mut self.volatile;
         let suspect_below = self.durable.suspect_below;
         let mut hands =
             Hands { left, sessions, subscriptions, leases, alarms, now_ms, suspect_below };
@@ -67,7 +72,11 @@ impl Engine {
         while !hands.left.is_spent() {
             let Some(turn) = queue.consumers.pop() else { break };
             let expired = effects.left_by(Cause::Expired);
-            let is_empty = hands.give_turn(queue, turn, effects);
+            let is_empty = if queue.has_isolated() {
+                hands.give_one(queue, turn, isolating, effects)
+            } else {
+                hands.give_turn(queue, turn, effects)
+            };
             // What was found to be over costs the step as much as what was handed over.
             hands.left.skip(effects.left_by(Cause::Expired) - expired);
             if is_empty {
@@ -117,7 +126,41 @@ struct Hands<'a> {
 }
 
 impl Hands<'_> {
+    /// Like [`Self::give_turn`], for a queue with messages that have to be delivered alone.
+    #[cold]
+    #[inline(never)]
+    fn give_one(
+        &mut self,
+        queue: &mut Queue,
+        turn: Turn,
+        isolating: &mut Vec<Key>,
+        effects: &mut Effects,
+    ) -> bool {
+        let Some(next) = queue.next(self.now_ms, effects) else {
+            queue.consumers.push_front(turn);
+            return true;
+        };
+        let subscription = self.subscriptions.get(turn.0.0);
+        let key = subscription.filter(|it| it.runs_jobs && queue.is_isolated(next.seq));
+        let key = key.map(|it| it.session);
+        let mut pause_if_busy = |hands: &mut Self, reason| {
+            if let Some(session) = key.and_then(|key| hands.sessions.get_mut(key))
+                && session.isolation.is_none()
+                && unacked(session, hands.subscriptions) > 0
+            {
+                session.isolation = Some(reason);
+                isolating.extend(key);
+            }
+        };
+        pause_if_busy(self, Isolation::Waiting(turn.0));
+        let is_empty = self.give_turn(queue, turn, effects);
+        pause_if_busy(self, Isolation::Running);
+        is_empty
+    }
+
     /// Gives one subscription its turn. Returns true if the queue has no message left.
+    #[expect(clippy::inline_always, reason = "on the way of every message")]
+    #[inline(always)]
     fn give_turn(
         &mut self,
         queue: &mut Queue,
@@ -127,7 +170,7 @@ impl Hands<'_> {
         let Some(subscription) = self.subscriptions.get_mut(id.0) else { return false };
         let may_have = queue.may_serve(id) && !self.leases.is_full();
         let session = self.sessions.get_mut(subscription.session);
-        let Some(session) = session.filter(|who| may_have && !who.is_stalled) else {
+        let Some(session) = session.filter(|who| may_have && who.accepts(subscription)) else {
             subscription.has_turn = false;
             return false;
         };
@@ -247,6 +290,9 @@ enum End {
 /// message at a time, so that no worker stays idle while another one has several tasks.
 #[inline]
 fn turn_size(queue: &Queue) -> u32 {
+    if queue.has_isolated() {
+        return 1;
+    }
     if queue.consumers.is_idle() || !queue.policies.follows_rabbitmq() {
         return TURN_MESSAGES_MAX;
     }

@@ -319,22 +319,6 @@ impl Engine {
         done.is_some()
     }
 
-    /// The connection of a session was lost: what each of its consumers was working on, the oldest
-    /// that it had, counts as a failed attempt. Called before [`Self::detach`].
-    pub fn lose(&mut self, session: SessionId, effects: &mut Effects) {
-        let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
-        who.is_stalled = true;
-        for id in who.subscriptions.clone() {
-            let Some(subscription) = self.volatile.subscriptions.get(id.0) else { continue };
-            if let Some(open) = self.volatile.leases.first(subscription.open)
-                && !open.is_buffered
-            {
-                let lease = open.lease;
-                self.close((id, lease), &Outcome::Ready(ReturnCause::ConsumerLost).into(), effects);
-            }
-        }
-    }
-
     /// Releases everything a session holds and ends it, in steps. Returns true if there is more.
     pub fn detach(&mut self, session: SessionId, effects: &mut Effects) -> bool {
         let Some(who) = self.volatile.sessions.get_mut(session.0) else { return false };
@@ -436,12 +420,14 @@ impl Engine {
     /// Takes a delivery back that was not settled in time. Of all that a consumer holds then, it
     /// was working on the oldest: the others go back as they are if their time passes, too.
     fn time_out(&mut self, id: SubscriptionId, lease: Lease, effects: &mut Effects) {
-        let Some(open) = self.volatile.leases.at(lease) else { return };
+        let Some(open) = self.volatile.leases.at(lease).copied() else { return };
         if open.is_buffered {
             self.close((id, lease), &Outcome::Ready(ReturnCause::Released).into(), effects);
             return;
         }
-        self.close((id, lease), &Outcome::Ready(ReturnCause::TimedOut).into(), effects);
+        let is_isolated = self.isolate_overdue(&open);
+        let cause = if is_isolated { ReturnCause::Released } else { ReturnCause::TimedOut };
+        self.close((id, lease), &Outcome::Ready(cause).into(), effects);
         if let Some(subscription) = self.volatile.subscriptions.get(id.0) {
             self.volatile.leases.presume_buffered(subscription.open);
         }

@@ -50,6 +50,7 @@ impl Engine {
             share: if who.is_counted { Share::Counted } else { Share::Uncounted },
             is_ended: false,
             is_passing: false,
+            runs_jobs: options.settling == Settling::Manual && there.owner.is_none(),
             priority: 0,
             alarm_ms: None,
         };
@@ -330,6 +331,7 @@ impl Engine {
             share: Share::Uncounted,
             is_ended: false,
             is_passing: false,
+            runs_jobs: false,
             priority: 0,
             alarm_ms: None,
         }));

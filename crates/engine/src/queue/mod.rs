@@ -28,6 +28,7 @@ pub(crate) mod priorities;
 pub(crate) mod ready;
 pub(crate) mod retention;
 pub(crate) mod stored;
+mod suspects;
 pub(crate) mod totals;
 
 use crate::conditions::{Conditions, NEVER};
@@ -52,6 +53,7 @@ use retention::Retention;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use stored::{Appended, Past, Stored};
+use suspects::Suspects;
 use totals::Totals;
 
 /// The message and subscription counts of a queue.
@@ -181,6 +183,8 @@ pub(crate) struct Queue {
     retention: Retention,
     /// Whose turn it is, where ordering keys take turns.
     pub(crate) fair: Option<Box<Fair>>,
+    /// The messages that may crash their consumers; created at the first crash.
+    pub(crate) suspects: Option<Box<Suspects>>,
     /// Under which it stands in the timers of the shard; [`NEVER`] if it does not.
     pub(crate) timer: u64,
     /// The settings that are in effect.
@@ -236,6 +240,7 @@ impl Queue {
             disuse: Disuse::new(policies.expires_ms),
             retention: Retention::default(),
             fair: Fair::new(&policies),
+            suspects: None,
             timer: NEVER,
             needs: Need::Timer as u8,
             filed: 0,
@@ -280,6 +285,17 @@ impl Queue {
     #[inline]
     pub(crate) fn may_serve(&mut self, id: SubscriptionId) -> bool {
         !self.policies.single_active || *self.consumers.active.get_or_insert(id) == id
+    }
+
+    /// Returns true if any message has to be delivered alone.
+    #[inline]
+    pub(crate) fn has_isolated(&self) -> bool {
+        self.suspects.as_ref().is_some_and(|it| it.has_isolated())
+    }
+
+    /// Returns true if this message has to be delivered alone.
+    pub(crate) fn is_isolated(&self, seq: u64) -> bool {
+        self.suspects.as_ref().is_some_and(|it| it.is_isolated(seq))
     }
 
     /// Notes that the shard has to know of a need.

@@ -27,6 +27,14 @@ impl Queue {
     ) {
         let Taken { seq, position, mut attempts, .. } = taken;
         attempts.count(why);
+        if let Some(suspects) = &mut self.suspects {
+            match why {
+                ReturnCause::ConsumerLost | ReturnCause::TimedOut => suspects.note_charged(seq),
+                // Its consumer has survived it.
+                ReturnCause::Nacked | ReturnCause::Snoozed => suspects.clear(seq, seq),
+                ReturnCause::Released => {}
+            }
+        }
         if why.is_failure() && self.policies.max_attempts.is_some_and(|max| attempts.failed >= max)
         {
             let taken = Taken { attempts, ..taken };
@@ -242,7 +250,18 @@ impl Queue {
             self.stored.chunks.kill(position);
             effects.freed.push(seq);
             if !self.past.is_empty() {
-                self.past.remove(&seq);
+                self.forget_history(&[(seq, seq)]);
+            }
+        }
+    }
+
+    /// Drops the volatile state of messages that have left.
+    #[inline(never)]
+    fn forget_history(&mut self, ranges: &[SeqRange]) {
+        for &(first, last) in ranges.iter().filter(|(first, last)| first <= last) {
+            self.past.extract_if(first..=last, |_, _| true).for_each(drop);
+            if let Some(suspects) = &mut self.suspects {
+                suspects.clear(first, last);
             }
         }
     }
@@ -313,10 +332,8 @@ impl Queue {
         {
             self.note_retained(*first);
         }
-        if !self.past.is_empty() {
-            for &(first, last) in ranges.iter().filter(|(first, last)| first <= last) {
-                self.past.extract_if(first..=last, |_, _| true).for_each(drop);
-            }
+        if !self.past.is_empty() || self.suspects.is_some() {
+            self.forget_history(ranges);
         }
         gone
     }

@@ -71,6 +71,12 @@ impl Credit {
 }
 
 impl Session {
+    /// Returns false while the deliveries to one of its subscriptions are paused.
+    #[inline]
+    pub(crate) fn accepts(&self, subscription: &Subscription) -> bool {
+        !self.is_stalled && (self.isolation.is_none() || !subscription.runs_jobs)
+    }
+
     /// A subscription lost its turn because there is no room here.
     pub(crate) fn starve(&mut self, id: SubscriptionId, subscription: &mut Subscription) {
         if subscription.share != Share::Starved {

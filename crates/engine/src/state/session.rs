@@ -28,6 +28,15 @@ pub enum Presence {
     Internal,
 }
 
+/// The reason why a session gets no further jobs. See `consume/isolation.rs`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Isolation {
+    /// This subscription's next message is a suspect, and the session still holds other messages.
+    Waiting(SubscriptionId),
+    /// The session holds a suspect.
+    Running,
+}
+
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) presence: Presence,
@@ -53,6 +62,7 @@ pub(crate) struct Session {
     pub(crate) owned: Vec<QueueId>,
     /// Its reader is too slow: nothing is handed over until it has caught up.
     pub(crate) is_stalled: bool,
+    pub(crate) isolation: Option<Isolation>,
     /// See [`crate::Engine::count_every_return`].
     pub(crate) counts_returns: bool,
     /// It may do anything with what has this name, or begins with it and `/`.
@@ -85,6 +95,7 @@ impl Session {
             claims: None,
             owned: Vec::new(),
             is_stalled: false,
+            isolation: None,
             counts_returns: false,
             own_name: None,
             own_queues: Box::default(),

@@ -68,6 +68,7 @@ pub(crate) enum Share {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Subscription {
     pub(crate) session: Key,
     pub(crate) queue: QueueId,
@@ -85,6 +86,8 @@ pub(crate) struct Subscription {
     pub(crate) is_ended: bool,
     /// It claims messages and goes: a queue that ends with its last consumer does not mind.
     pub(crate) is_passing: bool,
+    /// Whether it takes part in the isolation of suspects. See `consume/isolation.rs`.
+    pub(crate) runs_jobs: bool,
     /// Those with a higher one come first.
     pub(crate) priority: i32,
     /// When the floor will look at its deadlines next.

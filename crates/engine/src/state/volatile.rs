@@ -37,6 +37,8 @@ pub(crate) struct VolatileState {
     pub(crate) sessions: Slab<Session>,
     pub(crate) subscriptions: Slab<Subscription>,
     pub(crate) leases: Leases,
+    /// The sessions that wait for a suspect or hold one.
+    pub(crate) isolating: Vec<crate::slab::Key>,
     /// Watched deliveries that ended, until somebody takes them.
     pub(crate) closed: Vec<Closed>,
     /// At most one entry per subscription: when its oldest delivery may be due.

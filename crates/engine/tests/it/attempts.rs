@@ -92,14 +92,25 @@ fn what_is_claimed_and_released_is_only_delivered() {
 }
 
 #[test]
-fn of_a_lost_consumer_the_oldest_delivery_failed() {
+fn only_the_message_that_crashes_its_consumer_runs_out_of_attempts() {
     let mut bench = Bench::new(100);
-    for round in 1..=6 {
-        bench.subscribe();
-        assert!(bench.dispatch().iter().all(|delivery| delivery.attempt >= 1));
-        bench.come_again(true);
-        assert_eq!(bench.counts(), (100 - round / 3, round / 3));
+    bench.subscribe();
+    let mut got = bench.dispatch();
+    let (poison, mut batches) = (got[3].seq, Vec::new());
+    while !got.is_empty() {
+        batches.push(got.len());
+        if got.iter().any(|it| it.seq == poison) {
+            bench.come_again(true);
+            bench.subscribe();
+        } else {
+            for delivery in &got {
+                bench.settle(delivery, Verdict::Ack);
+            }
+        }
+        got = bench.dispatch();
     }
+    assert_eq!(batches, [100, 100, 1, 1, 1, 1, 1, 1, 96]);
+    assert_eq!(bench.counts(), (0, 1));
 }
 
 #[test]
@@ -136,7 +147,10 @@ fn of_a_stuck_consumer_the_oldest_delivery_failed() {
         assert_eq!(bench.dispatch().len(), 5);
         bench.wait(1_000);
     }
+    assert_eq!(bench.dispatch().len(), 1, "its last attempt runs alone");
+    bench.wait(1_000);
     assert_eq!(bench.counts(), (4, 1));
+    assert_eq!(bench.dispatch().len(), 4);
 }
 
 #[test]

@@ -243,8 +243,21 @@ impl Rig {
         assert!(self.leases.insert(delivery.lease.0), "{:?} twice", delivery.lease);
         let handle = Handle { seq, lease: delivery.lease };
         let size = delivery.size;
-        let is_buffered = false;
-        let open = Open { handle, session, holder, queue, size, deadline_ms, is_buffered };
+        let (is_buffered, there) = (false, &self.oracle.queues[&queue]);
+        let is_job = holder != Holder::Claims && there.owner.is_none();
+        let is_alone = there.is_isolated(seq);
+        let open = Open {
+            handle,
+            session,
+            holder,
+            queue,
+            size,
+            deadline_ms,
+            is_buffered,
+            is_job,
+            is_alone,
+        };
+        self.oracle.check_isolation(&open);
         self.oracle.open(open);
     }
 
@@ -264,7 +277,8 @@ impl Rig {
             // Where bytes are bounded and something is open, the head may have been too large: it
             // is tried again when something is settled.
             let can_take = self.oracle.has_room(*id, u32::MAX)
-                && !self.oracle.sessions[&held.session].is_stalled;
+                && !self.oracle.sessions[&held.session].is_stalled
+                && !self.oracle.is_isolating(held.session);
             assert!(!can_take, "{id:?} could take {next} and was not served");
         }
     }

@@ -8,6 +8,7 @@
 mod choices;
 mod consumers;
 mod coverage;
+mod crashes;
 mod draw;
 mod memory;
 mod op;

@@ -82,6 +82,10 @@ pub(crate) struct Open {
     pub(crate) deadline_ms: u64,
     /// Its consumer got stuck with another one.
     pub(crate) is_buffered: bool,
+    /// It can share a crash.
+    pub(crate) is_job: bool,
+    /// It was isolated when it was delivered.
+    pub(crate) is_alone: bool,
 }
 
 /// What the engine is expected to have asked for by the end of an operation.
@@ -559,7 +563,7 @@ impl Oracle {
         }
         let is_dead = queue.is_dead_letter(cause);
         let message = queue.messages.get_mut(&seq).expect("an open message is there");
-        message.holds_key = false;
+        (message.holds_key, message.crashes) = (false, 0);
         if is_dead {
             message.state = State::Leaving(cause);
             if cause == Cause::Rejected && message.durable {
@@ -578,6 +582,7 @@ impl Oracle {
     fn come_back(&mut self, id: QueueId, seq: u64, (why, delay_ms): (ReturnCause, Option<u64>)) {
         let now_ms = self.now_ms;
         let Some(queue) = self.queues.get_mut(&id) else { return };
+        queue.note_return(seq, why);
         let is_dead = queue.is_dead_letter(Cause::MaxAttempts);
         let message = queue.messages.get_mut(&seq).expect("an open message is there");
         assert_eq!(message.state, State::Open);
@@ -648,30 +653,6 @@ impl Oracle {
         let is_unseen = is_ended && delay_ms.is_none();
         let why = if is_unseen { ReturnCause::Released } else { ReturnCause::Nacked };
         self.close_for(open.handle, Outcome::Ready(why), delay_ms);
-    }
-
-    /// A delivery was not settled in time. Whatever else the consumer has then, it has not tried.
-    pub(crate) fn time_out(&mut self, handle: Handle) {
-        let open = *self.open.iter().find(|open| open.handle == handle).expect("it is open");
-        let why = if open.is_buffered { ReturnCause::Released } else { ReturnCause::TimedOut };
-        self.close(handle, Outcome::Ready(why));
-        if !open.is_buffered {
-            let held =
-                |other: &&mut Open| (other.session, other.holder) == (open.session, open.holder);
-            self.open.iter_mut().filter(held).for_each(|other| other.is_buffered = true);
-        }
-    }
-
-    /// The connection of a session was lost: its consumers were working on what they had first.
-    pub(crate) fn lose(&mut self, id: SessionId) {
-        let session = self.sessions.get_mut(&id).expect("it is there");
-        session.is_stalled = true;
-        for holder in session.holders.clone() {
-            let first = self.open.iter().find(|open| open.session == id && open.holder == holder);
-            if let Some(open) = first.copied().filter(|open| !open.is_buffered) {
-                self.close(open.handle, Outcome::Ready(ReturnCause::ConsumerLost));
-            }
-        }
     }
 
     pub(crate) fn forget(&mut self, session: SessionId, holder: Holder) {

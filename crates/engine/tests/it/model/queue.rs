@@ -36,6 +36,8 @@ pub(crate) struct Message {
     pub(crate) noted_not_before_ms: u64,
     /// It was handed over in this opening and has its ordering key since then.
     pub(crate) holds_key: bool,
+    /// The crashes that it shared with other messages. At two, it is delivered alone.
+    pub(crate) crashes: u8,
     /// Attempts made: the next taker learns of how many deliveries.
     pub(crate) attempts: Attempts,
     /// Attempts that an applied record states.
@@ -51,6 +53,7 @@ impl Message {
         (self.attempts, self.noted) = Default::default();
         (self.not_before_ms, self.noted_not_before_ms) = (0, 0);
         (self.holds_key, self.is_fresh, self.state) = (false, true, State::Ready);
+        self.crashes = 0;
     }
 
     /// Returns true if nobody gets it any more although nobody has it.
@@ -145,6 +148,7 @@ impl Queue {
             not_before_ms: 0,
             noted_not_before_ms: 0,
             holds_key: false,
+            crashes: 0,
             attempts: Attempts::default(),
             noted: Attempts::default(),
             is_fresh: true,

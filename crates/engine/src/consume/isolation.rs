@@ -1,0 +1,125 @@
+//! Finds the message that crashes a consumer, so that `max_attempts` dead-letters no other.
+//!
+//! A consumer can work on all of its unacked messages at once, so a crash proves nothing about any
+//! one of them. They become *suspects* instead of failing an attempt. After a second crash, a
+//! suspect is delivered only to a session that holds nothing else, and that session gets nothing
+//! else meanwhile. A crash then counts as a failed attempt.
+//!
+//! Auto-ack subscriptions and exclusive queues are exempt, because they carry the replies that a
+//! job may be waiting for.
+
+use crate::delivery::{Outcome, ReturnCause};
+use crate::effect::Effects;
+use crate::engine::Engine;
+use crate::id::{SessionId, SubscriptionId};
+use crate::internal::is_internal;
+use crate::queue::Queue;
+use crate::queue::leases::Open;
+use crate::slab::Slab;
+use crate::state::session::{Isolation, Session};
+use crate::state::subscription::Subscription;
+
+/// Returns the number of unacked deliveries that can share a crash.
+pub(super) fn unacked(session: &Session, subscriptions: &Slab<Subscription>) -> u64 {
+    let own = session.subscriptions.iter().filter_map(|id| subscriptions.get(id.0));
+    own.filter(|it| it.runs_jobs).map(|it| u64::from(it.credit.messages)).sum()
+}
+
+/// Returns true if the next message of a queue has to be delivered alone.
+fn is_next_isolated(queue: &mut Queue, now_ms: u64, effects: &mut Effects) -> bool {
+    queue.has_isolated() && queue.next(now_ms, effects).is_some_and(|it| queue.is_isolated(it.seq))
+}
+
+impl Engine {
+    /// Handles a connection that was lost without a clean close. Call it before [`Self::detach`].
+    ///
+    /// A subscription whose messages do not become suspects fails its oldest one.
+    pub fn lose(&mut self, session: SessionId, effects: &mut Effects) {
+        let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
+        who.is_stalled = true;
+        let holds_several = unacked(who, &self.volatile.subscriptions) > 1;
+        for id in who.subscriptions.clone() {
+            let Some(list) = self.volatile.subscriptions.get(id.0).map(|it| it.open) else {
+                continue;
+            };
+            let Some(oldest) = self.volatile.leases.first(list).copied() else { continue };
+            if holds_several && self.can_become_suspect(&oldest) {
+                self.queues.edit(oldest.queue, |queue| {
+                    let suspects = queue.suspects.get_or_insert_default();
+                    self.volatile
+                        .leases
+                        .iter(list)
+                        .for_each(|it| suspects.note_crash(it.taken.seq));
+                });
+            } else if !oldest.is_buffered {
+                let outcome = Outcome::Ready(ReturnCause::ConsumerLost);
+                self.close((id, oldest.lease), &outcome.into(), effects);
+            }
+        }
+    }
+
+    /// Isolates the deliveries that time out together, if `oldest` would otherwise lose its last
+    /// attempt. This is how the crash of a consumer that polls appears. Returns true if it did.
+    pub(super) fn isolate_overdue(&mut self, oldest: &Open) -> bool {
+        let attempts_max = self.queues.get(oldest.queue).and_then(|it| it.policies.max_attempts);
+        let failed = oldest.taken.attempts.failed.saturating_add(1);
+        if attempts_max.is_none_or(|max| failed < max) || !self.can_become_suspect(oldest) {
+            return false;
+        }
+        let volatile = &self.volatile;
+        let Some(holder) = volatile.subscriptions.get(oldest.subscription.0) else { return false };
+        let overdue = volatile.leases.iter(holder.open);
+        let overdue: Vec<_> = overdue.filter(|it| it.deadline_ms <= volatile.now_ms).collect();
+        if overdue.len() < 2 {
+            return false;
+        }
+        self.queues.edit(oldest.queue, |queue| {
+            for open in overdue {
+                queue.suspects.get_or_insert_default().isolate(open.taken.seq);
+            }
+        });
+        true
+    }
+
+    /// MQTT and AMQP define their own redeliveries, and without `max_attempts` a failure costs no
+    /// message.
+    fn can_become_suspect(&self, open: &Open) -> bool {
+        let holder = self.volatile.subscriptions.get(open.subscription.0);
+        let Some((holder, queue)) = holder.zip(self.queues.get(open.queue)) else { return false };
+        let session = self.volatile.sessions.get(holder.session);
+        let counts_every_return =
+            queue.policies.follows_rabbitmq() && session.is_some_and(|it| it.counts_returns);
+        holder.runs_jobs
+            && queue.policies.max_attempts.is_some()
+            && !counts_every_return
+            && !is_internal(queue.name.as_str())
+            && !queue.is_isolated(open.taken.seq)
+    }
+
+    /// Resumes the sessions that hold nothing, or whose suspect another consumer has taken.
+    #[cold]
+    pub(super) fn end_isolations(&mut self, now_ms: u64, effects: &mut Effects) {
+        for key in std::mem::take(&mut self.volatile.isolating) {
+            let Some(who) = self.volatile.sessions.get_mut(key) else { continue };
+            let subscriptions = &self.volatile.subscriptions;
+            let still_waits = |id: SubscriptionId| {
+                let queue = subscriptions.get(id.0).filter(|it| !it.is_ended).map(|it| it.queue);
+                let check = |it: &mut Queue| is_next_isolated(it, now_ms, effects);
+                queue.and_then(|queue| self.queues.edit(queue, check)) == Some(true)
+            };
+            let waiting = match who.isolation {
+                Some(Isolation::Waiting(id)) => Some(id),
+                _ => None,
+            };
+            if unacked(who, subscriptions) > 0 && waiting.is_none_or(still_waits) {
+                self.volatile.isolating.push(key);
+                continue;
+            }
+            who.isolation = None;
+            // The suspect goes first, so that a busy queue cannot delay it again.
+            for id in waiting.into_iter().chain(who.subscriptions.clone()) {
+                self.offer_turn(id);
+            }
+        }
+    }
+}
