@@ -161,12 +161,8 @@ impl Hands<'_> {
     /// Gives one subscription its turn. Returns true if the queue has no message left.
     #[expect(clippy::inline_always, reason = "on the way of every message")]
     #[inline(always)]
-    fn give_turn(
-        &mut self,
-        queue: &mut Queue,
-        (id, priority): Turn,
-        effects: &mut Effects,
-    ) -> bool {
+    fn give_turn(&mut self, queue: &mut Queue, turn: Turn, effects: &mut Effects) -> bool {
+        let (id, _) = turn;
         let Some(subscription) = self.subscriptions.get_mut(id.0) else { return false };
         let may_have = queue.may_serve(id) && !self.leases.is_full();
         let session = self.sessions.get_mut(subscription.session);
@@ -182,8 +178,7 @@ impl Hands<'_> {
         let deadline_ms = self.now_ms.saturating_add(subscription.visibility_ms);
         let queue_id = queue.id;
         let to = (queue_id, id, deadline_ms);
-        let suspect_below = self.suspect_below;
-        let suspect_below = suspect_below.max(queue.stored.suspect_below);
+        let suspect_below = self.suspect_below.max(queue.stored.suspect_below);
         let delivery = |taken: &Taken, lease| delivery(taken, (queue_id, lease), suspect_below);
         let end = loop {
             if got >= max || self.left.is_spent() || self.leases.is_full() {
@@ -209,6 +204,9 @@ impl Hands<'_> {
                 break end;
             }
             queue.take(&taken, self.now_ms, &mut effects.wanted);
+            if subscription.is_stream {
+                queue.free_key(&taken);
+            }
             let lease = if is_manual {
                 bytes += u64::from(taken.size);
                 self.leases.open(&mut subscription.open, taken, to)
@@ -228,7 +226,7 @@ impl Hands<'_> {
             let (session, queue, end) = (subscription.session, queue.id, start + got);
             extend_runs(effects, DeliveryRun { session, subscription: id, queue, start, end });
         }
-        end_turn(queue, ((id, priority), subscription, session), end, got > 0);
+        end_turn(queue, (turn, subscription, session), end, got > 0);
         end == End::Empty
     }
 }

@@ -51,6 +51,7 @@ impl Engine {
             is_ended: false,
             is_passing: false,
             runs_jobs: options.settling == Settling::Manual && there.owner.is_none(),
+            is_stream: false,
             priority: 0,
             alarm_ms: None,
         };
@@ -112,6 +113,17 @@ impl Engine {
         subscription.priority = priority;
         self.hold_turn(id);
         self.offer_turn(id);
+    }
+
+    /// Declares that the subscriptions of a session process their messages in order and acknowledge
+    /// them much later. A message then does not wait for the ack of an earlier one.
+    pub fn deliver_as_stream(&mut self, session: SessionId) {
+        let Some(who) = self.volatile.sessions.get(session.0) else { return };
+        for id in &who.subscriptions {
+            if let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) {
+                (subscription.is_stream, subscription.runs_jobs) = (true, false);
+            }
+        }
     }
 
     /// Gives a subscription its turn, if it has credit and its session keeps up.
@@ -332,6 +344,7 @@ impl Engine {
             is_ended: false,
             is_passing: false,
             runs_jobs: false,
+            is_stream: false,
             priority: 0,
             alarm_ms: None,
         }));

@@ -208,7 +208,7 @@ impl Queue {
         }
         let has_live_head = self.expires_at_head() && self.next(now_ms, effects).is_some();
         let grace_ms = if has_live_head { BEHIND_HEAD_MS } else { 0 };
-        let Some((_, number)) = self.dues.chunks.pop_first() else { return };
+        let Some((due_ms, number)) = self.dues.chunks.pop_first() else { return };
         let Some(place) = self.stored.chunks.place_mut(number) else { return };
         place.chunk.due = NEVER;
         if place.chunk.is_cold() {
@@ -220,9 +220,9 @@ impl Queue {
         free.retain(|entry| !self.arrivals.contains_key(&entry.seq));
         *left = left.saturating_sub(looked / LOOKS);
         if free.len() > *left {
-            // The others with the next step.
+            // The rest follows in the next step, before any later chunk.
             free.truncate(*left);
-            next_ms = now_ms;
+            next_ms = due_ms;
         }
         self.dues.look(place, next_ms);
         *left -= free.len();

@@ -199,8 +199,11 @@ impl Queue {
         let mut fair = self.fair.take()?;
         self.sort_by_key(&mut fair, now_ms, effects);
         let mut next = None;
-        for _ in 0..STEP_MESSAGES_MAX {
+        for left in (0..STEP_MESSAGES_MAX).rev() {
             let Some((hash, position)) = fair.first(now_ms) else { break };
+            if left == 0 {
+                self.needs(Need::Turn);
+            }
             let entry = match self.stored.chunks.free_at(position) {
                 Next::Entry(entry) => entry,
                 Next::Cold(absent) => {
@@ -220,6 +223,10 @@ impl Queue {
                 break;
             }
             fair.drop_first(hash);
+            // A message that has expired passes its key on.
+            if !self.ready.back.is_empty() {
+                self.sort_by_key(&mut fair, now_ms, effects);
+            }
         }
         if fair.next_ms() != NEVER {
             self.needs(Need::Timer);

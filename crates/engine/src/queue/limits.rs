@@ -116,7 +116,9 @@ impl Queue {
                 continue;
             }
             if cause == Cause::Overflow
-                || self.is_expired(&entry, now_ms) && !self.expires_at_head()
+                || self.is_expired(&entry, now_ms)
+                    && !self.expires_at_head()
+                    && !self.follows_expired(&entry, now_ms, effects)
             {
                 self.take_out(entry, cause, effects);
             } else {
@@ -124,6 +126,12 @@ impl Queue {
             }
         }
         self.expire_head(now_ms, effects);
+    }
+
+    /// Returns true if an earlier message has expired too, and has to be dead-lettered first.
+    fn follows_expired(&mut self, entry: &Entry, now_ms: u64, effects: &mut Effects) -> bool {
+        let oldest = self.oldest(&mut effects.wanted);
+        oldest.is_some_and(|it| it.seq < entry.seq && self.is_expired(&it, now_ms))
     }
 
     fn is_expired(&self, entry: &Entry, now_ms: u64) -> bool {

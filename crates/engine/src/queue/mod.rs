@@ -412,8 +412,7 @@ impl Queue {
             self.take_out(*entry, cause, effects);
             return false;
         }
-        // Where keys take turns, none is kept for a message.
-        let key = if self.has_turns() { 0 } else { has.key };
+        let key = if self.keeps_key_order() { has.key } else { 0 };
         let not_before_ms = has.not_before_ms.max(past.not_before_ms);
         if key != 0 && past.not_before_ms > now_ms && self.ready.has_to_wait(key, entry.position) {
             // After a restart, an earlier message can hold the key of a retry, which must not lose
@@ -459,6 +458,19 @@ impl Queue {
     /// Returns true if ordering keys take turns.
     fn has_turns(&self) -> bool {
         self.policies.fair_share
+    }
+
+    /// Returns true if the messages of an ordering key finish in order.
+    fn keeps_key_order(&self) -> bool {
+        !self.has_turns() || self.policies.key_concurrency == Some(1)
+    }
+
+    /// Lets the next message of an ordering key follow one that is still unacked.
+    #[cold]
+    pub(crate) fn free_key(&mut self, taken: &Taken) {
+        self.end_turn(taken);
+        let key = self.conditions_of(taken.position).key;
+        self.ready.release_key(key, taken.position, &self.stored.chunks);
     }
 
     /// Where a message stands in the order of delivery.

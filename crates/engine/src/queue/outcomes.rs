@@ -52,10 +52,15 @@ impl Queue {
         self.past.insert(seq, Past { attempts, not_before_ms, ..self.past_of(seq) });
         self.stored.chunks.set_held(position, false);
         self.oldest = self.oldest.min(position);
-        let rank = Rank::new(self.conditions_of(position).priority, position);
+        let has = self.conditions_of(position);
+        let rank = Rank::new(has.priority, position);
         if delay_ms == 0 {
             self.ready.back.insert(rank);
         } else {
+            // With fair share, a message holds its key only from its first delayed retry on.
+            if has.key != 0 && self.keeps_key_order() {
+                self.ready.hold_key(has.key, position);
+            }
             self.ready.delayed.insert((not_before_ms, rank), taken.size);
             self.needs(Need::Timer);
         }

@@ -88,6 +88,8 @@ pub(crate) struct Subscription {
     pub(crate) is_passing: bool,
     /// Whether it takes part in the isolation of suspects. See `consume/isolation.rs`.
     pub(crate) runs_jobs: bool,
+    /// See [`crate::Engine::deliver_as_stream`].
+    pub(crate) is_stream: bool,
     /// Those with a higher one come first.
     pub(crate) priority: i32,
     /// When the floor will look at its deadlines next.

@@ -48,6 +48,11 @@ calls! {
         }
     }
 
+    /// Applies [`Session::deliver_as_stream`].
+    async fn deliver_as_stream_at(session) -> () {
+        session.deliver_as_stream();
+    }
+
     /// Prepares a subscription. `names` are its source, its key and its durable name, and
     /// `tag` has the name that the client gave it.
     async fn subscribe_at(
@@ -222,6 +227,15 @@ impl Session {
         if let Some(links) = &mut self.links {
             links.credit = credit;
             links.configure();
+        }
+    }
+
+    /// Declares that the prepared subscriptions process their messages in order and acknowledge
+    /// them much later. A message then does not wait for the ack of one with its ordering key.
+    pub fn deliver_as_stream(&mut self) {
+        self.shard.lock().engine.deliver_as_stream(self.id);
+        for link in self.links.iter().flat_map(|links| links.open.values()) {
+            link.notify(&request::deliver_as_stream_at());
         }
     }
 

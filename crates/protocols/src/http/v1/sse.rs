@@ -196,9 +196,11 @@ pub(crate) async fn of_subscriber(
         visibility_ms: Some(VISIBILITY_MS_MAX),
         ..SubscribeOptions::default()
     };
-    let begun = session.subscribe(Subscribed::Durable(&topic, b"", &subscriber), 0, options).await;
+    let source = Subscribed::Durable(&topic, b"", &subscriber);
+    let begun = session.prepare_subscription(source, 0, options).await;
     begun.map_err(|refusal| Problem::about(refusal, &topic))?;
     streams.add(key, sent);
+    session.deliver_as_stream();
     session.begin_deliveries();
     let connection = Arc::clone(&caller.connection);
     let (taken, left) = (Vec::new(), Some(UNACKNOWLEDGED_MAX));
