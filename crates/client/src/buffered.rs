@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
@@ -172,7 +172,7 @@ impl BufferOptions {
 /// A publisher that returns without waiting for the broker. See [`Client::buffered_publisher`].
 ///
 /// If it is dropped, the queued messages are still sent for as long as the runtime runs. Call
-/// [`BufferedPublisher::close`] to wait for them.
+/// [`BufferedPublisher::close`] or [`Client::close`] to wait for them.
 #[derive(Debug)]
 pub struct BufferedPublisher {
     options: BufferOptions,
@@ -186,6 +186,26 @@ struct State {
     unsent: VecDeque<Entry>,
     stats: BufferStats,
     is_closed: bool,
+}
+
+/// The queues of a client's buffered publishers, which it flushes when it closes.
+#[derive(Debug, Default)]
+pub(crate) struct Buffers(Mutex<Vec<watch::Receiver<State>>>);
+
+impl Buffers {
+    fn add(&self, state: &watch::Sender<State>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // The channel closes when a publisher has been dropped and has sent everything.
+        all.retain(|it| it.has_changed().is_ok());
+        all.push(state.subscribe());
+    }
+
+    pub(crate) async fn flush(&self) {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for mut state in all {
+            let _ = state.wait_for(|it| it.stats.pending == 0).await;
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -210,6 +230,7 @@ impl BufferedPublisher {
             pool.push(Client::connect(client.options().clone()).await?);
         }
         let state = watch::Sender::new(State::default());
+        client.buffers().add(&state);
         let lane = |client: &Client| {
             let (confirms, receiver) = mpsc::channel(options.in_flight_max());
             tokio::spawn(collect(receiver, state.clone(), options.clone()));

@@ -10,7 +10,7 @@ use courant_wire::limits::LINE_BYTES_MAX;
 use courant_wire::{BATCH_MAX, Handle, Limits};
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 
-use crate::buffered::{BufferOptions, BufferedPublisher};
+use crate::buffered::{BufferOptions, BufferedPublisher, Buffers};
 use crate::connection::accept::Acceptor;
 use crate::connection::dial;
 use crate::connection::link::Link;
@@ -56,6 +56,7 @@ struct Inner {
     last_sub: AtomicU32,
     requester: Requester,
     task: TaskHandle,
+    buffers: Buffers,
 }
 
 /// State shared by the client handles and the connection task.
@@ -83,6 +84,8 @@ pub(crate) struct Status {
     pub(crate) is_closed: bool,
     /// See [`Link::has_fallback_delay`].
     pub(crate) has_fallback_delay: bool,
+    /// See [`Link::can_keep`].
+    pub(crate) can_keep: bool,
     /// The index of the latest connection's address.
     address: usize,
     /// This side's address on the latest connection.
@@ -94,6 +97,7 @@ impl Shared {
         self.status.send_replace(Status {
             is_connected: true,
             has_fallback_delay: link.has_fallback_delay,
+            can_keep: link.can_keep,
             address: link.address,
             local_ip: link.transport.local_ip(),
             ..Status::default()
@@ -165,7 +169,9 @@ impl Client {
         let requests = Semaphore::new(REQUESTS_MAX);
         let last_sub = AtomicU32::new(0);
         let requester = Requester::default();
-        let inner = Inner { commands, shared, window, requests, last_sub, requester, task };
+        let buffers = Buffers::default();
+        let inner =
+            Inner { commands, shared, window, requests, last_sub, requester, task, buffers };
         Self { inner: Arc::new(inner) }
     }
 
@@ -409,13 +415,19 @@ impl Client {
         Events { receiver: self.inner.shared.events.subscribe() }
     }
 
-    /// Closes the client after all published messages have been sent and confirmed.
+    pub(crate) fn buffers(&self) -> &Buffers {
+        &self.inner.buffers
+    }
+
+    /// Closes the client after all published messages have been sent and confirmed, including those
+    /// of its buffered publishers.
     ///
     /// Waits for at most ten seconds, and returns true if the shutdown was clean. Further
     /// operations on clones of this client fail.
     pub async fn close(self) -> bool {
         let (answer, ended) = oneshot::channel();
         let in_order = async {
+            self.buffers().flush().await;
             let asked = self.send_command(Command::Close { answer }).await;
             asked.is_ok() && ended.await.is_ok()
         };

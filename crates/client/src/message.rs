@@ -231,6 +231,11 @@ impl Message {
         });
     }
 
+    /// Rejects the message, and keeps it also without a dead-letter destination.
+    pub(crate) fn dead_letter(&self, reason: &str) {
+        self.settle_alone(|out| request::begin_dead_letter(out, 0, false, truncated(reason)));
+    }
+
     /// Nacks the message with a reason. The queue's retry settings take precedence over `delay`, if
     /// the broker supports that.
     pub(crate) fn nack_because(&self, reason: &str, delay: Duration) {

@@ -54,6 +54,9 @@ pub(crate) async fn run(client: &Client, command: &Value) -> Result<(), Failure>
 }
 
 async fn perform(client: &Client, job: &Job, action: &Value) -> Result<(), JobError> {
+    if action["crash_on"].as_str().is_some_and(|text| job.payload() == text) {
+        std::process::exit(1);
+    }
     if let Some(time) = duration(&action["sleep_ms"]) {
         let mut sleeping = Sleeping { is_over: false };
         tokio::time::sleep(time).await;

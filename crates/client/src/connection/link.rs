@@ -37,6 +37,8 @@ pub(crate) struct Link {
     pub(crate) address: usize,
     /// The broker supports a nack whose delay yields to the queue's retry settings.
     pub(crate) has_fallback_delay: bool,
+    /// The broker supports a reject that keeps the message.
+    pub(crate) can_keep: bool,
 }
 
 impl Link {
@@ -87,6 +89,7 @@ impl Link {
             write_deadline: None,
             address: 0,
             has_fallback_delay: false,
+            can_keep: false,
         };
         request::connect(&mut link.out, CONNECT_REQ, &options.json(is_legacy));
         loop {
@@ -110,6 +113,7 @@ impl Link {
                     consumed,
                 } => {
                     link.has_fallback_delay = has_feature(fields.raw(), "fallback_delay");
+                    link.can_keep = has_feature(fields.raw(), "keep");
                     consumed
                 }
                 DecodedReply::Reply { reply: Reply::Refused(refused), .. } => {

@@ -77,10 +77,11 @@ pub struct Snooze(pub Duration);
 #[derive(Debug)]
 pub struct JobError(pub(super) Failure);
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     Retry(String),
     Reject(String),
+    Undecodable(String),
     Snooze(Duration),
 }
 
@@ -106,7 +107,9 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for JobError {
 impl fmt::Display for JobError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Failure::Retry(reason) | Failure::Reject(reason) => formatter.write_str(reason),
+            Failure::Retry(reason) | Failure::Reject(reason) | Failure::Undecodable(reason) => {
+                formatter.write_str(reason)
+            }
             Failure::Snooze(time) => fmt::Display::fmt(&Snooze(*time), formatter),
         }
     }
@@ -114,7 +117,7 @@ impl fmt::Display for JobError {
 
 /// A type that a handler can take as an argument. Implement it to add a codec.
 pub trait FromJob: Sized {
-    /// Extracts the argument. After an error, the message is rejected and the handler does not run.
+    /// Extracts the argument. After an error, the message is dead-lettered without being handled.
     fn from_job(job: &Job) -> Result<Self, CodecError>;
 }
 
@@ -201,8 +204,8 @@ where
     }
 }
 
-fn extract<T: FromJob>(job: &Job) -> Result<T, Reject> {
-    T::from_job(job).map_err(Reject::new)
+fn extract<T: FromJob>(job: &Job) -> Result<T, JobError> {
+    T::from_job(job).map_err(|error| JobError(Failure::Undecodable(error.to_string())))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! This file has the options and the life cycle. `pool` runs the handlers and keeps their leases.
 
 mod handler;
+mod outcomes;
 mod pool;
 
 use std::fmt;
@@ -43,13 +44,17 @@ pub enum WorkerError {
 /// | --- | --- |
 /// | Returns `Ok` | Acked |
 /// | Returns an error, panics or times out | Nacked with the error as the reason, and retried |
-/// | Returns [`Reject`], or its payload cannot be decoded | Rejected |
+/// | Returns [`Reject`] | Rejected |
+/// | Cannot decode the payload | Dead-lettered, by default to the queue `NAME/dead` |
 /// | Returns [`Snooze`] | Redelivered later, without counting a failed attempt |
 ///
 /// The worker extends the leases of its messages, so a handler can take as long as it needs. If a
-/// lease or the connection is lost, the broker redelivers the message and the worker cancels the
-/// handler by dropping its future. Each handler runs in its own task, and must use
-/// [`tokio::task::spawn_blocking`] for work that blocks.
+/// lease is lost, the broker redelivers the message and the worker cancels the handler by dropping
+/// its future. If the connection is lost, the handler continues for one lease. When its message is
+/// redelivered in that time, it runs to the end, and the message is not handled again.
+///
+/// Each handler runs in its own task, and must use [`tokio::task::spawn_blocking`] for work that
+/// blocks.
 #[must_use = "a worker does nothing until it runs"]
 pub struct Worker {
     client: Client,
@@ -175,7 +180,7 @@ impl Worker {
                 () = &mut stop => break Ok(()),
                 event = pool.next_event() => pool.apply(event).await,
                 message = next_message(&mut subscriptions) => match message {
-                    Ok(message) => pool.add(message),
+                    Ok(message) => pool.add(message).await,
                     Err(end) => break Err(WorkerError::Ended(end)),
                 },
             }

@@ -12,17 +12,25 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 
 use super::Settings;
 use super::handler::{Failure, Handler, Job, JobError};
+use super::outcomes::{Identity, Outcome, Outcomes};
 use crate::client::{Client, Status};
 use crate::connection::dial::jittered;
 use crate::limits::{SHUTDOWN_STEP_WITHIN, milliseconds};
 use crate::message::Message;
 use crate::trace::TraceContext;
 
+/// The longest interval at which the pool checks for overdue handlers and stored outcomes. The
+/// broker stores an ack well within this time.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
 /// Something that the pool must react to.
 pub(super) enum Event {
     Finished(Result<(Id, Result<(), JobError>), JoinError>),
     RenewalDue,
+    CheckDue,
     LeasesLost(Vec<Handle>),
+    /// The broker has stored the outcomes that were sent before this time.
+    Stored(Instant),
     ConnectionChanged,
 }
 
@@ -31,86 +39,203 @@ pub(super) struct Pool {
     client: Client,
     settings: Settings,
     status: watch::Receiver<Status>,
+    /// The connection that delivered the waiting messages.
+    epoch: u64,
     waiting: VecDeque<Job>,
-    running: HashMap<Id, Running>,
     /// This includes canceled handlers that have not stopped yet, which still occupy a slot.
+    running: HashMap<Id, Running>,
+    outcomes: Outcomes,
     handlers: JoinSet<Result<(), JobError>>,
-    renewals: JoinSet<Vec<Handle>>,
+    requests: JoinSet<Option<Event>>,
     renewal_timer: Interval,
+    check_timer: Interval,
 }
 
 struct Running {
     job: Job,
+    delivery: Delivery,
     task: AbortHandle,
     since: Instant,
 }
 
+/// The delivery to which a handler's outcome applies.
+enum Delivery {
+    Held(Job),
+    /// The connection was lost at this time, and the message has not been redelivered yet.
+    Awaited(Instant),
+    Canceled,
+}
+
 impl Running {
-    fn cancel(&self) {
+    fn cancel(&mut self) {
+        self.delivery = Delivery::Canceled;
         self.job.cancel();
         self.task.abort();
     }
+
+    fn held(&self) -> Option<&Job> {
+        if let Delivery::Held(job) = &self.delivery { Some(job) } else { None }
+    }
+
+    fn handles(&self, message: &Message) -> bool {
+        Identity::of(&self.job) == Identity::of(message) && self.job.payload() == message.payload()
+    }
+}
+
+fn timer(period: Duration) -> Interval {
+    let mut timer = interval_at(Instant::now() + period, period);
+    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    timer
 }
 
 impl Pool {
     pub(super) fn new(client: Client, settings: Settings) -> Self {
-        let period = settings.lease / 3;
-        let mut renewal_timer = interval_at(Instant::now() + period, period);
-        renewal_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             status: client.status(),
+            epoch: client.epoch(),
             client,
             settings,
             waiting: VecDeque::new(),
             running: HashMap::new(),
+            outcomes: Outcomes::default(),
             handlers: JoinSet::new(),
-            renewals: JoinSet::new(),
-            renewal_timer,
+            requests: JoinSet::new(),
+            renewal_timer: timer(settings.lease / 3),
+            check_timer: timer(CHECK_EVERY.min(settings.lease)),
         }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.running.is_empty()
+        self.running.values().all(|it| matches!(it.delivery, Delivery::Canceled))
     }
 
-    pub(super) fn add(&mut self, message: Message) {
-        self.waiting.push_back(Job::new(message));
+    /// Adds a delivery. If a lost connection interrupted an earlier one of the same message, this
+    /// one takes its place.
+    pub(super) async fn add(&mut self, message: Message) {
+        self.follow_connection();
+        let job = Job::new(message);
+        if job.delivered.epoch != self.epoch {
+            return;
+        }
+        if job.may_be_repeated() {
+            let awaits = |it: &&mut Running| matches!(it.delivery, Delivery::Awaited(_));
+            if let Some(running) =
+                self.running.values_mut().filter(awaits).find(|it| it.handles(&job))
+            {
+                running.delivery = Delivery::Held(job);
+                return;
+            }
+            if let Some(outcome) = self.outcomes.take(Identity::of(&job)) {
+                return self.report(&job, outcome).await;
+            }
+        }
+        self.waiting.push_back(job);
     }
 
-    /// Starts handlers for the waiting messages, up to the concurrency limit.
+    /// Starts handlers for the waiting messages, up to the concurrency limit. A message does not
+    /// start while an earlier handler of it still runs.
     pub(super) fn start_waiting<A: 'static>(&mut self, handler: &impl Handler<A>) {
-        while self.handlers.len() < self.settings.concurrency
-            && let Some(job) = self.waiting.pop_front()
+        while self.running.len() < self.settings.concurrency
+            && let Some(index) = self.waiting.iter().position(|job| !self.is_running(job))
+            && let Some(job) = self.waiting.remove(index)
         {
             let task =
                 self.handlers.spawn(run(handler.clone(), job.clone(), self.settings.timeout));
-            self.running.insert(task.id(), Running { job, task, since: Instant::now() });
+            let (delivery, since) = (Delivery::Held(job.clone()), Instant::now());
+            self.running.insert(task.id(), Running { job, delivery, task, since });
         }
+    }
+
+    fn is_running(&self, job: &Job) -> bool {
+        job.may_be_repeated() && self.running.values().any(|it| it.handles(job))
     }
 
     /// Waits for the next event. This method is cancel safe.
     pub(super) async fn next_event(&mut self) -> Event {
-        tokio::select! {
-            biased;
-            Ok(()) = self.status.changed() => Event::ConnectionChanged,
-            _ = self.renewal_timer.tick() => Event::RenewalDue,
-            Some(finished) = self.handlers.join_next_with_id() => Event::Finished(finished),
-            Some(lost) = self.renewals.join_next() => Event::LeasesLost(lost.unwrap_or_default()),
+        loop {
+            return tokio::select! {
+                biased;
+                Ok(()) = self.status.changed() => Event::ConnectionChanged,
+                _ = self.renewal_timer.tick() => Event::RenewalDue,
+                _ = self.check_timer.tick() => Event::CheckDue,
+                Some(finished) = self.handlers.join_next_with_id() => Event::Finished(finished),
+                Some(response) = self.requests.join_next() => match response {
+                    Ok(Some(event)) => event,
+                    _ => continue,
+                },
+            };
         }
     }
 
     pub(super) async fn apply(&mut self, event: Event) {
+        self.follow_connection();
         match event {
             Event::Finished(Ok((id, result))) => self.finish(id, result).await,
             Event::Finished(Err(error)) => self.finish(error.id(), Err(panicked(error))).await,
             Event::RenewalDue => self.renew(),
+            Event::CheckDue => {
+                self.check_handlers().await;
+                self.check_outcomes();
+            }
             Event::LeasesLost(lost) => {
-                self.forget(|job| job.handle().is_some_and(|handle| lost.contains(&handle)));
+                let is_lost = |job: &Job| job.handle().is_some_and(|it| lost.contains(&it));
+                self.waiting.retain(|job| !is_lost(job));
+                let running = self.running.values_mut();
+                running.filter(|it| it.held().is_some_and(is_lost)).for_each(Running::cancel);
             }
-            Event::ConnectionChanged => {
-                let epoch = self.client.epoch();
-                self.forget(|job| job.delivered.epoch != epoch);
+            Event::Stored(before) => self.outcomes.note_stored(before),
+            Event::ConnectionChanged => self.outcomes.note_reconnect(),
+        }
+    }
+
+    /// Gives up the deliveries of a connection that has ended. Their handlers continue.
+    fn follow_connection(&mut self) {
+        let epoch = self.client.epoch();
+        if std::mem::replace(&mut self.epoch, epoch) == epoch {
+            return;
+        }
+        self.waiting.clear();
+        self.requests.abort_all();
+        self.outcomes.note_disconnect();
+        for running in self.running.values_mut().filter(|it| it.held().is_some()) {
+            running.delivery = Delivery::Awaited(Instant::now());
+        }
+    }
+
+    /// Cancels the handlers whose messages were not redelivered within a lease, and those that
+    /// ignore their timeout.
+    async fn check_handlers(&mut self) {
+        let Settings { lease, timeout: time_max, .. } = self.settings;
+        // A handler that blocks its thread does not stop, so other workers get a turn.
+        if self.running.values().any(|it| matches!(it.delivery, Delivery::Canceled)) {
+            for job in std::mem::take(&mut self.waiting) {
+                let _ = job.snooze(0).await;
             }
+        }
+        let mut failed = Vec::new();
+        for running in self.running.values_mut() {
+            if matches!(running.delivery, Delivery::Awaited(since) if since.elapsed() >= lease)
+                || running.since.elapsed() >= time_max.saturating_add(lease)
+            {
+                failed.extend(running.held().cloned());
+                running.cancel();
+            }
+        }
+        for job in failed {
+            self.report(&job, Err(timed_out(time_max).0)).await;
+        }
+    }
+
+    /// Forgets the outcomes that are not needed, so that a rewind can repeat their messages.
+    fn check_outcomes(&mut self) {
+        if !self.client.current_status().is_connected {
+            return;
+        }
+        self.outcomes.expire(self.settings.lease);
+        if self.outcomes.has_sent() && self.requests.is_empty() {
+            let (client, before) = (self.client.clone(), Instant::now().checked_sub(CHECK_EVERY));
+            self.requests
+                .spawn(async move { client.ping().await.ok().and(before).map(Event::Stored) });
         }
     }
 
@@ -123,19 +248,30 @@ impl Pool {
 
     /// Cancels the remaining handlers, and returns their messages once they have stopped.
     pub(super) async fn return_running(&mut self) {
-        self.running.values().for_each(Running::cancel);
+        let held: Vec<_> = self.running.values().filter_map(Running::held).cloned().collect();
+        self.running.values_mut().for_each(Running::cancel);
         // A handler that blocks its thread does not stop.
         let _ = timeout(SHUTDOWN_STEP_WITHIN, self.handlers.shutdown()).await;
-        for running in std::mem::take(&mut self.running).into_values() {
-            give_back(&running.job).await;
+        for job in held {
+            give_back(&job).await;
         }
     }
 
-    /// Reports the outcome of a handler, unless it was canceled.
+    /// Reports the outcome of a handler, or keeps it for the redelivery.
     async fn finish(&mut self, id: Id, result: Result<(), JobError>) {
-        let Some(Running { job, .. }) = self.running.remove(&id) else { return };
+        let Some(Running { job, delivery, .. }) = self.running.remove(&id) else { return };
+        let outcome = result.map_err(|JobError(failure)| failure);
+        match delivery {
+            Delivery::Held(held) => self.report(&held, outcome).await,
+            Delivery::Awaited(_) => self.outcomes.note_lost(Identity::of(&job), outcome),
+            Delivery::Canceled => {}
+        }
+    }
+
+    async fn report(&mut self, job: &Job, outcome: Outcome) {
+        self.outcomes.note_sent(Identity::of(job), &outcome);
         // If the connection has ended, the broker redelivers the message, so errors are ignored.
-        match result.map_err(|JobError(failure)| failure) {
+        match outcome {
             Ok(()) => {
                 let _ = job.ack().await;
             }
@@ -143,40 +279,34 @@ impl Pool {
                 let _ = job.snooze(milliseconds(time)).await;
             }
             Err(Failure::Reject(reason)) => job.reject_because(&reason),
-            Err(Failure::Retry(reason)) => {
+            Err(Failure::Undecodable(reason)) if self.client.current_status().can_keep => {
+                job.dead_letter(&reason);
+            }
+            Err(Failure::Retry(reason) | Failure::Undecodable(reason)) => {
                 job.nack_because(&reason, jittered(backoff(&self.settings, job.attempt())));
             }
         }
     }
 
-    /// Extends all leases in the background. A handler that ignores its timeout loses its lease.
+    /// Extends all leases in the background.
     fn renew(&mut self) {
-        let Settings { lease, timeout: time_max, .. } = self.settings;
-        let running = self.running.values().filter(|it| it.since.elapsed() < time_max);
-        let jobs = running.map(|running| &running.job).chain(&self.waiting);
+        let lease = self.settings.lease;
+        let jobs = self.running.values().filter_map(Running::held).chain(&self.waiting);
         let handles: Vec<_> = jobs.filter_map(|job| job.handle()).collect();
         if !handles.is_empty() {
             let client = self.client.clone();
-            self.renewals.spawn(async move {
+            self.requests.spawn(async move {
                 // Without a response for a whole lease, the leases cannot be relied on.
                 let lost = timeout(lease, extend(&client, &handles, lease)).await;
-                lost.unwrap_or(handles)
+                Some(Event::LeasesLost(lost.unwrap_or(handles)))
             });
-        }
-    }
-
-    /// Drops messages that the broker has taken back, and cancels their handlers.
-    fn forget(&mut self, is_lost: impl Fn(&Job) -> bool) {
-        self.waiting.retain(|job| !is_lost(job));
-        for (_, running) in self.running.extract_if(|_, running| is_lost(&running.job)) {
-            running.cancel();
         }
     }
 }
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        self.running.values().for_each(Running::cancel);
+        self.running.values_mut().for_each(Running::cancel);
     }
 }
 
@@ -189,8 +319,12 @@ async fn run<A>(handler: impl Handler<A>, job: Job, time_max: Duration) -> Resul
     };
     handled.unwrap_or_else(|_| {
         job.cancel();
-        Err(format!("the handler timed out after {time_max:?}").into())
+        Err(timed_out(time_max))
     })
+}
+
+fn timed_out(time_max: Duration) -> JobError {
+    format!("the handler timed out after {time_max:?}").into()
 }
 
 /// Extends leases, and returns those that no longer exist.

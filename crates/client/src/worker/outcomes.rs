@@ -1,0 +1,89 @@
+//! Remembers the outcomes that the broker may not have stored, so that a message that is
+//! redelivered after a lost connection is not handled twice.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use courant_wire::MessageId;
+use tokio::time::Instant;
+
+use super::handler::Failure;
+use crate::message::{Message, Origin};
+
+/// The most outcomes that are remembered for one connection, and for all lost ones.
+const OUTCOMES_MAX: usize = 65_536;
+
+pub(super) type Outcome = Result<(), Failure>;
+
+/// Identifies a message across connections. One message can be in the queues of several
+/// subscriptions, whose origins live as long as the worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Identity {
+    origin: usize,
+    id: Option<MessageId>,
+}
+
+impl Identity {
+    pub(super) fn of(message: &Message) -> Self {
+        Self { origin: Arc::<Origin>::as_ptr(&message.origin).addr(), id: message.id() }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Outcomes {
+    /// The outcomes that were sent on the current connection, oldest first.
+    sent: VecDeque<(Instant, Identity, Outcome)>,
+    /// The outcomes that wait for a redelivery, with the time at which that wait began.
+    lost: HashMap<Identity, (Instant, Outcome)>,
+}
+
+impl Outcomes {
+    /// Notes an outcome that was sent. A redelivery after a nack or a snooze is intended.
+    pub(super) fn note_sent(&mut self, identity: Identity, outcome: &Outcome) {
+        if matches!(outcome, Err(Failure::Retry(_) | Failure::Snooze(_))) {
+            return;
+        }
+        if self.sent.len() == OUTCOMES_MAX {
+            self.sent.pop_front();
+        }
+        self.sent.push_back((Instant::now(), identity, outcome.clone()));
+    }
+
+    /// Notes the outcome of a delivery whose connection has ended.
+    pub(super) fn note_lost(&mut self, identity: Identity, outcome: Outcome) {
+        if self.lost.len() < OUTCOMES_MAX {
+            self.lost.insert(identity, (Instant::now(), outcome));
+        }
+    }
+
+    pub(super) fn note_disconnect(&mut self) {
+        for (_, identity, outcome) in std::mem::take(&mut self.sent) {
+            self.note_lost(identity, outcome);
+        }
+    }
+
+    /// Starts the wait for redeliveries, however long the broker was unavailable.
+    pub(super) fn note_reconnect(&mut self) {
+        let now = Instant::now();
+        self.lost.values_mut().for_each(|(since, _)| *since = now);
+    }
+
+    pub(super) fn has_sent(&self) -> bool {
+        !self.sent.is_empty()
+    }
+
+    /// Forgets the outcomes that were sent before this time.
+    pub(super) fn note_stored(&mut self, before: Instant) {
+        self.sent.drain(..self.sent.partition_point(|(at, ..)| *at < before));
+    }
+
+    /// Forgets the outcomes whose messages have not been redelivered within this time.
+    pub(super) fn expire(&mut self, wait: Duration) {
+        self.lost.retain(|_, (since, _)| since.elapsed() < wait);
+    }
+
+    pub(super) fn take(&mut self, identity: Identity) -> Option<Outcome> {
+        self.lost.remove(&identity).map(|(_, outcome)| outcome)
+    }
+}
