@@ -77,25 +77,61 @@ fn who_takes_a_few_does_not_fail_at_the_others() {
 }
 
 #[test]
-fn of_what_a_killed_consumer_had_only_the_first_message_failed() {
-    let mut broker = Broker::start();
-    fill(&broker, "max_attempts:3", MESSAGES);
+fn a_crash_fails_only_a_message_that_was_delivered_alone() {
+    let broker = Broker::start();
+    fill(&broker, "max_attempts:1", MESSAGES);
     for _ in 0..2 {
         assert_eq!(crash(&broker, MESSAGES).body, b"0");
         until("all come back", || ready(&broker) == MESSAGES);
     }
-    let mut client = broker.client();
-    client.line("DECLARE queue:other").unwrap();
-    client.put("queue:other", b"x").unwrap();
-    client.line("GET queue:other").unwrap();
-    let other = client.message().unwrap();
-    settle(&mut client, "ACK", &other);
-    broker.kill();
-    assert_eq!(crash(&broker, MESSAGES).attempt, 3);
-    until("the first one is given up", || ready(&broker) == MESSAGES - 1);
+    assert_eq!(crash(&broker, 1).attempt, 3);
+    until("it is dead-lettered", || broker.json("dlq ls queue:q --json").len() == 1);
     let next = crash(&broker, MESSAGES - 1);
-    assert_eq!((&next.body[..], next.attempt), (&b"1"[..], 4));
+    assert_eq!((&next.body[..], next.attempt), (&b"1"[..], 3));
     assert_eq!(next.redelivered.as_deref(), Some("yes"));
+}
+
+#[test]
+fn a_crash_does_not_fail_the_job_of_another_queue() {
+    let broker = Broker::start();
+    fill(&broker, "max_attempts:1", 1);
+    broker.done("declare queue bad --max-attempts 1");
+    broker.done("pub queue:bad poison");
+    let subscribe = || {
+        let mut worker = broker.client();
+        worker.lines("SUB queue:q sub_id:q\nSUB queue:bad sub_id:bad").unwrap();
+        let job = worker.message().unwrap();
+        assert_eq!(job.body, b"0");
+        (worker, job)
+    };
+    for _ in 0..2 {
+        assert_eq!(subscribe().0.message().unwrap().body, b"poison");
+        until("the healthy job is back", || {
+            broker.json("ls queues --json").iter().all(|it| it["ready"] == 1)
+        });
+    }
+    let (mut worker, job) = subscribe();
+    assert_eq!(broker.json("show queue:bad --json")[0]["ready"], 1, "it waits for the job");
+    settle(&mut worker, "ACK", &job);
+    assert_eq!(worker.message().unwrap().body, b"poison");
+    drop(worker);
+    until("it is dead-lettered", || broker.json("dlq ls queue:bad --json").len() == 1);
+}
+
+#[test]
+fn with_fair_share_a_delayed_retry_keeps_its_place_in_its_key() {
+    let mut broker = Broker::start();
+    fill(&broker, "fair_share:yes key_concurrency:1 retry_delay:300", 0);
+    for restarts in [false, true] {
+        broker.run_with("pub queue:q --lines --ordering-key k", "1\n2\n3\n").success().unwrap();
+        let mut client = broker.client();
+        let first = claim(&mut client);
+        settle(&mut client, "NACK", &first);
+        if restarts {
+            broker.kill();
+        }
+        assert_eq!(broker.done("sub queue:q -n 3"), "1\n2\n3\n");
+    }
 }
 
 #[test]

@@ -7,7 +7,8 @@ use std::time::Duration;
 use courant_client::admin::{Answer, Backoff, Collection, ExchangeKind, List, Overflow, Request};
 use courant_client::testing::TestBroker;
 use courant_client::{
-    Bytes, Client, Data, Destination, Job, Json, NewMessage, QueueSettings, WorkerError,
+    BufferOptions, Bytes, Client, Data, Destination, Job, Json, NewMessage, QueueSettings,
+    WorkerError,
 };
 use courant_e2e::{binary, cli};
 use tokio::sync::mpsc;
@@ -74,6 +75,52 @@ fn one_worker_handles_several_topics_in_any_codec() {
 
         let nothing = client.worker_for([]).run(async |_: Bytes| Ok(())).await;
         assert_eq!(nothing, Err(WorkerError::NoSource));
+    });
+}
+
+#[test]
+fn a_handler_that_blocks_past_its_timeout_keeps_no_job_from_other_workers() {
+    let broker = start();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    // Dropping the sender ends the handler, also if the test fails.
+    let (_release, released) = tokio::sync::watch::channel(());
+    let test = async {
+        let client = broker.connect().await.unwrap();
+        let jobs = client.declare_queue("jobs", QueueSettings::new()).await.unwrap();
+        let (started, mut has_started) = mpsc::channel(2);
+        let short = Duration::from_millis(600);
+        let worker = client.worker(&jobs).buffer(1).lease(short).timeout(short);
+        for body in ["hangs", "next"] {
+            client.publish(&jobs, body).await.unwrap();
+        }
+        tokio::spawn(worker.run(async move |_: Bytes| {
+            started.send(()).await?;
+            tokio::task::block_in_place(|| {
+                while released.has_changed().is_ok() {
+                    std::thread::sleep(Duration::from_millis(10));
+                }
+            });
+            Ok(())
+        }));
+        has_started.recv().await.unwrap();
+        let mut idle = client.subscribe(courant_client::Subscribe::new(jobs)).await.unwrap();
+        while idle.next().await.unwrap().payload() != "next" {}
+    };
+    runtime.block_on(async { tokio::time::timeout(Duration::from_secs(30), test).await.unwrap() });
+}
+
+#[test]
+fn closing_the_client_flushes_its_buffered_publishers() {
+    let broker = start();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = broker.connect().await.unwrap();
+        let jobs = client.declare_queue("jobs", QueueSettings::new()).await.unwrap();
+        let publisher = client.buffered_publisher(BufferOptions::new().rate(500)).await.unwrap();
+        for _ in 0..100 {
+            publisher.publish(&jobs, "job").await.unwrap();
+        }
+        assert!(client.close().await);
+        assert_eq!(broker.connect().await.unwrap().queue("jobs").await.unwrap().ready, 100);
     });
 }
 

@@ -84,3 +84,52 @@ fn what_finds_no_room_waits_in_its_old_queue() {
     got.sort_unstable();
     assert_eq!(got, ["1", "2"]);
 }
+
+#[test]
+fn a_failed_message_is_kept_if_its_destination_does_not_exist() {
+    let broker = Broker::start();
+    let mut client = broker.client();
+    client.line("DECLARE queue:q max_attempts:1 dead_letter:queue:deleted").unwrap();
+    for how in ["REJECT", "NACK"] {
+        client.put("queue:q", how.as_bytes()).unwrap();
+        settle(&mut client, "q", how);
+    }
+    until("both are kept", || ready(&broker, "q/dead") == 2);
+    assert!(broker.json("show queue:q/dead --json")[0]["max_length"].is_null());
+    until("it is logged", || broker.server().stderr().contains("did not accept a message"));
+    assert_eq!(broker.done("dlq redrive queue:q/dead"), "redriven 2\n");
+}
+
+#[test]
+fn a_dead_letter_that_waits_for_capacity_is_not_overtaken() {
+    let broker = Broker::start();
+    let mut client = broker.client();
+    let declared = "DECLARE queue:small max_bytes:3000
+        DECLARE queue:q dead_letter:queue:small
+        DECLARE queue:other max_attempts:1";
+    client.lines(declared).unwrap();
+    for (queue, size) in [("q", 1500), ("q", 2000), ("q", 1), ("other", 1)] {
+        client.put(&format!("queue:{queue}"), &vec![b'x'; size]).unwrap();
+        settle(&mut client, queue, "REJECT");
+    }
+    until("another queue does not wait", || ready(&broker, "other/dead") == 1);
+    broker.done("set queue:small max-bytes=1MiB");
+    until("all have moved", || ready(&broker, "small") == 3);
+    let sizes: Vec<_> = client.drain("small").unwrap().iter().map(|it| it.body.len()).collect();
+    assert_eq!(sizes, [1500, 2000, 1]);
+}
+
+#[test]
+fn messages_with_a_short_ttl_are_dead_lettered_in_order() {
+    let broker = Broker::start();
+    let lines = (0..10_000).map(|number| number.to_string()).collect::<Vec<_>>().join("\n") + "\n";
+    for kind in ["classic", "native"] {
+        let declared = format!(
+            "DECLARE queue:late
+            DECLARE queue:{kind} queue_type:{kind} message_ttl:10 dead_letter:queue:late"
+        );
+        broker.client().lines(&declared).unwrap();
+        broker.run_with(&format!("pub queue:{kind} --lines"), &lines).success().unwrap();
+        assert!(broker.done("sub queue:late -n 10000") == lines, "out of order in a {kind} queue");
+    }
+}

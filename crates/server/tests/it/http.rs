@@ -285,6 +285,24 @@ fn events_go_on_behind_the_last_one_that_was_heard() {
 }
 
 #[test]
+fn an_event_stream_delivers_all_messages_of_an_ordering_key() {
+    let broker = Broker::start();
+    broker.curl(&["-X", "PUT", "/v1/topics/news"]).is(204);
+    for (name, settings) in
+        [("plain", "{}"), ("fair", r#"{"fair_share":true,"key_concurrency":1}"#)]
+    {
+        let path = format!("/v1/topics/news/subscribers/{name}");
+        broker.curl(&["-X", "PUT", "-d", settings, &path]).is(200);
+        for body in ["1", "2", "3"] {
+            let key = "Courant-Ordering-Key: k";
+            broker.curl(&["-H", key, "-d", body, "/v1/topics/news/messages"]).is(200);
+        }
+        let events = Listening::new(&broker, &[], &format!("{path}/events")).events(3);
+        assert_eq!(events.iter().map(|(_, it)| it).collect::<Vec<_>>(), ["1", "2", "3"]);
+    }
+}
+
+#[test]
 fn a_live_stream_has_what_comes_from_now_on() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "/v1/topics/news"]).is(204);

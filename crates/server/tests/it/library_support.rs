@@ -102,6 +102,30 @@ fn text_and_http_have_the_fallback_delay() {
 }
 
 #[test]
+fn a_reject_with_keep_discards_a_message_only_if_the_queue_asks_for_that() {
+    let site = Site::start("");
+    let cases = [
+        ("explicit", "", false),
+        ("none", "dead_letter:none", true),
+        ("kept", "", true),
+        ("transient", "durable:no", true),
+    ];
+    for (queue, settings, keep) in cases {
+        site.declare(&format!("DECLARE queue:{queue} {settings}"));
+        site.text(ADMIN).put(&format!("queue:{queue}"), b"{").unwrap();
+        let (_, claimed) = call(&site, &format!("POST /v1/queues/{queue}/claim"), &Value::Null);
+        let reject = json!({"reject": [claimed["messages"][0]["id"]], "keep": keep});
+        assert_eq!(
+            call(&site, &format!("POST /v1/queues/{queue}/settle"), &reject).1["settled"],
+            1
+        );
+    }
+    let dead = |queue| call(&site, &format!("GET /v1/queues/{queue}%2Fdead"), &Value::Null);
+    until("both are kept", || dead("kept").1["ready"] == 1 && dead("transient").1["ready"] == 1);
+    assert_eq!((dead("explicit").0, dead("none").0), (404, 404));
+}
+
+#[test]
 fn the_admin_route_returns_the_objects_of_the_rest_routes() {
     let site = Site::start("");
     let admin = |request| call(&site, "POST /v1/admin", &request);

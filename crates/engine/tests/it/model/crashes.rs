@@ -2,7 +2,8 @@
 
 use super::oracle::{Holder, Open, Oracle};
 use super::queue::Queue;
-use courant_engine::{Handle, Outcome, ReturnCause, SessionId};
+use courant_engine::delivery::Outcome;
+use courant_engine::{Handle, ReturnCause, SessionId};
 
 /// A message that has shared this many crashes is delivered alone.
 const ISOLATED: u8 = 2;
