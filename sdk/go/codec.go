@@ -30,7 +30,7 @@ type codecs map[string]Codec
 func defaultCodecs() codecs {
 	packed := Codec{msgpack.Marshal, msgpack.Unmarshal}
 	return codecs{
-		ContentTypeJSON:           {json.Marshal, json.Unmarshal},
+		ContentTypeJSON:           {json.Marshal, unmarshalJSON},
 		ContentTypeMessagePack:    packed,
 		"application/x-msgpack":   packed,
 		"application/vnd.msgpack": packed,

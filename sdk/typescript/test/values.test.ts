@@ -56,7 +56,7 @@ test("the content type selects the codec", () => {
   );
   assert.throws(() => Message.from({}, { contentType: "image/png" }), /no codec encodes/);
   assert.throws(() => Message.from(undefined), ConfigError);
-  assert.throws(() => Message.from({ big: 1n }), ConfigError);
+  assert.throws(() => Message.from(() => {}), ConfigError);
 });
 
 test("headers keep their types in every serialization", () => {
@@ -110,4 +110,21 @@ test("an error in a configuration names its key", () => {
     () => parseConfig('{"password":secret}'),
     (error) => !/secret/.test(`${error}`),
   );
+});
+
+test("JSON keeps every digit of an integer", () => {
+  const decode = (text: string) => Message.from(text, { contentType: "application/json" }).data;
+  const text = String.raw`{"id":1234567890123456789,"text":"\" 1234567890123456789\\","list":[-9007199254740993,9007199254740991,0.12345678901234568,100000000000000000000,123456789012345678901234567890]}`;
+  const list = [
+    -9007199254740993n,
+    2 ** 53 - 1,
+    0.12345678901234568,
+    1e20,
+    123456789012345678901234567890n,
+  ];
+  const value = { id: 1234567890123456789n, text: '" 1234567890123456789\\', list };
+  assert.deepEqual(decode(text), value);
+  assert.equal(Buffer.from(Message.from(value).payload).toString(), text);
+  assert.equal(decode("18446744073709551615"), 2n ** 64n - 1n);
+  assert.throws(() => decode("{1234567890123456789:1}"), /cannot decode/);
 });

@@ -1,6 +1,7 @@
 import { ConfigError, DecodeError, messageOf } from "../errors.js";
 import { fromUtf8 } from "../wire/bytes.js";
 import type { Properties } from "../wire/properties.js";
+import { parseJson, stringifyJson } from "./json.js";
 import { pack, unpack } from "./msgpack.js";
 
 /** Converts values to payloads and back. */
@@ -26,26 +27,9 @@ export const text: Codec<string> = {
 
 export const json: Codec = {
   contentType: "application/json",
-  encode: stringify,
-  decode: (payload) => JSON.parse(fromUtf8(payload)),
+  encode: stringifyJson,
+  decode: (payload) => parseJson(fromUtf8(payload)),
 };
-
-/** A replacer is slow, so it runs only if the output has a shape that these types produce. */
-function stringify(value: unknown): string {
-  const output: string | undefined = JSON.stringify(value);
-  const isSuspect = output?.includes("{}") || output?.includes('{"0":');
-  return isSuspect ? JSON.stringify(value, rejectLossy) : output;
-}
-
-function rejectLossy(key: string, value: unknown): unknown {
-  const isCollection = value instanceof Map || value instanceof Set;
-  if (!isCollection && !ArrayBuffer.isView(value) && !(value instanceof ArrayBuffer)) return value;
-  const where = key === "" ? "" : ` at the key ${JSON.stringify(key)}`;
-  const fix = isCollection
-    ? "Convert it to an object or an array, or use the msgpack codec"
-    : "Convert it to an array, or send a Uint8Array as the payload or with the msgpack codec";
-  throw new TypeError(`JSON cannot hold the ${value.constructor.name}${where}. ${fix}.`);
-}
 
 export const msgpack: Codec = { contentType: "application/msgpack", encode: pack, decode: unpack };
 

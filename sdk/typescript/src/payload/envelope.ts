@@ -8,6 +8,7 @@ import {
   readProperties,
   writeProperties,
 } from "../wire/properties.js";
+import { parseJson } from "./json.js";
 import { pack, unpack } from "./msgpack.js";
 
 export type Format = "json" | "msgpack" | "binary";
@@ -60,7 +61,7 @@ export function decodeEnvelope(input: Uint8Array | string, format: Format): Enve
   checkFormat(format);
   const bytes = typeof input === "string" ? toUtf8(input) : input;
   try {
-    if (format === "json") return fromFields(parse(fromUtf8(bytes)));
+    if (format === "json") return fromFields(parseJson(fromUtf8(bytes)));
     if (format === "msgpack") return fromFields(unpack(bytes));
     const reader = new Reader(bytes);
     const properties = readProperties(reader.section(reader.u32()));
@@ -143,17 +144,6 @@ function stringify(value: unknown): string {
   if (!isRecord(value)) return JSON.stringify(value);
   const pairs = Object.entries(value).map(([key, it]) => `${stringify(key)}:${stringify(it)}`);
   return `{${pairs.join(",")}}`;
-}
-
-/** `JSON.parse` rounds large integers, so a message with any is parsed again with them quoted. */
-function parse(text: string): unknown {
-  const fields: unknown = JSON.parse(text);
-  const headers = isRecord(fields) && isRecord(fields.headers) ? fields.headers : {};
-  if (!Object.values(headers).some(isUnsafeInteger)) return fields;
-  const quoted = text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[-+.\deE]+/g, (token) =>
-    /^-?\d+$/.test(token) && isUnsafeInteger(Number(token)) ? `{"int64":"${token}"}` : token,
-  );
-  return JSON.parse(quoted);
 }
 
 function isUnsafeInteger(value: unknown): boolean {

@@ -1,0 +1,59 @@
+/** JSON in which an integer keeps all of its digits. */
+
+const TOKEN = /\\.|"|-?\d[-+.\deE]*/g;
+
+/** Like `JSON.parse`, but an integer that a number cannot hold safely becomes a `bigint`. */
+export function parseJson(text: string): unknown {
+  const value: unknown = JSON.parse(text);
+  if (!/(?<![\d."])\d{16}/.test(text)) return value;
+  const mark = newMark();
+  let isInString = false;
+  const quoted = text.replace(TOKEN, (token) => {
+    if (token === '"') isInString = !isInString;
+    return !isInString && needsBigInt(token) ? `"${mark}${token}"` : token;
+  });
+  if (quoted.length === text.length) return value;
+  return JSON.parse(quoted, (_, it: unknown) =>
+    typeof it === "string" && it.startsWith(mark) ? BigInt(it.slice(mark.length)) : it,
+  );
+}
+
+function needsBigInt(token: string): boolean {
+  const number = Number(token);
+  if (Number.isSafeInteger(number) || !/^-?\d+$/.test(token)) return false;
+  // JavaScript and Go write a float such as 1e20 without an exponent.
+  return Math.abs(number) <= 2 ** 64 || String(number) !== token;
+}
+
+/** Like `JSON.stringify`, but writes a `bigint` as an integer, and rejects what it would mangle. */
+export function stringifyJson(value: unknown): string {
+  try {
+    // A replacer is slow, so it runs only if the output has a shape that mangled values have.
+    const output: string | undefined = JSON.stringify(value);
+    if (!output?.includes("{}") && !output?.includes('{"0":')) return output;
+  } catch {
+    // Unless a bigint was the cause, the second attempt throws again.
+  }
+  let mark: string | undefined;
+  const output = JSON.stringify(value, (key, it: unknown) => {
+    if (typeof it !== "bigint") return rejectLossy(key, it);
+    mark ??= newMark();
+    return `${mark}${it}`;
+  });
+  return mark ? output.replace(new RegExp(`"${mark}(-?\\d+)"`, "g"), "$1") : output;
+}
+
+/** Returns a random prefix, which tells a quoted integer from the strings in the data. */
+function newMark(): string {
+  return `${crypto.getRandomValues(new Uint32Array(4)).join("_")}:`;
+}
+
+function rejectLossy(key: string, value: unknown): unknown {
+  const isCollection = value instanceof Map || value instanceof Set;
+  if (!isCollection && !ArrayBuffer.isView(value) && !(value instanceof ArrayBuffer)) return value;
+  const where = key === "" ? "" : ` at the key ${JSON.stringify(key)}`;
+  const fix = isCollection
+    ? "Convert it to an object or an array, or use the msgpack codec"
+    : "Convert it to an array, or send a Uint8Array as the payload or with the msgpack codec";
+  throw new TypeError(`JSON cannot hold the ${value.constructor.name}${where}. ${fix}.`);
+}
