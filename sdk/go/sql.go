@@ -3,10 +3,13 @@ package courant
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
+	"log/slog"
 	"math"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -27,6 +30,21 @@ const (
 type Execer interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
+
+// An ExecFunc adapts the transaction of a library such as pgx to [Execer]. It runs a statement in
+// the transaction, and returns the number of inserted rows.
+type ExecFunc func(ctx context.Context, query string, args ...any) (rows int64, err error)
+
+// ExecContext calls f.
+func (f ExecFunc) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	rows, err := f(ctx, query, args...)
+	return driver.RowsAffected(rows), err
+}
+
+var warnOfPool = sync.OnceFunc(func() {
+	slog.Warn("courant: the outbox or inbox was given a connection pool, so its row stays after " +
+		"a rollback. Pass the transaction instead")
+})
 
 // An SQLOption configures [Outbox], [Inbox] and [InboxID].
 type SQLOption func(*sqlTable)
@@ -54,6 +72,9 @@ type column struct {
 var tablePattern = regexp.MustCompile(`^[A-Za-z_]\w{0,62}(\.[A-Za-z_]\w{0,62})?$`)
 
 func newSQLTable(tx Execer, dialect Dialect, name string, options []SQLOption) sqlTable {
+	if _, isPool := tx.(interface{ Stats() sql.DBStats }); isPool {
+		warnOfPool()
+	}
 	t := sqlTable{tx: tx, dialect: dialect, name: name}
 	for _, option := range options {
 		option(&t)

@@ -96,3 +96,15 @@ func TestTheInboxRecordsTheQueueOfASubscriber(t *testing.T) {
 	tx.expect(t, "INSERT IGNORE INTO `courant_inbox` (queue, message_id) VALUES (?, ?)",
 		"t/s", confirm.ID.String())
 }
+
+func TestAFunctionStandsForATransaction(t *testing.T) {
+	for rows, want := range []bool{false, true} {
+		tx := courant.ExecFunc(func(context.Context, string, ...any) (int64, error) {
+			return int64(rows), nil
+		})
+		isNew, err := courant.InboxID(context.Background(), tx, courant.PostgreSQL, "q", "1")
+		if check(t, err); isNew != want {
+			t.Errorf("got %v for %d rows", isNew, rows)
+		}
+	}
+}

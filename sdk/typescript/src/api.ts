@@ -43,6 +43,7 @@ export type {
   PostgresClient,
   SqliteDatabase,
 } from "./sql/drivers.js";
+export { type Dialect, type Executor, executor, type Statement } from "./sql/executor.js";
 export { type InboxKey, type InboxOptions, inbox } from "./sql/inbox.js";
 export type { Outbox, OutboxMessageOptions, OutboxOptions } from "./sql/outbox.js";
 export type { Duration } from "./time.js";

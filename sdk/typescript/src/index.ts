@@ -10,6 +10,7 @@ import { ConfigError, messageOf } from "./errors.js";
 import type { ConnectOptions } from "./net/options.js";
 import { node } from "./node/platform.js";
 import type { Database } from "./sql/drivers.js";
+import type { Executor } from "./sql/executor.js";
 import { Outbox, type OutboxOptions } from "./sql/outbox.js";
 
 export * from "./api.js";
@@ -68,6 +69,9 @@ export function shutdownSignal(): AbortSignal {
 }
 
 /** Publishes through the application's own database transaction, without a broker connection. */
-export function outbox<Tx extends Database>(tx: Tx, options?: OutboxOptions): Outbox<Tx> {
+export function outbox<Tx extends Database | Executor>(
+  tx: Tx,
+  options?: OutboxOptions,
+): Outbox<Tx> {
   return new Outbox(node, tx, options);
 }

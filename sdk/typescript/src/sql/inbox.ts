@@ -2,6 +2,7 @@ import { optionCheck } from "../checks.js";
 import { ConfigError } from "../errors.js";
 import { toUtf8 } from "../wire/bytes.js";
 import { type Database, type Result, Table } from "./drivers.js";
+import type { Executor } from "./executor.js";
 
 export interface InboxOptions {
   /** `NAME` or `SCHEMA.NAME`. The default is `courant_inbox`. */
@@ -20,7 +21,7 @@ const checkOptions = optionCheck<InboxOptions>("inbox", { table: true });
  * Records a message in the application's own transaction, and returns true if it is new. Otherwise,
  * an earlier transaction has handled it.
  */
-export function inbox<Tx extends Database>(
+export function inbox<Tx extends Database | Executor>(
   tx: Tx,
   message: InboxKey,
   options: InboxOptions = {},
@@ -37,5 +38,22 @@ export function inbox<Tx extends Database>(
     );
   };
   const table = new Table(tx, options.table ?? "courant_inbox");
-  return table.insert(build, true, (isNew) => isNew) as Result<Tx, boolean>;
+  return table.insert(build, true, (isNew) => {
+    warnIfCommitted(tx);
+    return isNew;
+  }) as Result<Tx, boolean>;
+}
+
+let hasWarned = false;
+
+/** Only `pg` and the SQLite drivers reveal whether a transaction is open. */
+function warnIfCommitted(tx: object): void {
+  const state: { inTransaction?: unknown; getTransactionStatus?: () => unknown } = tx;
+  if (hasWarned || (state.inTransaction !== false && state.getTransactionStatus?.() !== "I"))
+    return;
+  hasWarned = true;
+  console.warn(
+    "courant: inbox ran outside a transaction, so the retry of a failed job counts as a " +
+      "duplicate. Begin the transaction first.",
+  );
 }

@@ -11,6 +11,7 @@ import { type Destination, toTarget } from "../wire/destination.js";
 import type { Properties } from "../wire/properties.js";
 import { PAYLOAD_MAX } from "../wire/requests.js";
 import { type Database, type Result, type Row, Table } from "./drivers.js";
+import type { Executor } from "./executor.js";
 
 export interface OutboxOptions {
   /** `NAME` or `SCHEMA.NAME`. The default is `courant_outbox`. */
@@ -48,7 +49,7 @@ const checkOptions = optionCheck<OutboxOptions>("outbox", {
 });
 
 /** Inserts messages into an outbox table, on the application's own connection. */
-export class Outbox<Tx extends Database> {
+export class Outbox<Tx extends Database | Executor> {
   readonly #platform: Platform;
   readonly #table: Table;
   readonly #codecs: Codecs;
@@ -98,7 +99,7 @@ export class Outbox<Tx extends Database> {
       headers: properties.headers && headersToJson(properties.headers),
       ordering_key: toText("ordering", properties.ordering),
       priority: properties.priority,
-      deliver_at: deliverAt(properties, this.#table.driver === "pg" ? "+00" : ""),
+      deliver_at: deliverAt(properties, this.#table.dialect === "postgres" ? "+00" : ""),
       ttl_ms: properties.ttl,
       dedup_key: toText("dedup", properties.dedup),
     };
