@@ -92,8 +92,8 @@ function toBytes(body: unknown): Uint8Array {
   if (body instanceof Uint8Array) return body;
   if (body instanceof ArrayBuffer) return new Uint8Array(body);
   throw new ConfigError(
-    "the body of a webhook must be its raw bytes, not a parsed value. In Express, use " +
-      'express.raw({ type: "*/*" })',
+    "the body of a webhook must be its raw bytes, not a parsed value. In Express, remove the " +
+      "content-encoding header and use express.raw({ type: () => true })",
   );
 }
 
