@@ -6,6 +6,7 @@ import type { ConnectOptions } from "./net/options.js";
 import type { Platform } from "./net/platform.js";
 import { dialWebSocket } from "./net/websocket.js";
 import type { Database } from "./sql/drivers.js";
+import type { Executor } from "./sql/executor.js";
 import { Outbox, type OutboxOptions } from "./sql/outbox.js";
 
 export * from "./api.js";
@@ -19,6 +20,7 @@ const browser: Platform = {
   nextTurn: (task) => setTimeout(task),
   withTrace: (_, run) => run(),
   currentTrace: () => undefined,
+  onExit: () => () => {},
   env: () => undefined,
 };
 
@@ -28,6 +30,9 @@ export function connect(url?: string | ConnectOptions, options?: ConnectOptions)
 }
 
 /** Publishes through the application's own database transaction, without a broker connection. */
-export function outbox<Tx extends Database>(tx: Tx, options?: OutboxOptions): Outbox<Tx> {
+export function outbox<Tx extends Database | Executor>(
+  tx: Tx,
+  options?: OutboxOptions,
+): Outbox<Tx> {
   return new Outbox(browser, tx, options);
 }

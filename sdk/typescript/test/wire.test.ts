@@ -139,7 +139,7 @@ const REPLIES: Record<string, (fields: Fields) => object> = {
   "live-with-more": (it) => ({ type: "live", ...live(it) }),
   ok: ({ req, count, fields }) => ({ req, count, rest: toBytes(fields) }),
   ping: () => ({}),
-  pong: () => ({}),
+  pong: ({ req }) => ({ req }),
   refused: ({ req, index, count, closes, number, name, retry, sentence }) => {
     const error = [number, name, retry, sentence];
     return { req, index, count, closes: closes !== "nothing", error };

@@ -1,15 +1,38 @@
+import { BrokerError } from "../errors.js";
 import type { Connection } from "../net/connection.js";
+import { backoff, Deferred } from "../time.js";
 import { Writer } from "../wire/bytes.js";
-import { HANDLE_BYTES } from "../wire/id.js";
+import { formatId, HANDLE_BYTES } from "../wire/id.js";
 import type { Delivery } from "../wire/replies.js";
 import { BATCH_MAX, type Settlement, settle, Verdict } from "../wire/requests.js";
 import type { Origin } from "./origin.js";
 
-/** A worker's hold on one delivery. */
+const RETRY_FIRST_MS = 1000;
+const RETRY_MAX_MS = 300_000;
+
+/** Returns a message to its queue without a failed attempt. */
+export const GIVE_BACK: Settlement = { verdict: Verdict.snooze, ms: 0 };
+
+export function nack(attempt: number, reason: Uint8Array | undefined): Settlement {
+  const ms = backoff(attempt, RETRY_FIRST_MS, RETRY_MAX_MS);
+  return { verdict: Verdict.nack, ms, reason, fallback: true };
+}
+
+/** Identifies a job. A message has the same ID in every queue that it was routed to. */
+export function keyOf(sub: number, handles: Uint8Array, offset: number): string {
+  return `${sub} ${formatId(handles, offset)}`;
+}
+
+/** A worker's hold on one message. A redelivery replaces its delivery and its connection. */
 export class Lease {
-  readonly delivery: Delivery;
+  delivery: Delivery;
+  connection: Connection;
   readonly origin: Origin;
-  readonly connection: Connection;
+  readonly sub: number;
+  /** Set after the connection is lost. It resolves at the redelivery or the cancellation. */
+  detached: Deferred | undefined;
+  /** The handler was told to stop, so its result does not count. */
+  isCancelled = false;
   /** When the broker's deadline was last moved, as far as the worker knows. */
   renewedAt: number;
   /** When the handler started. */
@@ -19,12 +42,25 @@ export class Lease {
   isCommitting = false;
   // A controller costs more than handling a small message, so it is created on demand.
   #controller: AbortController | undefined;
+  #key: string | undefined;
 
-  constructor(delivery: Delivery, origin: Origin, connection: Connection, now: number) {
+  constructor(
+    delivery: Delivery,
+    sub: number,
+    origin: Origin,
+    connection: Connection,
+    now: number,
+  ) {
     this.delivery = delivery;
+    this.sub = sub;
     this.origin = origin;
     this.connection = connection;
     this.renewedAt = now;
+  }
+
+  get key(): string {
+    this.#key ??= keyOf(this.sub, this.delivery.source, this.delivery.handle);
+    return this.#key;
   }
 
   get handle(): Uint8Array {
@@ -36,9 +72,25 @@ export class Lease {
     return this.#controller.signal;
   }
 
+  detach(now: number): void {
+    if (this.isOver || this.detached) return;
+    this.detached = new Deferred();
+    this.renewedAt = now;
+  }
+
+  attach({ delivery, connection, renewedAt }: Lease): void {
+    this.delivery = delivery;
+    this.connection = connection;
+    this.renewedAt = renewedAt;
+    this.isOver = false;
+    this.detached?.resolve();
+    this.detached = undefined;
+  }
+
   /** Ends the lease, and tells the handler to stop. */
   cancel(reason: Error): void {
-    this.isOver = true;
+    this.isOver = this.isCancelled = true;
+    this.detached?.resolve();
     this.#controller ??= new AbortController();
     this.#controller.abort(reason);
   }
@@ -47,40 +99,21 @@ export class Lease {
   settle(how: Settlement): void {
     if (this.isOver) return;
     this.isOver = true;
-    settle(this.connection.out, 0, how, this.handle);
-    this.connection.flushSoon();
-  }
-}
-
-/** Combines the acks of one turn of the event loop into one frame. */
-export class Acks {
-  readonly #defer: (task: () => void) => void;
-  readonly #handles = new Writer(16 * 1024);
-  #connection: Connection | undefined;
-
-  constructor(defer: (task: () => void) => void) {
-    this.#defer = defer;
-  }
-
-  add(lease: Lease): void {
-    if (lease.isOver) return;
-    lease.isOver = true;
-    if (
-      this.#connection !== lease.connection ||
-      this.#handles.length === BATCH_MAX * HANDLE_BYTES
-    ) {
-      this.flush();
-      this.#connection = lease.connection;
-      this.#defer(() => this.flush());
+    const { connection, handle, delivery } = this;
+    const send = (settlement: Settlement) => {
+      settle(connection.out, 0, settlement, handle);
+      connection.flushSoon();
+    };
+    if (!how.keep) {
+      send(how);
+      return;
     }
-    this.#handles.copy(lease.delivery.source, lease.delivery.handle, HANDLE_BYTES);
-  }
-
-  flush(): void {
-    if (!this.#connection) return;
-    settle(this.#connection.out, 0, { verdict: Verdict.ack }, this.#handles.take());
-    this.#connection.flush();
-    this.#connection = undefined;
+    // An older broker does not know the flag, and a plain reject could discard the message.
+    connection
+      .call((out, req) => settle(out, req, how, handle))
+      .catch((error) => {
+        if (error instanceof BrokerError) send(nack(delivery.attempt, how.reason));
+      });
   }
 }
 
@@ -96,9 +129,11 @@ export async function extend(leases: Lease[], ms: number, onLost: (lease: Lease)
       handles.raw(lease.handle);
     }
     const { connection } = batch[0] as Lease;
+    const deliveries = batch.map(({ delivery }) => delivery);
     const reply = connection.call(
       (out, req) => settle(out, req, { verdict: Verdict.extend, ms }, handles.take()),
-      (index) => batch[index] && onLost(batch[index]),
+      (index) =>
+        batch[index] && batch[index].delivery === deliveries[index] && onLost(batch[index]),
     );
     replies.push(reply);
     // A handler may block the event loop before a deferred write would happen.

@@ -1,14 +1,16 @@
 import { generatorError, guard, isGenerator } from "../checks.js";
 import { Deque } from "../deque.js";
 import { asError, DecodeError, LeaseLostError, messageOf, TimeoutError } from "../errors.js";
+import type { Connection } from "../net/connection.js";
 import type { Context } from "../net/options.js";
 import { type Schema, validate } from "../payload/schema.js";
-import { after, backoff, Deferred, type Timer } from "../time.js";
+import { after, Deferred, type Timer } from "../time.js";
 import { traceOf } from "../tracing.js";
 import { truncatedUtf8 } from "../wire/bytes.js";
 import { Verdict } from "../wire/requests.js";
 import { type Handler, Job, Reject, Snooze } from "./job.js";
-import { Acks, extend, type Lease } from "./leases.js";
+import { extend, GIVE_BACK, type Lease, nack } from "./leases.js";
+import { ACK, Outcomes } from "./outcomes.js";
 
 export interface RunnerOptions<T> {
   handler: Handler<T>;
@@ -20,8 +22,9 @@ export interface RunnerOptions<T> {
 }
 
 const REASON_MAX = 512;
-const RETRY_FIRST_MS = 1000;
-const RETRY_MAX_MS = 300_000;
+/** A retry waits this long at most for a handler that ignores its timeout. It may never return. */
+const OVERDUE_MS = 10_000;
+const OVERDUE_SNOOZE_MS = 250;
 /** After running handlers for this long, the worker lets timers and I/O have a turn. */
 const SLICE_MS = 10;
 const TICKS_PER_LEASE = 3;
@@ -30,10 +33,12 @@ const TICKS_PER_LEASE = 3;
 export class Runner<T> {
   readonly #context: Context;
   readonly #options: RunnerOptions<T>;
-  readonly #acks: Acks;
+  readonly #outcomes: Outcomes;
   readonly #waiting = new Deque<Lease>();
   /** The jobs whose handlers are running, oldest first. */
   readonly #running = new Map<Lease, Job<T>>();
+  /** The leases of handlers that have not returned, including those that timed out, by key. */
+  readonly #unfinished = new Map<string, Lease>();
   #isPumping = false;
   #isDraining = false;
   #sliceStart: number | undefined;
@@ -46,13 +51,46 @@ export class Runner<T> {
   constructor(context: Context, options: RunnerOptions<T>) {
     this.#context = context;
     this.#options = options;
-    this.#acks = new Acks(context.platform.defer);
+    this.#outcomes = new Outcomes(context.platform.defer, options.lease);
   }
 
   /** Queues a delivery. Call `pump` after adding a batch. */
   add(lease: Lease): void {
     this.#waiting.push(lease);
     if (this.#leaseTimer === undefined) this.#scheduleTick();
+  }
+
+  /**
+   * Gives a redelivery to the handler that is still running its message, or applies the outcome of
+   * one that has finished. Returns false if the message needs a new handler.
+   */
+  resume(lease: Lease): boolean {
+    // A first delivery can have a known ID if the broker was started with new data.
+    if (lease.delivery.attempt === 1 && !lease.delivery.suspect) return false;
+    if (this.#outcomes.repeat(lease)) return true;
+    const earlier = this.#unfinished.get(lease.key);
+    if (!earlier) return false;
+    if (this.#running.has(earlier) && (earlier.isCancelled || !earlier.isOver)) {
+      earlier.attach(lease);
+    } else if (this.#isAbandoned(earlier, performance.now())) {
+      return false;
+    } else {
+      lease.settle({ verdict: Verdict.snooze, ms: OVERDUE_SNOOZE_MS });
+    }
+    return true;
+  }
+
+  up(connection: Connection): void {
+    this.#outcomes.up(connection);
+  }
+
+  /** Lets the running handlers continue for one lease, in which their messages can return. */
+  down(): void {
+    const now = performance.now();
+    this.#waiting.replace();
+    this.#unanswered = 0;
+    this.#outcomes.down();
+    for (const lease of this.#running.keys()) lease.detach(now);
   }
 
   /** Starts handlers while there are free slots. */
@@ -63,7 +101,7 @@ export class Runner<T> {
       const now = performance.now();
       if (this.#isSliceOver(now)) break;
       const lease = this.#waiting.shift() as Lease;
-      if (this.#isHeld(lease, now)) this.#start(lease, now);
+      if (this.#isHeld(lease, now) && !this.resume(lease)) this.#start(lease, now);
     }
     this.#isPumping = false;
   }
@@ -94,7 +132,7 @@ export class Runner<T> {
 
   /** Sends the remaining acks and stops the timers. */
   close(): void {
-    this.#acks.flush();
+    this.#outcomes.close();
     clearTimeout(this.#leaseTimer);
     clearTimeout(this.#timeoutTimer);
   }
@@ -104,13 +142,18 @@ export class Runner<T> {
     return !lease.isOver && now - lease.renewedAt < this.#options.lease;
   }
 
+  #isAbandoned({ startedAt }: Lease, now: number): boolean {
+    const { timeout, lease } = this.#options;
+    return now - startedAt > timeout + Math.min(lease, OVERDUE_MS);
+  }
+
   /** Handlers that never wait for I/O would otherwise starve acks, extensions and signals. */
   #isSliceOver(now: number): boolean {
     if (this.#sliceStart !== undefined) return now - this.#sliceStart > SLICE_MS;
     this.#sliceStart = now;
     this.#context.platform.nextTurn(() => {
       this.#sliceStart = undefined;
-      this.#acks.flush();
+      this.#outcomes.flush();
       this.pump();
     });
     return false;
@@ -127,9 +170,10 @@ export class Runner<T> {
         tracing ? tracing.process(job, () => this.#call(job)) : this.#call(job),
       );
       if (typeof (result as PromiseLike<unknown> | undefined)?.then === "function") {
+        this.#unfinished.set(lease.key, lease);
         Promise.resolve(result).then(
-          (value) => this.#finish(job, value),
-          (error) => this.#fail(job, error),
+          (value) => this.#finish(this.#returned(job), value),
+          (error) => this.#fail(this.#returned(job), error),
         );
       } else {
         this.#finish(job, result);
@@ -137,6 +181,12 @@ export class Runner<T> {
     } catch (error) {
       this.#fail(job, error);
     }
+  }
+
+  #returned(job: Job<T>): Job<T> {
+    const { lease } = job;
+    if (this.#unfinished.get(lease.key) === lease) this.#unfinished.delete(lease.key);
+    return job;
   }
 
   #call(job: Job<T>): unknown {
@@ -159,19 +209,20 @@ export class Runner<T> {
       this.#fail(job, generatorError("the handler"));
       return;
     }
-    this.#acks.add(job.lease);
+    this.#outcomes.add(job.lease, job.lease.isCancelled ? GIVE_BACK : ACK);
     this.#release(job);
   }
 
   #fail(job: Job<T>, error: unknown): void {
     const { lease } = job;
-    if (error instanceof Snooze) {
-      lease.settle({ verdict: Verdict.snooze, ms: error.ms });
-    } else if (!lease.signal.aborted) {
+    if (lease.isCancelled) {
+      this.#outcomes.add(lease, GIVE_BACK);
+    } else if (error instanceof Snooze) {
+      this.#outcomes.add(lease, { verdict: Verdict.snooze, ms: error.ms });
+    } else {
       const reason = truncatedUtf8(messageOf(error), REASON_MAX);
-      const ms = backoff(job.attempt, RETRY_FIRST_MS, RETRY_MAX_MS);
-      if (error instanceof Reject) lease.settle({ verdict: Verdict.reject, reason });
-      else lease.settle({ verdict: Verdict.nack, ms, reason, fallback: true });
+      const reject = { verdict: Verdict.reject, reason, keep: error instanceof Undecodable };
+      this.#outcomes.add(lease, error instanceof Reject ? reject : nack(job.attempt, reason));
       this.#report(asError(error), job);
     }
     this.#release(job);
@@ -205,6 +256,9 @@ export class Runner<T> {
     if (!oldest) return;
     this.#timeoutTimer = after(oldest.startedAt + timeout - performance.now(), () => {
       const now = performance.now();
+      for (const [key, lease] of this.#unfinished) {
+        if (this.#isAbandoned(lease, now)) this.#unfinished.delete(key);
+      }
       for (const job of [...this.#running.values()]) {
         if (now - job.lease.startedAt < timeout) break;
         const error = new TimeoutError(`the handler timed out after ${timeout} ms`);
@@ -221,23 +275,32 @@ export class Runner<T> {
 
   #tick(): void {
     const now = performance.now();
+    const running = [...this.#running.keys()];
+    // A cancelled handler can occupy its slot for a long time, while other workers are idle.
+    if (running.some((lease) => lease.isCancelled)) {
+      for (const lease of this.#waiting.replace()) lease.settle(GIVE_BACK);
+    }
+    for (const lease of running) {
+      if (lease.detached && !this.#isHeld(lease, now)) this.#lose(lease, "its connection ended");
+    }
     const waiting = this.#waiting.toArray().filter((lease) => this.#isHeld(lease, now));
-    const leases = [...this.#running.keys()].filter((lease) => !lease.isOver).concat(waiting);
+    const leases = running.filter((lease) => !lease.isOver && !lease.detached).concat(waiting);
     this.#waiting.replace(waiting);
     this.#leaseTimer = undefined;
-    if (leases.length === 0) return;
-    this.#scheduleTick();
+    if (running.length + waiting.length > 0) this.#scheduleTick();
+    if (!leases[0]) return;
     // Ticks are counted because, after a blocked event loop, timers run before replies are read.
     if (this.#unanswered++ >= TICKS_PER_LEASE) {
       this.#unanswered = 0;
       for (const lease of leases) this.#lose(lease, "the broker did not extend it in time");
       return;
     }
-    void extend(leases, this.#options.lease, (lease) => this.#lose(lease, "it expired")).then(
-      () => {
-        this.#unanswered = 0;
-      },
-    );
+    const answered = () => {
+      this.#unanswered = 0;
+    };
+    extend(leases, this.#options.lease, (lease) => this.#lose(lease, "it expired")).then(answered);
+    // A slow disk must not cost the leases, and a pong overtakes the replies that wait for it.
+    if (this.#outcomes.isSyncing) leases[0].connection.ping().then(answered, () => {});
   }
 
   #lose(lease: Lease, why: string): void {
@@ -251,7 +314,10 @@ export class Runner<T> {
   }
 }
 
+/** A reject that the application did not ask for, which must keep the message. */
+class Undecodable extends Reject {}
+
 /** Only the job's own payload causes a reject, and not a `DecodeError` from the handler. */
 function undecodable(error: unknown): never {
-  throw error instanceof DecodeError ? new Reject(error.message, { cause: error }) : error;
+  throw error instanceof DecodeError ? new Undecodable(error.message, { cause: error }) : error;
 }

@@ -1,24 +1,25 @@
 import { generatorError, isGenerator, optionCheck } from "../checks.js";
-import {
-  asError,
-  BrokerError,
-  CancelledError,
-  ClosedError,
-  ConfigError,
-  LeaseLostError,
-} from "../errors.js";
+import { asError, BrokerError, CancelledError, ClosedError, ConfigError } from "../errors.js";
 import type { Connection } from "../net/connection.js";
 import { Link } from "../net/link.js";
 import type { Context } from "../net/options.js";
 import type { Codec } from "../payload/codecs.js";
 import type { Schema } from "../payload/schema.js";
-import { Deferred, type Duration, settlesWithin, toCount, toMs, toTimeout } from "../time.js";
+import {
+  after,
+  Deferred,
+  type Duration,
+  settlesWithin,
+  toCount,
+  toMs,
+  toTimeout,
+} from "../time.js";
 import { toUtf8 } from "../wire/bytes.js";
 import { type Destination, toTarget } from "../wire/destination.js";
 import type { Reply } from "../wire/replies.js";
 import * as frames from "../wire/requests.js";
 import type { Handler, Job } from "./job.js";
-import { Lease } from "./leases.js";
+import { GIVE_BACK, Lease } from "./leases.js";
 import type { Origin, Publish } from "./origin.js";
 import { Runner } from "./runner.js";
 
@@ -43,7 +44,7 @@ export interface WorkerOptions<T = unknown> {
   priority?: number | undefined;
   /** Decodes every payload, regardless of its content type. */
   codec?: Codec | undefined;
-  /** Validates the data and determines its type. Messages that fail are rejected. */
+  /** Validates the data and determines its type. Messages that fail are dead-lettered. */
   schema?: Schema<T> | undefined;
   /** Called when a job fails, is rejected or is aborted. The default logs a warning. */
   onError?: ((error: Error, job: Job) => void) | undefined;
@@ -55,6 +56,7 @@ export type Sources = Destination | readonly Destination[];
 
 const PREFETCH_MAX = 65535;
 const LEASE_MAX = 12 * 3600 * 1000;
+const REVOKED_WAIT_MS = 1000;
 const IDLE_MIN = 1000;
 
 const checkOptions = optionCheck<WorkerOptions>("worker", {
@@ -92,6 +94,7 @@ export class Worker implements AsyncDisposable {
   readonly #started = new Deferred();
   readonly #done = new Deferred();
   #isStopping = false;
+  #revoked: Error | undefined;
 
   /** @internal */
   constructor(
@@ -127,7 +130,7 @@ export class Worker implements AsyncDisposable {
     this.#link.listen({
       up: (connection) => this.#subscribe(connection),
       reply: (reply) => this.#receive(reply),
-      down: (cause) => this.#runner.cancelAll(new LeaseLostError(cause.message)),
+      down: () => this.#runner.down(),
       end: (cause) => {
         this.#runner.cancelAll(cause);
         void this.#shutDown(cause);
@@ -154,6 +157,7 @@ export class Worker implements AsyncDisposable {
   readonly #onAbort = () => void this.#shutDown();
 
   #subscribe(connection: Connection): void {
+    this.#runner.up(connection);
     if (this.#isStopping) return;
     const { prefetch } = this.#request;
     // The session's limit makes several subscriptions share one prefetch.
@@ -163,7 +167,10 @@ export class Worker implements AsyncDisposable {
       return connection.call((out, req) => frames.subscribe(out, req, request));
     });
     Promise.all(replies).then(
-      () => this.#started.resolve(),
+      () => {
+        this.#revoked = undefined;
+        this.#started.resolve();
+      },
       (error) => {
         if (error instanceof BrokerError && error.retry !== "later") void this.#shutDown(error);
         else connection.destroy(asError(error));
@@ -177,16 +184,30 @@ export class Worker implements AsyncDisposable {
     const origin = this.#origins[reply.sub - 1];
     if (!origin || !connection) return;
     if (reply.type === "cancel") {
-      void this.#shutDown(new CancelledError(origin.target.destination, reply.reason));
+      const error = new CancelledError(origin.target.destination, reply.reason);
+      if (reply.reason !== "not_allowed") void this.#shutDown(error);
+      else this.#checkRevoked(connection, error);
       return;
     }
     const now = performance.now();
     for (const delivery of reply.deliveries) {
-      const lease = new Lease(delivery, origin, connection, now);
+      const lease = new Lease(delivery, reply.sub, origin, connection, now);
+      if (this.#runner.resume(lease)) continue;
       if (this.#isStopping) this.#giveBack(lease);
       else this.#runner.add(lease);
     }
     this.#runner.pump();
+  }
+
+  /**
+   * If the user was removed, the broker also closes the connection, and the link retries the login.
+   * If the connection stays open, the user has lost a permission.
+   */
+  #checkRevoked(connection: Connection, error: Error): void {
+    this.#revoked = error;
+    after(REVOKED_WAIT_MS, () => {
+      if (connection.isOpen) void this.#shutDown(error);
+    });
   }
 
   /** Unsubscribing would delete such a subscription's queue, including the jobs in progress. */
@@ -195,7 +216,7 @@ export class Worker implements AsyncDisposable {
   }
 
   #giveBack(lease: Lease): void {
-    if (!this.#isTemporary(lease.origin)) lease.settle({ verdict: frames.Verdict.snooze, ms: 0 });
+    if (!this.#isTemporary(lease.origin)) lease.settle(GIVE_BACK);
   }
 
   async #shutDown(failure?: Error): Promise<void> {
@@ -216,7 +237,7 @@ export class Worker implements AsyncDisposable {
     this.#runner.close();
     await this.#link.close(closed);
     for (const outcome of [this.#started, this.#done]) {
-      if (failure) outcome.reject(failure);
+      if (failure) outcome.reject(this.#revoked ?? failure);
       else outcome.resolve();
     }
   }

@@ -1,6 +1,6 @@
 import { asError, BrokerError, ClosedError, ConnectionError } from "../errors.js";
 import { after, Deferred, settlesWithin, type Timer } from "../time.js";
-import { Reader, Writer } from "../wire/bytes.js";
+import { EMPTY, Reader, Writer } from "../wire/bytes.js";
 import { type Reply, ReplyParser } from "../wire/replies.js";
 import * as frames from "../wire/requests.js";
 import { withSdkAdvice } from "./advice.js";
@@ -169,9 +169,9 @@ export class Connection {
       (reply.closes || reply.error.number === LEADER_CHANGED)
     ) {
       this.destroy(reply.error);
-    } else if (call && reply.type === "ok") {
+    } else if (call && (reply.type === "ok" || reply.type === "pong")) {
       this.#calls.delete(reply.req);
-      call.resolve(reply.rest);
+      call.resolve(reply.type === "ok" ? reply.rest : EMPTY);
     } else if (call?.onItemError && reply.type === "refused" && reply.count > 0) {
       for (let i = 0; i < reply.count; i++) call.onItemError(reply.index + i);
     } else if (call && reply.type === "refused") {
@@ -201,15 +201,16 @@ export class Connection {
       } else if (this.#silentFor >= readTimeout) {
         this.destroy(new Error(`the broker was silent for ${readTimeout} ms`));
       } else {
-        if (!wasPinged && this.#silentFor >= readTimeout / 2) this.#ping();
+        if (!wasPinged && this.#silentFor >= readTimeout / 2) this.ping().catch(() => {});
         this.#watch();
       }
     });
   }
 
-  #ping(): void {
-    frames.request(this.out, frames.Command.ping, this.nextReq());
+  ping(): Promise<unknown> {
+    const pong = this.call((out, req) => frames.request(out, frames.Command.ping, req));
     this.flush();
+    return pong;
   }
 }
 

@@ -15,7 +15,7 @@ export interface LinkListener {
   up(connection: Connection): void;
   reply(reply: Reply): void;
   down(cause: Error): void;
-  /** The link was closed, or the broker rejected its login. It does not reconnect. */
+  /** The link was closed, or the broker keeps rejecting its login. */
   end(cause: Error): void;
 }
 
@@ -23,6 +23,8 @@ const NO_LEADER = 704;
 const LEADER_CHANGED = 705;
 /** A connection that lasted this long resets the reconnect delay. */
 const STABLE_MS = 5000;
+/** How long a login that has worked is retried, since a user can be missing during a reload. */
+const LOGIN_PATIENCE_MS = 10_000;
 
 /** A connection that is replaced whenever it is lost. */
 export class Link {
@@ -35,10 +37,12 @@ export class Link {
 
   readonly #idleMs: number;
   readonly #listeners: LinkListener[] = [];
-  readonly #waiting = new Set<() => void>();
+  readonly #waiting = new Set<(rejection?: Error) => void>();
   #dialing: Connection | undefined;
   #pause: { timer: Timer; over: Deferred } | undefined;
   #failures = 0;
+  /** The broker rejected the login, so the link connects only on `demand`. */
+  #isDormant = false;
 
   constructor(context: Context, idleMs = 60_000) {
     this.context = context;
@@ -56,6 +60,8 @@ export class Link {
       const errors = await this.#tryAll(0);
       if (this.connection) return;
       if (this.ended) throw this.ended;
+      const rejection = errors.find(isRejection);
+      if (rejection) throw rejection;
       const replies = errors.filter((error) => error instanceof BrokerError);
       const electing = replies.find(({ number }) => [NO_LEADER, LEADER_CHANGED].includes(number));
       const patience = Math.max(this.context.wait, electing ? this.context.timeout : 0);
@@ -64,16 +70,32 @@ export class Link {
     }
   }
 
-  /** Connects in the background, and keeps trying until the link ends. */
-  start(first = this.context.preferred): void {
+  /** Connects in the background, until the link ends or has been rejected for `patience` ms. */
+  start(
+    first = this.context.preferred,
+    patience = Math.min(LOGIN_PATIENCE_MS, this.context.timeout / 2),
+  ): void {
     const run = async () => {
+      let rejectedAt: number | undefined;
       while (!this.ended && !this.connection) {
         if (this.#failures > 0) await this.#backOff();
-        if ((await this.#tryAll(first)).length === 0) return;
+        const errors = await this.#tryAll(first);
+        if (errors.length === 0) return;
         this.#failures ||= 1;
+        const rejection = errors.find(isRejection);
+        if (!rejection) continue;
+        rejectedAt ??= performance.now();
+        if (performance.now() - rejectedAt >= patience) return this.#giveUp(rejection);
       }
     };
     run().catch((error) => this.#end(asError(error)));
+  }
+
+  /** Tries to log in once more, if the link has given up. */
+  demand(): void {
+    if (!this.#isDormant) return;
+    this.#isDormant = false;
+    this.start(this.context.preferred, 0);
   }
 
   /**
@@ -84,9 +106,10 @@ export class Link {
     const result = new Deferred<Uint8Array>();
     let wasSent = false;
     let isOver = false;
-    const attempt = () => {
+    const attempt = (failure = this.ended) => {
       if (isOver) return;
-      if (this.ended) return result.reject(this.ended);
+      if (failure) return result.reject(failure);
+      this.demand();
       if (!this.connection) return void this.#waiting.add(attempt);
       wasSent = true;
       this.connection.call(encode).then(result.resolve, (error) => {
@@ -129,10 +152,10 @@ export class Link {
         return [];
       } catch (thrown) {
         const error = asError(thrown);
-        const isFinal = error instanceof BrokerError && error.retry !== "later";
-        if (isFinal || error instanceof ConfigError) this.#end(error);
+        if (error instanceof ConfigError) this.#end(error);
         errors.push(error);
         lines.push(`${endpoint.address} (${error.message})`);
+        if (isRejection(error)) break;
       } finally {
         this.#dialing = undefined;
       }
@@ -175,10 +198,18 @@ export class Link {
     return over.promise;
   }
 
-  #wake(): void {
+  #wake(rejection?: Error): void {
     const waiting = [...this.#waiting];
     this.#waiting.clear();
-    for (const attempt of waiting) attempt();
+    for (const attempt of waiting) attempt(rejection);
+  }
+
+  #giveUp(rejection: Error): void {
+    this.#isDormant = true;
+    // The resulting pause limits how often a busy application makes the broker check a password.
+    this.#failures = 2;
+    this.#wake(rejection);
+    for (const listener of this.#listeners) listener.end(rejection);
   }
 
   #end(cause: Error): void {
@@ -191,4 +222,8 @@ export class Link {
     for (const listener of this.#listeners) listener.end(cause);
     this.#wake();
   }
+}
+
+function isRejection(error: Error): boolean {
+  return error instanceof BrokerError && error.retry !== "later";
 }

@@ -30,5 +30,7 @@ export interface Platform {
   /** Makes a trace context current for a function and everything that it awaits. */
   withTrace<T>(context: TraceContext | undefined, run: () => T): T;
   currentTrace(): TraceContext | undefined;
+  /** Runs `task` when the process exits. Returns a function that cancels this. */
+  onExit(task: () => void): () => void;
   env(name: string): string | undefined;
 }

@@ -6,6 +6,13 @@ import { TcpTransport } from "./tcp.js";
 /** It slows down every promise in the process, so it is created for the first traced message. */
 let traces: AsyncLocalStorage<TraceContext | undefined> | undefined;
 
+/** They share one listener, because Node.js warns about more than ten. */
+const exitTasks = new Set<() => void>();
+
+function runExitTasks(): void {
+  for (const task of exitTasks) task();
+}
+
 export const node: Platform = {
   dial(endpoint, tls, events) {
     if (endpoint.path !== undefined) return dialWebSocket(endpoint, events);
@@ -19,5 +26,13 @@ export const node: Platform = {
     return traces ? traces.run(context, run) : run();
   },
   currentTrace: () => traces?.getStore(),
+  onExit(task) {
+    if (exitTasks.size === 0) process.on("exit", runExitTasks);
+    exitTasks.add(task);
+    return () => {
+      exitTasks.delete(task);
+      if (exitTasks.size === 0) process.off("exit", runExitTasks);
+    };
+  },
   env: (name) => process.env[name],
 };

@@ -72,6 +72,7 @@ export class Publisher implements AsyncDisposable {
   readonly #whenFull: WhenFull;
   readonly #onError: PublisherOptions["onError"];
   readonly #onClosed: () => void;
+  readonly #stopWatchingExit: () => void;
   readonly #totals = { confirmed: 0, dropped: 0, failed: 0 };
   #queued = 0;
   #queuedBytes = 0;
@@ -103,6 +104,14 @@ export class Publisher implements AsyncDisposable {
     const length = toCount("connections", connections, 1, 256);
     this.#senders = Array.from({ length }, () => new Sender(new Link(context), shared));
     for (const { link } of this.#senders) link.start();
+    this.#stopWatchingExit = context.platform.onExit(() => {
+      const { pending } = this.stats;
+      if (pending === 0) return;
+      context.logger.warn(
+        `the process is exiting, so a publisher's unconfirmed messages (${pending}) may be lost. ` +
+          "Await close() before you exit.",
+      );
+    });
   }
 
   get stats(): PublisherStats {
@@ -158,6 +167,7 @@ export class Publisher implements AsyncDisposable {
       reject(closed);
     }
     await Promise.all(this.#senders.map(({ link }) => link.close(closed)));
+    this.#stopWatchingExit();
     this.#onClosed();
   }
 

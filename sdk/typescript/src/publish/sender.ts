@@ -93,6 +93,7 @@ export class Sender implements LinkListener {
       isInFlight: false,
       isReturned: false,
     };
+    this.link.demand();
     this.length += 1;
     this.#unsent.push(entry);
     if (entry.deadline < this.#sweepAt - SWEEP_MS) this.#sweepLater(entry.deadline);
@@ -152,7 +153,8 @@ export class Sender implements LinkListener {
 
   end(cause: Error): void {
     clearTimeout(this.#pause);
-    clearTimeout(this.#sweeper);
+    this.#pause = undefined;
+    this.#sweepLater(Infinity);
     const entries = [...this.#takeInFlight(), ...this.#rejected, ...this.#unsent.replace()];
     this.#rejected = [];
     const text = `the message was sent but not confirmed: ${cause.message}`;

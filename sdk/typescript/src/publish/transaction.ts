@@ -54,6 +54,8 @@ export async function transact<T>(
 }
 
 async function commit(link: Link, messages: Outgoing[], jobs: Job[]): Promise<void> {
+  const redeliveries = jobs.flatMap(({ lease }) => lease.detached?.promise ?? []);
+  if (redeliveries.length > 0) await settlesWithin(Promise.all(redeliveries), link.context.timeout);
   const body = new Writer(4096);
   for (const { target, flags, record } of messages) {
     const mark = frames.beginPublish(body, 0, flags, target);
@@ -66,13 +68,21 @@ async function commit(link: Link, messages: Outgoing[], jobs: Job[]): Promise<vo
   }
   const bytes = body.take();
   const request: Encode = (out, req) => frames.request(out, frames.Command.commit, req, bytes);
-  if (jobs[0]) await commitWithAcks(jobs[0].lease.connection, jobs, request, link.context.timeout);
-  else await link.call("commit the transaction", request, false);
+  try {
+    if (!jobs[0]) await link.call("commit the transaction", request, false);
+    else await commitWithAcks(jobs[0].lease.connection, jobs, request, link.context.timeout);
+  } catch (error) {
+    // A redelivery then shows that the transaction was not applied, so the job must run again.
+    for (const { lease } of jobs) {
+      if (lease.detached) lease.cancel(new LeaseLostError(asError(error).message));
+    }
+    throw error;
+  }
 }
 
 /** A delivery can be acked only on the connection that received it. */
 async function commitWithAcks(connection: Connection, jobs: Job[], request: Encode, ms: number) {
-  if (jobs.some(({ lease }) => lease.isOver)) {
+  if (jobs.some(({ lease }) => lease.isOver || lease.isCancelled || lease.detached)) {
     throw new LeaseLostError("cannot commit: the worker no longer holds one of the jobs");
   }
   if (jobs.some(({ lease }) => lease.connection !== connection)) {

@@ -50,7 +50,8 @@ export type Reply =
   | { type: "cancel"; sub: number; reason: string }
   | { type: "return"; req: number; index: number; reason: string }
   | { type: "blocked"; reason: string }
-  | { type: "ping" | "pong" | "unblocked" | "unknown" }
+  | { type: "pong"; req: number }
+  | { type: "ping" | "unblocked" | "unknown" }
   | Refused;
 
 const HEADER_BYTES = 5;
@@ -129,7 +130,7 @@ function decode(bytes: Uint8Array, offset: number, size: number): Reply {
     case 0x85:
       return { type: "ping" };
     case 0x86:
-      return { type: "pong" };
+      return { type: "pong", req: body.u32() };
     case 0x87:
       return { type: "cancel", sub: body.u32(), reason: body.text() };
     case 0x88:

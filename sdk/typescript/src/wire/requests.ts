@@ -92,10 +92,18 @@ export interface Settlement {
   reason?: Uint8Array | undefined;
   /** Applies `ms` only if the queue has no retry delay of its own. */
   fallback?: boolean;
+  /** Asks for the reply only after the broker has synced all verdicts so far. */
+  synced?: boolean;
+  /** Makes a reject keep the message, even if its queue has no dead-letter destination. */
+  keep?: boolean;
 }
 
 export function settle(out: Writer, req: number, how: Settlement, handles: Uint8Array): void {
-  const flags = (how.reason?.length ? 0x04 : 0) | (how.fallback ? 0x08 : 0);
+  const flags =
+    (how.synced ? 0x01 : 0) |
+    (how.reason?.length ? 0x04 : 0) |
+    (how.fallback ? 0x08 : 0) |
+    (how.keep ? 0x10 : 0);
   const mark = out.u8(Command.settle).open(4);
   out.u32(req).u8(how.verdict).u8(flags);
   out.int64(how.ms ?? 0);

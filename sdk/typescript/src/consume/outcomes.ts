@@ -1,0 +1,144 @@
+/**
+ * Sends the outcomes of jobs, and remembers those that the broker may not have stored, so that a
+ * redelivery does not run the job again.
+ *
+ * A rewound message looks like a redelivery. An ack is therefore forgotten as soon as the broker
+ * has synced it, and every outcome after one lease with a connection. A nack or snooze that was
+ * sent is not remembered, because its redelivery can be the retry that it asked for.
+ */
+
+import type { Connection } from "../net/connection.js";
+import { after, type Timer } from "../time.js";
+import { Writer } from "../wire/bytes.js";
+import { HANDLE_BYTES } from "../wire/id.js";
+import { BATCH_MAX, type Settlement, settle, Verdict } from "../wire/requests.js";
+import { keyOf, type Lease } from "./leases.js";
+
+export const ACK: Settlement = { verdict: Verdict.ack };
+
+/** The limit for the unsynced acks, and for the remembered outcomes. */
+const OUTCOMES_MAX = 65_536;
+const SYNC_PAUSE_MS = 20;
+
+/** The acks of one frame, with the subscription of each. */
+interface Batch {
+  handles: Uint8Array;
+  subs: number[];
+}
+
+export class Outcomes {
+  readonly #defer: (task: () => void) => void;
+  readonly #lease: number;
+  readonly #remembered = new Map<string, { how: Settlement; at: number }>();
+  readonly #handles = new Writer(16 * 1024);
+  #subs: number[] = [];
+  #unsynced: Batch[] = [];
+  #unsyncedCount = 0;
+  #connection: Connection | undefined;
+  #connectedAt = 0;
+  #pause: Timer | undefined;
+  /** While this is true, the broker's other replies wait for its disk too. */
+  isSyncing = false;
+
+  constructor(defer: (task: () => void) => void, lease: number) {
+    this.#defer = defer;
+    this.#lease = lease;
+  }
+
+  /** Ends a lease. The acks of one turn of the event loop share a frame. */
+  add(lease: Lease, how: Settlement): void {
+    if (lease.isOver) return;
+    if (lease.detached) {
+      this.#remember(lease.key, how);
+    } else if (how === ACK) {
+      if (this.#subs.length === BATCH_MAX) this.flush();
+      if (this.#subs.push(lease.sub) === 1) this.#defer(() => this.flush());
+      this.#handles.copy(lease.delivery.source, lease.delivery.handle, HANDLE_BYTES);
+    } else {
+      lease.settle(how);
+    }
+    lease.isOver = true;
+  }
+
+  /** Applies a remembered outcome to a redelivery. Returns false if there is none. */
+  repeat(lease: Lease): boolean {
+    const outcome = this.#remembered.get(lease.key);
+    if (!outcome) return false;
+    this.#remembered.delete(lease.key);
+    if (this.#hasExpired(outcome.at)) return false;
+    this.add(lease, outcome.how);
+    return true;
+  }
+
+  flush(): void {
+    if (!this.#connection || this.#subs.length === 0) return;
+    const batch = { handles: this.#handles.take(), subs: this.#subs };
+    this.#subs = [];
+    settle(this.#connection.out, 0, ACK, batch.handles);
+    if (this.#unsyncedCount < OUTCOMES_MAX) {
+      this.#unsynced.push(batch);
+      this.#unsyncedCount += batch.subs.length;
+    }
+    this.#sync();
+    this.#connection.flush();
+  }
+
+  up(connection: Connection): void {
+    this.#connection = connection;
+    this.#connectedAt = performance.now();
+  }
+
+  down(): void {
+    this.close();
+    for (const [key, { at }] of this.#remembered) {
+      if (this.#hasExpired(at)) this.#remembered.delete(key);
+    }
+    for (const { handles, subs } of this.#unsynced.splice(0)) {
+      for (const [i, sub] of subs.entries()) {
+        this.#remember(keyOf(sub, handles, i * HANDLE_BYTES), ACK);
+      }
+    }
+    this.#unsyncedCount = 0;
+  }
+
+  close(): void {
+    this.flush();
+    clearTimeout(this.#pause);
+    this.#connection = this.#pause = undefined;
+    this.isSyncing = false;
+  }
+
+  #hasExpired(at: number): boolean {
+    return performance.now() - Math.max(at, this.#connectedAt) > this.#lease;
+  }
+
+  #remember(key: string, how: Settlement): void {
+    this.#remembered.set(key, { how, at: performance.now() });
+    if (this.#remembered.size <= OUTCOMES_MAX) return;
+    const oldest = [...this.#remembered.keys()].slice(0, BATCH_MAX);
+    for (const each of oldest) this.#remembered.delete(each);
+  }
+
+  /** Repeats one ack with the sync flag. That has no effect, but its reply covers all acks. */
+  #sync(): void {
+    const [connection, count] = [this.#connection, this.#unsynced.length];
+    if (!connection || count === 0 || this.isSyncing || this.#pause !== undefined) return;
+    const handle = (this.#unsynced[0] as Batch).handles.subarray(0, HANDLE_BYTES);
+    const synced = () => {
+      if (connection !== this.#connection) return;
+      for (const { subs } of this.#unsynced.splice(0, count)) this.#unsyncedCount -= subs.length;
+      this.isSyncing = false;
+      this.#pause = after(SYNC_PAUSE_MS, () => {
+        this.#pause = undefined;
+        this.#sync();
+      });
+    };
+    this.isSyncing = true;
+    connection
+      .call(
+        (out, req) => settle(out, req, { ...ACK, synced: true }, handle),
+        () => {},
+      )
+      .then(synced, synced);
+  }
+}
