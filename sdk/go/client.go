@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 )
 
 // A Client is a connection to a broker, which it restores after a failure. It is safe for
@@ -13,6 +14,8 @@ type Client struct {
 	link     *link
 	live     liveSet
 	replies  requester
+	// publishers has each open *Publisher as a key.
+	publishers sync.Map
 	// listener is set if the broker opens the connections.
 	listener *listener
 	// life ends when the client is closed.
@@ -46,6 +49,7 @@ func newClient(s *settings) *Client {
 	c.replies.setup = make(chan struct{}, 1)
 	c.live.entries = map[uint32]*liveEntry{}
 	c.link = newLink(s, newSender(clientPolicy), c.live.receive, c.live.restore)
+	c.link.rejected = c.live.endAll
 	return c
 }
 
@@ -67,9 +71,17 @@ func (c *Client) connect(ctx context.Context) error {
 	return nil
 }
 
-// Close closes the connection, and ends the client's subscriptions, publishers and workers. Their
-// unconfirmed messages fail with [ErrClosed], so close each [Publisher] first.
+// Close flushes the client's publishers for up to its [Timeout]. Messages that are still
+// unconfirmed then are logged, and fail with [ErrClosed]. It then closes the connection, and ends
+// the client's subscriptions and workers.
 func (c *Client) Close() error {
+	ctx, cancel := c.limit(c.life)
+	defer cancel()
+	for p := range c.publishers.Range {
+		if err := p.(*Publisher).drain(ctx); err != nil {
+			c.settings.log.Warn("courant: closing a publisher with its client", "error", err)
+		}
+	}
 	c.end()
 	c.link.close()
 	if c.listener != nil {

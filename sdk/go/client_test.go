@@ -162,7 +162,9 @@ func TestAPublisherAccountsForEveryMessage(t *testing.T) {
 }
 
 func TestClosingTheClientFailsUnsentMessages(t *testing.T) {
-	ctx, broker, c := start(t)
+	ctx, broker, _ := start(t)
+	c, err := courant.Connect(ctx, broker.URL, silent, courant.Timeout(100*time.Millisecond))
+	check(t, err)
 	broker.Kill()
 	p, err := c.NewPublisher()
 	check(t, err, p.Publish(ctx, "queue:q", "x", courant.Dedup("key")), c.Close())

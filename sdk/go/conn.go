@@ -102,8 +102,8 @@ func (c *conn) send(encode encoder, wait waiter) bool {
 	return true
 }
 
-// settle queues a verdict. Consecutive acks share a frame.
-func (c *conn) settle(v wire.Verdict, handle wire.Handle) {
+// settle queues a verdict, unless the connection has ended. Consecutive acks share a frame.
+func (c *conn) settle(v wire.Verdict, handle wire.Handle) (queued bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -119,6 +119,7 @@ func (c *conn) settle(v wire.Verdict, handle wire.Handle) {
 		c.out = wire.AppendSettle(c.out, 0, v, handle)
 		notify(c.wake)
 	}
+	return c.err == nil
 }
 
 // call sends a request and returns the body of its OK. An error matches ErrOutcomeUnknown if the
@@ -218,7 +219,7 @@ func (c *conn) Read(p []byte) (int, error) {
 		case pinged:
 			return 0, fmt.Errorf("the broker was silent for %v", c.settings.readTimeout)
 		}
-		c.send(func(b []byte, _ uint32) []byte { return wire.AppendPing(b, 1) }, nil)
+		c.send(wire.AppendPing, func(reply) bool { return true })
 	}
 }
 
@@ -284,6 +285,10 @@ func (c *conn) dispatch(frame byte, body []byte) error {
 		}
 		c.deliver(e.Req, reply{index: int(e.Index), count: int(e.Count), err: err})
 		return nil
+	case wire.FramePong:
+		req, err := wire.ParsePong(body)
+		c.deliver(req, reply{})
+		return err
 	case wire.FramePing:
 		c.send(func(b []byte, _ uint32) []byte { return wire.AppendPong(b) }, nil)
 		return nil

@@ -94,12 +94,22 @@ func (d dialer) dial(ctx context.Context) (*conn, error) {
 	return nil, errors.Join(failures...)
 }
 
-// redial dials until it succeeds, the broker rejects the login or ctx ends. It passes each
-// temporary failure to report.
-func (d dialer) redial(ctx context.Context, report func(error)) (*conn, error) {
+// loginPatience is how long a login that has worked is retried, since a user can be missing during
+// a reload.
+func (d dialer) loginPatience() time.Duration { return min(10*time.Second, d.timeout/2) }
+
+// redial dials until it succeeds, ctx ends, or the broker has rejected the login for as long as
+// patience. It passes each earlier failure to report.
+func (d dialer) redial(
+	ctx context.Context, patience time.Duration, report func(error),
+) (*conn, error) {
+	var rejectedAt time.Time
 	for attempt := 1; ; attempt++ {
 		c, err := d.dial(ctx)
-		if err == nil || isPermanent(err) {
+		if isPermanent(err) && rejectedAt.IsZero() {
+			rejectedAt = time.Now()
+		}
+		if err == nil || isPermanent(err) && time.Since(rejectedAt) >= patience {
 			return c, err
 		}
 		if attempt == 1 && ctx.Err() == nil {

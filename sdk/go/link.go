@@ -9,14 +9,16 @@ import (
 	"example.com/courant/internal/wire"
 )
 
-// A link keeps one connection open, and publishes the messages of its sender over it. It ends when
-// it is closed, or when the broker rejects its login.
+// A link keeps one connection open, and publishes the messages of its sender over it. If the broker
+// keeps rejecting its login, it fails the calls that are waiting, and tries again for the next.
 type link struct {
 	dialer dialer
 	sender *sender
 	// restore runs for each new connection, before anything else uses it.
 	restore func(*conn)
-	stop    context.CancelFunc
+	// rejected runs when the link gives up on a login.
+	rejected func(error)
+	stop     context.CancelFunc
 	// life ends after the link, with the reason as its cause.
 	life context.Context
 	end  context.CancelCauseFunc
@@ -27,6 +29,8 @@ type link struct {
 	changed chan struct{}
 	// problem is the reason why there is no connection, and err the reason why the link ended.
 	problem, err error
+	// rejection points to the error with which the link last gave up.
+	rejection *error
 }
 
 func newLink(s *settings, out *sender, receive receiver, restore func(*conn)) *link {
@@ -51,7 +55,7 @@ func (l *link) start(ctx context.Context, c *conn) {
 			err = ErrClosed
 		}
 		l.set(nil, err, err)
-		l.sender.close(err)
+		l.sender.failAll(err, err)
 		l.end(err)
 	}()
 }
@@ -59,8 +63,7 @@ func (l *link) start(ctx context.Context, c *conn) {
 func (l *link) run(ctx context.Context, c *conn) (err error) {
 	for brief := 0; ; c = nil {
 		if c == nil {
-			c, err = l.dialer.redial(ctx, func(problem error) { l.set(nil, problem, nil) })
-			if err != nil {
+			if c, err = l.redial(ctx); err != nil {
 				return err
 			}
 		}
@@ -83,6 +86,42 @@ func (l *link) run(ctx context.Context, c *conn) (err error) {
 	}
 }
 
+// redial returns an error only if ctx ends.
+func (l *link) redial(ctx context.Context) (*conn, error) {
+	for patience := l.dialer.loginPatience(); ; patience = 0 {
+		c, err := l.dialer.redial(ctx, patience, func(problem error) { l.set(nil, problem, nil) })
+		if !isPermanent(err) {
+			return c, err
+		}
+		l.giveUp(err)
+		// The pause limits how often a busy application makes the broker check a password.
+		sleep(ctx, 100*time.Millisecond)
+		select {
+		case <-l.sender.wake:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+func (l *link) giveUp(err error) {
+	select {
+	case <-l.sender.wake: // That demand came from a call that fails below.
+	default:
+	}
+	l.mu.Lock()
+	l.rejection = &err
+	l.mu.Unlock()
+	l.set(nil, err, nil)
+	if l.rejected != nil {
+		l.rejected(err)
+	}
+	l.sender.failAll(err, nil)
+}
+
+// demand makes a link that has given up try to log in once more.
+func (l *link) demand() { notify(l.sender.wake) }
+
 func (l *link) set(c *conn, problem, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,9 +142,16 @@ func (l *link) explain(err error) error {
 
 // wait returns the current connection, once there is one other than stale.
 func (l *link) wait(ctx context.Context, stale *conn) (*conn, error) {
+	l.mu.Lock()
+	earlier := l.rejection
+	l.mu.Unlock()
+	l.demand()
 	for {
 		l.mu.Lock()
 		c, err, changed := l.conn, l.err, l.changed
+		if c == nil && err == nil && l.rejection != earlier {
+			err = *l.rejection
+		}
 		l.mu.Unlock()
 		if err != nil || c != nil && c != stale {
 			return c, err

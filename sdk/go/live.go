@@ -49,6 +49,14 @@ func (s *liveSet) restore(c *conn) {
 	}
 }
 
+func (s *liveSet) endAll(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.entries {
+		e.end(err)
+	}
+}
+
 func (s *liveSet) send(e *liveEntry) {
 	if e.conn = s.conn; e.conn == nil {
 		return
@@ -113,6 +121,7 @@ func (c *Client) listen(
 	s.entries[s.last] = e
 	s.send(e)
 	s.mu.Unlock()
+	c.link.demand()
 	context.AfterFunc(e.life, func() { s.remove(e) })
 
 	ctx, cancel := c.limit(ctx)

@@ -54,7 +54,7 @@ func Connections(n int) PublisherOption { return func(s *publisherSettings) { s.
 
 // OnError calls report for each message that fails. Dropped messages are only counted. The function
 // can be called concurrently, and must not block or call the publisher's Flush or Close. A panic
-// in it is logged.
+// in it is logged. The default logs a warning.
 func OnError(report func(*PublishError)) PublisherOption {
 	return func(s *publisherSettings) { s.onError = report }
 }
@@ -121,6 +121,7 @@ func (c *Client) NewPublisher(options ...PublisherOption) (*Publisher, error) {
 		l.start(c.life, nil)
 		p.links = append(p.links, l)
 	}
+	c.publishers.Store(p, nil)
 	return p, nil
 }
 
@@ -242,7 +243,9 @@ func (p *Publisher) record(m *outgoing) {
 }
 
 func (p *Publisher) report(err error) {
-	if failure := (*PublishError)(nil); p.onError != nil && errors.As(err, &failure) {
+	if p.onError == nil {
+		p.client.settings.log.Warn("courant: a message failed", "error", err)
+	} else if failure := (*PublishError)(nil); errors.As(err, &failure) {
 		// This goroutine belongs to the publisher, so the caller could not recover.
 		defer func() {
 			if value := recover(); value != nil {
@@ -258,6 +261,14 @@ func (p *Publisher) report(err error) {
 // has been dropped. If messages have failed since the previous Flush, it returns an error that
 // wraps the first [*PublishError]. Only ctx limits the wait.
 func (p *Publisher) Flush(ctx context.Context) error {
+	if err := p.wait(ctx); err != nil {
+		return err
+	}
+	return p.takeFailures()
+}
+
+// wait returns an error if ctx ends before the queued messages have their outcomes.
+func (p *Publisher) wait(ctx context.Context) error {
 	p.mu.Lock()
 	f := &flush{last: p.serial, open: p.stats.Pending, done: make(chan struct{})}
 	p.flushes[f] = struct{}{}
@@ -276,6 +287,21 @@ func (p *Publisher) Flush(ctx context.Context) error {
 		return fmt.Errorf("cannot flush (unconfirmed messages: %d): %w",
 			f.open, p.links[0].explain(ctx.Err()))
 	}
+	return nil
+}
+
+// drain stops accepting messages, and waits for the queued ones.
+func (p *Publisher) drain(ctx context.Context) error {
+	defer p.client.publishers.Delete(p)
+	p.mu.Lock()
+	p.closed = true
+	p.mu.Unlock()
+	return p.wait(ctx)
+}
+
+func (p *Publisher) takeFailures() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	failure, count := p.failure, p.unreported
 	p.failure, p.unreported = nil, 0
 	if count > 1 {
@@ -287,12 +313,12 @@ func (p *Publisher) Flush(ctx context.Context) error {
 // Close stops accepting messages, flushes and disconnects. If ctx ends first, the remaining
 // messages fail with [ErrClosed]. If ctx has no deadline, the client's [Timeout] applies.
 func (p *Publisher) Close(ctx context.Context) error {
-	p.mu.Lock()
-	p.closed = true
-	p.mu.Unlock()
 	ctx, cancel := p.client.limit(ctx)
 	defer cancel()
-	err := p.Flush(ctx)
+	err := p.drain(ctx)
+	if err == nil {
+		err = p.takeFailures()
+	}
 	for _, l := range p.links {
 		l.stop()
 	}

@@ -138,11 +138,12 @@ func (s *sender) evict() bool {
 	return true
 }
 
-// close fails all messages. Nothing is in flight, because the last connection has ended.
-func (s *sender) close(err error) {
+// failAll fails the queued messages with err, and later ones with final unless that is nil. Nothing
+// is in flight, because the last connection has ended.
+func (s *sender) failAll(err, final error) {
 	var failed []*outgoing
 	s.mu.Lock()
-	for s.err = err; s.head != nil; s.conclude(s.head, err) {
+	for s.err = final; s.head != nil; s.conclude(s.head, err) {
 		failed = append(failed, s.head)
 	}
 	s.mu.Unlock()

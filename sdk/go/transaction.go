@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"time"
 
 	"example.com/courant/internal/wire"
 )
@@ -45,7 +47,7 @@ func (t *Transaction) Ack(m Delivered) {
 	case t.err != nil:
 	case l == nil:
 		t.err = invalid("ack: the message does not come from a worker")
-	case len(t.leases) > 0 && t.leases[0].conn != l.conn:
+	case len(t.leases) > 0 && t.leases[0].worker != l.worker:
 		t.err = invalid("ack: the messages of a transaction must come from the same worker")
 	default:
 		t.leases = append(t.leases, l)
@@ -71,41 +73,70 @@ func (t *Transaction) Commit(ctx context.Context) error {
 	return nil
 }
 
-func (t *Transaction) send(ctx context.Context) error {
+func (t *Transaction) send(ctx context.Context) (err error) {
 	var frames []byte
 	for _, m := range t.messages {
 		frames = wire.End(append(wire.BeginPublish(frames, 0, m.flags, m.to), m.data...), len(frames))
 	}
-	for _, l := range t.leases {
-		frames = wire.AppendSettle(frames, 0, wire.Verdict{Action: wire.Ack}, l.Handle)
+	ctx, cancel := t.client.limit(ctx)
+	defer cancel()
+	var c *conn
+	if len(t.leases) > 0 {
+		defer func() { t.endAcks(err) }()
+		if c, frames, err = t.appendAcks(ctx, frames); err != nil {
+			return err
+		}
 	}
 	if len(frames)+4 > wire.ClientFrameMax {
 		return invalid("transaction: it has %d bytes, and the limit is 16 MiB", len(frames))
 	}
 	encode := func(b []byte, req uint32) []byte { return wire.AppendCommit(b, req, frames) }
-	if len(t.leases) == 0 {
-		_, err := t.client.call(ctx, false, encode)
+	if c == nil {
+		_, err = t.client.call(ctx, false, encode)
 		return err
 	}
-	ctx, cancel := t.client.limit(ctx)
-	defer cancel()
-	// An extension that follows the commit would fail, and look like a lost lease.
-	t.markCommitting(true)
-	_, err := t.leases[0].conn.call(ctx, encode)
-	if err != nil {
-		t.markCommitting(false)
-	}
-	if isLost(err) && !errors.Is(err, ErrOutcomeUnknown) {
+	if _, err = c.call(ctx, encode); isLost(err) && !errors.Is(err, ErrOutcomeUnknown) {
 		return fmt.Errorf("%w: %w", ErrLeaseLost, err)
 	}
 	return err
 }
 
-func (t *Transaction) markCommitting(committing bool) {
+// appendAcks returns the connection that can ack the messages. After a lost connection, it waits
+// for their redeliveries.
+func (t *Transaction) appendAcks(ctx context.Context, frames []byte) (*conn, []byte, error) {
+	w := t.leases[0].worker
+	isDetached := func(l *lease) bool { return l.conn == nil || l.conn != w.conn }
+	isOver := func(l *lease) bool { return l.void || l.released && isDetached(l) }
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for !slices.ContainsFunc(t.leases, isOver) {
+		if !slices.ContainsFunc(t.leases, isDetached) {
+			for _, l := range t.leases {
+				// An extension that follows the commit would fail, and look like a lost lease.
+				l.committing = true
+				frames = wire.AppendSettle(frames, 0, ack, l.handle)
+			}
+			return w.conn, frames, nil
+		}
+		w.mu.Unlock()
+		waited := sleep(ctx, 20*time.Millisecond)
+		if w.mu.Lock(); !waited {
+			return nil, nil, fmt.Errorf("%w: %w", ErrLeaseLost, ctx.Err())
+		}
+	}
+	return nil, nil, ErrLeaseLost
+}
+
+// endAcks returns the leases to the worker if the commit has failed.
+func (t *Transaction) endAcks(err error) {
 	w := t.leases[0].worker
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, l := range t.leases {
-		l.committing = committing
+		// A redelivery then shows that the transaction was not applied, so the job must run again.
+		if l.committing = err == nil; isLost(err) || errors.Is(err, ErrLeaseLost) {
+			l.void = true
+			l.release(ErrLeaseLost)
+		}
 	}
 }

@@ -43,6 +43,9 @@ func (e *RejectError) Error() string {
 // Unwrap returns the cause.
 func (e *RejectError) Unwrap() error { return e.Err }
 
+// An undecodableError is a reject that the application did not ask for, so it keeps the message.
+type undecodableError struct{ error }
+
 // A SnoozeError makes a worker postpone a message. See [Snooze].
 type SnoozeError struct{ Delay time.Duration }
 
@@ -112,8 +115,8 @@ func newWorkSettings(options []WorkOption) (workSettings, error) {
 }
 
 // Work calls handle for the messages of a queue, topic or exchange until ctx ends. It uses its own
-// connection, which it restores after a failure. It rejects a message whose payload cannot be
-// decoded as a T.
+// connection, which it restores after a failure. Running handlers continue meanwhile for up to one
+// [Lease]. A message whose payload cannot be decoded as a T is kept as a dead letter.
 //
 // When ctx ends, the worker returns the messages that it has not started, and waits for the running
 // handlers for up to [Grace]. It then cancels them, waits one more second and returns nil. Their
@@ -141,7 +144,7 @@ func Work[T any](
 		}()
 		m, err := newMessage[T](c, &l.Delivery)
 		if err != nil {
-			return Reject(err)
+			return undecodableError{err}
 		}
 		m.lease = l
 		ctx = WithTrace(ctx, m.Headers.Text("traceparent"), m.Headers.Text("tracestate"))

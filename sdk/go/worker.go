@@ -5,33 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"example.com/courant/internal/wire"
 )
-
-// A lease is an unacked delivery. It is valid only on its connection.
-type lease struct {
-	wire.Delivery
-	conn   *conn
-	worker *worker
-
-	// The worker's lock guards these fields.
-	expires time.Time
-	// giveUp is the time after which the lease is no longer extended.
-	giveUp time.Time
-	// cancel is set while the handler runs.
-	cancel context.CancelCauseFunc
-	// released means that the worker no longer extends the lease.
-	released bool
-	// committing means that a transaction acks the message.
-	committing bool
-	// abandoned means that the worker has nacked the message without waiting for its handler.
-	abandoned bool
-}
 
 // A worker passes the deliveries of one subscription to a fixed number of goroutines.
 type worker struct {
@@ -46,8 +25,14 @@ type worker struct {
 	arrived sync.Cond
 	waiting []*lease
 	// running has an element for each goroutine, which is nil while that is idle.
-	running  []*lease
+	running []*lease
+	// unfinished finds the elements of running by their message.
+	unfinished map[MessageID]*lease
+	// stuck counts the handlers that have been abandoned and have not returned.
+	stuck    int
+	conn     *conn
 	stopping bool
+	outcomes
 }
 
 // The worker has its own connection, so its subscription number is fixed.
@@ -64,6 +49,7 @@ func newWorker(c *Client, from string, source wire.Destination, s workSettings) 
 		workSettings: s, client: c, from: from, source: source,
 		log: c.settings.log.With("from", from), running: make([]*lease, s.concurrency),
 	}
+	w.unfinished, w.remembered = map[MessageID]*lease{}, map[MessageID]outcome{}
 	w.arrived.L = &w.mu
 	return w
 }
@@ -81,10 +67,14 @@ func (w *worker) run(parent context.Context) error {
 	idle := make(chan struct{})
 	go func() { handlers.Wait(); close(idle) }()
 
-	ticker := time.NewTicker(w.lease / 3)
-	defer ticker.Stop()
-	c, err := w.consume(ctx, ticker.C)
-	w.shutDown(c, ticker.C, idle)
+	stopped := make(chan struct{})
+	defer close(stopped)
+	go w.keepLeases(stopped)
+	c, err := w.consume(ctx)
+	if err != nil {
+		w.releaseAll(ErrLeaseLost)
+	}
+	w.shutDown(c, idle)
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot consume from %s: %w", w.from, err)
@@ -95,19 +85,23 @@ func (w *worker) run(parent context.Context) error {
 }
 
 // consume keeps a subscription open until ctx ends, and returns its connection if there is one.
-func (w *worker) consume(ctx context.Context, tick <-chan time.Time) (*conn, error) {
+func (w *worker) consume(ctx context.Context) (*conn, error) {
 	d := dialer{settings: w.client.settings, idle: w.lease, receive: w.receive}
 	if l := w.client.listener; l != nil {
 		defer l.reserve(&d)()
 	}
 	for brief := 0; ; {
-		c, err := d.redial(ctx, func(error) {})
+		c, err := d.redial(ctx, d.loginPatience(), func(error) {})
 		opened := time.Now()
 		if err == nil {
 			err = w.subscribe(ctx, c)
 		}
 		if err == nil {
-			err = w.keepLeases(c, tick, ctx.Done(), nil)
+			select {
+			case <-c.done:
+				err = c.err
+			case <-ctx.Done():
+			}
 		}
 		if ctx.Err() != nil {
 			return c, nil
@@ -115,10 +109,9 @@ func (w *worker) consume(ctx context.Context, tick <-chan time.Time) (*conn, err
 		if isPermanent(err) {
 			return c, err
 		}
-		w.releaseAll(ErrLeaseLost)
 		c.quit()
 		<-c.done
-		w.releaseAll(ErrLeaseLost)
+		w.detachAll()
 		if lost := (*ConnectionError)(nil); errors.Is(err, ErrCanceled) && errors.As(err, &lost) {
 			w.log.Warn("courant: the worker is subscribing again", "error", lost.Err)
 		} else {
@@ -132,6 +125,11 @@ func (w *worker) consume(ctx context.Context, tick <-chan time.Time) (*conn, err
 }
 
 func (w *worker) subscribe(ctx context.Context, c *conn) error {
+	w.mu.Lock()
+	if w.conn, w.connectedAt = c, time.Now(); w.stuck > 0 {
+		w.limitPrefetch()
+	}
+	w.mu.Unlock()
 	_, err := c.call(ctx, func(b []byte, req uint32) []byte {
 		return wire.AppendSubscribe(b, req, wire.Subscription{
 			Number: workerSubscription, Flags: wire.HasPrefetch, From: w.source,
@@ -142,25 +140,7 @@ func (w *worker) subscribe(ctx context.Context, c *conn) error {
 	return err
 }
 
-// keepLeases extends the leases until the connection fails, until is closed or deadline arrives.
-func (w *worker) keepLeases(
-	c *conn, tick <-chan time.Time, until <-chan struct{}, deadline <-chan time.Time,
-) error {
-	for {
-		select {
-		case <-tick:
-			w.extend(c)
-		case <-c.done:
-			return c.err
-		case <-until:
-			return nil
-		case <-deadline:
-			return nil
-		}
-	}
-}
-
-func (w *worker) shutDown(c *conn, tick <-chan time.Time, idle <-chan struct{}) {
+func (w *worker) shutDown(c *conn, idle <-chan struct{}) {
 	w.mu.Lock()
 	w.stopping = true
 	// Unsubscribing would delete a session's own queue, and with it the running handlers' leases.
@@ -168,19 +148,17 @@ func (w *worker) shutDown(c *conn, tick <-chan time.Time, idle <-chan struct{}) 
 		c.send(func(b []byte, req uint32) []byte {
 			return wire.AppendUnsubscribe(b, req, workerSubscription)
 		}, nil)
-		for _, l := range w.waiting {
-			l.conn.settle(giveBack, l.Handle)
-		}
+		w.returnWaiting()
 	}
 	w.waiting = nil
 	w.arrived.Broadcast()
 	w.mu.Unlock()
 
-	cause := ErrShutdown
-	if c == nil || w.keepLeases(c, tick, idle, time.After(w.grace)) != nil {
-		cause = ErrLeaseLost
+	select {
+	case <-idle:
+	case <-time.After(w.grace):
 	}
-	w.releaseAll(cause)
+	w.releaseAll(ErrShutdown)
 	select {
 	case <-idle:
 	case <-time.After(patience):
@@ -196,6 +174,10 @@ func (w *worker) receive(c *conn, frame byte, body []byte) error {
 	if frame == wire.FrameCancel {
 		// The attempt to subscribe again then returns the precise error.
 		_, reason, _ := wire.ParseCancel(body)
+		// A revoked user may be missing only briefly.
+		if reason != "not_allowed" {
+			w.releaseAll(ErrLeaseLost)
+		}
 		return canceled(reason)
 	}
 	if frame != wire.FrameDeliver {
@@ -205,13 +187,22 @@ func (w *worker) receive(c *conn, frame byte, body []byte) error {
 	expires, giveUp := now.Add(w.lease), now.Add(w.handlerTimeout)
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.stuck == w.concurrency {
+		time.AfterFunc(returnPause, func() {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.returnWaiting()
+		})
+	}
 	return wire.ParseDeliveries(body, func(d wire.Delivery) {
-		if !w.stopping {
-			l := &lease{Delivery: d, conn: c, worker: w, expires: expires, giveUp: giveUp}
+		l := &lease{Delivery: d, worker: w, handle: d.Handle, conn: c, expires: expires, giveUp: giveUp}
+		switch {
+		case w.resume(l, now):
+		case !w.stopping:
 			w.waiting = append(w.waiting, l)
 			w.arrived.Signal()
-		} else if !w.isTransient() {
-			c.settle(giveBack, d.Handle)
+		case !w.isTransient():
+			l.settle(giveBack)
 		}
 	})
 }
@@ -248,18 +239,29 @@ func (w *worker) serve(base context.Context, slot int, done func()) {
 
 // finish frees a slot and sends the verdict for its handler's result.
 func (w *worker) finish(slot int, l *lease, err, cause error) {
-	w.mu.Lock()
-	cancel, abandoned := l.cancel, l.abandoned
-	w.running[slot], l.cancel, l.released = nil, nil, true
-	w.mu.Unlock()
-	switch {
-	case abandoned:
-	case err == nil:
-		l.conn.settle(wire.Verdict{Action: wire.Ack}, l.Handle)
-	default:
-		l.conn.settle(w.judge(l, err, cause), l.Handle)
+	v := ack
+	if err != nil {
+		v = w.judge(l, err, cause)
 	}
-	cancel(nil)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case l.abandoned:
+		w.stuck--
+		w.limitPrefetch()
+	case l.void:
+		l.settle(giveBack)
+	// A canceled handler may return nil without having done its work.
+	case l.committing, l.canceled && err == nil:
+		l.settle(v)
+	default:
+		w.conclude(l, v)
+	}
+	if id := idOf(l.handle); w.unfinished[id] == l {
+		delete(w.unfinished, id)
+	}
+	l.cancel(nil)
+	w.running[slot], l.cancel, l.released = nil, nil, true
 }
 
 // take waits for a delivery. It returns nil when the worker stops.
@@ -278,9 +280,13 @@ func (w *worker) take(slot int, cancel context.CancelCauseFunc) *lease {
 		}
 		now := time.Now()
 		if now.After(l.expires) {
-			l.conn.settle(giveBack, l.Handle)
+			l.settle(giveBack)
 			continue
 		}
+		if w.resume(l, now) {
+			continue
+		}
+		w.unfinished[idOf(l.handle)] = l
 		l.cancel, l.giveUp, w.running[slot] = cancel, now.Add(w.handlerTimeout), l
 		return l
 	}
@@ -299,12 +305,16 @@ func (w *worker) timeOut(slot int) {
 // abandon fails the attempt of a handler that is still running after its timeout.
 func (w *worker) abandon(l *lease) {
 	w.mu.Lock()
-	stuck := l.cancel != nil && !l.committing && !l.abandoned
-	l.abandoned = l.abandoned || stuck
-	w.mu.Unlock()
-	if stuck {
-		err := fmt.Errorf("%w and ignores its context", ErrHandlerTimeout)
-		l.conn.settle(w.judge(l, err, nil), l.Handle)
+	defer w.mu.Unlock()
+	if l.cancel == nil || l.abandoned {
+		return
+	}
+	l.abandoned = true
+	w.stuck++
+	w.limitPrefetch()
+	w.returnWaiting()
+	if !l.committing {
+		w.conclude(l, w.judge(l, fmt.Errorf("%w and ignores its context", ErrHandlerTimeout), nil))
 	}
 }
 
@@ -340,6 +350,8 @@ func classify(attempt int, err, cause error) (v wire.Verdict) {
 				snooze.Delay))
 		}
 		return wire.Verdict{Action: wire.Snooze, MS: milliseconds(snooze.Delay)}
+	case errors.As(err, new(undecodableError)):
+		return wire.Verdict{Action: wire.Reject, Flags: wire.Keep, Reason: err.Error()}
 	case errors.As(err, &reject):
 		return wire.Verdict{Action: wire.Reject, Reason: err.Error()}
 	case errors.Is(cause, ErrShutdown) || errors.Is(cause, ErrLeaseLost):
@@ -348,71 +360,4 @@ func classify(attempt int, err, cause error) (v wire.Verdict) {
 		return nack(cause.Error() + ": " + err.Error())
 	}
 	return nack(err.Error())
-}
-
-// release stops extending a lease and cancels its handler. The caller holds the worker's lock.
-func (l *lease) release(cause error) {
-	if l.released = true; l.cancel != nil {
-		l.cancel(cause)
-	}
-}
-
-func (w *worker) releaseAll(cause error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, l := range slices.Concat(w.running, w.waiting) {
-		if l != nil {
-			l.release(cause)
-		}
-	}
-	w.waiting = nil
-}
-
-// extend renews all leases, and releases those whose last renewal has run out.
-func (w *worker) extend(c *conn) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	now := time.Now()
-	var held []*lease
-	for _, l := range slices.Concat(w.running, w.waiting) {
-		switch {
-		case l == nil || l.released || l.committing:
-		// The margin absorbs the jitter of the tick that coincides with the expiry.
-		case now.Add(w.lease / 30).After(l.expires), l.cancel == nil && now.After(l.giveUp):
-			if l.release(ErrLeaseLost); l.cancel == nil {
-				c.settle(giveBack, l.Handle)
-			}
-		default:
-			held = append(held, l)
-		}
-	}
-	w.waiting = slices.DeleteFunc(w.waiting, func(l *lease) bool { return l.released })
-	for batch := range slices.Chunk(held, wire.BatchMax) {
-		handles := make([]wire.Handle, len(batch))
-		for i, l := range batch {
-			handles[i] = l.Handle
-		}
-		c.send(func(b []byte, req uint32) []byte {
-			v := wire.Verdict{Action: wire.Extend, MS: milliseconds(w.lease)}
-			return wire.AppendSettle(b, req, v, handles...)
-		}, func(r reply) bool { return w.extended(batch, r, now.Add(w.lease)) })
-	}
-}
-
-// extended applies a reply to an extension. The broker rejects each lost lease and then sends OK.
-func (w *worker) extended(batch []*lease, r reply, expires time.Time) (done bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if r.count > 0 && r.index < len(batch) {
-		for _, l := range batch[r.index:min(r.index+r.count, len(batch))] {
-			l.release(ErrLeaseLost)
-		}
-		return false
-	}
-	if r.err == nil {
-		for _, l := range batch {
-			l.expires = expires
-		}
-	}
-	return true
 }

@@ -59,7 +59,8 @@ func TestAHandlerThatIgnoresItsTimeoutFailsItsAttempt(t *testing.T) {
 		}
 		<-working.Done()
 		return nil
-	}, courant.Concurrency(2), courant.HandlerTimeout(100*time.Millisecond)), ctx.Err())
+	}, courant.Concurrency(2), courant.HandlerTimeout(100*time.Millisecond),
+		courant.Lease(2*time.Second)), ctx.Err())
 }
 
 func TestADeletedQueueIsReportedInTheTermsOfTheSDK(t *testing.T) {

@@ -10,6 +10,7 @@ const (
 	FrameLive         = 0x83
 	FrameLiveWithMore = 0x84
 	FramePing         = 0x85
+	FramePong         = 0x86
 	FrameCancel       = 0x87
 	FrameUnblocked    = 0x8a
 	FrameRefused      = 0x8f
@@ -60,6 +61,13 @@ func ParseOK(body []byte) (OK, error) {
 	ok := OK{Req: r.u32(), Count: r.u32()}
 	ok.Rest = r.rest
 	return ok, r.err
+}
+
+// ParsePong returns the request number in the body of a PONG frame.
+func ParsePong(body []byte) (req uint32, err error) {
+	r := reader{rest: body}
+	req = r.u32()
+	return req, r.err
 }
 
 // Confirm covers Count messages of a PUBLISH, starting at Index.

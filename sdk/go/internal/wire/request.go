@@ -25,6 +25,7 @@ const (
 	cmdPing        = 0x04
 	cmdConnect     = 0x05
 	cmdUnsubscribe = 0x06
+	cmdCredit      = 0x07
 	cmdPong        = 0x08
 	cmdCommit      = 0x0c
 	cmdAdmin       = 0x0e
@@ -69,6 +70,7 @@ const (
 	UpTo      = 0x02
 	hasReason = 0x04
 	Fallback  = 0x08
+	Keep      = 0x10
 )
 
 var be = binary.BigEndian
@@ -179,6 +181,12 @@ func AppendSettle(b []byte, req uint32, v Verdict, handles ...Handle) []byte {
 		b = append(b, handles[i][:]...)
 	}
 	return End(b, start)
+}
+
+// AppendSessionPrefetch appends a CREDIT frame that limits the unacked messages of the session.
+func AppendSessionPrefetch(b []byte, req, messages uint32) []byte {
+	frame := be.AppendUint32(be.AppendUint32(begin(b, cmdCredit, req), 0), messages)
+	return End(be.AppendUint64(frame, 0), len(b))
 }
 
 // AppendCommit appends a COMMIT frame that encloses other frames.

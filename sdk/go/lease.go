@@ -1,0 +1,197 @@
+package courant
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"example.com/courant/internal/wire"
+)
+
+const (
+	// overdueMax limits how long a retry waits for a handler that ignores its timeout, since that
+	// handler may never return.
+	overdueMax = 10 * time.Second
+	// returnPause keeps a message that cannot start from circling between broker and worker.
+	returnPause = 250 * time.Millisecond
+)
+
+// A lease is a worker's hold on one message.
+type lease struct {
+	// Delivery is the one that started the handler.
+	wire.Delivery
+	worker *worker
+
+	// The worker's lock guards these fields.
+
+	// handle belongs to the latest delivery. It is valid only on conn, which is nil once lost.
+	handle  wire.Handle
+	conn    *conn
+	expires time.Time
+	// giveUp is the time after which the lease is no longer extended.
+	giveUp time.Time
+	// cancel is set while the handler runs.
+	cancel context.CancelCauseFunc
+	// released means that the worker no longer extends the lease.
+	released bool
+	// canceled means that the handler has been told to stop.
+	canceled bool
+	// void means that the message returns to its queue, whatever the handler's result is.
+	void bool
+	// committing means that a transaction acks the message.
+	committing bool
+	// abandoned means that the worker has nacked the message without waiting for its handler.
+	abandoned bool
+}
+
+// release stops extending a lease and cancels its handler. The caller holds the worker's lock.
+func (l *lease) release(cause error) {
+	if l.released = true; l.cancel != nil {
+		l.canceled = true
+		l.cancel(cause)
+	}
+}
+
+func (w *worker) releaseAll(cause error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, l := range slices.Concat(w.running, w.waiting) {
+		if l != nil {
+			l.release(cause)
+		}
+	}
+	w.waiting = nil
+}
+
+// detachAll runs after a connection has ended. The running handlers continue for one lease, in
+// which their messages can be redelivered.
+func (w *worker) detachAll() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, l := range w.running {
+		if l != nil && l.conn != nil {
+			l.conn, l.expires = nil, time.Now().Add(w.lease)
+		}
+	}
+	w.conn, w.waiting = nil, nil
+	w.rememberUnsynced()
+}
+
+// resume gives a redelivery to the handler that is still running its message, or applies the
+// verdict of one that has finished. It returns false if the message needs a new handler.
+func (w *worker) resume(l *lease, now time.Time) bool {
+	// A first delivery can have a known ID if the broker was started with new data.
+	if l.Attempt == 1 && !l.Suspect {
+		return false
+	}
+	switch earlier := w.unfinished[idOf(l.handle)]; {
+	case w.repeat(l):
+	case earlier == nil, now.Sub(earlier.giveUp) > patience+min(w.lease, overdueMax):
+		return false
+	case earlier.committing || earlier.abandoned || now.After(earlier.giveUp):
+		l.settle(wire.Verdict{Action: wire.Snooze, MS: milliseconds(returnPause)})
+	default:
+		earlier.handle, earlier.conn, earlier.expires = l.handle, l.conn, l.expires
+		earlier.released, earlier.void = false, earlier.canceled
+	}
+	return true
+}
+
+// returnWaiting gives back the messages that have not started. The caller holds the worker's lock.
+func (w *worker) returnWaiting() {
+	for _, l := range w.waiting {
+		l.settle(giveBack)
+	}
+	w.waiting = nil
+}
+
+// limitPrefetch excludes the slots of stuck handlers. It cannot go below 1, and unsubscribing
+// could delete the queue. The caller holds the worker's lock.
+func (w *worker) limitPrefetch() {
+	limit := w.concurrency - w.stuck + w.buffer
+	if w.stuck == w.concurrency {
+		limit = 1
+	}
+	if w.conn != nil {
+		w.conn.send(func(b []byte, req uint32) []byte {
+			return wire.AppendSessionPrefetch(b, req, uint32(limit))
+		}, nil)
+	}
+}
+
+// keepLeases extends the leases until stop is closed.
+func (w *worker) keepLeases(stop <-chan struct{}) {
+	ticker := time.NewTicker(w.lease / 3)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			w.extend()
+		case <-stop:
+			return
+		}
+	}
+}
+
+// extend renews all leases, and releases those whose last renewal has run out.
+func (w *worker) extend() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	// A canceled handler can occupy its slot for a long time, while other workers are idle.
+	isBlocking := func(l *lease) bool { return l != nil && l.canceled && !l.abandoned }
+	if slices.ContainsFunc(w.running, isBlocking) {
+		w.returnWaiting()
+	}
+	now := time.Now()
+	var held []*lease
+	for _, l := range slices.Concat(w.running, w.waiting) {
+		switch {
+		case l == nil || l.released || l.committing:
+		// The margin absorbs the jitter of the tick that coincides with the expiry.
+		case now.Add(w.lease / 30).After(l.expires), l.cancel == nil && now.After(l.giveUp):
+			if l.release(ErrLeaseLost); l.cancel == nil {
+				l.settle(giveBack)
+			}
+		case l.conn != nil:
+			held = append(held, l)
+		}
+	}
+	w.waiting = slices.DeleteFunc(w.waiting, func(l *lease) bool { return l.released })
+	for batch := range slices.Chunk(held, wire.BatchMax) {
+		handles := make([]wire.Handle, len(batch))
+		for i, l := range batch {
+			handles[i] = l.handle
+		}
+		extended := func(r reply) bool { return w.extended(batch, handles, r, now.Add(w.lease)) }
+		w.conn.send(func(b []byte, req uint32) []byte {
+			v := wire.Verdict{Action: wire.Extend, MS: milliseconds(w.lease)}
+			return wire.AppendSettle(b, req, v, handles...)
+		}, extended)
+		// A slow disk must not cost the leases, and a pong overtakes the replies that wait for it.
+		if w.syncing != nil {
+			w.conn.send(wire.AppendPing, extended)
+		}
+	}
+}
+
+// extended applies a reply to an extension. The broker rejects each lost lease and then sends OK.
+func (w *worker) extended(
+	batch []*lease, handles []wire.Handle, r reply, expires time.Time,
+) (done bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if r.count > 0 && r.index < len(batch) {
+		for i := r.index; i < min(r.index+r.count, len(batch)); i++ {
+			if batch[i].handle == handles[i] {
+				batch[i].release(ErrLeaseLost)
+			}
+		}
+		return false
+	}
+	for _, l := range batch {
+		if r.err == nil && expires.After(l.expires) {
+			l.expires = expires
+		}
+	}
+	return true
+}
