@@ -85,6 +85,12 @@ class Broker:
             await kill(self._process)
             self._process, self.ports = None, {}
 
+    async def stop(self) -> None:
+        assert self._process
+        self._process.terminate()
+        await asyncio.wait_for(self._process.wait(), DEADLINE)
+        await self.kill()
+
     def reconfigure(self, changes: Mapping[str, Any]) -> None:
         assert self._process
         self._config.update(changes)

@@ -100,7 +100,12 @@ class Checks:
         return [spec for sdk in self._sdks if await self._setups[sdk.name] for spec in sdk.drivers]
 
     async def _run_scenarios(self, sdk: Sdk) -> None:
-        jobs = [self._scenario(each, spec) for each in self._scenarios for spec in sdk.drivers]
+        jobs = [
+            self._scenario(each, spec)
+            for each in self._scenarios
+            for spec in sdk.drivers
+            if spec.name in each.get("drivers", [spec.name])
+        ]
         await asyncio.gather(*jobs)
 
     async def _run_commands(self, sdk: Sdk) -> None:

@@ -114,7 +114,8 @@ class Run:
         if isinstance(action, dict):
             self.nodes[0].reconfigure(action)
         else:
-            await {"kill": self.nodes[0].kill, "start": self.nodes[0].start}[action]()
+            node = self.nodes[0]
+            await {"kill": node.kill, "stop": node.stop, "start": node.start}[action]()
 
     async def step_text(self, commands: list[str], _: Step) -> None:
         await self.text(*commands)
