@@ -38,7 +38,7 @@ export class Runner<T> {
   /** The jobs whose handlers are running, oldest first. */
   readonly #running = new Map<Lease, Job<T>>();
   /** The leases of handlers that have not returned, including those that timed out, by key. */
-  readonly #unfinished = new Map<string, Lease>();
+  #unfinished: Map<string, Lease> | undefined;
   #isPumping = false;
   #isDraining = false;
   #sliceStart: number | undefined;
@@ -68,7 +68,7 @@ export class Runner<T> {
     // A first delivery can have a known ID if the broker was started with new data.
     if (lease.delivery.attempt === 1 && !lease.delivery.suspect) return false;
     if (this.#outcomes.repeat(lease)) return true;
-    const earlier = this.#unfinished.get(lease.key);
+    const earlier = this.#index().get(lease.key);
     if (!earlier) return false;
     if (this.#running.has(earlier) && (earlier.isCancelled || !earlier.isOver)) {
       earlier.attach(lease);
@@ -142,6 +142,12 @@ export class Runner<T> {
     return !lease.isOver && now - lease.renewedAt < this.#options.lease;
   }
 
+  /** Keys are costly, so the index exists only after a redelivery or a timeout. */
+  #index(): Map<string, Lease> {
+    this.#unfinished ??= new Map(Array.from(this.#running.keys(), (lease) => [lease.key, lease]));
+    return this.#unfinished;
+  }
+
   #isAbandoned({ startedAt }: Lease, now: number): boolean {
     const { timeout, lease } = this.#options;
     return now - startedAt > timeout + Math.min(lease, OVERDUE_MS);
@@ -170,7 +176,7 @@ export class Runner<T> {
         tracing ? tracing.process(job, () => this.#call(job)) : this.#call(job),
       );
       if (typeof (result as PromiseLike<unknown> | undefined)?.then === "function") {
-        this.#unfinished.set(lease.key, lease);
+        this.#unfinished?.set(lease.key, lease);
         Promise.resolve(result).then(
           (value) => this.#finish(this.#returned(job), value),
           (error) => this.#fail(this.#returned(job), error),
@@ -185,7 +191,8 @@ export class Runner<T> {
 
   #returned(job: Job<T>): Job<T> {
     const { lease } = job;
-    if (this.#unfinished.get(lease.key) === lease) this.#unfinished.delete(lease.key);
+    if (this.#unfinished?.get(lease.key) === lease) this.#unfinished.delete(lease.key);
+    if (this.#unfinished?.size === 0) this.#unfinished = undefined;
     return job;
   }
 
@@ -256,8 +263,8 @@ export class Runner<T> {
     if (!oldest) return;
     this.#timeoutTimer = after(oldest.startedAt + timeout - performance.now(), () => {
       const now = performance.now();
-      for (const [key, lease] of this.#unfinished) {
-        if (this.#isAbandoned(lease, now)) this.#unfinished.delete(key);
+      for (const [key, lease] of this.#index()) {
+        if (this.#isAbandoned(lease, now)) this.#index().delete(key);
       }
       for (const job of [...this.#running.values()]) {
         if (now - job.lease.startedAt < timeout) break;

@@ -1,11 +1,14 @@
 /** JSON in which an integer keeps all of its digits. */
 
+/** Unlike a quantifier, the repeated class lets V8 skip most characters. */
+const LONG_NUMBER = new RegExp("\\d".repeat(16));
+const LONG_INTEGER = /(?<![\d."])\d{16}/;
 const TOKEN = /\\.|"|-?\d[-+.\deE]*/g;
 
 /** Like `JSON.parse`, but an integer that a number cannot hold safely becomes a `bigint`. */
 export function parseJson(text: string): unknown {
   const value: unknown = JSON.parse(text);
-  if (!/(?<![\d."])\d{16}/.test(text)) return value;
+  if (!LONG_NUMBER.test(text) || !LONG_INTEGER.test(text)) return value;
   const mark = newMark();
   let isInString = false;
   const quoted = text.replace(TOKEN, (token) => {
