@@ -1,6 +1,12 @@
+import contextlib
 import itertools
+import os
+import signal
+import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 
@@ -16,6 +22,21 @@ def wait_for(condition: Callable[[], object]) -> None:
     while not condition():
         assert time.monotonic() < deadline, "the condition never held"
         time.sleep(0.01)
+
+
+@contextlib.contextmanager
+def program(source: str, url: str, *arguments: str) -> Iterator["subprocess.Popen[str]"]:
+    """Runs Python code, and ends it and its children afterward."""
+    env = os.environ | {"COURANT_URL": url, "PYTHONPATH": str(Path(courant.__file__).parents[1])}
+    command = [sys.executable, "-uc", source, *arguments]
+    with subprocess.Popen(
+        command, env=env, stdout=subprocess.PIPE, text=True, start_new_session=True
+    ) as process:
+        try:
+            yield process
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
 
 
 @pytest.fixture(scope="session")

@@ -8,8 +8,9 @@ import pytest
 import courant
 from courant._core import publishing, wire
 from courant._core.calls import advance
-from courant._core.consumer import Consumer, WorkerSpec, retry_delay_ms
+from courant._core.consumer import Consumer, WorkerSpec
 from courant._core.outbox import Sender
+from courant._core.outcomes import retry_delay_ms
 from courant._core.publishing import DirectSender, Pool
 from courant._core.session import Session, State
 from courant.options import Settings
@@ -163,6 +164,7 @@ def test_a_revoked_subscription_names_the_cause_and_the_fix() -> None:
     consumer = Consumer(session, WorkerSpec("queue:q", lambda _: None, {}))
     session.log_in()
     session.on_data(frame(wire.Reply.CANCEL, b"\0\0\0\1not_allowed"))
+    session.wait(1)
     assert "access was revoked" in str(consumer.error)
     assert "Ask an administrator" in str(consumer.error)
 

@@ -1,6 +1,8 @@
 """Translates between the driver protocol and the SDK's arguments, for both drivers."""
 
 import json
+import os
+import signal
 import sys
 import threading
 from collections.abc import Iterator
@@ -111,7 +113,10 @@ def failure(error: courant.CourantError) -> Fields:
 def action_for(command: Fields, message: courant.Message) -> Fields:
     emit(event="started", message=received(message))
     actions: list[Fields] = command.get("actions", [{}])
-    return actions[min(message.attempt, len(actions)) - 1]
+    action = actions[min(message.attempt, len(actions)) - 1]
+    if "crash_on" in action and action["crash_on"].encode() == message.payload:
+        os.kill(os.getpid(), signal.SIGKILL)
+    return action
 
 
 def end_action(action: Fields) -> None:

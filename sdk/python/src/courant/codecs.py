@@ -58,6 +58,10 @@ def _media_type(content_type: str) -> str:
     return content_type.partition(";")[0].strip().lower()
 
 
+def _is_json(content_type: str) -> bool:
+    return _media_type(content_type).endswith(("/json", "+json"))
+
+
 def _charset(content_type: str) -> str:
     found = content_type.lower().partition("charset=")[2]
     return found.partition(";")[0].strip('" ') or "utf-8"
@@ -68,6 +72,7 @@ class Codecs:
 
     def __init__(self, custom: Mapping[str, Codec] | None = None) -> None:
         self._codecs = _BUILT_IN | {_media_type(k): codec for k, codec in (custom or {}).items()}
+        self._has_custom = bool(custom)
 
     def find(self, content_type: str) -> Codec | None:
         """Returns the codec of a structured content type. Text and bytes have none."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -12,7 +13,7 @@ from ._core import envelope, properties, wire
 from ._core.convert import from_plain
 from ._core.properties import HeaderValue, Properties
 from ._time import Duration, from_epoch, milliseconds, seconds, to_epoch
-from .codecs import DEFAULT_CODECS, JSON, Codecs
+from .codecs import DEFAULT_CODECS, JSON, Codecs, _is_json
 from .errors import DecodeError, HandlerCancelledError
 
 if TYPE_CHECKING:
@@ -108,7 +109,10 @@ class Message:
     _data = _UNDECODED
     _decode_error: DecodeError | None = None
     _consumer: object = None
+    _id = b""
     _expires = 0.0
+    #: The handler may have stopped early, so its outcome must not be applied to a redelivery.
+    _is_void = False
     _cancellation: str | None = None
     _on_cancel: tuple[Callable[[], object], ...] = ()
 
@@ -156,19 +160,37 @@ class Message:
     def data_as(self, target: Any) -> Any:
         """Returns the payload as a dataclass, Pydantic model or other type, or raises DecodeError.
 
-        A payload without a structured content type is read as UTF-8 for `str`, and otherwise as
-        JSON. `bytes` returns the payload itself.
+        A payload without a structured content type is read as JSON, or else as text. `str` also
+        accepts the text of a JSON document, and `bytes` returns the payload itself.
         """
         if target is bytes:
             return self.payload
         if target is Any or target is object:
             return self.data
-        if self._codecs.find(self.content_type or ""):
-            value = self.data
-        elif target is str:
-            value = self.data if isinstance(self.data, str) else self._decode("text/plain")
-        else:
-            value = self._decode(JSON)
+        content_type = self.content_type or ""
+        is_structured = self._codecs.find(content_type)
+        if target is str and (not is_structured or _is_json(content_type)):
+            return self._convert(self._as_text(), str)
+        if is_structured:
+            return self._convert(self.data, target)
+        # A string that was published as text remains one, even if it looks like a number.
+        if content_type.startswith("text/") and self.payload.lstrip()[:1] not in b'{["':
+            with contextlib.suppress(ValueError):
+                return from_plain(self.data, target)
+        try:
+            return self._convert(self._decode(JSON), target)
+        except DecodeError as error:
+            with contextlib.suppress(ValueError):
+                return from_plain(self.data, target)
+            with contextlib.suppress(ValueError):
+                return from_plain(self._as_text(), target)
+            self._decode_error = error
+            raise
+
+    def _as_text(self) -> Any:
+        return self.data if isinstance(self.data, str) else self._decode("text/plain")
+
+    def _convert(self, value: Any, target: Any) -> Any:
         try:
             return from_plain(value, target)
         except (ValueError, RecursionError) as error:
@@ -249,7 +271,10 @@ class Message:
     @property
     def cancelled(self) -> bool:
         """True if the handler should stop, after a lost lease, a timeout or the grace period."""
-        return self._cancellation is not None
+        if self._cancellation is None:
+            return False
+        self._is_void = True
+        return True
 
     def sleep(self, duration: Duration) -> None:
         """Blocks like `time.sleep`, but raises `HandlerCancelledError` once it is `cancelled`."""
@@ -265,6 +290,7 @@ class Message:
         if self._cancellation is None:
             self._cancellation = reason
             for callback in self._on_cancel:
+                self._is_void = True
                 callback()
 
     def encode(self, format: envelope.Format = "json") -> bytes:

@@ -37,7 +37,9 @@ class BaseClient:
 
     def _spec(self, source: str, handler: Callable[..., Any], options: WorkerOptions) -> WorkerSpec:
         defaults: WorkerOptions = self.config.worker if self.config else {}
-        return WorkerSpec(source, handler, {**defaults, **options})
+        return WorkerSpec(
+            source, handler, {**defaults, **options}, self._settings.codecs._has_custom
+        )
 
     def _new_session(self, sender: Sender, idle: float = 60.0) -> Session:
         return Session(self._settings, sender, idle=idle, first_address=self._session.address_index)

@@ -1,36 +1,46 @@
-"""The state of a worker: its messages, leases, acknowledgments and shutdown."""
+"""The state of a worker: its messages, leases, acknowledgments and shutdown.
+
+A handler is tied to its message's ID, not to one delivery. It continues for one lease after the
+connection is lost, and a redelivery takes the place of its delivery instead of starting a copy.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import functools
 import logging
-import random
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
 
 from .._time import seconds
-from ..errors import BrokerError, ConfigError, CourantError, Reject, Snooze, TimedOutError
+from ..errors import (
+    BrokerError,
+    ConfigError,
+    CourantError,
+    HandlerCancelledError,
+    Reject,
+    Snooze,
+    TimedOutError,
+)
 from ..message import Message, received
 from ..options import WorkerOptions, check_names, integer, positive
-from . import handlers, wire
+from . import handlers, outcomes, wire
 from .calls import Call, Condition, Flow
+from .outcomes import ACK, Outcome, Outcomes
 from .session import Session, State
 from .wire import Command, Reply, Verdict
 
 logger = logging.getLogger("courant")
 
-SUB = wire.U32.pack(1)
+#: The seconds after which a cancelled handler that is still running no longer counts as capacity.
+STUCK_AFTER = 1.0
+#: The numbers of the subscription, and of the one without prefetch that replaces it in a pause.
+_ACTIVE, _PAUSED = 1, 2
 TIMED_OUT = "the handler exceeded the worker's timeout"
 LEASE_LOST = "the lease was lost, so the message will be delivered again"
 SHUT_DOWN = "the worker is shutting down"
-
-
-def retry_delay_ms(attempt: int) -> int:
-    """Returns 1 s, doubled for each attempt up to 5 minutes, less up to a quarter as jitter."""
-    return round(min(1000 << min(max(attempt - 1, 0), 9), 300_000) * random.uniform(0.75, 1.0))
 
 
 def _text(error: BaseException) -> str:
@@ -52,11 +62,17 @@ def _snooze_ms(error: BaseException) -> int | None:
 class WorkerSpec:
     """The validated arguments of a worker."""
 
-    def __init__(self, source: str, handler: Callable[..., Any], options: WorkerOptions) -> None:
+    def __init__(
+        self,
+        source: str,
+        handler: Callable[..., Any],
+        options: WorkerOptions,
+        has_codecs: bool = False,
+    ) -> None:
         check_names(options, WorkerOptions)
-        self.source, self.invoke = source, handlers.adapt(handler)
+        self.source, self.invoke = source, handlers.adapt(handler, has_codecs)
         self.concurrency = integer(options.get("concurrency", 1), "concurrency", 1, 65535)
-        buffer = integer(options.get("buffer", 0), "buffer", 0, 65535 - self.concurrency)
+        self.buffer = integer(options.get("buffer", 0), "buffer", 0, 65535 - self.concurrency)
         self.lease = seconds(options.get("lease", 60), "lease")
         if not 0.1 <= self.lease <= 12 * 3600:
             raise ConfigError(f"lease must be from 0.1 seconds to 12 hours, not {self.lease:g} s")
@@ -65,12 +81,16 @@ class WorkerSpec:
         kind, name = wire.split_destination(source)
         subscriber = options.get("subscriber")
         self.queue = f"{name}/{subscriber}" if subscriber else name if kind == "queue" else None
-        self.subscribe = SUB + wire.subscribe(
-            wire.SUBSCRIBE_PREFETCH,
-            wire.destination(source, options.get("key", "")),
-            options.get("subscriber", ""),
-            self.concurrency + buffer,
-            round(self.lease * 1000),
+        target = wire.destination(source, options.get("key", ""))
+        self.subscribe, self.subscribe_paused = (
+            wire.subscribe(
+                wire.SUBSCRIBE_PREFETCH,
+                target,
+                subscriber or "",
+                prefetch,
+                round(self.lease * 1000),
+            )
+            for prefetch in (self.concurrency + self.buffer, 0)
         )
 
 
@@ -87,12 +107,25 @@ class Consumer:
         self.running: dict[Message, float] = {}
         self.is_stopping = False
         self.error: CourantError | None = None
-        #: The messages that this connection can still acknowledge.
+        #: The deliveries that this connection can still acknowledge, by message ID.
         self._held: dict[bytes, Message] = {}
-        self._is_subscribed = False
+        #: The messages of the running handlers, by ID.
+        self._jobs: dict[bytes, Message] = {}
+        #: The handlers that have lost their connection, and until when they can continue.
+        self._detached: dict[Message, float] = {}
+        #: The handlers that have timed out, and when their messages last failed for that.
+        self._overdue: dict[Message, float] = {}
+        self._revoked: CourantError | None = None
+        self._stuck: set[Message] = set()
+        #: The redeliveries that wait for the response to an earlier ack or reject.
+        self._undecided: list[Message] = []
+        self._outcomes = Outcomes(session, spec.lease, self._decide)
+        self._is_subscribed = self._is_paused = False
         self._changed = Condition("response to the subscription")
-        session.subscribers[1] = self
+        self._attached = Condition("redelivery of the message to ack")
+        session.subscribers[_ACTIVE] = self
         session.call_later(spec.timeout, self._cancel_overdue)
+        session.call_later(spec.lease / 3, self._extend)
 
     def started(self) -> Flow[None]:
         yield from self._changed.until(lambda: self._is_subscribed or self.is_stopping)
@@ -105,7 +138,7 @@ class Consumer:
     def grace_period(self) -> Flow[None]:
         """Waits for the running handlers, and cancels them if the wait times out."""
         with contextlib.suppress(TimedOutError):
-            yield from self._changed.until(lambda: all(each.cancelled for each in self.running))
+            yield from self._changed.until(lambda: all(each._cancellation for each in self.running))
         self.cancel_running()
 
     def cleanup_period(self) -> Flow[None]:
@@ -119,63 +152,83 @@ class Consumer:
             message, now = self.waiting.popleft(), self.session.clock()
             if now <= message._expires:
                 self.running[message] = now
+                self._jobs[message._id] = message
                 return message
             # After a pause of the process, a handler can get here before the lease timer runs.
-            self._held.pop(message._handle, None)
+            del self._held[message._id]
             logger.warning("skipped message %s of %s: %s", message.id, self.spec.source, LEASE_LOST)
         return None
 
-    def holds(self, message: Message) -> bool:
-        return self._held.get(message._handle) is message
-
-    @contextlib.contextmanager
-    def releasing(self, message: Message) -> Iterator[None]:
-        """Forgets a message that a transaction acks, unless the broker rejects the transaction."""
-        del self._held[message._handle]
+    def commit(self, session: Session, message: Message, frames: bytes) -> Flow[None]:
+        """Commits a transaction that acks a handler's message, after a reconnect if necessary."""
+        if session is not self.session and message in self.running and not message._cancellation:
+            raise ConfigError("cannot ack a message that another client has received")
+        # If the commit fails, a plain ack of the redelivery would lose the transaction's messages.
+        message._is_void = True
+        yield from self._attached.until(lambda: message not in self._detached)
+        delivery = self._held.get(message._id)
+        if not delivery or message not in self.running or message._cancellation == LEASE_LOST:
+            raise HandlerCancelledError(LEASE_LOST)
+        ack = wire.frame(Command.SETTLE, 0, wire.settle(Verdict.ACK, [delivery._handle]))
+        # The message is released first, or a concurrent extension would report a lost lease.
+        del self._held[message._id]
         try:
-            yield
+            yield session.request(Command.COMMIT, frames + ack)
         except BrokerError:
-            self._held[message._handle] = message
+            if session.state is State.READY and message not in self._overdue:
+                self._held.setdefault(message._id, delivery)
             raise
 
     def finish(self, message: Message, error: BaseException | None) -> None:
         """Acknowledges a message according to how its handler ended."""
-        del self.running[message]
-        if self._held.pop(message._handle, None):
-            session = self.session
-            if error is not None:
-                session.send(Command.SETTLE, self._failure(message, error))
-            else:
-                session.acks.append(message._handle)
-                if not self.waiting:
-                    session.wake()
-                elif not session.is_lingering:
-                    session.wake_soon()
+        del self.running[message], self._jobs[message._id]
+        outcome = ACK if error is None else self._failure(message, error)
+        delivery = self._held.pop(message._id, None)
+        if delivery is message:
+            self._outcomes.send(message, outcome)
+        else:
+            self._finish_late(message, outcome, delivery)
+        if not self.waiting:
+            self.session.wake()
+        elif not self.session.is_lingering:
+            self.session.wake_soon()
         if self.is_stopping:
+            self._return_waiting()
             self._changed.notify()
+
+    def _finish_late(self, message: Message, outcome: Outcome, redelivery: Message | None) -> None:
+        """Ends a handler that has outlived its delivery."""
+        self._detached.pop(message, None)
+        self._overdue.pop(message, None)
+        if message._is_void:
+            if redelivery:
+                self._held[message._id] = redelivery
+                self.waiting.appendleft(redelivery)
+        elif redelivery:
+            self._outcomes.send(redelivery, outcome)
+        else:
+            self._outcomes.remember(message._id, outcome, hash(message.payload))
+        if message in self._stuck:
+            self._stuck.remove(message)
+            self._limit_prefetch()
 
     def log_failure(self, message: Message, error: BaseException) -> None:
         if isinstance(error, Reject) or error is message._decode_error:
             reason = _text(error)
             logger.warning("rejected message %s of %s: %s", message.id, self.spec.source, reason)
-        elif _snooze_ms(error) is None and not message.cancelled:
+        elif _snooze_ms(error) is None and not message._cancellation:
             about = message.attempt, message.id, self.spec.source
             logger.error("attempt %d failed for message %s of %s", *about, exc_info=error)
 
-    def _failure(self, message: Message, error: BaseException) -> bytes:
-        handles = [message._handle]
+    def _failure(self, message: Message, error: BaseException) -> Outcome:
         if isinstance(error, Reject) or error is message._decode_error:
-            return wire.settle(Verdict.REJECT, handles, reason=_text(error))
+            return outcomes.reject(_text(error), keep=not isinstance(error, Reject))
         if (delay := _snooze_ms(error)) is not None:
-            return wire.settle(Verdict.SNOOZE, handles, delay)
+            return outcomes.snooze(delay)
         if message._cancellation == SHUT_DOWN:
-            return wire.settle(Verdict.SNOOZE, handles)
+            return outcomes.snooze()
         reason = f"{type(error).__name__}: {_text(error)}".removesuffix(": ")
-        return self._nack(message, message._cancellation or reason)
-
-    def _nack(self, message: Message, reason: str) -> bytes:
-        delay = retry_delay_ms(message.attempt)
-        return wire.settle(Verdict.NACK, [message._handle], delay, reason, wire.SETTLE_FALLBACK)
+        return outcomes.nack(message.attempt, reason)
 
     # Shutdown
 
@@ -184,16 +237,16 @@ class Consumer:
         if self.is_stopping:
             return
         self.is_stopping, self.error = True, error
-        self.session.send(Command.UNSUBSCRIBE, SUB)
+        if error and self._is_subscribed:
+            logger.warning("the worker for %s is stopping: %s", self.spec.source, error)
+        self._unsubscribe(self._is_paused)
         self._return_waiting()
         self._changed.notify()
         self.on_change()
 
-    def _return_waiting(self) -> None:
-        handles = [message._handle for message in self.waiting]
-        self.waiting.clear()
-        for handle in handles:
-            del self._held[handle]
+    def _return_waiting(self, keep: int = 0) -> None:
+        excess = [self.waiting.pop() for _ in range(len(self.waiting) - keep)]
+        handles = [self._held.pop(message._id)._handle for message in reversed(excess)]
         for start in range(0, len(handles), wire.BATCH_MAX):
             batch = handles[start : start + wire.BATCH_MAX]
             self.session.send(Command.SETTLE, wire.settle(Verdict.SNOOZE, batch))
@@ -208,10 +261,14 @@ class Consumer:
     def _extend(self) -> None:
         now = self.session.clock()
         self._lose([message for message in self._held.values() if message._expires < now])
-        messages = [each for each in self._held.values() if each._cancellation != TIMED_OUT]
-        for start in range(0, len(messages), wire.BATCH_MAX):
-            self._extend_batch(messages[start : start + wire.BATCH_MAX], now + self.spec.lease)
-        self.session.while_connected(self.spec.lease / 3, self._extend)
+        for message in [each for each, until in self._detached.items() if until <= now]:
+            self._cancel(message, LEASE_LOST)
+        if self.session.state is State.READY:
+            self._outcomes.expire()
+            messages = list(self._held.values())
+            for start in range(0, len(messages), wire.BATCH_MAX):
+                self._extend_batch(messages[start : start + wire.BATCH_MAX], now + self.spec.lease)
+        self.session.call_later(self.spec.lease / 3, self._extend)
 
     def _extend_batch(self, messages: list[Message], expires: float) -> None:
         stale: list[Message] = []
@@ -228,16 +285,30 @@ class Consumer:
             Command.SETTLE, body, on_stale=lambda index: stale.append(messages[index])
         )
         call.notify = on_reply
+        if self._outcomes.unconfirmed:
+            # The reply waits for the broker's disk, which is no reason to give up the leases.
+            on_reply()
 
-    def _lose(self, messages: list[Message]) -> None:
-        lost = [message for message in messages if self.holds(message)]
-        for message in lost:
-            del self._held[message._handle]
-            if message in self.running and not message.cancelled:
-                logger.warning("lost the lease of message %s of %s", message.id, self.spec.source)
-            message._cancel(LEASE_LOST)
+    def _holds(self, delivery: Message) -> bool:
+        return self._held.get(delivery._id) is delivery
+
+    def _lose(self, deliveries: list[Message]) -> None:
+        lost = list(filter(self._holds, deliveries))
+        for delivery in lost:
+            del self._held[delivery._id]
+            if message := self._jobs.get(delivery._id):
+                self._cancel(message, LEASE_LOST)
         if lost:
-            self.waiting = deque(message for message in self.waiting if not message.cancelled)
+            self.waiting = deque(filter(self._holds, self.waiting))
+
+    def _cancel(self, message: Message, reason: str) -> None:
+        self._detached.pop(message, None)
+        if not message._cancellation:
+            if reason == LEASE_LOST:
+                logger.warning("lost the lease of message %s of %s", message.id, self.spec.source)
+            message._cancel(reason)
+            self.session.call_later(STUCK_AFTER, lambda: self._check_stuck(message))
+        self._attached.notify()
 
     def _cancel_overdue(self) -> None:
         now, delay = self.session.clock(), self.spec.timeout
@@ -245,54 +316,150 @@ class Consumer:
             if (remaining := started + self.spec.timeout - now) > 0:
                 delay = remaining
                 break
-            if not message.cancelled:
+            if message not in self._overdue and message._cancellation != SHUT_DOWN:
                 logger.error("message %s of %s: %s", message.id, self.spec.source, TIMED_OUT)
-                message._cancel(TIMED_OUT)
+                self._overdue[message], message._is_void = now, True
+                self._cancel(message, TIMED_OUT)
                 # The attempt fails now, because the handler may never return.
-                if self._held.pop(message._handle, None):
-                    self.session.send(Command.SETTLE, self._nack(message, TIMED_OUT))
+                if delivery := self._held.pop(message._id, None):
+                    self._outcomes.send(delivery, outcomes.nack(delivery.attempt, TIMED_OUT))
         self.session.call_later(delay, self._cancel_overdue)
+
+    # Handlers that ignore their cancellation
+
+    def _check_stuck(self, message: Message) -> None:
+        # No other worker can take the messages of a subscription that has a queue of its own.
+        if message in self.running and self.queue:
+            self._stuck.add(message)
+            logger.warning(
+                "the cancelled handler of message %s of %s is still running, which lowers the "
+                "worker's concurrency to %d until it returns",
+                message.id,
+                self.spec.source,
+                self.spec.concurrency - len(self._stuck),
+            )
+            self._limit_prefetch()
+
+    def _limit_prefetch(self) -> None:
+        """Leaves to other workers the messages that the stuck handlers keep from starting."""
+        usable = self.spec.concurrency - len(self._stuck)
+        was_paused, self._is_paused = self._is_paused, not usable
+        limit = usable + self.spec.buffer if self._stuck else 0
+        self.session.send(Command.CREDIT, wire.session_prefetch(limit))
+        if was_paused != self._is_paused and self.session.state is State.READY:
+            # The subscriptions overlap, because an auto-delete queue ends with its last consumer.
+            self._subscribe(self._is_paused)
+            self._unsubscribe(was_paused)
+        self._dispatch()
+
+    def _defer(self, retry: Message, message: Message) -> Outcome:
+        """Offers the retry of a hung handler to other workers, and fails it once per timeout."""
+        now = self.session.clock()
+        if now - self._overdue[message] < max(self.spec.timeout, 2 * STUCK_AFTER):
+            return outcomes.snooze(round(STUCK_AFTER * 1000))
+        self._overdue[message] = now
+        return outcomes.nack(retry.attempt, f"{TIMED_OUT}, and is still running")
 
     # The session's side
 
     def on_ready(self) -> None:
-        self._subscribe()
-        self.session.while_connected(self.spec.lease / 3, self._extend)
+        self._revoked = None
+        self._outcomes.renew()
+        if self._stuck:
+            self._limit_prefetch()
+        self._subscribe(self._is_paused)
 
-    def _subscribe(self) -> None:
-        if not self.is_stopping:
-            call = self.session.request(Command.SUBSCRIBE, self.spec.subscribe)
-            call.notify = functools.partial(self._on_subscribed, call)
+    def _subscribe(self, is_paused: bool) -> None:
+        if not self.is_stopping and is_paused == self._is_paused:
+            number = wire.U32.pack(_PAUSED if is_paused else _ACTIVE)
+            fields = self.spec.subscribe_paused if is_paused else self.spec.subscribe
+            call = self.session.request(Command.SUBSCRIBE, number + fields)
+            call.notify = functools.partial(self._on_subscribed, call, is_paused)
 
-    def _on_subscribed(self, call: Call) -> None:
+    def _unsubscribe(self, is_paused: bool) -> None:
+        self.session.send(Command.UNSUBSCRIBE, wire.U32.pack(_PAUSED if is_paused else _ACTIVE))
+
+    def _on_subscribed(self, call: Call, is_paused: bool) -> None:
         if call.error is None:
             self._is_subscribed = True
             self._changed.notify()
         elif self.session.state is State.READY and isinstance(call.error, CourantError):
             if call.error.retry == "later":
                 logger.warning("cannot subscribe to %s yet: %s", self.spec.source, call.error)
-                self.session.while_connected(1, self._subscribe)
+                self.session.while_connected(1, lambda: self._subscribe(is_paused))
             else:
                 self.stop(call.error)
 
     def on_frame(self, number: int, body: bytes) -> None:
         if number == Reply.CANCEL:
-            self.stop(wire.cancellation(self.spec.source, body))
+            error = self._revoked = wire.cancellation(self.spec.source, body)
+            self.session.on_cancel(body, lambda: self.stop(error))
             return
         codecs, expires = self.session.settings.codecs, self.session.clock() + self.spec.lease
+        held, jobs = self._held, self._jobs
+        unconfirmed, remembered = self._outcomes.unconfirmed, self._outcomes.remembered
         for delivery in wire.deliveries(body):
             message = received(delivery, codecs)
             message._consumer, message._expires = self, expires
-            self._held[message._handle] = message
-            self.waiting.append(message)
-        if self.is_stopping:
-            self._return_waiting()
+            message._id = id = message._handle[: wire.ID_SIZE]
+            if id in held or id in jobs or id in unconfirmed or id in remembered:
+                self._on_redelivery(message)
+            else:
+                held[id] = message
+                self.waiting.append(message)
+        self._dispatch()
+
+    def _on_redelivery(self, delivery: Message) -> None:
+        id = delivery._id
+        if (earlier := self._held.pop(id, None)) and earlier in self.waiting:
+            self.waiting.remove(earlier)
+        message = self._jobs.get(id)
+        is_hung = message in self._overdue
+        outcome = (
+            self._defer(delivery, message)
+            if message and is_hung
+            else self._outcomes.recall(delivery)
+        )
+        if outcome:
+            self._outcomes.send(delivery, outcome)
+            return
+        self._held[id] = delivery
+        if message is None:
+            (self._undecided if id in self._outcomes.unconfirmed else self.waiting).append(delivery)
+        elif outcomes.is_repeat(delivery, hash(message.payload)):
+            self._detached.pop(message, None)
+            self._attached.notify()
         else:
-            self.on_change()
+            message._is_void = True
+            self._cancel(message, LEASE_LOST)
+
+    def _decide(self) -> None:
+        if self._undecided:
+            deliveries, self._undecided = self._undecided, []
+            for delivery in filter(self._holds, deliveries):
+                self._on_redelivery(delivery)
+            self._dispatch()
+
+    def _dispatch(self) -> None:
+        if self.is_stopping or self._is_paused:
+            self._return_waiting()
+            return
+        if self._stuck:
+            self._return_waiting(self.spec.concurrency - len(self.running) + self.spec.buffer)
+        self.on_change()
 
     def on_disconnect(self) -> None:
-        self._lose(list(self._held.values()))
+        until = self.session.clock() + self.spec.lease
+        for message in self.running:
+            if message._id in self._held and not message._cancellation:
+                self._detached[message] = until
+        self._held.clear()
+        self.waiting.clear()
+        self._undecided.clear()
+        self._outcomes.on_disconnect()
 
     def on_close(self, error: CourantError) -> None:
         self.on_disconnect()
-        self.stop(error)
+        for message in list(self._detached):
+            self._cancel(message, LEASE_LOST)
+        self.stop(self._revoked or error)

@@ -9,11 +9,12 @@ from typing import Any
 
 from ..errors import ConfigError
 from ..message import Message
+from .convert import unsupported
 
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 
 
-def adapt(handler: Callable[..., Any]) -> Callable[[Message], Any]:
+def adapt(handler: Callable[..., Any], has_codecs: bool = False) -> Callable[[Message], Any]:
     """Wraps `handler(data)`, `handler(data, message)` or `handler(message: Message)`."""
     if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
         raise ConfigError(
@@ -34,6 +35,13 @@ def adapt(handler: Callable[..., Any]) -> Callable[[Message], Any]:
     target = _annotation(handler, parameters[0])
     if target is Message:
         return handler
+    # A custom codec can return an instance of any class.
+    if not has_codecs and (cls := unsupported(target)):
+        raise ConfigError(
+            f"the handler {_name(handler)} needs a {cls.__name__}, which cannot be built from a "
+            "payload: make it a dataclass, an attrs class or a Pydantic model, or pass a codec "
+            "for it to connect()"
+        )
     wants_message = len(required) == 2 or (
         len(parameters) > 1 and "Message" in str(parameters[1].annotation)
     )

@@ -36,6 +36,7 @@ class Live:
         self._subscribed = Condition("response to the subscription")
         self._is_subscribed = False
         self._number = 0
+        self._revoked: CourantError | None = None
 
     def open(self) -> None:
         self._session.check_open()
@@ -53,6 +54,7 @@ class Live:
             raise
 
     def ready(self) -> Flow[None]:
+        self._session.demand()
         yield from self._subscribed.until(lambda: self._is_subscribed or self.error)
         if self.error:
             raise copy_error(self.error)
@@ -76,6 +78,7 @@ class Live:
         self._changed.notify()
 
     def on_ready(self) -> None:
+        self._revoked = None
         call = self._session.request(Command.SUBSCRIBE, wire.U32.pack(self._number) + self._fields)
         call.notify = functools.partial(self._on_subscribed, call)
 
@@ -88,7 +91,8 @@ class Live:
 
     def on_frame(self, number: int, body: bytes) -> None:
         if number == Reply.CANCEL:
-            self.on_close(wire.cancellation(self._source, body))
+            error = self._revoked = wire.cancellation(self._source, body)
+            self._session.on_cancel(body, lambda: self.on_close(error))
         else:
             delivery = wire.live(body, number == Reply.LIVE_WITH_MORE)
             self.on_message(received(delivery, self._session.settings.codecs))
@@ -97,7 +101,7 @@ class Live:
         self._is_subscribed = False
 
     def on_close(self, error: CourantError) -> None:
-        self.error = self.error or error
+        self.error = self.error or self._revoked or error
         self._session.subscribers.pop(self._number, None)
         self._subscribed.notify()
         self._changed.notify()

@@ -37,6 +37,9 @@ class Outgoing:
 class Sender(Protocol):
     """The owner of an outbox, which decides on retries and receives the outcomes."""
 
+    #: True if no caller waits for the messages.
+    is_buffered: bool
+
     def allowance(self, wanted: int) -> int:
         """Returns how many of the waiting messages can be sent now."""
 

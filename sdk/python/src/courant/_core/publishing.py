@@ -96,6 +96,8 @@ def _decode(settings: Settings, item: Outgoing) -> tuple[str, Message]:
 class DirectSender:
     """The sender for `publish`, whose caller waits for the confirm."""
 
+    is_buffered = False
+
     def allowance(self, wanted: int) -> int:
         return wanted
 
@@ -116,7 +118,7 @@ class DirectSender:
 
 
 def publish(session: Session, item: Outgoing) -> Flow[Confirm]:
-    session.check_open()
+    session.demand()
     call = item.call = Call("confirm")
 
     def abandon() -> None:
@@ -132,6 +134,8 @@ def publish(session: Session, item: Outgoing) -> Flow[Confirm]:
 
 class Pool:
     """The bounded queue and the connections of a publisher."""
+
+    is_buffered = True
 
     def __init__(self, options: PublisherOptions, new_session: Callable[[Pool], Session]) -> None:
         check_names(options, PublisherOptions)
@@ -162,7 +166,7 @@ class Pool:
         if len(self.sessions) > 1:
             session = next(self._turns) if ordering is None else self._session_for(ordering)
         if session.error:
-            session.check_open()
+            session.demand()
         if self.pending >= self.queue_size:
             if self._when_full == "block":
                 return False

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import random
 import struct
 import time
@@ -31,6 +32,10 @@ NO_LEADER = 704
 ELECTION_WAIT = 6.0
 #: The longest that acks and queued messages wait for others to share a write.
 LINGER = 0.002
+#: How long subscriptions and buffered messages wait for a login that used to work.
+LOGIN_PATIENCE = 15.0
+#: The time between rejected logins, each of which makes the broker hash a password.
+LOGIN_INTERVAL = 1.0
 
 
 class State(Enum):
@@ -80,8 +85,8 @@ class Session:
         self.subscribers: dict[int, Subscriber] = {}
         #: Tells the transport that there is output, a new timer or a new state.
         self.wake: Callable[[], None] = lambda: None
-        #: The handles to acknowledge with the next output.
-        self.acks: list[bytes] = []
+        #: Lets a worker send the acks that it has collected.
+        self.before_write: Callable[[], None] = lambda: None
         self.is_lingering = False
         self.address_index = first_address
         self.dial_at = 0.0
@@ -96,6 +101,9 @@ class Session:
         self._failures: list[tuple[Address, CourantError]] = []
         self._has_logged_in = self._fails_fast = self._is_quitting = False
         self._has_heard = self._has_pinged = False
+        self._is_buffered = sender.is_buffered
+        #: When the broker first and last rejected the login, since it last accepted it.
+        self._rejected: tuple[float, float] | None = None
 
     @property
     def address(self) -> Address:
@@ -109,6 +117,21 @@ class Session:
     def check_open(self) -> None:
         if self.state is State.CLOSED and self.error:
             raise copy_error(self.error)
+
+    def demand(self) -> None:
+        """Announces a call that needs the connection, which repeats a rejected login."""
+        self.check_open()
+        if self._rejected:
+            due = self._rejected[1] + LOGIN_INTERVAL
+            if self._is_buffered and self.error and self.clock() < due and not self._is_patient():
+                raise copy_error(self.error)
+            if self.dial_at == math.inf:
+                self.dial_at = due
+                self.wake()
+
+    def _is_patient(self) -> bool:
+        first, last = self._rejected or (0, 0)
+        return self._has_logged_in and last - first < LOGIN_PATIENCE
 
     def next_req(self) -> int:
         self._req = self._req % 0xFFFF_FFFF + 1
@@ -132,6 +155,7 @@ class Session:
     def connect(self) -> Flow[None]:
         """Waits for the first login, and fails if no address is reachable."""
         self._fails_fast = not self._has_logged_in
+        self.demand()
         yield from self._changed.until(lambda: self._has_logged_in or self.state is State.CLOSED)
         self.check_open()
 
@@ -149,7 +173,7 @@ class Session:
         on_stale: Callable[[int], object] | None = None,
     ) -> Call:
         """Sends a command once there is a connection. The call's value is the rest of the OK."""
-        self.check_open()
+        self.demand()
         req, call = self.next_req(), Call("response")
         request = _Request(call, wire.frame(command, req, body), is_repeatable, on_stale)
         self._requests[req] = request
@@ -163,14 +187,9 @@ class Session:
         self._write(request.frame)
 
     def _write(self, frame: bytes) -> None:
-        self._write_acks()
+        self.before_write()
         self._out += frame
         self.wake()
-
-    def _write_acks(self) -> None:
-        while self.acks:
-            batch, self.acks = self.acks[: wire.BATCH_MAX], self.acks[wire.BATCH_MAX :]
-            self._out += wire.frame(Command.SETTLE, 0, wire.settle(wire.Verdict.ACK, batch))
 
     def quit(self) -> Flow[None]:
         """Closes cleanly, so that the broker counts no failure for unacked messages."""
@@ -219,6 +238,13 @@ class Session:
             ),
         )
 
+    def on_cancel(self, body: bytes, end: Callable[[], object]) -> None:
+        """Ends a cancelled subscription, unless the loss of its user also ends the connection."""
+        if body[4:] == b"not_allowed":
+            self.while_connected(LOGIN_INTERVAL, end)
+        else:
+            end()
+
     def _check_login(self, limit: float) -> None:
         if self.state is State.LOGGING_IN:
             self.on_lost(f"no response to CONNECT within {limit:g} s")
@@ -235,7 +261,7 @@ class Session:
 
     def take_output(self) -> bytearray:
         if self.state is State.READY:
-            self._write_acks()
+            self.before_write()
             self.outbox.write(self._out)
         out, self._out = self._out, bytearray()
         return out
@@ -256,11 +282,11 @@ class Session:
     def _on_login_frame(self, number: int, body: bytes) -> None:
         if number == Reply.REFUSED:
             error = wire.refused(body).error
-            (self.on_lost if error.retry == "later" else self.close)(error)
+            (self.on_lost if error.retry == "later" else self._on_rejected_login)(error)
         elif number == Reply.OK:
             if self.error:
                 logger.info("connected to %s", self.address)
-            self.state, self.error = State.READY, None
+            self.state, self.error, self._rejected = State.READY, None, None
             self._has_logged_in, self._fails_fast = True, False
             self._failures, self._rounds = [], 0
             unsent = list(self._requests.values())
@@ -270,6 +296,29 @@ class Session:
                 self._transmit(request)
             self._heartbeat()
             self._changed.notify()
+
+    def _on_rejected_login(self, error: BrokerError) -> None:
+        """Fails the waiting calls. The session stays open, because the user can be restored."""
+        if self._fails_fast:
+            self.close(error)
+            return
+        if not self._rejected:
+            logger.warning("cannot log in to %s: %s", self.address, error)
+        now = self.clock()
+        first = self._rejected[0] if self._rejected else now
+        self.state, self.error, self._rejected = State.DOWN, error, (first, now)
+        self._connection += 1
+        self.address_index = (self.address_index + 1) % len(self.settings.addresses)
+        self.dial_at = math.inf
+        self._fail_requests(list(self._requests), error)
+        if not (self._is_buffered and self._is_patient()):
+            self.outbox.on_close(error)
+        if not self._is_patient():
+            for subscriber in list(self.subscribers.values()):
+                subscriber.on_close(error)
+        elif self.subscribers or self.outbox.waiting:
+            self.dial_at = now + LOGIN_INTERVAL
+        self.wake()
 
     def _on_frame(self, number: int, body: bytes) -> None:
         if number == Reply.CONFIRM:
@@ -306,7 +355,7 @@ class Session:
             return
         was_ready, self.state = self.state is State.READY, State.DOWN
         self._connection += 1
-        self._out, self.acks = bytearray(), []
+        self._out = bytearray()
         reason = str(cause) or type(cause).__name__
         if "WRONG_VERSION_NUMBER" in reason:
             reason = "the broker does not use TLS: give it a certificate, or use courant://"

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ..errors import BrokerError, ClosedError, ConfigError, HandlerCancelledError
+from ..errors import BrokerError, ClosedError, ConfigError
 from ..message import Message, PublishOptions
 from ..options import Settings
 from . import wire
 from .calls import Flow
-from .consumer import LEASE_LOST, Consumer
+from .consumer import Consumer
 from .publishing import encode
 from .session import Session
 from .wire import Command
@@ -43,14 +43,6 @@ class Transaction:
     def _commit(self, session: Session) -> Flow[None]:
         frames, self._frames = self._frames or bytearray(), None
         if self._ack and self._consumer:
-            if not self._consumer.holds(self._ack):
-                raise HandlerCancelledError(LEASE_LOST)
-            if session is not self._consumer.session:
-                raise ConfigError("cannot ack a message that another client has received")
-            ack = wire.settle(wire.Verdict.ACK, [self._ack._handle])
-            frames += wire.frame(Command.SETTLE, 0, ack)
-            # The message is released first, or a concurrent extension would report a lost lease.
-            with self._consumer.releasing(self._ack):
-                yield session.request(Command.COMMIT, bytes(frames))
+            yield from self._consumer.commit(session, self._ack, bytes(frames))
         elif frames:
             yield session.request(Command.COMMIT, bytes(frames))

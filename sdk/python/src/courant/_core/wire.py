@@ -16,11 +16,13 @@ SERVER_FRAME_MAX = 17 << 20
 #: The maximum number of messages in a PUBLISH, and of handles in a SETTLE.
 BATCH_MAX = 8192
 HEADERS_MAX = 256
+#: A handle starts with the message ID.
+ID_SIZE = 10
 
 PUBLISH_TRANSIENT, PUBLISH_PROPERTIES = 0x01, 0x10
 PUBLISH_LEVELS = {"committed": 0, "written": 0x04, "memory": 0x08}
 SUBSCRIBE_LIVE, SUBSCRIBE_PREFETCH = 0x02, 0x04
-SETTLE_REASON, SETTLE_FALLBACK = 0x04, 0x08
+SETTLE_SYNCED, SETTLE_REASON, SETTLE_FALLBACK, SETTLE_KEEP = 0x01, 0x04, 0x08, 0x10
 DELIVER_MORE, DELIVER_SUSPECT = 0x01, 0x02
 CONFIRM_DUPLICATE = 0x80
 
@@ -42,6 +44,7 @@ class Command(IntEnum):
     PING = 0x04
     CONNECT = 0x05
     UNSUBSCRIBE = 0x06
+    CREDIT = 0x07
     PONG = 0x08
     COMMIT = 0x0C
     ADMIN = 0x0E
@@ -151,6 +154,16 @@ def settle(
         raw = reason.encode(errors="replace")[:512].decode(errors="ignore").encode()
         text = U16.pack(len(raw)) + raw
     return struct.pack(">BBQ", verdict, flags, ms) + text + b"".join(handles)
+
+
+def settle_reason(fields: bytes) -> str:
+    """Returns the reason in a result of `settle` that has no handles."""
+    return fields[12:].decode()
+
+
+def session_prefetch(messages: int) -> bytes:
+    """Returns the body of a CREDIT for the whole session. 0 removes the limit."""
+    return struct.pack(">IIQ", 0, messages, 0)
 
 
 class FrameReader:

@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
+from .. import _signals
 from .._core import admin, publishing
 from .._core.base import BaseClient
 from .._core.calls import Flow
@@ -311,6 +312,6 @@ def _on_signals(callback: Callable[[], object]) -> Iterator[None]:
     with contextlib.ExitStack() as restore:
         if threading.current_thread() is threading.main_thread():
             for number in (signal.SIGTERM, signal.SIGINT):
-                previous = signal.signal(number, lambda *_: callback())
-                restore.callback(signal.signal, number, previous or signal.SIG_DFL)
+                restore.callback(_signals.save(number))
+                signal.signal(number, lambda *_: callback())
         yield

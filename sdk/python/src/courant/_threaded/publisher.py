@@ -11,6 +11,7 @@ from .._core.base import BasePublisher
 from .._core.publishing import Pool, encode
 from .._time import Duration, seconds
 from ..message import PublishOptions
+from . import process_exit
 from .link import Link, fork_aware
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ class Publisher(BasePublisher):
         self._pool, self._lock = self._new_pool(), threading.RLock()
         self._links = [Link(session, self._lock) for session in self._pool.sessions]
         self._settings = self._pool.sessions[0].settings
+        self._is_used = False
 
     def _after_fork(self) -> None:
         if not self._pool.is_closing:
@@ -38,6 +40,9 @@ class Publisher(BasePublisher):
     def publish(self, to: str, value: object, **options: Unpack[PublishOptions]) -> None:
         """Queues a message. With `when_full="block"`, this waits while the queue is full."""
         item, ordering = encode(self._settings, to, value, options), options.get("ordering")
+        if not self._is_used:
+            self._is_used = True
+            process_exit.register(self.close)
         with self._lock:
             if self._pool.offer(item, ordering):
                 return
@@ -61,6 +66,7 @@ class Publisher(BasePublisher):
         finally:
             for link in self._links:
                 link.close()
+            process_exit.unregister(self.close)
             self._on_close(self)
 
     def __enter__(self) -> Publisher:

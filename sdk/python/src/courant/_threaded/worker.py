@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Callable
 
+from .._core import django_db
 from .._core.base import CLEANUP_SECONDS
 from .._core.consumer import Consumer
 from .._core.handlers import check_result
@@ -93,6 +95,8 @@ class Worker:
                     self._changed.wait()
             handled.set(message)
             error = None
+            if django_db.MODULE in sys.modules:
+                django_db.close_connections(old=True, broken=True)
             try:
                 if tracer is None:
                     result = invoke(message)
@@ -104,3 +108,5 @@ class Worker:
             except BaseException as raised:
                 error = raised
                 consumer.log_failure(message, error)
+            if django_db.MODULE in sys.modules:
+                django_db.close_connections(old=True, broken=False)

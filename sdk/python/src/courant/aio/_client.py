@@ -7,9 +7,11 @@ import builtins
 import contextlib
 import os
 import signal
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
+from .. import _signals
 from .._core import admin, publishing
 from .._core.base import BaseClient
 from .._core.calls import Flow
@@ -298,9 +300,9 @@ def _on_signals(callback: Callable[[], object]) -> Iterator[None]:
     with contextlib.ExitStack() as restore:
         # Signal handlers are only available in the main thread, and not on Windows.
         with contextlib.suppress(NotImplementedError, RuntimeError, ValueError):
-            for number in (signal.SIGTERM, signal.SIGINT):
-                previous = signal.getsignal(number)
+            is_main = threading.current_thread() is threading.main_thread()
+            for number in (signal.SIGTERM, signal.SIGINT) if is_main else ():
+                restore.callback(_signals.save(number))
                 loop.add_signal_handler(number, callback)
-                restore.callback(signal.signal, number, previous or signal.SIG_DFL)
                 restore.callback(loop.remove_signal_handler, number)
         yield

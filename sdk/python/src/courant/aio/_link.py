@@ -38,6 +38,7 @@ class Link:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due: float | None = None
         self._is_woken = False
+        self._stepped: asyncio.Future[None] | None = None
         session.wake = self._wake
 
     async def run(self, flow: Flow[T], timeout: float | None) -> T:
@@ -96,6 +97,8 @@ class Link:
         session.timers.run(session.clock())
         if connection:
             connection.flush()
+        else:
+            _resolve(self._stepped)
         self._is_woken = False
         due = None if session.state is State.CLOSED else session.timers.next_due
         if due != self._timer_due:
@@ -114,8 +117,12 @@ class Link:
         session = self.session
         try:
             while session.state is not State.CLOSED:
-                await asyncio.sleep(max(session.dial_at - session.clock(), 0))
-                await self._serve_connection()
+                if (delay := session.dial_at - session.clock()) > 0:
+                    # A call can bring the next dial forward.
+                    self._stepped = asyncio.get_running_loop().create_future()
+                    await asyncio.wait([self._stepped], timeout=min(delay, 3600))
+                else:
+                    await self._serve_connection()
         except Exception:
             logger.exception("the connection's task failed")
         finally:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
+import sys
 import time
 from collections.abc import Callable
 
+from .._core import django_db
 from .._core.base import CLEANUP_SECONDS
 from .._core.consumer import Consumer
 from .._core.handlers import check_result
@@ -22,6 +25,7 @@ class Worker:
         self._consumer, self._on_end = consumer, on_end
         self._link = Link(consumer.session)
         self._tasks: set[asyncio.Task[None]] = set()
+        self._django_check: asyncio.Task[None] | None = None
         self._supervisor = spawn(self._supervise())
         consumer.on_change = self._dispatch
 
@@ -91,7 +95,10 @@ class Worker:
                     # Handlers that never suspend would keep the loop from sending acks.
                     await asyncio.sleep(0)
                     pause_at = time.monotonic() + LINGER
+                if django_db.MODULE in sys.modules:
+                    await self._check_django()
                 if message._cancellation:
+                    message._is_void = True
                     raise asyncio.CancelledError
                 handled.set(message)
                 if hasattr(result := invoke(message), "__await__"):
@@ -110,6 +117,19 @@ class Worker:
                 self._dispatch()
                 return
             message = consumer.take()
+
+    async def _check_django(self) -> None:
+        """Queues a check on the ORM's thread, ahead of the handler's queries.
+
+        All handlers share that thread and its connections. A handler therefore does not wait for
+        the check, and a connection that works stays open.
+        """
+        if not self._django_check or self._django_check.done():
+            close = importlib.import_module("asgiref.sync").sync_to_async(
+                django_db.close_connections
+            )
+            self._django_check = spawn(close(old=False, broken=True))
+        await asyncio.sleep(0)
 
     async def _invoke_in_span(self, message: Message) -> None:
         consumer = self._consumer
