@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import functools
+import importlib
 import json
+import logging
 import math
 import re
 import time
@@ -20,11 +23,11 @@ from .properties import HeaderValue
 
 Dialect = Literal["sqlite", "postgres", "mysql"]
 
-#: The dialect of each driver's top-level module, and of each of Django's vendors.
+#: The dialect of each driver's top-level module, and of each database name of an ORM.
 _DIALECTS: dict[str, Dialect] = {
     **dict.fromkeys(("sqlite", "sqlite3", "aiosqlite"), "sqlite"),
     **dict.fromkeys(("postgresql", "psycopg", "psycopg2", "asyncpg"), "postgres"),
-    **dict.fromkeys(("mysql", "pymysql", "MySQLdb", "aiomysql"), "mysql"),
+    **dict.fromkeys(("mysql", "mariadb", "pymysql", "MySQLdb", "aiomysql"), "mysql"),
 }
 _TABLE = re.compile(r"[A-Za-z_]\w{0,62}(\.[A-Za-z_]\w{0,62})?", re.ASCII)
 
@@ -48,6 +51,40 @@ class Statement(NamedTuple):
     sql: str
     values: tuple[object, ...]
 
+    def for_sqlalchemy(self) -> tuple[object, dict[str, object]]:
+        values = {f"p{number}": value for number, value in enumerate(self.values, 1)}
+        return importlib.import_module("sqlalchemy").text(self.sql), values
+
+
+def _orm_database(tx: Any, is_sqlalchemy: bool) -> str:
+    """Returns the name that SQLAlchemy or Django has for the database, or an empty string."""
+    if not is_sqlalchemy:
+        return str(getattr(tx, "vendor", "") or getattr(getattr(tx, "db", None), "vendor", ""))
+    if hasattr(tx, "pool"):
+        raise ConfigError("an engine is outside your transaction: pass its session or connection")
+    return str((tx.get_bind() if hasattr(tx, "get_bind") else tx).dialect.name)
+
+
+def _autocommits(tx: Any) -> bool:
+    """Recognizes Django and psycopg 3 outside a transaction."""
+    django = getattr(tx, "db", tx)
+    if hasattr(django, "in_atomic_block"):
+        return bool(django.get_autocommit())
+    connection = getattr(tx, "connection", tx)
+    return (
+        hasattr(connection, "pgconn")
+        and connection.autocommit
+        and not connection.info.transaction_status
+    )
+
+
+@functools.cache
+def _warn_of_autocommit() -> None:
+    logging.getLogger("courant").warning(
+        "the inbox was called outside a transaction, so a message whose handler fails will be "
+        "skipped as a duplicate: call it inside the transaction that does the work"
+    )
+
 
 class Table:
     """A table, with the dialect and the placeholders of a connection or cursor."""
@@ -59,15 +96,19 @@ class Table:
                 "digits and underscores, and not starting with a digit"
             )
         modules = [each.__module__.partition(".")[0] for each in type(tx).__mro__]
-        vendor = str(getattr(tx, "vendor", ""))
+        # SQLAlchemy also has wrappers of DB-API connections and cursors, which lack `begin`.
+        self.is_sqlalchemy = "sqlalchemy" in modules and hasattr(type(tx), "begin")
+        vendor = _orm_database(tx, self.is_sqlalchemy)
         self.dialect = dialect or next(filter(None, map(_DIALECTS.get, [*modules, vendor])), None)
         if self.dialect not in ("sqlite", "postgres", "mysql"):
             raise ConfigError(
                 f"cannot determine the database of a {modules[0]} {type(tx).__name__}: pass a "
-                "DB-API connection, or set dialect to sqlite, postgres or mysql"
+                "connection or a session, or set dialect to sqlite, postgres or mysql"
             )
         self.is_asyncpg = "asyncpg" in modules
         self._mark = "?" if self.dialect == "sqlite" and not vendor else "%s"
+        if self.is_asyncpg or self.is_sqlalchemy:
+            self._mark = "${}" if self.is_asyncpg else ":p{}"
         quote = "`" if self.dialect == "mysql" else '"'
         self._name = ".".join(quote + part + quote for part in name.split("."))
 
@@ -76,9 +117,9 @@ class Table:
         row = {name: value for name, value in columns.items() if value or value == 0}
         marks = []
         for number, name in enumerate(row, 1):
-            mark = f"${number}" if self.is_asyncpg else self._mark
+            mark = self._mark.format(number)
             is_cast = name == "deliver_at" and self.dialect == "postgres"
-            marks.append(f"{mark}::text::timestamptz" if is_cast else mark)
+            marks.append(f"CAST({mark} AS text)::timestamptz" if is_cast else mark)
         sql = f"{verb} INTO {self._name} ({', '.join(row)}) VALUES ({', '.join(marks)}){suffix}"
         return Statement(sql, tuple(row.values()))
 
@@ -145,7 +186,7 @@ def _text(key: bytes, name: str) -> str:
     return text
 
 
-def record(table: Table, message: Message | str, queue: str | None) -> Statement:
+def record(tx: object, table: Table, message: Message | str, queue: str | None) -> Statement:
     """Returns the statement that inserts one row into the inbox if the message is new."""
     id = message if isinstance(message, str) else message.id
     queue = queue or (None if isinstance(message, str) else message.queue)
@@ -155,6 +196,8 @@ def record(table: Table, message: Message | str, queue: str | None) -> Statement
             "the inbox needs a message from a queue or a durable subscriber, or else an ID and "
             "the argument queue, of 1 to 255 bytes each"
         )
+    if not table.is_sqlalchemy and _autocommits(tx):
+        _warn_of_autocommit()
     row = {"queue": queue, "message_id": id}
     if table.dialect == "mysql":
         return table.insert("INSERT IGNORE", row)

@@ -1,4 +1,4 @@
-"""The outbox and the inbox, on a DB-API connection or cursor."""
+"""The outbox and the inbox, on a DB-API connection or cursor, or in SQLAlchemy or Django."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Connection(Protocol):
 
 
 class Cursor(Protocol):
-    """A DB-API cursor."""
+    """A DB-API cursor, or a session or connection of SQLAlchemy."""
 
     def execute(self, sql: Any, values: Any, /) -> object:
         """Runs a statement."""
@@ -39,7 +39,7 @@ class Outbox(BaseOutbox):
 
     def publish(self, to: str, value: object, **options: Unpack[OutboxOptions]) -> None:
         """Inserts a message, which the broker publishes if the transaction commits."""
-        _execute(self._tx, self._statement(to, value, options))
+        _execute(self._tx, self._table, self._statement(to, value, options))
 
 
 def outbox(
@@ -73,18 +73,21 @@ def inbox(
     Otherwise, an earlier transaction has handled it. `message` can also be an ID, such as that of
     a webhook, together with `queue`.
     """
-    return sql.is_inserted(_execute(tx, sql.record(Table(tx, table, dialect), message, queue)))
+    into = Table(tx, table, dialect)
+    return sql.is_inserted(_execute(tx, into, sql.record(tx, into, message, queue)))
 
 
-def _execute(tx: Any, statement: Statement) -> int:
+def _execute(tx: Any, table: Table, statement: Statement) -> int:
     """Returns the number of affected rows."""
     owner = type(tx)
     # An asynchronous driver would return a coroutine and insert nothing.
     if any(inspect.iscoroutinefunction(getattr(owner, it, None)) for it in ("execute", "commit")):
         raise ConfigError(f"the {owner.__name__} is asynchronous: use courant.aio for it")
+    if table.is_sqlalchemy:
+        return int(tx.execute(*statement.for_sqlalchemy()).rowcount)
     with contextlib.ExitStack() as stack:
         cursor = tx
-        if hasattr(tx, "cursor"):
+        if callable(getattr(tx, "cursor", None)):
             cursor = stack.enter_context(contextlib.closing(tx.cursor()))
         cursor.execute(*statement)
         return int(cursor.rowcount)

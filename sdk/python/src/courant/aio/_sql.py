@@ -36,7 +36,7 @@ def outbox(
     codecs: Mapping[str, Codec] | None = None,
     tracer: Tracer | None = None,
 ) -> Outbox:
-    """Works as `courant.outbox`, with psycopg, asyncpg, aiosqlite or aiomysql."""
+    """Works as `courant.outbox`, with SQLAlchemy, psycopg, asyncpg, aiosqlite or aiomysql."""
     new = Outbox(Table(tx, table, dialect), codecs, tracer)
     new._tx = tx
     return new
@@ -52,14 +52,22 @@ async def inbox(
 ) -> bool:
     """Works as `courant.inbox`, and returns True if the message is new."""
     into = Table(tx, table, dialect)
-    return sql.is_inserted(await _execute(tx, into, sql.record(into, message, queue)))
+    return sql.is_inserted(await _execute(tx, into, sql.record(tx, into, message, queue)))
 
 
 async def _execute(tx: Any, table: Table, statement: Statement) -> int:
     """Returns the number of affected rows."""
     if hasattr(tx, "acquire"):
         raise ConfigError("a pool is outside your transaction: pass the connection that runs it")
+    if table.is_sqlalchemy:
+        return int((await _resolved(tx.execute(*statement.for_sqlalchemy()))).rowcount)
     if table.is_asyncpg:
+        if not tx.is_in_transaction():
+            raise ConfigError(
+                "the asyncpg connection is not in a transaction, so a rollback would not remove "
+                "the row: use `async with connection.transaction()`, or with SQLAlchemy pass the "
+                "session itself"
+            )
         status: str = await tx.execute(statement.sql, *statement.values)
         return int(status.rpartition(" ")[2])
     cursor = await _resolved(tx.cursor()) if hasattr(tx, "cursor") else tx
