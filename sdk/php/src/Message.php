@@ -48,7 +48,7 @@ final class Message extends Envelope
      * without a codec, is returned as a string.
      *
      * With a class, the payload must be a map, whose entries become the named arguments of the
-     * constructor. Unknown entries are ignored. Parameters that are dates, backed enums or classes
+     * constructor, or else properties. Unknown entries are ignored. Dates, backed enums and classes
      * are built in the same way, but the elements of an array are not.
      *
      * @template T of object
@@ -58,11 +58,9 @@ final class Message extends Envelope
      */
     public function data(?string $class = null): mixed
     {
-        $codecs = $this->session->codecs;
-        $contentType = $this->properties->contentType;
-        $this->received->decoded ??= [$codecs->decode($this->payload, $contentType)];
+        $this->received->decoded ??= [$this->decodePayload()];
         $value = $this->received->decoded[0];
-        return $class === null ? $value : $codecs->instantiate($class, $value);
+        return $class === null ? $value : $this->session->codecs->instantiate($class, $value);
     }
 
     /** Publishes the response to a request. */
@@ -101,6 +99,18 @@ final class Message extends Envelope
         $reason = $this->received->awaitCancel($seconds);
         if ($reason !== null) {
             throw new CanceledException($reason);
+        }
+    }
+
+    private function decodePayload(): mixed
+    {
+        try {
+            return $this->session->codecs->decode($this->payload, $this->properties->contentType);
+        } catch (DecodeException $error) {
+            // A compressed payload is valid, and the handler decompresses it.
+            $encoding = strtolower($this->properties->contentEncoding ?? '');
+            $isPlain = in_array($encoding, ['', 'identity', 'utf-8', 'utf8', 'binary'], true);
+            return $isPlain ? throw $error : $this->payload;
         }
     }
 }

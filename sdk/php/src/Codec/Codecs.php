@@ -39,8 +39,9 @@ final class Codecs
         $contentType ??= Json::CONTENT_TYPE;
         $codec = $this->find($contentType);
         $payload = $codec?->encode($value) ?? $value;
-        $isEmpty = $payload === ($codec instanceof Json ? '{}' : "\x80");
-        if ($isEmpty && ($codec instanceof Json || $codec instanceof MessagePack)) {
+        $isBuiltIn = $codec instanceof Json || $codec instanceof MessagePack;
+        // Looking for an empty map is cheaper than walking each value.
+        if ($isBuiltIn && str_contains($payload, $codec instanceof Json ? '{}' : "\x80")) {
             self::rejectHiddenState($value);
         }
         if (!is_string($payload)) {
@@ -73,63 +74,28 @@ final class Codecs
             return $value;
         }
         // A message without a content type can still be JSON.
-        $value = is_string($value) ? json_decode($value, true) : $value;
-        $parameters = (new \ReflectionClass($class))->getConstructor()?->getParameters() ?? [];
-        if (!is_array($value)) {
-            throw new DecodeException("cannot decode the payload as $class: it is not a map");
+        if (is_string($value)) {
+            $value = json_decode($value, true, flags: JSON_BIGINT_AS_STRING);
         }
-        try {
-            $arguments = [];
-            foreach ($parameters as $parameter) {
-                $name = $parameter->name;
-                if (array_key_exists($name, $value)) {
-                    $arguments[$name] = $this->convert($parameter, $value[$name]);
-                }
-            }
-            return new $class(...$arguments);
-        } catch (\TypeError | \ValueError | \InvalidArgumentException $error) {
-            $location = '/(, called)? in ' . preg_quote(__FILE__, '/') . ' on line \d+/';
-            $cause = preg_replace($location, '', $error->getMessage());
-            throw new DecodeException("cannot decode the payload as $class: $cause", 0, $error);
-        }
+        return Hydrator::build($class, $value);
     }
 
     private static function rejectHiddenState(mixed $value): void
     {
-        if (is_object($value) && !$value instanceof \JsonSerializable && (array) $value !== []) {
+        if ($value instanceof \Closure) {
+            return;
+        }
+        $isRecord = is_object($value) && !$value instanceof \JsonSerializable;
+        $all = $isRecord || is_array($value) ? (array) $value : [];
+        $isPublic = static fn (int|string $name): bool => !str_starts_with((string) $name, "\0");
+        $public = $isRecord ? array_filter($all, $isPublic, ARRAY_FILTER_USE_KEY) : $all;
+        if ($public === [] && $all !== []) {
             throw new ConfigException(
                 'cannot encode ' . get_debug_type($value) . ': it has no public properties. '
                 . 'Make them public, or implement JsonSerializable',
             );
         }
-    }
-
-    /** Builds the date, enum or object that a parameter requires. */
-    private function convert(\ReflectionParameter $parameter, mixed $value): mixed
-    {
-        $type = ltrim((string) $parameter->getType(), '?');
-        $type = $type === 'self' ? $parameter->getDeclaringClass()->name : $type;
-        return match (true) {
-            $value === null, !$parameter->getType() instanceof \ReflectionNamedType,
-            $parameter->getType()->isBuiltin(), $value instanceof $type => $value,
-            is_a($type, \DateTimeInterface::class, true) => self::time($type, $value),
-            is_a($type, \BackedEnum::class, true) => $type::from($value),
-            is_array($value) && (new \ReflectionClass($type))->isInstantiable()
-                => $this->instantiate($type, $value),
-            default => $value,
-        };
-    }
-
-    private static function time(string $type, mixed $value): object
-    {
-        $value = $value instanceof \DateTimeInterface ? $value->format('Y-m-d\TH:i:s.up') : $value;
-        $pattern = '/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-]\d\d:\d\d)$/iD';
-        $isTime = is_string($value) && preg_match($pattern, $value) === 1;
-        $time = $isTime ? date_create_immutable($value) : false;
-        if ($time === false || \DateTimeImmutable::getLastErrors() !== false) {
-            throw new \ValueError("the value for a $type is not an RFC 3339 time");
-        }
-        return interface_exists($type) ? $time : $type::createFromInterface($time);
+        array_map(self::rejectHiddenState(...), $public);
     }
 
     private function find(string $contentType): ?Codec

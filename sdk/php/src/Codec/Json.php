@@ -29,7 +29,7 @@ final class Json implements Codec
 
     public function decode(string $payload): mixed
     {
-        return json_decode($payload, true, flags: JSON_THROW_ON_ERROR);
+        return json_decode($payload, true, flags: JSON_THROW_ON_ERROR | JSON_BIGINT_AS_STRING);
     }
 
     private static function formatDates(mixed $value): mixed

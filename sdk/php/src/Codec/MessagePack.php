@@ -10,7 +10,7 @@ use Courant\Internal\Reader;
  * The codec for MessagePack. It encodes objects as JSON does, and decodes maps as arrays.
  *
  * A `DateTimeInterface` uses the timestamp extension. `Bytes`, and a string that is not UTF-8, use
- * the type bin. An integer above `PHP_INT_MAX` is decoded as a float.
+ * the type bin. An integer above `PHP_INT_MAX` is decoded as a string of digits.
  */
 final class MessagePack implements Codec
 {

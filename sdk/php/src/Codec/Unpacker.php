@@ -62,10 +62,10 @@ final class Unpacker
         return $this->markBytes ? new Bytes($bytes) : $bytes;
     }
 
-    private function unsigned(int $width): int|float
+    private function unsigned(int $width): int|string
     {
         $number = $this->input->number($width);
-        return $number >= 0 ? $number : $number + 2 ** 64;
+        return $number >= 0 ? $number : sprintf('%u', $number);
     }
 
     private function signed(int $width): int

@@ -1,0 +1,150 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Codec;
+
+use Courant\Exception\DecodeException;
+
+/**
+ * Builds an object from a decoded map, through its constructor and then its properties.
+ *
+ * @internal
+ */
+final class Hydrator
+{
+    /**
+     * @template T of object
+     * @param class-string<T> $class
+     * @return T
+     */
+    public static function build(string $class, mixed $value): object
+    {
+        $reflection = new \ReflectionClass($class);
+        if (!is_array($value) || $value !== [] && array_is_list($value)) {
+            throw new DecodeException("cannot decode the payload as $class: it is not a map");
+        }
+        if ($reflection->name === \stdClass::class) {
+            return (object) $value;
+        }
+        $parameters = $reflection->getConstructor()?->getParameters() ?? [];
+        try {
+            $arguments = [];
+            foreach ($parameters as $parameter) {
+                $name = $parameter->name;
+                if (array_key_exists($name, $value)) {
+                    $arguments[$name] = self::convert($parameter, $value[$name]);
+                }
+            }
+            $object = new $class(...$arguments);
+            self::fill($object, array_diff_key($value, $arguments), $parameters === []);
+            return $object;
+        } catch (\TypeError | \ValueError | \InvalidArgumentException $error) {
+            $location = '/(, called)? in ' . preg_quote(__FILE__, '/') . ' on line \d+/';
+            $cause = preg_replace($location, '', $error->getMessage());
+            throw new DecodeException("cannot decode the payload as $class: $cause", 0, $error);
+        }
+    }
+
+    /**
+     * @param array<mixed> $entries
+     * @param bool $isBare Whether the constructor has no parameters, so that it has set nothing.
+     */
+    private static function fill(object $object, array $entries, bool $isBare): void
+    {
+        foreach (self::properties($object, $isBare) as $name => $property) {
+            $isSet = $property->isInitialized($object);
+            if (!array_key_exists($name, $entries)) {
+                if ($isBare && !$isSet && $property->isPublic()) {
+                    $property->getType()?->allowsNull()
+                        ? self::assign($object, $property, null)
+                        : throw new \ValueError("it lacks the entry \"$name\"");
+                }
+            } elseif (!$isSet || !$property->isReadOnly()) {
+                self::assign($object, $property, self::convert($property, $entries[$name]));
+            }
+        }
+    }
+
+    /** @return iterable<string, \ReflectionProperty> */
+    private static function properties(object $object, bool $withPrivate): iterable
+    {
+        foreach ((new \ReflectionClass($object))->getProperties() as $property) {
+            $isStored = !$property->isStatic()
+                && $property->getDeclaringClass()->isUserDefined()
+                && (PHP_VERSION_ID < 80400 || !$property->isVirtual());
+            if ($isStored && ($withPrivate || $property->isPublic())) {
+                yield $property->name => $property;
+            }
+        }
+    }
+
+    /** Unlike `setValue`, an assignment obeys strict types. */
+    private static function assign(object $object, \ReflectionProperty $to, mixed $value): void
+    {
+        $assign = static fn (): mixed => $object->{$to->name} = $value;
+        $assign->bindTo(null, $to->class)->__invoke();
+    }
+
+    /** Builds the date, enum or object that a parameter or property requires. */
+    private static function convert(\Reflector $target, mixed $value): mixed
+    {
+        $type = ltrim((string) $target->getType(), '?');
+        $type = $type === 'self' ? $target->getDeclaringClass()->name : $type;
+        return match (true) {
+            // The codecs return an integer that is too large for `int` as a string.
+            $type === 'float' && is_string($value) && preg_match('/^-?\d{19,}$/D', $value) === 1
+                => (float) $value,
+            $target->getType() instanceof \ReflectionUnionType => self::union($type, $value),
+            $value === null, !$target->getType() instanceof \ReflectionNamedType,
+            $target->getType()->isBuiltin() => $value,
+            default => self::instance($type, $value),
+        };
+    }
+
+    private static function instance(string $type, mixed $value): mixed
+    {
+        return match (true) {
+            $value instanceof $type => $value,
+            is_a($type, \DateTimeInterface::class, true) => self::time($type, $value),
+            is_a($type, \BackedEnum::class, true) => $type::from($value),
+            is_array($value) && (new \ReflectionClass($type))->isInstantiable()
+                => self::build($type, $value),
+            default => $value,
+        };
+    }
+
+    /** Chooses the class that loses the fewest entries, and then the one that adds the fewest. */
+    private static function union(string $union, mixed $value): mixed
+    {
+        [$types, $best, $least] = [explode('|', $union), $value, [INF, INF]];
+        if (in_array(get_debug_type($value), $types, true)) {
+            return $value;
+        }
+        foreach (array_filter($types, class_exists(...)) as $type) {
+            try {
+                $match = self::instance($type, $value);
+            } catch (DecodeException | \TypeError | \ValueError) {
+                continue;
+            }
+            $fields = is_object($match) ? iterator_to_array(self::properties($match, true)) : [];
+            $cost = [count(array_diff_key((array) $value, $fields)), count($fields)];
+            if (is_object($match) && $cost < $least) {
+                [$best, $least] = [$match, $cost];
+            }
+        }
+        return $best;
+    }
+
+    private static function time(string $type, mixed $value): object
+    {
+        $value = $value instanceof \DateTimeInterface ? $value->format('Y-m-d\TH:i:s.up') : $value;
+        $pattern = '/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-]\d\d:\d\d)$/iD';
+        $isTime = is_string($value) && preg_match($pattern, $value) === 1;
+        $time = $isTime ? date_create_immutable($value) : false;
+        if ($time === false || \DateTimeImmutable::getLastErrors() !== false) {
+            throw new \ValueError("the value for a $type is not an RFC 3339 time");
+        }
+        return interface_exists($type) ? $time : $type::createFromInterface($time);
+    }
+}

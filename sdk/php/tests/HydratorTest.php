@@ -1,0 +1,73 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Tests;
+
+use Courant\Codec\Codecs;
+use Courant\Codec\Json;
+use Courant\Codec\MessagePack;
+use Courant\Exception\DecodeException;
+use Courant\Format;
+use PHPUnit\Framework\TestCase;
+
+/** A payload arrives unchanged, or is an error. */
+final class HydratorTest extends TestCase
+{
+    public function testPropertiesAreFilled(): void
+    {
+        $plain = new class {
+            public int $id = 0;
+            public ?Format $format = null;
+            public Shipment|Order|null $event = null;
+        };
+        [$plain->id, $plain->format, $plain->event] = [7, Format::Json, new Order(1)];
+        $mixed = new class (7) {
+            public string $note = '';
+            public readonly int $id;
+
+            public function __construct(int $id)
+            {
+                $this->id = $id;
+            }
+        };
+        $mixed->note = 'fragile';
+        $codecs = new Codecs([]);
+        foreach ([$plain, $mixed, (object) ['id' => 7]] as $sent) {
+            $value = $codecs->decode(...$codecs->encode($sent, null));
+            self::assertEquals($sent, $codecs->instantiate($sent::class, $value));
+        }
+    }
+
+    /**
+     * @testWith [{"id": "7"}]
+     *           [{"id": 7.5}]
+     *           [{"other": 7}]
+     *           [[7]]
+     * @param array<mixed> $value
+     */
+    public function testAMissingOrMistypedPropertyIsAnError(array $value): void
+    {
+        $target = new class {
+            public readonly int $id;
+        };
+        $codecs = new Codecs([]);
+        self::assertSame(7, $codecs->instantiate($target::class, ['id' => 7])->id);
+        $this->expectException(DecodeException::class);
+        $codecs->instantiate($target::class, $value);
+    }
+
+    public function testLargeIntegersKeepTheirDigits(): void
+    {
+        $max = '18446744073709551615';
+        $json = "[1234567890123456789,$max]";
+        self::assertSame([1234567890123456789, $max], (new Json())->decode($json));
+        self::assertSame($max, (new MessagePack())->decode("\xcf" . str_repeat("\xff", 8)));
+    }
+
+    public function testANestedObjectIsNotPublishedAsAnEmptyMap(): void
+    {
+        $this->expectExceptionMessage('no public properties');
+        (new Codecs([]))->encode(['inner' => new Codecs([])], null);
+    }
+}
