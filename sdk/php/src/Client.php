@@ -45,6 +45,7 @@ final class Client
         $session = new Session(new Endpoint($url, $options));
         if (!$options->lazy) {
             $session->transport->greet();
+            $session->hasLoggedIn = true;
         }
         return new self($session);
     }

@@ -13,6 +13,7 @@ use Courant\Internal\Table;
  */
 final class Inbox
 {
+    private static bool $hasWarned = false;
     private readonly Table $table;
 
     /**
@@ -48,6 +49,13 @@ final class Inbox
         // INSERT IGNORE would truncate a longer value.
         if ($queue === '' || $id === '' || max(strlen($queue), strlen($id)) > 255) {
             throw new ConfigException('the inbox needs a queue and an ID of 1 to 255 bytes each');
+        }
+        if (!self::$hasWarned && $this->table->autocommits()) {
+            self::$hasWarned = true;
+            error_log(
+                'courant: the inbox was called outside a transaction, so a message whose handler '
+                . 'fails will be skipped as a duplicate: call beginTransaction() first',
+            );
         }
         $row = ['queue' => $queue, 'message_id' => $id];
         $count = $this->table->driver === 'mysql'

@@ -12,6 +12,7 @@ use Courant\Internal\Clock;
 use Courant\Internal\Lane;
 use Courant\Internal\Pacer;
 use Courant\Internal\Poll;
+use Courant\Internal\Publishers;
 use Courant\Internal\Session;
 use Courant\Internal\Tally;
 
@@ -19,8 +20,9 @@ use Courant\Internal\Tally;
  * Sends messages in batches, from a queue of limited size.
  *
  * PHP has no background threads, so messages move only during calls of `publish`, `poll` and
- * `flush`. Call `flush` before your code goes idle or a handler returns. The destructor also
- * flushes, but can only log a failure. After a fork, the queued messages remain the parent's.
+ * `flush`. Call `flush` before your code goes idle. `Client::work` flushes after each handler. The
+ * destructor also flushes, but can only log a failure. After a fork, the queued messages remain the
+ * parent's.
  */
 final class Publisher
 {
@@ -92,6 +94,7 @@ final class Publisher
             return;
         }
         $lane->add($message);
+        Publishers::add($this, $this->whenFull);
         $this->poll();
     }
 

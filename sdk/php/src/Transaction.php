@@ -85,9 +85,14 @@ final class Transaction
         $queue = $this->queue
             ?? array_column(array_reverse($destinations), 'name', 'type')['queue']
             ?? throw new ConfigException('cannot commit: no queue is involved, so specify one');
+        $ids = [];
+        foreach ($this->acks as $received) {
+            // If the commit fails, a plain ack of a redelivery would lose the messages.
+            [$ids[], $received->void] = [$received->claimId(), true];
+        }
         $body = sprintf(
             '{"ack":%s,"messages":[%s]}',
-            json_encode(array_column(array_column($this->acks, 'json'), 'id')),
+            json_encode($ids),
             implode(',', array_column($this->messages, 'json')),
         );
         $request = new Request('POST', Request::queuePath($queue, 'commit'), body: $body);

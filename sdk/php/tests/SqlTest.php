@@ -77,6 +77,7 @@ final class SqlTest extends TestCase
         $statement->expects(self::exactly(2))->method('bindValue')->with(self::anything(), 'c3a9');
         $pdo = $this->createMock(\PDO::class);
         $pdo->method('getAttribute')->willReturn('mysql');
+        $pdo->method('inTransaction')->willReturn(true);
         $values = self::stringEndsWith('(CONVERT(UNHEX(?) USING utf8mb4), UNHEX(?))');
         $pdo->method('prepare')->with($values)->willReturn($statement);
         (new Inbox($pdo))->recordId('é', 'é');

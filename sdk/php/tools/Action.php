@@ -16,6 +16,9 @@ final class Action
     /** @param array<string, mixed> $action */
     public static function perform(array $action, Client $client, Message $message): void
     {
+        if (($action['crash_on'] ?? null) === $message->payload) {
+            posix_kill(posix_getpid(), SIGKILL);
+        }
         try {
             $message->sleep(Fields::seconds($action, 'sleep_ms') ?? 0);
         } catch (CanceledException $error) {

@@ -18,11 +18,16 @@ final class Received
     public ?array $decoded = null;
     /** Whether a transaction has acked the message, so that its lease no longer matters. */
     public bool $committed = false;
+    /** Whether the handler may have left its work undone, so that a redelivery must run again. */
+    public bool $void = false;
+    /** The exception with which the handler failed. */
+    public ?\Throwable $error = null;
     private ?CancelReason $reason = null;
+    private ?string $newId = null;
 
     /**
      * @param array<string, mixed> $json The message as the broker sent it.
-     * @param ?Pipe $parent Carries the cancellations of a forked handler.
+     * @param ?Pipe $parent Carries the cancellations and new claim IDs of a forked handler.
      */
     public function __construct(
         public readonly array $json,
@@ -31,30 +36,42 @@ final class Received
     ) {
     }
 
+    /** Returns the ID of the message's latest claim, which changes after a broker restart. */
+    public function claimId(): string
+    {
+        $this->readFrames();
+        return $this->newId ?? $this->json['id'];
+    }
+
     public function awaitCancel(float $seconds): ?CancelReason
     {
         $deadline = Clock::now() + $seconds;
-        while ($this->reason === null) {
-            $frame = $this->parent?->read();
-            if ($frame !== null || $this->parent?->closed) {
-                $this->cancel($frame['cancel'] ?? CancelReason::Shutdown->value);
-                continue;
-            }
-            if (Clock::now() >= $deadline) {
-                break;
-            }
+        $this->readFrames();
+        while ($this->reason === null && Clock::now() < $deadline) {
             $poll = new Poll();
             $this->parent?->watch($poll);
             $poll->wait($deadline);
+            $this->readFrames();
         }
+        $this->void = $this->void || $this->reason === CancelReason::LeaseLost;
         return $this->reason;
+    }
+
+    private function readFrames(): void
+    {
+        while (($frame = $this->parent?->read()) !== null) {
+            isset($frame['id']) ? $this->newId = $frame['id'] : $this->cancel($frame['cancel']);
+        }
+        if ($this->parent?->closed) {
+            $this->cancel(CancelReason::Shutdown->value);
+        }
     }
 
     private function cancel(string $text): void
     {
         $reason = CancelReason::from($text);
         if ($reason !== CancelReason::LeaseLost || !$this->committed) {
-            $this->reason = $reason;
+            $this->reason ??= $reason;
         }
     }
 }

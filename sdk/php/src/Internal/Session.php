@@ -27,6 +27,8 @@ final class Session
     public readonly Options $options;
     public readonly Transport $transport;
     public readonly Codecs $codecs;
+    /** Whether the broker is known to have accepted the credentials. */
+    public bool $hasLoggedIn = false;
 
     public function __construct(public readonly Endpoint $endpoint)
     {

@@ -36,6 +36,13 @@ final class Table
         $this->name = $quote . str_replace('.', "$quote.$quote", $name) . $quote;
     }
 
+    /** Whether an insert would commit at once. PDO can overlook a transaction of SQLite. */
+    public function autocommits(): bool
+    {
+        return $this->driver !== 'sqlite' && !$this->pdo->inTransaction()
+            && ($this->driver === 'pgsql' || $this->pdo->getAttribute(\PDO::ATTR_AUTOCOMMIT));
+    }
+
     /**
      * Returns the number of inserted rows. Columns that are null or empty are omitted.
      *

@@ -20,10 +20,15 @@ use Courant\Internal\Session;
  */
 final class Channel
 {
+    /** The seconds for which a login that used to work is retried, in case the user returns. */
+    private const LOGIN_PATIENCE = 15;
+    private const LOGIN_ERRORS = [BrokerException::BAD_CREDENTIALS, 304];
+
     public readonly Connection $connection;
     private int $failures = 0;
     private float $retryAt = 0;
     private bool $connecting = false;
+    private ?float $rejectedAt = null;
 
     public function __construct(private readonly Session $session)
     {
@@ -33,6 +38,11 @@ final class Channel
     public function isBusy(): bool
     {
         return $this->connection->response !== null;
+    }
+
+    public function isFailing(): bool
+    {
+        return $this->failures > 0;
     }
 
     /** Whether `send` can be called. This connects if necessary. */
@@ -66,9 +76,15 @@ final class Channel
     {
         try {
             $json = $this->isBusy() ? $this->connection->receive()?->json() : null;
-            $this->failures = $json === null ? $this->failures : 0;
+            if ($json !== null) {
+                [$this->failures, $this->rejectedAt] = [0, null];
+                $this->session->hasLoggedIn = true;
+            }
             return $json;
         } catch (ConnectionException | BrokerException $error) {
+            if ($this->waitsForLogin($error)) {
+                return null;
+            }
             if ($error instanceof BrokerException && $error->retry !== Retry::Later) {
                 $this->retryAt = Clock::now() + Clock::backoff(++$this->failures);
                 throw $error;
@@ -86,6 +102,21 @@ final class Channel
         } elseif ($wanted) {
             $poll->until($this->retryAt);
         }
+    }
+
+    private function waitsForLogin(\Throwable $error): bool
+    {
+        if (!in_array($error->getCode(), self::LOGIN_ERRORS, true)) {
+            return false;
+        }
+        $this->rejectedAt ??= Clock::now();
+        $waited = Clock::now() - $this->rejectedAt;
+        if (!$this->session->hasLoggedIn || $waited >= self::LOGIN_PATIENCE) {
+            return false;
+        }
+        $this->backOff($error);
+        $this->retryAt = Clock::now() + 1;
+        return true;
     }
 
     private function backOff(\Throwable $error): void

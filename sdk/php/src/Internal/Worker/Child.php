@@ -8,7 +8,6 @@ use Courant\CancelReason;
 use Courant\Internal\Clock;
 use Courant\Internal\Poll;
 use Courant\Internal\Quiet;
-use Courant\Internal\Received;
 use Courant\Internal\Session;
 
 /**
@@ -30,6 +29,8 @@ final class Child
     private readonly int $pid;
     private readonly Pipe $pipe;
     private float $killAt = INF;
+    /** The latest ID of the claim that the process has been told of. */
+    private string $claimId = '';
 
     public function __construct(
         private readonly Session $session,
@@ -46,7 +47,8 @@ final class Child
         fclose($pair[$this->pid === 0 ? 0 : 1]);
         $this->pipe = new Pipe($pair[$this->pid === 0 ? 1 : 0]);
         if ($this->pid === 0) {
-            $this->serve();
+            array_map(static fn (Pipe $pipe) => $pipe->close(), self::$pipes);
+            (new HandlerLoop($session, $settings, $queue, $this->pipe))->run();
         }
         self::$pipes[$this->pid] = $this->pipe;
     }
@@ -55,6 +57,7 @@ final class Child
     {
         $this->pipe->write(['message' => $claim->json]);
         [$this->claim, $this->killAt, $claim->json] = [$claim, INF, []];
+        $this->claimId = $claim->id;
         $claim->giveUp = Clock::now() + $this->settings->timeout;
     }
 
@@ -78,14 +81,25 @@ final class Child
     {
         $frame = $this->pipe->read();
         if ($frame !== null) {
-            $this->finish(new Verdict(...$frame));
+            $this->claim->void = $this->claim->void || $frame['void'];
+            $this->finish(new Verdict(...$frame['verdict']));
+            if ($frame['replace']) {
+                $this->kill();
+            }
         } elseif ($this->pipe->closed || Clock::now() >= $this->killAt || $this->hasExited()) {
             $this->kill();
         } elseif ($this->claim !== null && Clock::now() >= $this->claim->giveUp) {
             $this->cancel(CancelReason::Timeout);
-        } elseif ($this->claim?->lost) {
-            $this->cancel(CancelReason::LeaseLost);
+        } elseif ($this->hasNews()) {
+            $this->tell();
         }
+    }
+
+    /** Whether the process has yet to learn of a lost lease or a redelivery. */
+    public function hasNews(): bool
+    {
+        return $this->claim !== null && $this->claim->canceled === null
+            && ($this->claim->lost || $this->claim->id !== $this->claimId);
     }
 
     public function watch(Poll $poll): void
@@ -110,6 +124,14 @@ final class Child
         }
     }
 
+    private function tell(): void
+    {
+        $this->claimId = $this->claim->id;
+        $this->claim->lost || $this->claim->void
+            ? $this->cancel(CancelReason::LeaseLost)
+            : $this->pipe->write(['id' => $this->claimId]);
+    }
+
     /** A process that the handler started can keep the pipe open, so its end is not enough. */
     private function hasExited(): bool
     {
@@ -124,46 +146,5 @@ final class Child
             && $verdict->action === 'nack';
         $this->claim->verdict = $interrupted ? Verdict::giveBack() : $verdict;
         [$this->claim, $this->killAt] = [null, INF];
-    }
-
-    /**
-     * The child ends with SIGKILL, because the destructors of inherited objects would close the
-     * parent's database and TLS sessions.
-     */
-    private function serve(): void
-    {
-        $end = static fn (): bool => posix_kill(posix_getpid(), SIGKILL);
-        try {
-            // This covers `exit` and fatal errors.
-            register_shutdown_function($end);
-            // A terminal or a service manager signals all processes, but the parent decides.
-            pcntl_signal(SIGTERM, static fn () => null);
-            pcntl_signal(SIGINT, static fn () => null);
-            array_map(static fn (Pipe $pipe) => $pipe->close(), self::$pipes);
-            mt_srand();
-            $this->settings->onFork?->__invoke();
-            while (!$this->pipe->closed) {
-                $this->serveOne();
-            }
-        } catch (\Throwable $error) {
-            $this->session->warn("a handler's process failed: $error");
-        } finally {
-            $end();
-        }
-    }
-
-    private function serveOne(): void
-    {
-        $frame = $this->pipe->read();
-        // A cancellation can arrive after its handler has returned.
-        if (isset($frame['message'])) {
-            $received = new Received($frame['message'], $this->queue, $this->pipe);
-            $verdict = Invoker::invoke($this->session, $this->settings->handler, $received);
-            $this->pipe->write(get_object_vars($verdict));
-        } elseif ($frame === null && !$this->pipe->closed) {
-            $poll = new Poll();
-            $this->pipe->watch($poll);
-            $poll->wait();
-        }
     }
 }

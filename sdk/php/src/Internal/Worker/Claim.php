@@ -13,12 +13,25 @@ use Courant\CancelReason;
  */
 final class Claim
 {
-    public readonly string $id;
+    public readonly string $messageId;
+    /** The ID of the latest delivery. */
+    public string $id;
     public readonly int $attempt;
     public ?Verdict $verdict = null;
+    /** The ID with which the verdict was last sent. */
+    public ?string $sentAs = null;
     public ?CancelReason $canceled = null;
-    /** Whether the lease has ended, so that another consumer may hold the message. */
+    /** Whether the worker has given up the lease, so that another consumer may hold the message. */
     public bool $lost = false;
+    /** Whether the broker has ended the lease early, so that the worker expects a redelivery. */
+    public bool $detached = false;
+    /** Until when the handler can continue although the lease is in doubt. */
+    public ?float $graceUntil = null;
+    /** Whether the verdict must not be applied to a redelivery. */
+    public bool $void = false;
+    /** The delivery that has taken the place of the first. It runs if the verdict is void. */
+    public ?self $redelivery = null;
+    private readonly string $checksum;
 
     /**
      * @param array<string, mixed> $json The message, which is cleared once a child has it.
@@ -27,5 +40,47 @@ final class Claim
     public function __construct(public array $json, public float $expires, public float $giveUp)
     {
         ['id' => $this->id, 'attempt' => $this->attempt] = $json;
+        $this->messageId = explode('.', $this->id)[0];
+        $this->checksum = hash('xxh3', $json['payload'] ?? $json['payload_base64'] ?? '');
+    }
+
+    public function isStarted(): bool
+    {
+        return $this->json === [];
+    }
+
+    public function isLeased(): bool
+    {
+        return !$this->lost && !$this->detached;
+    }
+
+    public function attach(self $redelivery): void
+    {
+        // An equal ID is not proof, because a broker with a new data directory uses IDs again.
+        $this->void = $this->void || $redelivery->checksum !== $this->checksum;
+        $this->redelivery = $redelivery;
+        [$this->id, $this->expires] = [$redelivery->id, $redelivery->expires];
+        [$this->lost, $this->detached, $this->graceUntil] = [false, false, null];
+    }
+
+    /**
+     * Whether the verdict applies to a redelivery. The redelivery after a nack or snooze that was
+     * sent can be the retry that it asked for, except that a nack raises the attempt number.
+     */
+    public function carriesOver(): bool
+    {
+        $isMissedNack = $this->verdict->action === 'nack'
+            && ($this->redelivery?->attempt ?? 0) <= $this->attempt;
+        return $this->isStarted() && !$this->void
+            && ($this->sentAs === null || $this->verdict->isFinal() || $isMissedNack);
+    }
+
+    /**
+     * Returns the verdict if it can be sent. The broker would accept a nack or snooze for an ended
+     * lease and ignore it, so an extension has to settle any doubt first.
+     */
+    public function dueVerdict(): ?Verdict
+    {
+        return $this->graceUntil === null || $this->verdict?->isFinal() ? $this->verdict : null;
     }
 }

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Courant\Internal\Worker;
 
 use Courant\Exception\DecodeException;
+use Courant\Internal\Publishers;
 use Courant\Internal\Received;
 use Courant\Internal\Session;
 use Courant\Message;
@@ -30,7 +31,11 @@ final class Invoker
                 ? array_intersect_key($headers, ['traceparent' => 0, 'tracestate' => 0])
                 : [];
             $endSpan = $session->options->tracer?->startHandler($received->queue, $message);
-            $handler($message);
+            try {
+                $handler($message);
+            } finally {
+                Publishers::flush($session);
+            }
             return new Verdict('ack');
         } catch (Snooze $error) {
             return Verdict::giveBack($error->delay);
@@ -50,8 +55,11 @@ final class Invoker
             "attempt $attempt of message $id in queue $received->queue failed with $reason "
             . "at {$error->getFile()}:{$error->getLine()}",
         );
-        return $error instanceof Reject || $error instanceof DecodeException
-            ? Verdict::reject($error->getMessage())
-            : Verdict::nack($reason, $attempt);
+        $received->error = $error;
+        return match (true) {
+            $error instanceof Reject => Verdict::reject($error->getMessage()),
+            $error instanceof DecodeException => Verdict::deadLetter($error->getMessage()),
+            default => Verdict::nack($reason, $attempt),
+        };
     }
 }

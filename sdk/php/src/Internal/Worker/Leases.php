@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Courant\Internal\Worker;
 
+use Courant\Exception\BrokerException;
 use Courant\Internal\Clock;
 use Courant\Internal\Http\Request;
 use Courant\Internal\Poll;
@@ -12,20 +13,19 @@ use Courant\Internal\Session;
 /**
  * Extends the leases of a worker's claims, and sends their verdicts.
  *
- * Over HTTP, an ID whose lease has ended refers to whichever consumer holds the message now. The
- * only verdict that is sent for such a claim is therefore an ack.
+ * A handler continues for one lease after the broker becomes unreachable or ends its lease early.
  *
  * @internal
  */
 final class Leases
 {
-    /** @var array<string, Claim> */
-    public array $claims = [];
+    /** The error for an ended lease whose message is still in the queue. */
+    private const NOT_OPEN = 502;
 
     private readonly Channel $channel;
-    /** @var list<Claim> The claims whose verdicts are in flight. */
+    /** @var array<string, Claim> The claims whose verdicts are in flight, by the ID sent. */
     private array $settling = [];
-    /** @var list<Claim> */
+    /** @var array<string, Claim> */
     private array $extending = [];
     private float $sentAt = 0;
 
@@ -33,25 +33,23 @@ final class Leases
         private readonly Session $session,
         private readonly string $queue,
         private readonly float $lease,
+        private readonly Claims $claims,
     ) {
         $this->channel = new Channel($session);
-    }
-
-    public function add(Claim $claim): void
-    {
-        $this->claims["#$claim->id"] = $claim;
     }
 
     public function advance(): void
     {
         $this->receive();
         $now = Clock::now();
-        foreach ($this->claims as $key => $claim) {
-            if ($now >= $claim->expires) {
+        foreach ($this->claims->held as $claim) {
+            if ($now >= ($claim->graceUntil ?? $claim->expires)) {
                 $this->lose($claim);
+            } elseif ($this->channel->isFailing() && $claim->isStarted()) {
+                $claim->graceUntil ??= $now + $this->lease;
             }
-            if ($claim->lost && ($claim->verdict?->action ?? 'ack') !== 'ack') {
-                unset($this->claims[$key]);
+            if ($claim->verdict !== null) {
+                $this->claims->review($claim);
             }
         }
         if ($this->nextRequestAt() <= $now && $this->channel->isReady()) {
@@ -66,8 +64,8 @@ final class Leases
         $isDue = $next <= Clock::now();
         $this->channel->watch($poll, $isDue);
         $poll->until($isDue ? INF : $next);
-        foreach ($this->claims as $claim) {
-            $poll->until($claim->lost ? INF : $claim->expires);
+        foreach ($this->claims->held as $claim) {
+            $poll->until($claim->lost ? INF : $claim->graceUntil ?? $claim->expires);
         }
     }
 
@@ -85,11 +83,12 @@ final class Leases
     private function nextRequestAt(): float
     {
         $next = INF;
-        foreach ($this->claims as $claim) {
+        foreach ($this->claims->held as $claim) {
             if ($claim->verdict !== null) {
                 return 0;
             }
-            $next = $claim->lost ? $next : min($next, $claim->expires - $this->lease * 2 / 3);
+            $due = $claim->graceUntil === null ? $claim->expires - $this->lease * 2 / 3 : 0;
+            $next = $claim->isLeased() ? min($next, $due) : $next;
         }
         return $next;
     }
@@ -99,16 +98,18 @@ final class Leases
     {
         [$body, $other, $this->settling, $this->extending] = [[], null, [], []];
         $this->sentAt = Clock::now();
-        foreach ($this->claims as $claim) {
-            $verdict = $claim->verdict;
+        foreach ($this->claims->held as $claim) {
+            $verdict = $claim->dueVerdict();
+            $isFresh = $claim->graceUntil === null
+                && $claim->expires - $this->sentAt >= $this->lease * 5 / 6;
             $isAck = $verdict?->action === 'ack';
             $other ??= $isAck ? null : $verdict;
             if ($isAck || $verdict !== null && $verdict == $other) {
-                $this->settling[] = $claim;
+                [$this->settling[$claim->id], $claim->sentAs] = [$claim, $claim->id];
                 $body[$verdict->action][] = $claim->id;
                 $body += $verdict->fields;
-            } elseif (!$claim->lost && $claim->expires - $this->sentAt < $this->lease * 5 / 6) {
-                $this->extending[] = $claim;
+            } elseif ($claim->isLeased() && !$isFresh) {
+                $this->extending[$claim->id] = $claim;
                 $body['extend'][] = $claim->id;
                 $body['lease'] = Clock::duration($this->lease);
             }
@@ -118,19 +119,48 @@ final class Leases
 
     private function receive(): void
     {
-        $result = $this->channel->receive();
+        try {
+            $result = $this->channel->receive();
+        } catch (BrokerException $error) {
+            $result = $this->fallBack() ? null : throw $error;
+        }
         if ($result === null) {
             return;
         }
-        $rejected = array_column($result['refused'], 'id');
-        foreach ($this->extending as $claim) {
-            if (in_array($claim->id, $rejected, true)) {
-                $this->lose($claim);
+        $problems = array_column($result['refused'], 'problem', 'id');
+        foreach ($this->extending as $id => $claim) {
+            if ($id === $claim->id) {
+                $this->extended($claim, $problems[$id]['number'] ?? null);
             }
-            $claim->expires = $this->sentAt + $this->lease;
         }
+        foreach ($this->settling as $id => $claim) {
+            ($problems[$id]['number'] ?? null) === self::NOT_OPEN
+                ? $this->claims->missed($claim)
+                : $this->claims->remove($claim);
+        }
+    }
+
+    private function extended(Claim $claim, ?int $error): void
+    {
+        if ($error === null) {
+            [$claim->expires, $claim->graceUntil] = [$this->sentAt + $this->lease, null];
+        } elseif ($error === self::NOT_OPEN && $claim->isStarted()) {
+            $claim->detached = true;
+            $claim->graceUntil ??= Clock::now() + $this->lease;
+        } else {
+            $this->lose($claim);
+        }
+    }
+
+    /** Replaces the verdicts that an older broker lacks, and returns whether there were any. */
+    private function fallBack(): bool
+    {
+        $found = false;
         foreach ($this->settling as $claim) {
-            unset($this->claims["#$claim->id"]);
+            if (($fallback = $claim->verdict->fallback($claim->attempt)) !== null) {
+                [$claim->verdict, $found] = [$fallback, true];
+            }
         }
+        return $found;
     }
 }

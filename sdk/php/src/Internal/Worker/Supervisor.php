@@ -77,12 +77,22 @@ final class Supervisor
             $received = new Received($messages[0], $queue);
             $verdict = Invoker::invoke($session, $settings->handler, $received);
             if ($verdict->action === 'ack' || Clock::now() < $expires) {
-                $body = [$verdict->action => [$messages[0]['id']]] + $verdict->fields;
-                $path = Request::queuePath($queue, 'settle');
-                $session->transport->call(Request::json($path, $body));
+                $this->settle($received, $verdict);
             }
         }
         return $count;
+    }
+
+    private function settle(Received $received, Verdict $verdict): void
+    {
+        ['id' => $id, 'attempt' => $attempt] = $received->json;
+        $body = [$verdict->action => [$id]] + $verdict->fields;
+        try {
+            $path = Request::queuePath($received->queue, 'settle');
+            $this->session->transport->call(Request::json($path, $body));
+        } catch (BrokerException $error) {
+            $this->settle($received, $verdict->fallback($attempt) ?? throw $error);
+        }
     }
 
     private function shutDown(float $grace): void

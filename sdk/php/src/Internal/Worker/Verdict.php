@@ -13,7 +13,7 @@ use Courant\Internal\Clock;
  */
 final class Verdict
 {
-    /** @param array<string, string> $fields */
+    /** @param array<string, string|bool> $fields */
     public function __construct(public readonly string $action, public readonly array $fields = [])
     {
     }
@@ -33,6 +33,25 @@ final class Verdict
     public static function reject(string $reason): self
     {
         return new self('reject', $reason === '' ? [] : ['reason' => self::excerpt($reason)]);
+    }
+
+    /** Rejects a message and keeps it, even if its queue has no dead-letter destination. */
+    public static function deadLetter(string $reason): self
+    {
+        return new self('reject', ['keep' => true] + self::reject($reason)->fields);
+    }
+
+    /** Returns the substitute for an older broker without `keep`, if this verdict needs one. */
+    public function fallback(int $attempt): ?self
+    {
+        $reason = $this->fields['reason'] ?? 'cannot decode the payload';
+        return isset($this->fields['keep']) ? self::nack($reason, $attempt) : null;
+    }
+
+    /** Whether the message leaves its queue. */
+    public function isFinal(): bool
+    {
+        return $this->action === 'ack' || $this->action === 'reject';
     }
 
     private static function excerpt(string $reason): string

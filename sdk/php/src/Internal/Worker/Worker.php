@@ -25,8 +25,7 @@ final class Worker
 
     private readonly Channel $channel;
     private readonly Leases $leases;
-    /** @var array<int, Claim> */
-    private array $waiting = [];
+    private readonly Claims $claims;
     /** @var array<int, Child> */
     private array $children = [];
     private bool $stopping = false;
@@ -42,7 +41,8 @@ final class Worker
         private readonly string $queue,
     ) {
         $this->channel = new Channel($session);
-        $this->leases = new Leases($session, $queue, $settings->lease);
+        $this->claims = new Claims($settings->lease);
+        $this->leases = new Leases($session, $queue, $settings->lease, $this->claims);
     }
 
     public function advance(): void
@@ -58,6 +58,8 @@ final class Worker
         $this->unansweredAt = $now;
         $this->dispatch();
         $this->leases->advance();
+        // The verdicts can have released redeliveries.
+        $this->dispatch();
         if ($this->capacity() > 0 && $this->channel->isReady()) {
             $this->unansweredAt = Clock::now();
             $this->channel->send(new Request('POST', Request::queuePath($this->queue, 'claim'), [
@@ -75,7 +77,7 @@ final class Worker
         $poll->until($this->unansweredAt + $this->settings->lease / 6);
         foreach ($this->children as $child) {
             $child->watch($poll);
-            if ($child->claim?->lost && $child->claim->canceled === null) {
+            if ($child->hasNews()) {
                 $poll->until(0);
             }
         }
@@ -108,7 +110,7 @@ final class Worker
 
     public function isHolding(): bool
     {
-        return $this->leases->claims !== [];
+        return $this->claims->held !== [];
     }
 
     public function killChildren(): void
@@ -135,7 +137,7 @@ final class Worker
     private function capacity(): int
     {
         $limit = $this->stopping ? 0 : $this->settings->concurrency + $this->settings->buffer;
-        return $limit - count($this->leases->claims);
+        return $limit - $this->claims->count();
     }
 
     /** @param ?array<string, mixed> $response */
@@ -144,23 +146,31 @@ final class Worker
         $expires = $this->unansweredAt + $this->settings->lease;
         foreach ($response['messages'] ?? [] as $json) {
             $claim = new Claim($json, $expires, Clock::now() + $this->settings->timeout);
-            $this->leases->add($this->waiting[] = $claim);
+            $this->claims->add($claim);
         }
     }
 
     private function dispatch(): void
     {
         $now = Clock::now();
-        foreach ($this->waiting as $index => $claim) {
+        foreach ($this->claims->waiting as $index => $claim) {
             if ($this->stopping || $claim->lost || $now >= min($claim->expires, $claim->giveUp)) {
                 $claim->verdict = Verdict::giveBack();
             } elseif (($child = $this->idleChild()) !== null) {
                 $child->start($claim);
+            } elseif (count($this->claims->waiting) > $this->settings->buffer && $this->isStuck()) {
+                $claim->verdict = Verdict::giveBack();
             } else {
                 return;
             }
-            unset($this->waiting[$index]);
+            unset($this->claims->waiting[$index]);
         }
+    }
+
+    /** Whether a handler has outlived its lease, and another message was claimed in its place. */
+    private function isStuck(): bool
+    {
+        return in_array(true, array_column(array_column($this->children, 'claim'), 'lost'), true);
     }
 
     private function idleChild(): ?Child
