@@ -12,13 +12,16 @@ use crate::statement::{Outcome, Statement};
 use crate::url::Url;
 use crate::value::{Row, Value};
 
+/// How often [`Connection::listen`] checks that the connection has its own server process.
+const POOLER_PROBES: usize = 8;
+
 /// One connection to a database. It needs a Tokio runtime, and all its futures are `Send`.
 ///
 /// A connection does not reconnect. It is broken after a timeout, after the loss of its socket,
 /// and after a future of it was dropped before completion. Every later call then fails with
 /// [`ErrorKind::Connection`]. Dropping a connection rolls back its open transaction.
 ///
-/// Except on Turso, statements are prepared once and cached by their text.
+/// On SQLite and MySQL, statements are prepared once and cached by their text.
 pub struct Connection {
     url: Url,
     timeout: Duration,
@@ -142,13 +145,23 @@ impl Connection {
     }
 
     /// Subscribes to a PostgreSQL notification channel. The name must be a plain identifier. Other
-    /// databases fail with [`ErrorKind::Unsupported`].
+    /// databases fail with [`ErrorKind::Unsupported`], and so does a pooler in transaction mode.
     pub async fn listen(&mut self, channel: &str) -> Result<(), Error> {
         let dialect = self.dialect();
         if dialect != Dialect::Postgres {
             let message = format!("{dialect} does not support LISTEN, which needs PostgreSQL");
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
+        // Such a pooler gives two clients the same server process, or one client several.
+        let (sql, mut other) = ("SELECT pg_backend_pid()", Self::connect(&self.url).await?);
+        let own = self.query_one(sql, &[]).await?;
+        for _ in 0..POOLER_PROBES {
+            if other.query_one(sql, &[]).await? == own || self.query_one(sql, &[]).await? != own {
+                let message = "a pooler in transaction mode does not support LISTEN";
+                return Err(Error::new(ErrorKind::Unsupported, message));
+            }
+        }
+        other.close().await;
         self.script(&format!("LISTEN {}", dialect.quote(channel)?)).await
     }
 
@@ -181,8 +194,12 @@ impl Connection {
         };
         let result = tokio::time::timeout(self.timeout, driver.call(request)).await;
         let result = result.unwrap_or_else(|_| Err(Error::timed_out(self.timeout)));
-        // After a failover, only a new connection reaches the new primary.
-        let is_final = |e: &Error| e.is_connection_lost() || e.kind() == ErrorKind::ReadOnly;
+        // After a failover, only a new connection reaches the new primary. Only a new one reads the
+        // password file again.
+        let is_final = |e: &Error| {
+            e.is_connection_lost()
+                || matches!(e.kind(), ErrorKind::ReadOnly | ErrorKind::Authentication)
+        };
         if !result.as_ref().is_err_and(is_final) {
             self.driver = Some(driver);
         }

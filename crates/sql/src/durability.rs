@@ -24,6 +24,20 @@ impl Connection {
         Err(Error::new(ErrorKind::UnsafeSetting, message))
     }
 
+    /// Describes a setting that [`Self::check_sync`] accepts, but that is safe only if a hosted
+    /// service makes commits durable by other means.
+    pub async fn sync_warning(&mut self) -> Option<String> {
+        if self.dialect() != Dialect::Turso {
+            return None;
+        }
+        self.synchronous_problem(2).await.ok()??;
+        Some(format!(
+            "{} has synchronous = NORMAL, so a power failure could lose committed data. On sqld, \
+             set the namespace's durability_mode to strong",
+            self.url()
+        ))
+    }
+
     async fn postgres_problem(&mut self) -> Result<Problem, Error> {
         let sql = "SELECT current_setting('fsync'), current_setting('synchronous_commit')";
         let row = self.query_one(sql, &[]).await?;
@@ -62,7 +76,7 @@ impl Connection {
 
     async fn synchronous_problem(&mut self, level_min: i64) -> Result<Problem, Error> {
         let level = self.query_one("PRAGMA synchronous", &[]).await?.int(0)?;
-        let fix = "Set PRAGMA synchronous = FULL";
+        let fix = "Set PRAGMA synchronous = FULL, or on sqld the durability_mode strong";
         Ok((level < level_min).then(|| (format!("synchronous = {level}"), fix)))
     }
 }

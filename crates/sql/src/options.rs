@@ -17,6 +17,8 @@ pub struct ConnectOptions {
     pub lock_timeout: Duration,
     /// Whether to create a missing SQLite file. The default is `true`.
     pub create: bool,
+    /// Statements such as `SET LOCAL`, which PostgreSQL runs at the start of each transaction.
+    pub local_settings: &'static str,
 }
 
 impl Default for ConnectOptions {
@@ -26,6 +28,7 @@ impl Default for ConnectOptions {
             timeout: Duration::from_secs(30),
             lock_timeout: Duration::from_secs(20),
             create: true,
+            local_settings: "",
         }
     }
 }

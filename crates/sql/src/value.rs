@@ -25,7 +25,7 @@ pub enum Value {
     /// Microseconds since the Unix epoch. MySQL sessions use UTC. SQLite and Turso have no such
     /// type: they store it as the text `YYYY-MM-DD HH:MM:SS.SSSSSS` and return it as `Text`.
     Timestamp(i64),
-    /// An array parameter, for `= ANY($1)` or `unnest($1::int8[])`. Only PostgreSQL supports it.
+    /// An array of integers, texts or blobs, as in `= ANY($1)`. Only PostgreSQL supports it.
     Array(Vec<Value>),
 }
 

@@ -52,8 +52,8 @@ impl Broker {
     /// wait.
     ///
     /// # Errors
-    /// Fails if the database is unreachable, does not sync its commits, is in use by another
-    /// broker, was written by a newer version, or is corrupt.
+    /// Fails if the database is unreachable for [`SqlOptions::outage_max`], does not sync its
+    /// commits, is in use by another broker, was written by a newer version, or is corrupt.
     pub async fn open_tables(
         tables: Arc<dyn Tables>,
         storage: SqlOptions,
@@ -72,7 +72,11 @@ impl Broker {
                 }
             };
             let table_options = table_options(&storage, &options);
-            let (store, recovered) = TableStore::open(tables, table_options, &mut observer)?;
+            let (store, recovered) =
+                TableStore::open(Arc::clone(&tables), table_options, &mut observer)?;
+            for warning in tables.warnings() {
+                tracing::warn!("{warning}");
+            }
             let store: Arc<dyn Store> = Arc::new(store);
             let _context = runtime.enter();
             Self::begin(&store, None, Some(recovered), options).map_err(|error| {

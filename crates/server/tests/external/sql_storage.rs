@@ -86,7 +86,12 @@ fn check_common_errors(server: &DbServer) {
     check_removal(server);
     if server.kind() != Kind::Sqlite {
         server.kill();
-        assert_rejected(&database, &["cannot connect", &database.address.to_string()]);
+        let impatient = launch().with("COURANT_STORAGE_OUTAGE_MAX", &"1s");
+        assert_fails(
+            impatient,
+            &database.password,
+            &["cannot connect", &database.address.to_string()],
+        );
     }
 }
 

@@ -34,7 +34,7 @@ impl MySql {
         let host = server.hosts.first().ok_or_else(|| Error::new(ErrorKind::Url, "no host"))?;
         let base = OptsBuilder::default()
             .user(server.user.clone())
-            .pass(server.secret.clone())
+            .pass(server.current_secret()?)
             .db_name(Some(server.database.clone()))
             .prefer_socket(false)
             .client_found_rows(true)
@@ -52,6 +52,11 @@ impl MySql {
              innodb_lock_wait_timeout = {seconds}, lock_wait_timeout = {seconds}"
         );
         this.script(&session).await?;
+        // A load balancer or a stale DNS record can lead to a replica, which can lag.
+        let sql = "SELECT 1 FROM DUAL WHERE CONCAT(@@read_only) NOT IN ('0', 'OFF')";
+        if !this.one(sql, &[]).await?.rows.is_empty() {
+            return Err(Error::new(ErrorKind::ReadOnly, "the server has read_only turned on"));
+        }
         Ok(this)
     }
 

@@ -71,18 +71,20 @@ impl SqlTables {
         })
     }
 
-    /// Runs an operation on tables that `prepare` has seen.
+    /// Runs an operation on tables that `prepare` has seen. The credentials and the privileges have
+    /// worked before, so losing them is an outage, which an administrator can end.
     fn run<T: Send>(
         &self,
         future: impl Future<Output = Result<T, Error>> + Send,
     ) -> Result<T, TablesError> {
-        self.block(future).map_err(|error| {
-            if !error.is_missing_table() {
-                return translate(&error);
+        self.block(self.pool.supervise(Box::pin(future))).map_err(|error| match error.kind() {
+            ErrorKind::Authentication | ErrorKind::Permission | ErrorKind::Tls => {
+                TablesError::Unavailable(error.to_string())
             }
-            translate(&error.with_fix(
+            ErrorKind::MissingTable => translate(&error.with_fix(
                 "The table or its database was dropped while in use. Restore it from a backup",
-            ))
+            )),
+            _ => translate(&error),
         })
     }
 }
@@ -97,6 +99,10 @@ impl Tables for SqlTables {
         prepared.map_err(|error| translate(&error))
     }
 
+    fn warnings(&self) -> Vec<String> {
+        self.block(schema::warning(&self.pool)).into_iter().flatten().collect()
+    }
+
     fn owner(&self) -> Result<Owner, TablesError> {
         self.run(owner::read(&self.pool))
     }
@@ -109,7 +115,12 @@ impl Tables for SqlTables {
         if let Some(presence) = &self.presence {
             presence.enter().map_err(|error| translate(&error))?;
         }
-        let taken = self.run(owner::take(&self.pool, owner, seen));
+        let take = owner::take(&self.pool, owner, seen);
+        let taken = match seen {
+            // The first write shows whether a file or a token is read-only.
+            Some(_) => self.block(take).map_err(|error| translate(&error)),
+            None => self.run(take),
+        };
         if let (Err(TablesError::Fenced), Some(presence)) = (&taken, &self.presence) {
             presence.leave();
         }
@@ -149,7 +160,10 @@ impl Tables for SqlTables {
     }
 
     fn remove(&self, segment: u32) -> Result<(), TablesError> {
-        self.run(segment::remove(&self.pool, segment))
+        // An outage postpones the removal silently, so a missing privilege must not count as one.
+        let removed =
+            self.block(self.pool.supervise(Box::pin(segment::remove(&self.pool, segment))));
+        removed.map_err(|error| translate(&error))
     }
 }
 

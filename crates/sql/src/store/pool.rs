@@ -1,15 +1,16 @@
 //! The connections of a store: one for each group of calls that must not wait for the others.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
+use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard, watch};
 
 use crate::connection::Connection;
 use crate::dialect::Dialect;
 use crate::error::{Error, ErrorKind};
 use crate::options::ConnectOptions;
-use crate::url::Url;
+use crate::url::{Target, Url};
 
 /// The time limit of a statement that transfers little data.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,8 +26,9 @@ const LEASE_LOCK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Other statements queue behind a `DROP TABLE` that waits for a dump.
 const CLEANUP_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// A connection that was idle for longer is replaced, because firewalls silently drop those.
+/// A connection that was idle for longer is tested, because firewalls silently drop those.
 const IDLE_MAX: Duration = Duration::from_mins(2);
+const IDLE_TEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The smallest `max_allowed_packet` of MySQL that fits the largest row and the largest statement.
 pub(super) const PACKET_BYTES_MIN: usize = 4 << 20;
@@ -39,8 +41,14 @@ pub(super) enum Group {
     Cleanup,
 }
 
-/// An open connection, with the time of its last use.
-type Slot = Mutex<Option<(Connection, Instant)>>;
+struct Open {
+    connection: Connection,
+    used: Instant,
+    /// The result of [`Pool::generation`] at its last use.
+    generation: (u64, usize),
+}
+
+type Slot = Mutex<Option<Open>>;
 
 pub(super) type Held<'a> = MappedMutexGuard<'a, Connection>;
 
@@ -50,14 +58,24 @@ pub(super) struct Pool {
     write: Slot,
     reads: [Slot; 2],
     cleanup: Slot,
+    /// The number of calls that found the server silent or read-only.
+    faults: AtomicU64,
+    /// The index of the URL's host that is the primary.
+    primary: watch::Sender<usize>,
     /// The PostgreSQL schema of `courant_owner`, as the server quotes it.
     pub(super) namespace: OnceLock<String>,
 }
 
 impl Pool {
     pub(super) fn new(url: Url) -> Self {
+        let primary = match url.target() {
+            Target::Postgres(server) => server.primary.0.clone(),
+            _ => watch::Sender::new(0),
+        };
         Self {
             url,
+            faults: AtomicU64::new(0),
+            primary,
             lease: Slot::default(),
             write: Slot::default(),
             reads: Default::default(),
@@ -74,6 +92,29 @@ impl Pool {
         self.url.dialect()
     }
 
+    /// Runs a call. If it finds the server silent or read-only, all connections are replaced. Once
+    /// another host is the primary, it stops waiting for the old one.
+    pub(super) async fn supervise<T>(
+        &self,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let mut primary = self.primary.subscribe();
+        let result = tokio::select! {
+            biased;
+            _ = primary.changed() => Err(Error::new(ErrorKind::Connection, "the primary changed")),
+            result = call => result,
+        };
+        let kind = result.as_ref().err().map(Error::kind);
+        if matches!(kind, Some(ErrorKind::Timeout | ErrorKind::ReadOnly)) {
+            self.faults.fetch_add(1, Ordering::Relaxed);
+        }
+        result
+    }
+
+    fn generation(&self) -> (u64, usize) {
+        (self.faults.load(Ordering::Relaxed), *self.primary.borrow())
+    }
+
     /// Returns the group's connection, whose statements then have the given time limit.
     pub(super) async fn get(&self, group: Group, timeout: Duration) -> Result<Held<'_>, Error> {
         self.get_or_create(group, timeout, false).await
@@ -88,23 +129,32 @@ impl Pool {
         create: bool,
     ) -> Result<Held<'_>, Error> {
         let mut slot = self.lock(group).await;
-        let mut connection = match slot.take() {
-            Some((connection, _)) if connection.is_broken() => self.connect(group, create).await?,
-            // A new SQLite connection would not notice that the file was replaced.
-            Some((idle, used))
-                if used.elapsed() > IDLE_MAX && idle.dialect() != Dialect::Sqlite =>
-            {
-                tokio::spawn(idle.close());
-                self.connect(group, create).await?
-            }
-            Some((connection, _)) => connection,
+        let mut connection = match self.reuse(slot.take()).await {
+            Some(connection) => connection,
             None => self.connect(group, create).await?,
         };
         connection.set_timeout(timeout);
-        Ok(MutexGuard::map(slot, |slot| &mut slot.insert((connection, Instant::now())).0))
+        let open = Open { connection, used: Instant::now(), generation: self.generation() };
+        Ok(MutexGuard::map(slot, |slot| &mut slot.insert(open).connection))
     }
 
-    async fn lock(&self, group: Group) -> MutexGuard<'_, Option<(Connection, Instant)>> {
+    /// Returns the connection if it is still usable.
+    async fn reuse(&self, open: Option<Open>) -> Option<Connection> {
+        let Open { mut connection, used, generation } = open?;
+        // A new SQLite connection would not notice that the file was replaced.
+        if self.dialect() != Dialect::Sqlite {
+            if generation != self.generation() {
+                return None;
+            }
+            if used.elapsed() > IDLE_MAX {
+                connection.set_timeout(IDLE_TEST_TIMEOUT);
+                connection.query("SELECT 1", &[]).await.ok()?;
+            }
+        }
+        (!connection.is_broken()).then_some(connection)
+    }
+
+    async fn lock(&self, group: Group) -> MutexGuard<'_, Option<Open>> {
         let slot = match group {
             Group::Read => match self.reads[0].try_lock() {
                 Ok(free) => return free,
@@ -132,18 +182,14 @@ impl Pool {
             timeout: TIMEOUT,
             lock_timeout,
             create,
+            ..ConnectOptions::default()
         };
         let mut connection = Connection::connect_with(&self.url, options).await?;
         if group != Group::Read {
             connection.check_sync().await?;
         }
-        match self.dialect() {
-            // At a stricter level, every renewal of the lease could abort a commit.
-            Dialect::Postgres => {
-                connection.script("SET default_transaction_isolation = 'read committed'").await?;
-            }
-            Dialect::MySql => check_packet_size(&mut connection).await?,
-            Dialect::Sqlite | Dialect::Turso => {}
+        if self.dialect() == Dialect::MySql {
+            check_packet_size(&mut connection).await?;
         }
         Ok(connection)
     }
@@ -151,7 +197,7 @@ impl Pool {
     pub(super) async fn close(&self) {
         for slot in [&self.reads[0], &self.reads[1], &self.cleanup, &self.lease, &self.write] {
             let open = slot.lock().await.take();
-            if let Some((connection, _)) = open {
+            if let Some(Open { connection, .. }) = open {
                 connection.close().await;
             }
         }

@@ -85,6 +85,22 @@ pub(super) async fn prepare(pool: &Pool, migrate: bool) -> Result<(), Error> {
     }
 }
 
+/// Describes a setting that puts the messages or the application at risk.
+pub(super) async fn warning(pool: &Pool) -> Result<Option<String>, Error> {
+    let mut connection = pool.get(Group::Write, TIMEOUT).await?;
+    let Some(namespace) = pool.namespace.get() else { return Ok(connection.sync_warning().await) };
+    let sql = "SELECT min(pubname::text) FROM pg_publication_tables \
+               WHERE tablename = 'courant_owner' AND quote_ident(schemaname) = $1";
+    let row = connection.query_one(sql, &[namespace.into()]).await?;
+    Ok(row.opt_text(0)?.map(|name| {
+        format!(
+            "publication {name:?} includes the broker's tables. The broker creates tables while \
+             it runs, and a subscriber that lacks one stops replicating all tables. Give the \
+             broker its own database, or publish only the application's tables"
+        )
+    }))
+}
+
 /// Returns the schema version. If the tables exist, it runs no DDL and needs no such privilege.
 async fn find_or_create(connection: &mut Connection, migrate: bool) -> Result<i64, Error> {
     let mut last_error = Error::new(ErrorKind::Busy, "the row of courant_owner did not appear");

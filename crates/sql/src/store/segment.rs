@@ -84,7 +84,7 @@ pub(super) async fn commit(
         let statements = inserts(pool.dialect(), epoch, segment, rows);
         return pool.get(Group::Write, timeout).await?.batch(&statements).await.map(drop);
     }
-    // A single statement commits without the client, so a frozen client cannot keep the lock.
+    // The driver sends `COMMIT` with a single statement, so the lock never waits for this client.
     let sql = format!(
         "WITH mine AS (SELECT FROM courant_owner WHERE id = 1 AND epoch = $1 FOR SHARE) \
          INSERT INTO {} (number, heads, bodies) \
@@ -137,8 +137,29 @@ fn inserts(dialect: Dialect, epoch: Value, segment: u32, rows: &[Row]) -> Vec<St
 }
 
 /// Reads rows. `columns` is `heads` or `heads, bodies`.
+///
+/// A proxy can send a query to a replica that lags. A row therefore counts as missing only if a
+/// transaction on the write connection does not find it either.
 pub(super) async fn read(
     pool: &Pool,
+    segment: u32,
+    numbers: RangeInclusive<u32>,
+    columns: &str,
+) -> Result<Vec<Row>, Error> {
+    let mut rows = select(pool, Group::Read, segment, numbers.clone(), columns).await?;
+    let found = rows.iter().zip(numbers.clone()).take_while(|(row, at)| row.number == *at).count();
+    if let Some(gap) = numbers.clone().nth(found)
+        && pool.dialect() != Dialect::Sqlite
+    {
+        rows.truncate(found);
+        rows.extend(select(pool, Group::Write, segment, gap..=*numbers.end(), columns).await?);
+    }
+    Ok(rows)
+}
+
+async fn select(
+    pool: &Pool,
+    group: Group,
     segment: u32,
     numbers: RangeInclusive<u32>,
     columns: &str,
@@ -151,13 +172,19 @@ pub(super) async fn read(
     };
     let sql = format!("SELECT {key}, {columns} FROM {table} WHERE {key} >= ? AND {key} <= ?");
     let sql = pool.dialect().bind(&sql);
-    let mut connection = pool.get(Group::Read, BULK_TIMEOUT).await?;
+    let mut connection = pool.get(group, BULK_TIMEOUT).await?;
     let mut ranges = vec![(*numbers.start(), (*numbers.end()).min(NUMBER_MAX))];
     ranges.retain(|(first, last)| first <= last);
     let mut rows = Vec::new();
     while let Some((first, last)) = ranges.pop() {
         let params = [Value::Int(base + i64::from(first)), Value::Int(base + i64::from(last))];
-        match connection.query(&sql, &params).await {
+        let found = if group == Group::Read {
+            connection.query(&sql, &params).await
+        } else {
+            let outcomes = connection.batch(&[Statement::new(&sql, params.into())]).await;
+            outcomes.map(|mut all| all.pop().unwrap_or_default().rows)
+        };
+        match found {
             Ok(found) => {
                 for row in found {
                     rows.push(convert(row, base)?);

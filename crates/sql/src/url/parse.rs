@@ -194,14 +194,17 @@ fn server(dialect: Dialect, scheme: String, location: &str, query: &str) -> Resu
     draft.hosts = hosts.split(',').map(host).collect::<Result<_, _>>()?;
     let supported = match dialect {
         Dialect::Postgres => {
-            "host, port, user, password, dbname, sslmode, sslrootcert, sslcert, sslkey, \
-             channel_binding, connect_timeout, application_name, options, search_path and \
+            "host, port, user, password, password_file, dbname, sslmode, sslrootcert, sslcert, \
+             sslkey, channel_binding, connect_timeout, application_name, options, search_path and \
              target_session_attrs"
         }
         Dialect::MySql => {
-            "socket, user, password, ssl-mode, ssl-ca, ssl-cert, ssl-key and connect_timeout"
+            "socket, user, password, password_file, ssl-mode, ssl-ca, ssl-cert, ssl-key and \
+             connect_timeout"
         }
-        Dialect::Sqlite | Dialect::Turso => "authToken, tls, sslrootcert and connect_timeout",
+        Dialect::Sqlite | Dialect::Turso => {
+            "authToken, password_file, tls, sslrootcert and connect_timeout"
+        }
     };
     parameters(query, supported, |key, value| draft.set(dialect, key, value))?;
     draft.finish(dialect)
@@ -252,6 +255,7 @@ impl Draft {
         let server = &mut self.server;
         match (dialect, key) {
             (_, "connecttimeout") => server.connect_timeout = connect_timeout(&value)?,
+            (_, "passwordfile") => server.secret_file = Some(value.into()),
             (_, "sslrootcert" | "sslca") if value == "system" => self.trusts_system = true,
             (_, "sslrootcert" | "sslca") => server.tls.ca_file = Some(value.into()),
             (Postgres | MySql, "sslcert") => server.tls.certificate_file = Some(value.into()),
@@ -276,7 +280,8 @@ impl Draft {
             (Postgres, "options") => server.options = Some(value),
             (Postgres, "searchpath") => server.search_path = Some(value),
             (Postgres, "targetsessionattrs") => match value.as_str() {
-                "any" | "read-write" | "primary" => server.needs_primary = value != "any",
+                // Every connection requires a writable server, because a replica can lag.
+                "any" | "read-write" | "primary" => {}
                 _ => {
                     return Err(invalid("target_session_attrs must be any, read-write or primary"));
                 }

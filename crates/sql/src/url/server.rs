@@ -4,6 +4,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
+use crate::error::{Error, ErrorKind};
+
 /// A host name, an IP address without brackets, or the absolute path of a Unix socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Host {
@@ -54,6 +58,18 @@ pub(crate) struct Tls {
     pub(crate) key_file: Option<PathBuf>,
 }
 
+/// The index of the host that last accepted a connection. Comparisons of URLs ignore it.
+#[derive(Default)]
+pub(crate) struct Primary(pub(crate) watch::Sender<usize>);
+
+impl PartialEq for Primary {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Primary {}
+
 /// It has no `Debug`, because it holds a secret.
 #[derive(PartialEq, Eq, Default)]
 pub(crate) struct Server {
@@ -63,6 +79,7 @@ pub(crate) struct Server {
     pub(crate) user: Option<String>,
     /// The password or the token.
     pub(crate) secret: Option<String>,
+    pub(crate) secret_file: Option<PathBuf>,
     /// For Turso, the path before `/v2/pipeline`, still percent-encoded.
     pub(crate) database: String,
     pub(crate) tls: Tls,
@@ -71,12 +88,22 @@ pub(crate) struct Server {
     pub(crate) application_name: Option<String>,
     pub(crate) options: Option<String>,
     pub(crate) search_path: Option<String>,
-    pub(crate) needs_primary: bool,
+    pub(crate) primary: Primary,
     /// `None` uses channel binding if the server offers it.
     pub(crate) channel_binding: Option<bool>,
 }
 
 impl Server {
+    /// Returns the current password or token. A file takes precedence over the URL.
+    pub(crate) fn current_secret(&self) -> Result<Option<String>, Error> {
+        let Some(path) = &self.secret_file else { return Ok(self.secret.clone()) };
+        let text = std::fs::read_to_string(path).map_err(|error| {
+            Error::new(ErrorKind::Authentication, format!("cannot read password_file: {error}"))
+                .with_fix("Check its path and its permissions")
+        })?;
+        Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
+    }
+
     pub(super) fn has_same_tables(&self, other: &Self) -> bool {
         (&self.hosts, &self.database) == (&other.hosts, &other.database)
             && (&self.options, &self.search_path) == (&other.options, &other.search_path)

@@ -187,9 +187,14 @@ impl Catalog {
         range: Range<u32>,
         columns: Columns,
     ) -> Result<Unpacked, String> {
-        let rows =
-            self.link.fetch(segment, &(range.start..=range.end.saturating_sub(1)), columns)?;
-        Ok(unpack(segment, range, rows))
+        let numbers = range.start..=range.end.saturating_sub(1);
+        let unpacked = unpack(segment, range.clone(), self.link.fetch(segment, &numbers, columns)?);
+        if unpacked.fault.is_none() {
+            return Ok(unpacked);
+        }
+        // Rows are also missing on a server that lags, and after a new owner has compacted them.
+        self.link.verify().map_err(|cause| cause.to_string())?;
+        Ok(unpack(segment, range, self.link.fetch(segment, &numbers, columns)?))
     }
 
     /// Returns the name of a segment for errors, in which the offset is the number of a row.

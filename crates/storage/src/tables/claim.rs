@@ -13,8 +13,6 @@ use crate::tables::TableOptions;
 use crate::tables::contract::{Owner, Tables, TablesError};
 use crate::wal::FORMAT_VERSION;
 
-/// How long the first connection is retried. A wrong address must be reported promptly.
-const FIRST_CONTACT: Duration = Duration::from_secs(2);
 /// The number of times that the owner row is read between two renewals.
 const POLLS_PER_RENEWAL: u32 = 4;
 
@@ -73,16 +71,19 @@ pub(super) fn claim(
 ) -> Result<Owner, OpenError> {
     let mut pause = |waiting: Waiting<'_>| {
         if observer(waiting).is_break() {
-            return Err(failed("the wait for the database was canceled"));
+            return Err(failed(match waiting {
+                Waiting::Outage(why) => why,
+                _ => "the wait for the database was canceled",
+            }));
         }
         std::thread::sleep(options.renewal() / POLLS_PER_RENEWAL);
         Ok(())
     };
     let started = Instant::now();
     while let Err(error) = tables.prepare(options.migrate) {
-        let is_early = started.elapsed() < FIRST_CONTACT.min(options.outage_max);
+        let may_wait = options.standby || started.elapsed() < options.outage_max;
         match error {
-            TablesError::Unavailable(why) if is_early => pause(Waiting::Outage(&why))?,
+            TablesError::Unavailable(why) if may_wait => pause(Waiting::Outage(&why))?,
             error => return Err(failed(error.to_string())),
         }
     }

@@ -132,14 +132,15 @@ pub struct Owner {
 pub enum TablesError {
     /// The call may succeed later, and a write may or may not have happened. Examples are a failed
     /// or lost connection, a timeout, a deadlock, a lock held by a dump, a server that is starting,
-    /// stopping or read-only, and a full database.
+    /// stopping or read-only, a full database, and a password or privilege that has stopped
+    /// working.
     #[error("{0}")]
     Unavailable(String),
     /// The owner row has another epoch or owner, and nothing was written.
     #[error("another broker has taken over the database")]
     Fenced,
-    /// Trying again does not help. Examples are a wrong password, a missing privilege or table, an
-    /// unsafe sync setting, a newer table layout and a duplicate key.
+    /// Trying again does not help. Examples are a wrong password or a missing privilege at startup,
+    /// a missing table, an unsafe sync setting, a newer table layout and a duplicate key.
     #[error("{0}")]
     Failed(String),
 }
@@ -160,6 +161,11 @@ pub trait Tables: Send + Sync {
     /// existing data unchanged, because another broker may be running or preparing at the same
     /// time. The store calls this before any other method except `name`.
     fn prepare(&self, migrate: bool) -> Result<(), TablesError>;
+
+    /// Describes risky settings of the database, each with a fix. The broker logs them at startup.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Reads the owner row.
     fn owner(&self) -> Result<Owner, TablesError>;

@@ -51,6 +51,10 @@ pub struct Server {
     pub is_dumping: bool,
     /// The number of calls of `read`.
     pub reads: u64,
+    /// The error of every call of `read`.
+    pub read_error: Option<TablesError>,
+    /// The number of upcoming calls of `read` that reach a replica without any rows.
+    pub stale_reads: u32,
     commits: u64,
     pending: Vec<(Cut, u64, u32, Vec<Row>)>,
 }
@@ -201,6 +205,11 @@ impl Tables for MemoryTables {
     fn read(&self, segment: u32, numbers: RangeInclusive<u32>) -> Result<Vec<Row>, TablesError> {
         let mut server = self.connect()?;
         server.reads += 1;
+        server.read_error.clone().map_or(Ok(()), Err)?;
+        if server.stale_reads > 0 {
+            server.stale_reads -= 1;
+            return Ok(Vec::new());
+        }
         Ok(server.rows(segment, numbers).cloned().collect())
     }
 

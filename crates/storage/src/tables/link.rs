@@ -160,6 +160,12 @@ impl Link {
         fetched.map_err(|cause| cause.to_string())?
     }
 
+    /// Fails unless this store still owns the database, and the database has its last write.
+    pub(super) fn verify(&self) -> Result<(), Poison> {
+        self.is_suspect.store(true, Ordering::Release);
+        self.write(|_| Ok(()))
+    }
+
     fn has_row(&self, segment: u32, number: u32) -> Result<bool, TablesError> {
         Ok(!self.tables.heads(segment, number..=number)?.is_empty())
     }
@@ -345,7 +351,7 @@ impl Link {
 
     /// Gives up the database. If that fails, the next owner waits for the lease to expire.
     pub(super) fn release(&self) {
-        let is_down = self.health().outages.iter().any(Option::is_some);
+        let is_down = matches!(self.health().outages.get(Group::Lease as usize), Some(Some(_)));
         // The first attempt may only discover that its connection is gone.
         if !is_down && self.tables.release(self.id).is_err() {
             let _ = self.tables.release(self.id);

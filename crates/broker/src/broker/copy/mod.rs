@@ -12,9 +12,10 @@ use crate::log::recovery::{self, Replay, Replayed};
 use crate::log::skip::Skip;
 use crate::log::snapshot;
 use courant_engine::Engine;
-use courant_storage::tables::Tables;
+use courant_storage::tables::{Tables, Waiting};
 use courant_storage::{OpenBatch, Store};
 use source::Source;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 use target::Target;
@@ -184,5 +185,13 @@ fn not_opened(error: courant_storage::OpenError) -> String {
             "the database is in use. Stop the broker first".to_owned()
         }
         error => error.to_string(),
+    }
+}
+
+/// Waits for a lease, but reports an unreachable database at once.
+fn unless_down(waiting: Waiting<'_>) -> ControlFlow<()> {
+    match waiting {
+        Waiting::Outage(_) => ControlFlow::Break(()),
+        Waiting::Lease | Waiting::Standby => ControlFlow::Continue(()),
     }
 }

@@ -1,6 +1,6 @@
 //! Reads all frames of the source of a copy, without changing its data.
 
-use super::{Location, not_opened, text};
+use super::{Location, not_opened, text, unless_down};
 use courant_storage::tables::{NO_TABLES, TableOptions, TableStore};
 use courant_storage::{
     CLUSTER_DIRECTORY, Check, ClockReading, Disk, Frame, LaneId, Outcome, RealDisk, Seen, Seq,
@@ -34,7 +34,7 @@ impl Source {
             Location::Tables(tables) => Arc::clone(tables),
         };
         let options = TableOptions { migrate: false, ..TableOptions::default() };
-        let opened = TableStore::open(tables, options, &mut |_| ControlFlow::Continue(()));
+        let opened = TableStore::open(tables, options, &mut unless_down);
         let (store, recovered) = opened.map_err(not_opened).map_err(|reason| {
             if reason.starts_with(NO_TABLES) { NO_STORE.to_owned() } else { reason }
         })?;

@@ -5,9 +5,9 @@
 //! and no manifest.
 
 use super::source::Facts;
-use super::{FRAME_BYTES, Location, hash_of, not_opened, text};
+use super::{FRAME_BYTES, Location, hash_of, not_opened, text, unless_down};
 use crate::log::skip::Failure;
-use courant_storage::tables::{TableOptions, TableStore, Waiting};
+use courant_storage::tables::{TableOptions, TableStore};
 use courant_storage::{
     AppendError, Check, Disk, Frame, FrameMeta, Listener, OpenBatch, Purpose, RealDisk, Seen,
     Store, Ticket, Urgency, Wal, WalOptions, is_wal_file,
@@ -59,7 +59,7 @@ impl Target {
                     cache_bytes_max,
                     ..TableOptions::default()
                 };
-                let observer = &mut |_: Waiting<'_>| ControlFlow::Continue(());
+                let observer = &mut unless_down;
                 let opened = TableStore::open_for_copy(Arc::clone(tables), options, observer);
                 let store = Arc::new(opened.map_err(not_opened)?);
                 (Arc::clone(&store) as Arc<dyn Store>, Place::Tables(store))

@@ -209,7 +209,7 @@ impl Shared {
         self.cut_and_wait(client);
         server.write_all(&request)?;
         server.set_read_timeout(Some(RESPONSE_WITHIN))?;
-        server.read(&mut [0; 1]).map(drop)
+        server.read_to_end(&mut request).map(drop)
     }
 
     fn cut_and_wait(&self, client: TcpStream) {

@@ -17,11 +17,20 @@ type Failure = Box<dyn std::error::Error + Sync + Send>;
 /// The microseconds from 1970 to 2000, where PostgreSQL's timestamps start.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 
-/// The first byte of a `jsonb` value.
-const JSONB_VERSION: u8 = 1;
-
 #[derive(Debug)]
 pub(super) struct Param<'a>(pub(super) &'a Value);
+
+impl Param<'_> {
+    /// Returns the type to declare. The server infers the type of a scalar from the statement.
+    pub(super) fn declared_type(&self) -> Type {
+        let Value::Array(values) = self.0 else { return Type::UNKNOWN };
+        match values.iter().find(|value| !value.is_null()) {
+            Some(Value::Blob(_)) => Type::BYTEA_ARRAY,
+            Some(Value::Text(_)) => Type::TEXT_ARRAY,
+            _ => Type::INT8_ARRAY,
+        }
+    }
+}
 
 impl ToSql for Param<'_> {
     fn to_sql(&self, ty: &Type, out: &mut BytesMut) -> Result<IsNull, Failure> {
@@ -31,7 +40,7 @@ impl ToSql for Param<'_> {
             Value::Float(number) => write!(out, "{number}")?,
             Value::Timestamp(micros) => write!(out, "{}+00", timestamp::text(*micros))?,
             Value::Text(text) => out.put_slice(text.as_bytes()),
-            Value::Blob(_) => binary(self.0, ty, out)?,
+            Value::Blob(bytes) => out.put_slice(bytes),
             Value::Array(values) => array(values, ty, out)?,
         }
         Ok(IsNull::No)
@@ -41,10 +50,9 @@ impl ToSql for Param<'_> {
         true
     }
 
-    fn encode_format(&self, ty: &Type) -> Format {
+    fn encode_format(&self, _: &Type) -> Format {
         match self.0 {
             Value::Blob(_) | Value::Array(_) => Format::Binary,
-            Value::Text(_) if *ty == Type::BYTEA => Format::Binary,
             _ => Format::Text,
         }
     }
@@ -83,18 +91,7 @@ fn array(values: &[Value], ty: &Type, out: &mut BytesMut) -> Result<(), Failure>
 fn binary(value: &Value, ty: &Type, out: &mut BytesMut) -> Result<(), Failure> {
     match (value, value.as_bytes()) {
         (Value::Int(number), _) if *ty == Type::INT8 => out.put_i64(*number),
-        (Value::Int(number), _) if *ty == Type::INT4 => out.put_i32((*number).try_into()?),
-        (Value::Int(number), _) if *ty == Type::INT2 => out.put_i16((*number).try_into()?),
-        (Value::Int(number), _) if *ty == Type::BOOL => out.put_u8((*number != 0).into()),
-        (Value::Float(number), _) if *ty == Type::FLOAT8 => out.put_f64(*number),
-        (Value::Timestamp(micros), _) if *ty == Type::TIMESTAMPTZ || *ty == Type::TIMESTAMP => {
-            out.put_i64(micros.saturating_sub(EPOCH_MICROS));
-        }
-        (_, Some(bytes)) if *ty == Type::BYTEA || is_text(ty) => out.put_slice(bytes),
-        (_, Some(bytes)) if *ty == Type::JSONB => {
-            out.put_u8(JSONB_VERSION);
-            out.put_slice(bytes);
-        }
+        (_, Some(bytes)) if *ty != Type::INT8 => out.put_slice(bytes),
         _ => return Err(format!("{} is not a valid {ty}", value.type_name()).into()),
     }
     Ok(())

@@ -1,14 +1,17 @@
 //! The PostgreSQL driver.
+//!
+//! A pooler can give each transaction another server connection, which it shares with other
+//! programs. The driver therefore leaves nothing in the session: its settings are local to each
+//! transaction, and its statements are unnamed.
 
 mod codec;
 
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join3};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{ChannelBinding, SslMode, TargetSessionAttrs};
@@ -17,9 +20,7 @@ use tokio_postgres::{AsyncMessage, Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use self::codec::{Column, Param};
-use super::{
-    BATCH_IDLE_SECONDS, Driver, KEEPALIVE, Request, STATEMENTS_MAX, checked, tls, with_causes,
-};
+use super::{BATCH_IDLE_SECONDS, Driver, KEEPALIVE, Request, checked, tls, with_causes};
 use crate::advice::with_statement;
 use crate::error::{Error, ErrorKind};
 use crate::options::ConnectOptions;
@@ -29,7 +30,9 @@ use crate::value::{Row, Value};
 
 pub(super) struct Postgres {
     client: Client,
-    prepared: HashMap<String, tokio_postgres::Statement>,
+    /// The statements that configure a transaction.
+    settings: String,
+    is_in_transaction: bool,
     notifications: Arc<Notify>,
     socket: SocketTask,
 }
@@ -44,23 +47,36 @@ impl Drop for SocketTask {
 }
 
 impl Postgres {
-    /// Tries each host in turn, and returns the last error if none works.
+    /// Tries each host in turn, starting with the one that worked last.
     pub(super) async fn connect(server: &Server, options: ConnectOptions) -> Result<Self, Error> {
         let limit = server.connect_timeout.unwrap_or(options.connect_timeout);
-        let mut result = Err(Error::timed_out(limit));
-        for host in &server.hosts {
+        let (mut result, first) = (Err(Error::timed_out(limit)), *server.primary.0.borrow());
+        let hosts = server.hosts.iter().enumerate().cycle().skip(first);
+        for (index, host) in hosts.take(server.hosts.len()) {
             let attempt = tokio::time::timeout(limit, Self::connect_host(server, host)).await;
-            result = attempt.unwrap_or_else(|_| Err(Error::timed_out(limit)));
-            if !result.as_ref().is_err_and(Error::is_temporary) {
-                break;
+            match attempt.unwrap_or_else(|_| Err(Error::timed_out(limit))) {
+                // The error of a replica must not hide that of the primary.
+                Err(error) if index != first && error.kind() == ErrorKind::ReadOnly => {}
+                Err(error) if error.is_temporary() => result = Err(error),
+                attempt => {
+                    result = Ok(attempt?);
+                    server.primary.0.send_if_modified(|it| std::mem::replace(it, index) != index);
+                    break;
+                }
             }
         }
         let mut this = result?;
         let milliseconds = options.lock_timeout.as_millis().clamp(1, 1 << 30);
-        this.script(&format!("SET lock_timeout = {milliseconds}")).await?;
-        if let Some(path) = &server.search_path {
-            this.one("SELECT set_config('search_path', $1, false)", &[path.into()]).await?;
-        }
+        let path = server.search_path.as_ref().map_or_else(String::new, |path| {
+            let path = path.replace('\\', "\\\\").replace('\'', "''");
+            format!("SELECT set_config('search_path', E'{path}', true)")
+        });
+        // At a stricter level, every renewal of the lease could abort a commit.
+        this.settings = format!(
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+             SET LOCAL lock_timeout = {milliseconds}; {path}; {}",
+            options.local_settings
+        );
         let sets_path = |options: &String| options.contains("search_path");
         if server.search_path.is_some() || server.options.as_ref().is_some_and(sets_path) {
             this.check_search_path().await?;
@@ -69,9 +85,9 @@ impl Postgres {
     }
 
     /// The server silently skips the schemas of `search_path` that it cannot use.
-    async fn check_search_path(&mut self) -> Result<(), Error> {
+    async fn check_search_path(&self) -> Result<(), Error> {
         let sql = "SELECT current_setting('search_path') WHERE current_schema() IS NULL";
-        let Some(row) = self.one(sql, &[]).await?.rows.pop() else { return Ok(()) };
+        let Some(row) = self.autocommit(sql, &[]).await?.rows.pop() else { return Ok(()) };
         // After a mistyped separator, the value contains the next parameter and maybe a password.
         let path = row.text(0)?.split('=').next().unwrap_or_default();
         let message = format!("schema {path} in search_path does not exist or is not accessible");
@@ -95,7 +111,10 @@ impl Postgres {
 
     async fn log_in(server: &Server, host: &Host, mode: SslMode) -> Result<Self, Error> {
         let connector = MakeRustlsConnect::new(tls::config(&server.tls)?);
-        let config = config(server, host, mode);
+        let mut config = config(server, host, mode);
+        if let Some(password) = server.current_secret()? {
+            config.password(password);
+        }
         let (client, mut connection) =
             config.connect(connector).await.map_err(|error| translate_login(&error))?;
         let notifications = Arc::new(Notify::new());
@@ -109,41 +128,49 @@ impl Postgres {
             drop(connection);
             signal.notify_one();
         }));
-        Ok(Self { client, prepared: HashMap::new(), notifications, socket })
+        Ok(Self {
+            client,
+            settings: String::new(),
+            is_in_transaction: false,
+            notifications,
+            socket,
+        })
     }
 
     async fn script(&self, sql: &str) -> Result<Vec<Outcome>, Error> {
-        let result = self.client.batch_execute(sql).await;
+        self.script_with("", sql).await
+    }
+
+    /// The statements of one script form a transaction, so local settings apply to all of them.
+    async fn script_with(&self, settings: &str, sql: &str) -> Result<Vec<Outcome>, Error> {
+        let result = self.client.batch_execute(&format!("{settings}; {sql}")).await;
         result.map_err(|error| with_statement(sql, translate(&error)))?;
         Ok(Vec::new())
     }
 
-    async fn one(&mut self, sql: &str, params: &[Value]) -> Result<Outcome, Error> {
-        let result = self.try_one(sql, params).await;
-        if result.is_err() {
-            // A prepared statement keeps failing after the type of one of its columns has changed.
-            self.prepared.remove(sql);
-        }
-        result.map_err(|error| with_statement(sql, translate(&error)))
+    /// Starts a transaction that the server ends if this process freezes.
+    async fn begin_short(&self) -> Result<Vec<Outcome>, Error> {
+        let limit = format!("idle_in_transaction_session_timeout = '{BATCH_IDLE_SECONDS}s'");
+        self.script(&format!("BEGIN; SET LOCAL {limit}; {}", self.settings)).await
     }
 
-    async fn try_one(
-        &mut self,
-        sql: &str,
-        params: &[Value],
-    ) -> Result<Outcome, tokio_postgres::Error> {
-        let statement = if let Some(statement) = self.prepared.get(sql) {
-            statement.clone()
-        } else {
-            if self.prepared.len() >= STATEMENTS_MAX {
-                self.prepared.clear();
-            }
-            let statement = self.client.prepare(sql).await?;
-            self.prepared.insert(sql.to_owned(), statement.clone());
-            statement
-        };
-        let params: Vec<Param<'_>> = params.iter().map(Param).collect();
-        let mut stream = pin!(self.client.query_raw(&statement, params).await?);
+    /// Runs a statement in its own transaction, in one round trip. Each future sends its request
+    /// when it is first polled. After an error, `COMMIT` rolls back.
+    async fn autocommit(&self, sql: &str, params: &[Value]) -> Result<Outcome, Error> {
+        let (begun, outcome, committed) =
+            join3(self.begin_short(), self.one(sql, params), self.script("COMMIT")).await;
+        let outcome = begun.and(outcome)?;
+        committed.map(|_| outcome)
+    }
+
+    async fn one(&self, sql: &str, params: &[Value]) -> Result<Outcome, Error> {
+        self.try_one(sql, params).await.map_err(|error| with_statement(sql, translate(&error)))
+    }
+
+    async fn try_one(&self, sql: &str, params: &[Value]) -> Result<Outcome, tokio_postgres::Error> {
+        let params: Vec<_> =
+            params.iter().map(|it| (Param(it), Param(it).declared_type())).collect();
+        let mut stream = pin!(self.client.query_typed_raw(sql, params).await?);
         let mut rows = Vec::new();
         while let Some(row) = stream.try_next().await? {
             let mut values = Vec::with_capacity(row.len());
@@ -155,9 +182,10 @@ impl Postgres {
         Ok(Outcome { rows, affected: stream.rows_affected().unwrap_or(0) })
     }
 
-    async fn batch(&mut self, statements: &[Statement]) -> Result<Vec<Outcome>, Error> {
-        let limit = format!("idle_in_transaction_session_timeout = '{BATCH_IDLE_SECONDS}s'");
-        self.script(&format!("BEGIN; SET LOCAL {limit}")).await?;
+    async fn batch(&self, statements: &[Statement]) -> Result<Vec<Outcome>, Error> {
+        if let Err(error) = self.begin_short().await {
+            return self.script("ROLLBACK").await.and(Err(error));
+        }
         let mut outcomes = Vec::with_capacity(statements.len());
         for statement in statements {
             let result = self.one(&statement.sql, &statement.params).await;
@@ -176,18 +204,31 @@ impl Driver for Postgres {
     fn call<'a>(&'a mut self, request: Request<'a>) -> BoxFuture<'a, Result<Vec<Outcome>, Error>> {
         Box::pin(async move {
             match request {
-                Request::One(sql, params) => Ok(vec![self.one(sql, params).await?]),
-                Request::Script(sql) => self.script(sql).await,
+                Request::One(sql, params) if self.is_in_transaction => {
+                    Ok(vec![self.one(sql, params).await?])
+                }
+                Request::One(sql, params) => Ok(vec![self.autocommit(sql, params).await?]),
+                Request::Script(sql) => {
+                    self.is_in_transaction &= sql != "COMMIT";
+                    self.script_with(&self.settings, sql).await
+                }
                 Request::Batch(statements) => self.batch(statements).await,
-                Request::Begin => self.script("BEGIN").await,
-                Request::Rollback => self.script("ROLLBACK").await,
+                Request::Begin => {
+                    let begun = self.script_with(&self.settings, "BEGIN").await;
+                    self.is_in_transaction = begun.is_ok();
+                    begun
+                }
+                Request::Rollback => {
+                    self.is_in_transaction = false;
+                    self.script("ROLLBACK").await
+                }
             }
         })
     }
 
     fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
-        let Self { client, prepared, mut socket, .. } = *self;
-        drop((client, prepared));
+        let Self { client, mut socket, .. } = *self;
+        drop(client);
         Box::pin(async move {
             let _ = (&mut socket.0).await;
             drop(socket);
@@ -210,18 +251,13 @@ fn config(server: &Server, host: &Host, mode: SslMode) -> Config {
     if let Some(user) = &server.user {
         config.user(user);
     }
-    if let Some(password) = &server.secret {
-        config.password(password);
-    }
     if !server.database.is_empty() {
         config.dbname(&server.database);
     }
     if let Some(options) = &server.options {
         config.options(options);
     }
-    if server.needs_primary {
-        config.target_session_attrs(TargetSessionAttrs::ReadWrite);
-    }
+    config.target_session_attrs(TargetSessionAttrs::ReadWrite);
     config.channel_binding(match server.channel_binding {
         None => ChannelBinding::Prefer,
         Some(true) => ChannelBinding::Require,

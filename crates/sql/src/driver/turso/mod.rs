@@ -59,7 +59,7 @@ impl Turso {
             .enable_http1()
             .wrap_connector(tcp);
         let client = Client::builder(TokioExecutor::new()).build(connector);
-        let mut this = Self { client, uri, token: server.secret.clone(), has_streams: false };
+        let mut this = Self { client, uri, token: server.current_secret()?, has_streams: false };
         this.call(Request::One("SELECT 1", &[])).await?;
         Ok(this)
     }

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::thread::JoinHandle;
 
-use courant_storage::tables::Tables;
+use courant_storage::tables::{Tables, TablesError};
 use serde_json::json;
 
 use crate::{Connection, ErrorKind, SqlTables, Url};
@@ -84,4 +84,29 @@ fn a_read_is_split_if_the_response_is_too_large() {
     let found = SqlTables::open(&url, false).unwrap().heads(0, 0..=1).unwrap();
     let found: Vec<_> = found.iter().map(|row| (row.number, row.heads.as_slice())).collect();
     assert_eq!(found, [(0, &b"a"[..]), (1, &b"a"[..])]);
+}
+
+#[test]
+fn a_server_that_does_not_sync_each_commit_causes_a_warning() {
+    for (level, count) in [("1", 1), ("2", 0)] {
+        let level = rows(None, &json!([[{"type": "integer", "value": level}]]));
+        let (url, _server) = serve(vec![rows(None, &json!([])), level.clone(), level]);
+        let warnings = SqlTables::open(&url, false).unwrap().warnings();
+        assert_eq!(warnings.len(), count);
+        assert!(warnings.iter().all(|it| it.contains("durability_mode to strong")));
+    }
+}
+
+#[test]
+fn an_expired_token_is_an_outage_and_its_file_is_read_again() {
+    let (none, row) = (rows(None, &json!([])), json!([[{"type": "integer", "value": "0"}]]));
+    let (url, server) = serve(vec![none.clone(), (401, String::new()), none, rows(None, &row)]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let url = Url::parse(&format!("{url}?password_file={}", file.path().display())).unwrap();
+    let tables = SqlTables::open(&url, false).unwrap();
+    std::fs::write(&file, "expired").unwrap();
+    assert!(matches!(tables.heads(0, 0..=0), Err(TablesError::Unavailable(_))));
+    std::fs::write(&file, "fresh\n").unwrap();
+    tables.heads(0, 0..=0).unwrap();
+    assert!(server.join().unwrap()[3].contains("Bearer fresh\r\n"));
 }
