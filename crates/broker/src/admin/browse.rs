@@ -163,10 +163,11 @@ impl Session {
         let shard = Arc::clone(&self.shard);
         let show = move || {
             // A message that was acknowledged in the meantime may be gone.
-            let shown = seen[..some].iter().filter_map(|seen| shard.show(seen, is_durable));
-            shown.collect()
+            let shown =
+                seen[..some].iter().filter_map(|seen| shard.show(seen, is_durable).transpose());
+            shown.collect::<Result<_, _>>()
         };
-        Ok((threads::blocking(show).await, has_more))
+        Ok((threads::blocking(show).await?, has_more))
     }
 
     /// Like `browse_more`, but omits the bodies, which might require disk reads.
@@ -245,14 +246,14 @@ impl Session {
 }
 
 impl Shard {
-    fn show(&self, seen: &Seen, is_durable: bool) -> Option<BrowsedMessage> {
+    fn show(&self, seen: &Seen, is_durable: bool) -> Result<Option<BrowsedMessage>, Refusal> {
         let Seen { seq, state, attempts, note, .. } = *seen;
-        let body = self.body_of(seq, is_durable).ok()?;
+        let Some(body) = self.read_body(seq, is_durable)? else { return Ok(None) };
         let id = MessageId { shard: self.number, seq };
         let (deliveries, reason) = (attempts.deliveries, self.text_of(note));
         let failed = attempts.failed;
         let arrival = if is_durable { Arrival::Logged } else { Arrival::Estimated };
-        Some(BrowsedMessage { id, state, deliveries, failed, reason, body, arrival })
+        Ok(Some(BrowsedMessage { id, state, deliveries, failed, reason, body, arrival }))
     }
 
     /// Reads the admission times of messages from the WAL.

@@ -246,7 +246,10 @@ impl Session {
             let sentence = format!("No messages are confirmed, and publishers wait: {problem}.");
             return Some(Finding::new(sentence, "courant health"));
         }
-        let refusal = self.shard.alarms.refusal()?;
+        let Some(refusal) = self.shard.alarms.refusal() else {
+            let sentence = format!("The broker is not ready: {}.", self.shard.progress_problem()?);
+            return Some(Finding::new(sentence, "courant health"));
+        };
         Some(Finding::new(format!("An alarm is raised: {}.", refusal.summary()), "courant stats"))
     }
 

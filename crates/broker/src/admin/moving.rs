@@ -92,6 +92,7 @@ impl Session {
                 Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
                 Err(refusal) => return Err(refusal),
             });
+            results.last().map_or(Ok(()), |last| self.shard.check_read(last))?;
         }
         Ok(results)
     }
@@ -109,9 +110,14 @@ impl Session {
             let taken = self.take_batch(queue, &messages[results.len()..]).await?;
             let (to, session, place) = (Arc::clone(to), self.id, partition.clone());
             let (mut taken, mut plans) = threads::blocking(move || {
+                let mut read = Ok(());
                 let plan = |leaving: &Result<Leaving, Refusal>| {
+                    read?;
                     let leaving = leaving.as_ref().map_err(|refusal| *refusal)?;
-                    taken.shard.plan_move((&place, session), leaving, to.as_ref().as_ref())
+                    let plan =
+                        taken.shard.plan_move((&place, session), leaving, to.as_ref().as_ref());
+                    read = taken.shard.check_read(&plan);
+                    plan
                 };
                 let plans: Vec<Plan> = taken.messages.iter().map(plan).collect();
                 (taken, plans)
@@ -121,6 +127,7 @@ impl Session {
             for (leaving, plan) in std::mem::take(&mut taken.messages).into_iter().zip(plans) {
                 results.push(leaving.and_then(|leaving| self.shard.finish_move(&leaving, plan)));
             }
+            results.last().map_or(Ok(()), |last| self.shard.check_read(last))?;
         }
         Ok(results)
     }
@@ -249,6 +256,16 @@ impl Shard {
             Err(_) => self.keep(leaving),
         }
         moved
+    }
+
+    /// Fails if an I/O error stopped a move, so that later messages do not overtake that one.
+    fn check_read<T>(&self, moved: &Result<T, Refusal>) -> Result<(), Refusal> {
+        match moved {
+            Err(Refusal::BodyUnreadable) if self.progress_problem().is_some() => {
+                Err(Refusal::BodyUnreadable)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns a message that was to be moved to its queue.

@@ -193,7 +193,10 @@ impl Shard {
             problems.push(LOG_FAILED);
         } else if self.store.problem().is_some() {
             problems.push(DATABASE_UNAVAILABLE);
+        } else {
+            problems.extend(self.progress_problem());
         }
+        problems.extend(self.components.all().iter().find_map(|it| it.problem()));
         let on = self.alarms.on();
         problems.extend(Alarm::ALL.into_iter().filter(|alarm| on.has(*alarm)).map(|alarm| {
             match alarm {

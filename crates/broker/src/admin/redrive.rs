@@ -362,7 +362,7 @@ impl Session {
             let Some(last) = part.messages.last() else { break };
             (after, looked_at) = (last.seq, looked_at + part.messages.len());
             let has_more = part.has_more;
-            found.extend(self.read_deaths(part).await);
+            found.extend(self.read_deaths(part).await?);
             if !has_more {
                 return Ok((found, false));
             }
@@ -380,12 +380,12 @@ impl Session {
         for id in named {
             let mut part = self.see(queue, (id.seq.saturating_sub(1), 1), false).await?;
             part.messages.retain(|seen| seen.seq == id.seq);
-            found.extend(self.read_deaths(part).await);
+            found.extend(self.read_deaths(part).await?);
         }
         Ok(found)
     }
 
-    async fn read_deaths(&self, part: Part) -> Vec<(u64, Arc<LastDeath>)> {
+    async fn read_deaths(&self, part: Part) -> Result<Vec<(u64, Arc<LastDeath>)>, Refusal> {
         let Part { messages, is_durable, .. } = part;
         let is_free =
             |seen: &&Seen| matches!(seen.state, MessageState::Ready | MessageState::Delayed(_));
@@ -469,7 +469,7 @@ impl Shard {
         cache: &Deaths,
         seqs: &[u64],
         is_durable: bool,
-    ) -> Vec<(u64, Arc<LastDeath>)> {
+    ) -> Result<Vec<(u64, Arc<LastDeath>)>, Refusal> {
         let all: Vec<_> = {
             let known = cache.lock();
             seqs.iter().map(|&seq| (seq, known.get(&seq).cloned())).collect()
@@ -478,7 +478,7 @@ impl Shard {
         for (seq, death) in all {
             if let Some(death) = death {
                 found.push((seq, death));
-            } else if let Ok(body) = self.body_of(seq, is_durable)
+            } else if let Some(body) = self.read_body(seq, is_durable)?
                 && let Some(death) = LastDeath::read(&body)
             {
                 new.push((seq, Arc::new(death)));
@@ -486,6 +486,6 @@ impl Shard {
             }
         }
         cache.remember(&new);
-        found
+        Ok(found)
     }
 }

@@ -65,7 +65,7 @@ impl Broker {
     }
 
     /// Returns the broker's current problems, each with a suggested fix. The list is empty while
-    /// the broker accepts messages.
+    /// the broker accepts messages, and its store and its components make progress.
     pub fn problems(&self) -> Vec<&'static str> {
         self.inner.shard.problems()
     }

@@ -57,8 +57,8 @@ const SCRUB_BYTES: u64 = 8 << 20;
 const SCRUB_MS: u64 = 1_000;
 /// The pause after a complete scrub.
 const SCRUB_REST_MS: u64 = 24 * 3_600_000;
-/// The delay before unreadable pages are requested again.
-const MISSED_MS: u64 = 10_000;
+/// The delay before a scrub continues after an I/O error.
+const SCRUB_RETRY_MS: u64 = 10_000;
 
 /// The error of an operation that was abandoned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +94,6 @@ pub(crate) struct Upkeep {
     scrub_pause_ms: u64,
     /// The activity counter at the last idle check.
     activity: u64,
-    since_missed: Stopwatch,
 }
 
 impl Upkeep {
@@ -121,7 +120,6 @@ impl Upkeep {
             since_scrub: now,
             scrub_pause_ms: SCRUB_MS,
             activity: 0,
-            since_missed: now,
         }
     }
 
@@ -162,7 +160,6 @@ impl Upkeep {
         }
         self.evict();
         self.scrub();
-        self.ask_again();
         self.shard.clock.keep();
     }
 
@@ -388,7 +385,6 @@ impl Upkeep {
         let outboxes = {
             let Ok(guard) = shard.lock_intact() else { return false };
             guard.engine.pages(&mut |page| see(state_lane, Seq(page), PAGE_BYTES));
-            guard.claimed.keys().for_each(|seq| see(data, Seq(*seq), 0));
             guard.outboxes()
         };
         for outbox in outboxes {
@@ -450,26 +446,9 @@ impl Upkeep {
             }
             Err(error) => {
                 tracing::error!(%error, "cannot read the write-ahead log");
-                self.scrub_pause_ms = MISSED_MS;
+                self.scrub_pause_ms = SCRUB_RETRY_MS;
             }
         }
-    }
-
-    /// Requests the unreadable pages again.
-    fn ask_again(&mut self) {
-        if self.since_missed.passed_ms() < MISSED_MS {
-            return;
-        }
-        self.since_missed = Stopwatch::start();
-        let missed = self.shard.reader.take_missed();
-        if missed.is_empty() {
-            return;
-        }
-        let _ = self.shard.update(|state| {
-            for page in missed {
-                state.engine.page_missed(page);
-            }
-        });
     }
 }
 

@@ -5,7 +5,7 @@
 //! | `courant-reader` | Reads bodies and pages from disk (`shard/reader.rs`) |
 //! | `courant-upkeep` | Writes snapshots, reclaims space and scrubs (`compaction.rs`) |
 //! | `courant-alarms` | Checks memory and disk space (`alarm_watch.rs`) |
-//! | `courant-folder` | Checks that the data directory or the database is still there |
+//! | `courant-folder` | Checks that the store is still there, and retries failed reads |
 //! | `courant-sampler` | Samples all queues for the dashboard (`sample.rs`) |
 //! | `courant-ticks` | Checks deadlines and purges queues (`ticks.rs`) |
 //! | `courant-mover` | Moves dead letters (`mover.rs`), also to other shards (`crossing.rs`) |
@@ -101,6 +101,7 @@ impl Jobs {
         jobs.repeat("courant-alarms", alarm_watch::LOOK, move |_| watch.look())?;
         let mut is_down = false;
         jobs.repeat("courant-folder", DIRECTORY_CHECK, move |shard| {
+            shard.reader.retry();
             check_store(shard, &mut is_down);
         })?;
         let sampler = Arc::clone(&jobs.sampler);

@@ -132,7 +132,7 @@ impl Shard {
         leaving: &Leaving,
         check_order: impl FnOnce(&Moved<'_>) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        let body = self.body_of(leaving.seq, true)?;
+        let body = self.body_to_move(leaving)?;
         let envelope = envelope::decode(&body).ok_or(Refusal::BodyUnreadable)?;
         let mut room = Vec::new();
         let stored = envelope::decode_properties(envelope.properties, &mut room);
@@ -186,7 +186,7 @@ impl Shard {
         death: &Death,
         send: impl FnOnce(&Moved<'_>, Forwarding<'_>) -> T,
     ) -> Result<T, Refusal> {
-        let body = self.body_of(leaving.seq, leaving.queue.is_durable())?;
+        let body = self.body_to_move(leaving)?;
         let mut headers = Vec::new();
         let letter = Letter::read(&body, &mut headers).ok_or(Refusal::BodyUnreadable)?;
         let note = letter.note(leaving, death, &self.said_of(leaving));
@@ -252,23 +252,32 @@ impl Shard {
         is_delayed.then(|| self.clock.now_ms() + delay_ms)
     }
 
-    /// The body of a message that is in a queue.
+    /// Works like [`Self::body_of`], but an I/O error makes the move wait.
+    fn body_to_move(&self, leaving: &Leaving) -> Result<Vec<u8>, Refusal> {
+        let body = self.read_body(leaving.seq, leaving.queue.is_durable());
+        body.map_err(|_| Refusal::TooManyInFlight)?.ok_or(Refusal::BodyUnreadable)
+    }
+
+    /// Reads the body of a message that is in a queue.
     pub(crate) fn body_of(&self, seq: u64, is_durable: bool) -> Result<Vec<u8>, Refusal> {
+        self.read_body(seq, is_durable)?.ok_or(Refusal::BodyUnreadable)
+    }
+
+    /// Returns `None` if the body is gone or corrupt, and fails after an I/O error.
+    pub(crate) fn read_body(&self, seq: u64, is_durable: bool) -> Result<Option<Vec<u8>>, Refusal> {
         let mut body = Vec::new();
         if !is_durable {
             let batch = self.lock().transient.find(seq).cloned();
-            let batch = batch.ok_or(Refusal::BodyUnreadable)?;
-            let at = crate::delivery::body::find(&batch, self.number, seq);
-            body.extend_from_slice(batch.body(at.ok_or(Refusal::BodyUnreadable)?));
-            return Ok(body);
+            return Ok(batch.and_then(|batch| {
+                Some(batch.body(crate::delivery::body::find(&batch, self.number, seq)?).to_vec())
+            }));
         }
-        match fetch(&*self.store, self.lane(), seq, &mut body) {
-            Ok(()) => Ok(body),
-            // An I/O error may be temporary.
-            Err(ReadError::Io { .. }) => Err(Refusal::DiskFull),
+        match self.watch_read(seq, || fetch(&*self.store, self.lane(), seq, &mut body)) {
+            Ok(()) => Ok(Some(body)),
+            Err(ReadError::Io { .. }) => Err(Refusal::BodyUnreadable),
             Err(error) => {
                 tracing::error!(seq, %error, "cannot read a message");
-                Err(Refusal::BodyUnreadable)
+                Ok(None)
             }
         }
     }

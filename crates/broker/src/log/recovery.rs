@@ -78,17 +78,20 @@ fn restore(store: &dyn Store, shard: u16) -> Result<(Engine, Replayed), OpenErro
     let origin = store.origins().into_iter().find(|(lane, _)| *lane == LaneId(shard));
     replayed.last_seq = origin.map_or(0, |(_, seq)| seq.0.saturating_sub(1));
     let mut engine = Engine::restore(&root.bytes)?;
-    replayed.is_mended |= !read_keys(&mut engine, store, shard);
+    replayed.is_mended |= !read_keys(&mut engine, store, shard)?;
     Ok((engine, replayed))
 }
 
-/// Reads the deduplication keys of a snapshot. Returns false if some are unreadable, in which case
+/// Reads the deduplication keys of a snapshot. Returns false if some are corrupt, in which case
 /// messages with those keys may be duplicated.
-fn read_keys(engine: &mut Engine, store: &dyn Store, shard: u16) -> bool {
+fn read_keys(engine: &mut Engine, store: &dyn Store, shard: u16) -> Result<bool, OpenError> {
     let (mut bytes, mut missing) = (Vec::new(), 0);
     for page in engine.key_pages() {
         bytes.clear();
         let read = fetch(store, state_lane(shard), page, &mut bytes);
+        if let Err(error @ ReadError::Io { .. }) = read {
+            return Err(OpenError::Snapshot(error));
+        }
         missing += u64::from(read.is_err() || !engine.install_keys(page, &bytes));
     }
     if missing > 0 {
@@ -98,7 +101,7 @@ fn read_keys(engine: &mut Engine, store: &dyn Store, shard: u16) -> bool {
             "cannot read some deduplication keys, so duplicates with those keys may be accepted"
         );
     }
-    missing == 0
+    Ok(missing == 0)
 }
 
 /// Applies records to an engine that serves no clients: during recovery, and on a follower.

@@ -83,7 +83,14 @@ impl Receipts {
 
     /// Removes all receipts. This does not wait for the disk, so a crash can bring them back.
     pub async fn clear(&mut self) -> Result<(), Refusal> {
-        for id in receipt_ids(self.writer.session(), &self.queue).await? {
+        self.keep_last(0).await
+    }
+
+    /// Works like [`Self::clear`], but keeps the `count` most recent receipts.
+    pub async fn keep_last(&mut self, count: usize) -> Result<(), Refusal> {
+        let mut ids = receipt_ids(self.writer.session(), &self.queue).await?;
+        ids.truncate(ids.len().saturating_sub(count));
+        for id in ids {
             self.writer.session().remove_record(&self.queue, id).await?;
         }
         Ok(())
@@ -104,7 +111,7 @@ pub(super) async fn read_receipts(
     queue: &str,
 ) -> Result<Vec<Vec<u8>>, Refusal> {
     let records = session.read_records(queue).await?;
-    // Reading skips unreadable records, and a skipped receipt would cause duplicates.
+    // Reading skips corrupt records, and a skipped receipt would cause duplicates.
     let is_read = |id: &MessageId| records.iter().any(|record| record.id == *id);
     if !receipt_ids(session, queue).await?.iter().all(is_read) {
         return Err(Refusal::BodyUnreadable);

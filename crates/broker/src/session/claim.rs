@@ -3,10 +3,13 @@
 use crate::delivery::body::find;
 use crate::delivery::outlet::Message;
 use crate::session::Session;
+use crate::shard::receiver::Received;
 use crate::shard::{Shard, reader};
 use crate::stats::Stats;
-use courant_engine::{Delivery, MessageId, Operation, QueueId, Refusal, Settling};
-use courant_storage::{Batch, Offset, ReadError, Seq};
+use courant_engine::{
+    Delivery, Handle, Lease, MessageId, Operation, QueueId, Refusal, Settling, Verdict,
+};
+use courant_storage::{Batch, Offset, Seq};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,17 +36,31 @@ impl Claimed {
 /// A delivery, its queue, and its body if that is in memory.
 type Found = (Delivery, QueueId, Option<(Arc<Batch>, Offset)>);
 
-/// Keeps the body of a claimed message on disk while it is being read. It is dropped along with the
-/// caller's future, and must not be dropped while the shard's lock is held.
+/// Deliveries whose leases are suspended during a read. It is dropped along with the caller's
+/// future, and must not be dropped while the shard's lock is held.
 struct Reading<'a> {
     shard: &'a Shard,
-    seq: u64,
+    received: &'a [Received],
+    /// The number of deliveries that get the verdict. The others are requeued, and not counted.
+    complete: usize,
+    verdict: Option<Verdict>,
 }
 
 impl Drop for Reading<'_> {
     fn drop(&mut self) {
-        self.shard.lock().end_claim(self.seq);
+        let now_ms = self.shard.clock.now_ms();
+        let _ = self.shard.update(|state| {
+            for (at, (delivery, _)) in self.received.iter().enumerate() {
+                let verdict =
+                    if at < self.complete { self.verdict } else { Some(Verdict::Snooze(0)) };
+                state.engine.end_read(handle(delivery), verdict, now_ms, &mut state.effects);
+            }
+        });
     }
+}
+
+fn handle(delivery: &Delivery) -> Handle {
+    Handle { seq: delivery.seq, lease: delivery.lease }
 }
 
 impl Session {
@@ -67,46 +84,82 @@ impl Session {
                 continue;
             };
             Stats::add(&shard.stats.delivered, 1);
-            let id = MessageId { shard: shard.number, seq: delivery.seq };
-            let client = &self.outbox.client;
-            let claimed = |batch: Arc<Batch>, at| {
-                shard.trace_deliveries((client, Some(from)), &batch, &[delivery]);
-                Claimed { id, delivery, batch, at }
+            let is_auto = settling == Settling::Auto;
+            let claimed = if let Some((batch, at)) = found {
+                shard.trace_deliveries((&self.outbox.client, Some(from)), &batch, &[delivery]);
+                let id = MessageId { shard: shard.number, seq: delivery.seq };
+                Some(Claimed { id, delivery, batch, at })
+            } else {
+                let verdict = if is_auto { Verdict::Ack } else { Verdict::Extend(visibility_ms) };
+                self.with_bodies(from, &[(delivery, None)], Some(verdict)).await?.pop()
             };
-            if let Some((batch, at)) = found {
-                return Ok(claimed(batch, at));
-            }
-            let reading = Reading { shard: &shard, seq: delivery.seq };
-            let read = {
-                let shard = Arc::clone(&shard);
-                move || reader::read(&*shard.store, shard.number, &[delivery])
-            };
-            let (batch, failed) = crate::threads::blocking(read).await;
-            drop(reading);
-            if let Some(at) = find(&batch, shard.number, delivery.seq) {
-                return Ok(claimed(batch, at));
-            }
-            shard.unreadable(Some(self.id), &failed);
-            shard.stop_if_database_lost(&failed)?;
-            if failed.iter().any(|(_, error)| matches!(error, ReadError::Io { .. })) {
-                return Err(Refusal::BodyUnreadable);
+            if let Some(claimed) = claimed {
+                let lease = if is_auto { Lease::NONE } else { delivery.lease };
+                return Ok(Claimed { delivery: Delivery { lease, ..delivery }, ..claimed });
             }
         }
+    }
+
+    /// Reads the bodies that are not in memory, and then applies `verdict` or restarts the leases.
+    /// Corrupt messages are left out. After an I/O error, that message and the later ones return to
+    /// their queue.
+    pub(super) async fn with_bodies(
+        &self,
+        queue: QueueId,
+        received: &[Received],
+        verdict: Option<Verdict>,
+    ) -> Result<Vec<Claimed>, Refusal> {
+        let on_disk = received.iter().filter(|(_, body)| body.is_none());
+        let on_disk: Vec<_> = on_disk.map(|(delivery, _)| *delivery).collect();
+        let (mut loaded, mut complete) = (None, received.len());
+        if !on_disk.is_empty() {
+            let mut reading = Reading { shard: &self.shard, received, complete: 0, verdict };
+            self.shard.update(|state| {
+                for (delivery, _) in received {
+                    state.engine.begin_read(handle(delivery));
+                }
+            })?;
+            let (shard, session, wanted) = (Arc::clone(&self.shard), self.id, on_disk.clone());
+            let read = move || reader::read(&shard, session, &wanted);
+            let (batch, count) = crate::threads::blocking(read).await?;
+            complete = received.iter().take_while(|it| Some(&it.0) != on_disk.get(count)).count();
+            if complete == 0 {
+                return Err(Refusal::BodyUnreadable);
+            }
+            let to = (&self.outbox.client, Some(queue));
+            self.shard.trace_deliveries(to, &batch, &on_disk[..count]);
+            reading.complete = complete;
+            drop(reading);
+            loaded = Some(batch);
+        }
+        let shard = self.shard.number;
+        let claimed = |(delivery, body): &Received| {
+            let (batch, at) = body.clone().or_else(|| {
+                let batch = loaded.clone()?;
+                find(&batch, shard, delivery.seq).map(|at| (batch, at))
+            })?;
+            let id = MessageId { shard, seq: delivery.seq };
+            Some(Claimed { id, delivery: *delivery, batch, at })
+        };
+        Ok(received[..complete].iter().filter_map(claimed).collect())
     }
 
     /// Claims a message, or returns `None` if a queue chunk has to be loaded first.
     fn begin_claim(
         &mut self,
         queue: &str,
-        options: (Settling, Option<u64>),
+        (settling, visibility_ms): (Settling, Option<u64>),
     ) -> Result<Option<Found>, Refusal> {
         let shard = Arc::clone(&self.shard);
         shard.update_with(&mut self.touched, |state| {
             let now_ms = shard.clock.now_ms();
             let id = state.engine.queue_of(self.id, Operation::Consume, queue)?;
+            // A durable message is acked only once its body is in memory.
+            let options =
+                (if id.is_durable() { Settling::Manual } else { settling }, visibility_ms);
             let effects = &mut state.effects;
             let claimed = state.engine.claim(self.id, id, options, now_ms, effects)?;
-            Ok(claimed.map(|delivery| {
+            Ok(claimed.map(|mut delivery| {
                 state.time_in_queue.observe(state.timeline.age_ms(delivery.seq) * 1000, 1);
                 let found = if delivery.durable {
                     shard.store.cached(shard.lane(), Seq(delivery.seq))
@@ -115,8 +168,10 @@ impl Session {
                         Some((Arc::clone(batch), find(batch, shard.number, delivery.seq)?))
                     })
                 };
-                if found.is_none() {
-                    *state.claimed.entry(delivery.seq).or_default() += 1;
+                if found.is_some() && settling != options.0 {
+                    let ack = Some(Verdict::Ack);
+                    state.engine.end_read(handle(&delivery), ack, now_ms, &mut state.effects);
+                    delivery.lease = Lease::NONE;
                 }
                 (delivery, id, found)
             }))

@@ -5,14 +5,10 @@
 
 use super::Session;
 use super::claim::Claimed;
-use crate::delivery::body::find;
 use crate::limits::RECEIVE_BYTES_MAX;
+use crate::shard::Shard;
 use crate::shard::receiver::{Received, Receiver};
-use crate::shard::{Shard, reader};
-use crate::threads;
-use courant_engine::{
-    MessageId, Operation, QueueId, Refusal, SessionId, Settling, SubscribeOptions, SubscriptionId,
-};
+use courant_engine::{Operation, Refusal, SessionId, Settling, SubscribeOptions, SubscriptionId};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,38 +83,8 @@ impl Session {
         }
         match refusal {
             Some(refusal) if call.received.is_empty() => Err(refusal),
-            _ => self.with_bodies(queue, &call.received).await,
+            _ => self.with_bodies(queue, &call.received, None).await,
         }
-    }
-
-    /// Reads the bodies that are not in memory. Messages that cannot be read are left out.
-    async fn with_bodies(
-        &self,
-        queue: QueueId,
-        received: &[Received],
-    ) -> Result<Vec<Claimed>, Refusal> {
-        let on_disk = received.iter().filter(|(_, body)| body.is_none());
-        let on_disk: Vec<_> = on_disk.map(|(delivery, _)| *delivery).collect();
-        let mut loaded = None;
-        if !on_disk.is_empty() {
-            let (shard, wanted) = (Arc::clone(&self.shard), on_disk.clone());
-            let read = move || reader::read(&*shard.store, shard.number, &wanted);
-            let (batch, failed) = threads::blocking(read).await;
-            self.shard.stop_if_database_lost(&failed)?;
-            self.shard.trace_deliveries((&self.outbox.client, Some(queue)), &batch, &on_disk);
-            self.shard.unreadable(Some(self.id), &failed);
-            loaded = Some(batch);
-        }
-        let shard = self.shard.number;
-        let claimed = |(delivery, body): &Received| {
-            let (batch, at) = body.clone().or_else(|| {
-                let batch = loaded.clone()?;
-                find(&batch, shard, delivery.seq).map(|at| (batch, at))
-            })?;
-            let id = MessageId { shard, seq: delivery.seq };
-            Some(Claimed { id, delivery: *delivery, batch, at })
-        };
-        Ok(received.iter().filter_map(claimed).collect())
     }
 }
 
@@ -127,7 +93,6 @@ struct Call<'a> {
     shard: &'a Shard,
     session: SessionId,
     subscription: Option<SubscriptionId>,
-    /// The bodies of these deliveries are kept on disk until the call ends.
     received: Vec<Received>,
 }
 
@@ -147,10 +112,5 @@ impl Call<'_> {
 impl Drop for Call<'_> {
     fn drop(&mut self) {
         self.unsubscribe();
-        let mut on_disk = self.received.iter().filter(|(_, body)| body.is_none()).peekable();
-        if on_disk.peek().is_some() {
-            let mut state = self.shard.lock();
-            on_disk.for_each(|(delivery, _)| state.end_claim(delivery.seq));
-        }
     }
 }

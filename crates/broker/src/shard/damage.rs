@@ -1,56 +1,19 @@
 //! Handles the parts of the WAL that cannot be read.
 //!
 //! A message with a corrupt body is removed from its queues with the cause `corrupt` and is never
-//! delivered. The other messages keep their order. An I/O error may be temporary, so in that case
-//! the delivery is requeued after a delay.
+//! delivered. The other messages keep their order. An I/O error is not corruption, and removes
+//! nothing (`reader.rs`).
 
 use crate::log::snapshot::state_lane;
 use crate::shard::Shard;
-use crate::shard::reader::Failed;
 use crate::stats::Stats;
-use courant_engine::{Delivery, Handle, Lease, Refusal, Selector, SessionId, Verdict};
+use courant_storage::RottenBody;
 use courant_storage::store::{Damage, Damaged};
-use courant_storage::{ReadError, RottenBody};
 use std::sync::atomic::Ordering;
 
-/// The delay before an unreadable delivery is requeued.
-const GO_BACK_MS: u64 = 1_000;
-
 impl Shard {
-    /// Ends all sessions if reads have failed because the database is lost. Otherwise the messages
-    /// in memory would overtake the unreadable ones.
-    pub(crate) fn stop_if_database_lost(&self, failed: &[Failed]) -> Result<(), Refusal> {
-        if failed.is_empty() || !self.store.has_lost_database() {
-            return Ok(());
-        }
-        self.close_sessions(Refusal::LogPoisoned);
-        Err(Refusal::LogPoisoned)
-    }
-
-    /// Handles deliveries whose bodies could not be read. None of them reached the client.
-    pub(crate) fn unreadable(&self, session: Option<SessionId>, failed: &[Failed]) {
-        for (deliveries, error) in failed {
-            let Some(seq) = deliveries.first().map(|delivery| delivery.seq) else { continue };
-            for _ in deliveries.iter().filter(|delivery| delivery.lease == Lease::NONE) {
-                tracing::error!(seq, %error, "lost an auto-acked message that cannot be read");
-                Stats::add(&self.stats.corrupt, 1);
-            }
-            match error {
-                ReadError::Io { .. } => {
-                    for delivery in deliveries {
-                        self.go_back(session, delivery, error);
-                    }
-                }
-                ReadError::Rotten { file, offset } => {
-                    self.park(seq, &format!("{file}, offset {offset}"));
-                }
-                ReadError::NotFound => self.park(seq, "not in the write-ahead log"),
-            }
-        }
-    }
-
     /// Removes a corrupt message from its queues and logs that.
-    fn park(&self, seq: u64, place: &str) {
+    pub(super) fn park(&self, seq: u64, place: &str) {
         let before = Stats::get(&self.stats.corrupt);
         let parked = self.update(|state| {
             let queues: Vec<_> =
@@ -78,24 +41,6 @@ impl Shard {
                 location = place,
                 "cannot read a message that is no longer in any queue"
             );
-        }
-    }
-
-    /// Requeues a delivery after a short delay.
-    fn go_back(&self, session: Option<SessionId>, delivery: &Delivery, error: &ReadError) {
-        let Delivery { seq, lease, .. } = *delivery;
-        if lease == Lease::NONE {
-            return;
-        }
-        tracing::error!(seq, %error, "requeued a message that cannot be read at the moment");
-        if let Some(session) = session {
-            let mut guard = self.lock();
-            let state = &mut *guard;
-            let selector = Selector::One(Handle { seq, lease });
-            let (now_ms, effects) = (self.clock.now_ms(), &mut state.effects);
-            let soon = Verdict::Extend(Some(GO_BACK_MS));
-            // This fails if the delivery has been requeued in the meantime.
-            let _ = state.engine.settle(session, selector, soon, now_ms, effects);
         }
     }
 

@@ -10,6 +10,7 @@
 pub(crate) mod ack_batch;
 pub(crate) mod apply;
 pub(crate) mod damage;
+mod health;
 pub(crate) mod local_log;
 mod lock;
 pub(crate) mod migration;
@@ -19,6 +20,7 @@ pub(crate) mod receiver;
 pub(crate) mod state;
 pub(crate) mod tracer;
 pub(crate) mod transient;
+mod unread;
 
 use crate::clock::Clock;
 use crate::delivery::live_router::Router;
@@ -107,6 +109,7 @@ pub(crate) struct Shard {
     /// A page of a long queue was read.
     pub(crate) loaded: Notify,
     pub(crate) reader: Arc<Reader>,
+    health: Mutex<health::Health>,
 }
 
 impl Shard {
@@ -159,6 +162,7 @@ impl Shard {
             scheduler: Wakeup::default(),
             loaded: Notify::new(),
             reader: Arc::default(),
+            health: Mutex::default(),
         }
     }
 
@@ -316,7 +320,16 @@ impl Shard {
             tracer.follow(&mut state.engine, state.applied, &self.stats);
         }
         loop {
-            let more = state.engine.dispatch(now_ms, &mut state.effects);
+            let State { engine, effects, unread, .. } = state;
+            let more = engine.dispatch_with(now_ms, effects, &mut |session, seq| {
+                if !unread.contains_key(&session)
+                    && self.store.cached(self.lane(), Seq(seq)).is_some()
+                {
+                    return false;
+                }
+                unread.entry(session).or_default();
+                true
+            });
             let more = more || state.engine.drop_overflow(now_ms, &mut state.effects);
             state.move_effects(self, touched);
             if !more {

@@ -3,29 +3,28 @@
 //!
 //! A session is on the work list at most once. Each turn reads at most [`RUN_MAX`] bodies or about
 //! 1 MiB for it. A queue requests one page at a time.
+//!
+//! After an I/O error, a delivery keeps its position in the outbox, and the read is retried.
 
 use crate::delivery::outbox::Outbox;
 use crate::log::codec;
 use crate::log::snapshot::{fetch, state_lane};
 use crate::shard::Shard;
 use crate::stats::Stats;
-use courant_engine::Delivery;
-use courant_storage::{Batch, FrameMeta, LaneId, OpenBatch, ReadError, Seq, Store};
+use courant_engine::{Delivery, Refusal, SessionId};
+use courant_storage::{Batch, FrameMeta, OpenBatch, ReadError, Seq};
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 const RUN_MAX: usize = 256;
-/// The number of attempts after an I/O error, which may be temporary, and the pause between them.
-const TRIES: u32 = 3;
-const TRY_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 struct List {
     outboxes: VecDeque<Arc<Outbox>>,
     pages: VecDeque<u64>,
-    /// Pages that could not be read; they are asked for again later.
-    missed: Vec<u64>,
+    /// The pages and the outboxes that wait for [`Reader::retry`].
+    failed_pages: Vec<u64>,
+    failed_outboxes: Vec<Arc<Outbox>>,
     is_closed: bool,
 }
 
@@ -68,9 +67,14 @@ impl Reader {
         }
     }
 
-    /// Takes the pages that could not be read.
-    pub(crate) fn take_missed(&self) -> Vec<u64> {
-        std::mem::take(&mut self.list().missed)
+    /// Puts the reads that have failed back on the list.
+    pub(crate) fn retry(&self) {
+        let list = &mut *self.list();
+        if !list.failed_pages.is_empty() || !list.failed_outboxes.is_empty() {
+            list.pages.extend(list.failed_pages.drain(..));
+            list.outboxes.extend(list.failed_outboxes.drain(..));
+            self.changed.notify_one();
+        }
     }
 
     /// Ends the thread.
@@ -84,7 +88,8 @@ impl Reader {
         let mut list = self.list();
         loop {
             if list.is_closed {
-                return list.outboxes.pop_front().map(Work::Abandon);
+                let failed = list.failed_outboxes.pop();
+                return failed.or_else(|| list.outboxes.pop_front()).map(Work::Abandon);
             }
             // Pages have priority, because whole queues wait for them.
             if let Some(page) = list.pages.pop_front() {
@@ -106,35 +111,48 @@ impl Reader {
                 Work::Abandon(outbox) => outbox.abandon(),
                 Work::Bodies(outbox) => {
                     outbox.wanted(RUN_MAX, &mut wanted);
-                    let (bodies, failed) = read(&*shard.store, shard.number, &wanted);
-                    let again = if shard.stop_if_database_lost(&failed).is_ok() {
-                        shard.trace_deliveries((&outbox.client, None), &bodies, &wanted);
-                        outbox.supply(&bodies, wanted.len())
-                    } else {
-                        outbox.abandon();
-                        false
-                    };
-                    shard.unreadable(outbox.session(), &failed);
-                    if again && !self.want(&outbox) {
-                        outbox.abandon();
-                    }
+                    self.supply(shard, outbox, &wanted);
                 }
             }
         }
     }
 
+    /// Reads and sends the next deliveries of an outbox, up to the first one that fails.
+    fn supply(&self, shard: &Shard, outbox: Arc<Outbox>, wanted: &[Delivery]) {
+        let Some(session) = outbox.session() else { return outbox.abandon() };
+        let Ok((bodies, count)) = read(shard, session, wanted) else { return outbox.abandon() };
+        let (sent, has_failed) = (&wanted[..count], count < wanted.len());
+        shard.trace_deliveries((&outbox.client, None), &bodies, sent);
+        // A session that ends returns these messages to their queues.
+        let is_open = shard.lock_intact().is_ok_and(|mut state| {
+            state.end_reads(session, sent, shard.clock.now_ms());
+            state.outbox_of(session).is_some()
+        });
+        let again = is_open && outbox.supply(&bodies, count);
+        let _ = shard.update(|state| {
+            if state.unread.get(&session).is_some_and(VecDeque::is_empty) {
+                state.unread.remove(&session);
+            }
+        });
+        if !is_open || has_failed && outbox.is_closed() {
+            outbox.abandon();
+        } else if again && has_failed {
+            self.list().failed_outboxes.push(outbox);
+        } else if again && !self.want(&outbox) {
+            outbox.abandon();
+        }
+    }
+
     /// Reads a page and passes it to the engine. A corrupt page is rebuilt.
     fn load(&self, shard: &Shard, page: u64) {
-        match Self::bring(shard, page) {
-            Ok(()) => Stats::add(&shard.stats.pages_loaded, 1),
-            Err(error) => {
-                tracing::error!(
-                    page,
-                    %error,
-                    "cannot read a queue page, so deliveries from that queue are stalled"
-                );
-                self.list().missed.push(page);
+        if shard.watch_read(page, || Self::bring(shard, page)).is_err() {
+            // Callers that wait for the page are not woken, so that they time out.
+            if shard.lock().engine.cold(page).is_some() {
+                return self.list().failed_pages.push(page);
             }
+            let _ = shard.update(|state| state.engine.page_missed(page));
+        } else {
+            Stats::add(&shard.stats.pages_loaded, 1);
         }
         shard.loaded.notify_waiters();
         shard.ticks.wake();
@@ -143,7 +161,7 @@ impl Reader {
     fn bring(shard: &Shard, page: u64) -> Result<(), ReadError> {
         let mut bytes = Vec::new();
         let lane = state_lane(shard.number);
-        let why = match patiently(|| fetch(&*shard.store, lane, page, &mut bytes)) {
+        let why = match fetch(&*shard.store, lane, page, &mut bytes) {
             Ok(()) => {
                 let installed = shard
                     .update(|state| state.engine.install_page(page, &bytes, &mut state.effects));
@@ -157,50 +175,45 @@ impl Reader {
             Err(error) => error.to_string(),
         };
         let cold = shard.lock().engine.cold(page);
-        cold.map_or(Ok(()), |cold| patiently(|| shard.rebuild(&cold, &why).map(drop)))
+        cold.map_or(Ok(()), |cold| shard.rebuild(&cold, &why).map(drop))
     }
 }
 
-/// Retries a read after I/O errors.
-fn patiently(mut read: impl FnMut() -> Result<(), ReadError>) -> Result<(), ReadError> {
-    let mut tried = 1;
-    loop {
-        match read() {
-            Err(ReadError::Io { .. }) if tried < TRIES => std::thread::sleep(TRY_PAUSE),
-            done => return done,
-        }
-        tried += 1;
-    }
-}
-
-/// Deliveries of one message that could not be read, and why.
-pub(crate) type Failed = (Vec<Delivery>, ReadError);
-
-/// Reads each body once into a new batch. Unreadable bodies are omitted, and their deliveries are
-/// returned with the error, so corrupt data is never delivered.
+/// Reads each body once into a new batch, until an I/O error occurs. Also returns how many of the
+/// first deliveries are complete. A corrupt message is omitted, and removed from its queues.
+///
+/// If the store has lost its database for good, this ends all sessions and fails.
 pub(crate) fn read(
-    store: &dyn Store,
-    shard: u16,
+    shard: &Shard,
+    session: SessionId,
     wanted: &[Delivery],
-) -> (Arc<Batch>, Vec<Failed>) {
-    let mut batch = OpenBatch::new();
-    let mut failed = Vec::new();
-    let mut body = Vec::new();
-    let mut sorted = wanted.to_vec();
-    sorted.sort_unstable_by_key(|delivery| delivery.seq);
-    for same in sorted.chunk_by(|one, other| one.seq == other.seq) {
-        let Some(Delivery { seq, .. }) = same.first().copied() else { continue };
-        let lane = LaneId(shard);
+) -> Result<(Arc<Batch>, usize), Refusal> {
+    let (mut batch, mut body, lane) = (OpenBatch::new(), Vec::new(), shard.lane());
+    let mut seqs: Vec<_> = wanted.iter().map(|delivery| delivery.seq).collect();
+    seqs.sort_unstable();
+    seqs.dedup();
+    for seq in seqs {
         body.clear();
-        match patiently(|| fetch(store, lane, seq, &mut body)) {
+        match shard.watch_read(seq, || fetch(&*shard.store, lane, seq, &mut body)) {
             Ok(()) => {
                 let (kind, version) = (codec::PUBLISHED, codec::VERSION);
                 let meta =
                     FrameMeta { kind, version, critical: true, lane, seq: Seq(seq), term: 0 };
                 batch.push(meta, &[], &[&body]);
             }
-            Err(error) => failed.push((same.to_vec(), error)),
+            Err(_) if shard.store.has_lost_database() => {
+                shard.close_sessions(Refusal::LogPoisoned);
+                return Err(Refusal::LogPoisoned);
+            }
+            Err(ReadError::Io { .. }) if shard.lock().is_withdrawn(session, seq) => {}
+            Err(ReadError::Io { .. }) => {
+                return Ok((batch.seal(), wanted.iter().take_while(|it| it.seq < seq).count()));
+            }
+            Err(ReadError::Rotten { file, offset }) => {
+                shard.park(seq, &format!("{file}, offset {offset}"));
+            }
+            Err(ReadError::NotFound) => shard.park(seq, "not in the write-ahead log"),
         }
     }
-    (batch.seal(), failed)
+    Ok((batch.seal(), wanted.len()))
 }

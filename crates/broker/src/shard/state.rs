@@ -11,6 +11,7 @@ use crate::shard::ack_batch::{AckedBatch, Pace};
 use crate::shard::receiver::Receiver;
 use crate::shard::tracer::Tracer;
 use crate::shard::transient::Transient;
+use crate::shard::unread::{Unread, suspend};
 use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
 use crate::stats::histogram::Histogram;
@@ -41,8 +42,7 @@ pub(crate) struct State {
     /// The number of applied records that may have freed space.
     pub(crate) freeing: u64,
     pub(crate) settle_pace: Pace,
-    /// The claimed messages whose bodies are being read, each with a reference count.
-    pub(crate) claimed: BTreeMap<u64, u32>,
+    pub(super) unread: Unread,
     /// Subscriptions whose deliveries go to a waiting call instead of the outbox.
     pub(crate) receivers: HashMap<SubscriptionId, Receiver>,
     /// The outboxes that wait for a commit, in ticket order.
@@ -82,7 +82,7 @@ impl State {
             applied_seq,
             freeing: 0,
             settle_pace: Pace::default(),
-            claimed: BTreeMap::new(),
+            unread: Unread::new(),
             receivers: HashMap::new(),
             waiting: VecDeque::new(),
             waiting_written: VecDeque::new(),
@@ -120,16 +120,6 @@ impl State {
         }
     }
 
-    /// Releases the body of a claimed message.
-    pub(crate) fn end_claim(&mut self, seq: u64) {
-        if let Some(count) = self.claimed.get_mut(&seq) {
-            *count -= 1;
-            if *count == 0 {
-                self.claimed.remove(&seq);
-            }
-        }
-    }
-
     /// Returns all outboxes.
     pub(crate) fn outboxes(&self) -> Vec<Arc<Outbox>> {
         self.outboxes.iter().flatten().cloned().collect()
@@ -142,6 +132,7 @@ impl State {
     }
 
     pub(crate) fn leave(&mut self, session: SessionId) {
+        self.unread.remove(&session);
         if let Some(outbox) = self.outboxes.get_mut(session.0.index as usize) {
             *outbox = None;
         }
@@ -194,7 +185,10 @@ impl State {
                     .observe(self.timeline.age_ms(middle.seq) * 1000, left.len() as u64);
             }
             while let Some(first) = left.first() {
-                let batch = if first.durable {
+                let is_behind = first.durable && self.unread.contains_key(&SessionId(run.session));
+                let batch = if is_behind {
+                    None
+                } else if first.durable {
                     cached(shard, recent, first.seq)
                 } else {
                     transient.find(first.seq).cloned()
@@ -216,7 +210,7 @@ impl State {
                     Source::Memory(batch)
                 } else {
                     while let Some((delivery, rest)) = left.split_first()
-                        && (placed.is_empty() || is_cold(shard, delivery))
+                        && (is_behind || placed.is_empty() || is_cold(shard, delivery))
                     {
                         placed.push(Placed { delivery: *delivery, at: None });
                         left = rest;
@@ -225,10 +219,11 @@ impl State {
                 };
                 if let Some(receiver) = self.receivers.get_mut(&run.subscription) {
                     receiver.push(&source, placed);
-                    for on_disk in placed.iter().filter(|placed| placed.at.is_none()) {
-                        *self.claimed.entry(on_disk.delivery.seq).or_default() += 1;
-                    }
                 } else {
+                    if matches!(source, Source::Disk) {
+                        let waiting = self.unread.entry(SessionId(run.session)).or_default();
+                        suspend(&mut self.engine, waiting, placed);
+                    }
                     outbox.deliver(tag, source, placed);
                 }
             }

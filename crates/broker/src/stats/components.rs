@@ -18,6 +18,11 @@ pub trait Component: Send + Sync {
 
     /// Describes its state and its problems.
     fn notes(&self) -> Vec<Note>;
+
+    /// Returns a problem that fails the broker's readiness check, which needs no login.
+    fn problem(&self) -> Option<&'static str> {
+        None
+    }
 }
 
 /// One sample of a metric.

@@ -12,6 +12,7 @@ mod crash;
 mod decay;
 mod defects;
 mod embedded;
+mod failed_reads;
 mod full_disk;
 mod log;
 mod old_formats;

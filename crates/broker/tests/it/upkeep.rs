@@ -296,9 +296,9 @@ async fn what_is_on_its_way_is_kept() {
     assert_eq!(got, (0..600).collect::<Vec<_>>());
 }
 
-/// A message that cannot be read goes back to all queues that it was handed over from.
+/// A message that cannot be read waits for all queues that it was delivered from.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_deliveries_of_a_message_go_back() {
+async fn both_deliveries_of_a_message_wait_for_its_body() {
     let gated = tokio::task::block_in_place(|| courant::testing::gated(options()));
     let (broker, gate) = gated.unwrap();
     let mut client = Client::new(&broker);
@@ -319,7 +319,7 @@ async fn both_deliveries_of_a_message_go_back() {
     gate.fail_reads(3);
     client.session.begin_deliveries();
     let got = client.take(2).await;
-    assert!(got.iter().all(|got| got.attempt == 2), "{got:?}");
+    assert!(got.iter().all(|got| got.attempt == 1), "{got:?}");
     assert_ne!(got[0].tag, got[1].tag);
 }
 
@@ -332,9 +332,10 @@ async fn a_claim_that_is_given_up_keeps_nothing() {
     client.declare("q").await;
     fill(&mut client, Destination::Queue("q"), 0..600, KIB).await;
     while client.session.inspect("q").unwrap().ready > 0 {
-        // Polls it once.
+        // Polls it once. Its message then returns to the queue.
         let claim = client.session.claim("q", Settling::Auto, None);
         let _ = tokio::time::timeout(std::time::Duration::ZERO, claim).await;
+        let _ = client.session.claim("q", Settling::Auto, None).await;
     }
     client.sync_settles().await.unwrap();
     keep(&broker);

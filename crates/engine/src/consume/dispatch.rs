@@ -8,7 +8,7 @@ use crate::consume::isolation::unacked;
 use crate::delivery::{Cause, Lease};
 use crate::effect::{Delivery, DeliveryRun, Effects};
 use crate::engine::Engine;
-use crate::id::SubscriptionId;
+use crate::id::{SessionId, SubscriptionId};
 use crate::limits::{STEP_BYTES_MAX, STEP_MESSAGES_MAX, TURN_MESSAGES_MAX};
 use crate::name::QueueId;
 use crate::queue::consumers::Turn;
@@ -24,11 +24,23 @@ impl Engine {
     /// Hands over what is ready, at most [`STEP_MESSAGES_MAX`] messages and no more once
     /// [`STEP_BYTES_MAX`] bytes are handed over. Returns true if there is more to do.
     pub fn dispatch(&mut self, now_ms: u64, effects: &mut Effects) -> bool {
+        self.dispatch_with(now_ms, effects, &mut |_, _| false)
+    }
+
+    /// Works like [`Self::dispatch`]. A durable auto-ack delivery gets a lease if `needs_read`
+    /// returns true for its session and its seq, and the caller must then call
+    /// [`Self::begin_read`]. If a message needs no read, newer ones are assumed to need none.
+    pub fn dispatch_with(
+        &mut self,
+        now_ms: u64,
+        effects: &mut Effects,
+        needs_read: &mut dyn FnMut(SessionId, u64) -> bool,
+    ) -> bool {
         self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
         let mut left = Budget { messages: STEP_MESSAGES_MAX, bytes: STEP_BYTES_MAX };
         while !left.is_spent() {
             let Some(id) = self.queues.lists.dirty.pop_front() else { break };
-            self.serve(id, now_ms, &mut left, effects);
+            self.serve(id, now_ms, &mut left, needs_read, effects);
         }
         if !self.volatile.isolating.is_empty() {
             self.end_isolations(now_ms, effects);
@@ -57,13 +69,21 @@ impl Engine {
     }
 
     /// Hands over messages of one queue.
-    fn serve(&mut self, id: QueueId, now_ms: u64, left: &mut Budget, effects: &mut Effects) {
+    fn serve(
+        &mut self,
+        id: QueueId,
+        now_ms: u64,
+        left: &mut Budget,
+        needs_read: &mut dyn FnMut(SessionId, u64) -> bool,
+        effects: &mut Effects,
+    ) {
         let VolatileState {
             sessions, subscriptions, leases, alarms, is_draining, isolating, ..
         } = &mut self.volatile;
         let suspect_below = self.durable.suspect_below;
+        let reads = Reads { needs_read, in_memory: None };
         let mut hands =
-            Hands { left, sessions, subscriptions, leases, alarms, now_ms, suspect_below };
+            Hands { left, sessions, subscriptions, leases, alarms, now_ms, suspect_below, reads };
         let Some(queue) = self.queues.all.get_mut(&id) else { return };
         queue.filed &= !(Need::Turn as u8);
         if queue.policies.paused || *is_draining {
@@ -123,6 +143,26 @@ struct Hands<'a> {
     now_ms: u64,
     /// Durable messages below may have been handed over before.
     suspect_below: u64,
+    reads: Reads<'a>,
+}
+
+/// Finds the auto-ack deliveries that have to wait for a read.
+struct Reads<'a> {
+    needs_read: &'a mut dyn FnMut(SessionId, u64) -> bool,
+    /// The last session and seq that needed none.
+    in_memory: Option<(SessionId, u64)>,
+}
+
+impl Reads<'_> {
+    #[inline]
+    fn is_needed(&mut self, queue: QueueId, subscription: &Subscription, seq: u64) -> bool {
+        let session = SessionId(subscription.session);
+        if !queue.is_durable() || self.in_memory.is_some_and(|it| it.0 == session && it.1 <= seq) {
+            return false;
+        }
+        self.in_memory = (!(self.needs_read)(session, seq)).then_some((session, seq));
+        self.in_memory.is_none()
+    }
 }
 
 impl Hands<'_> {
@@ -171,7 +211,7 @@ impl Hands<'_> {
             return false;
         };
         let start = u32::try_from(effects.deliveries.len()).unwrap_or(u32::MAX);
-        let (mut got, mut bytes) = (0, 0);
+        let (mut got, mut acked, mut bytes) = (0, 0, 0);
         let is_manual = subscription.settling == Settling::Manual;
         let max = room(subscription, session).min(turn_size(queue));
         let has_any_size = is_manual && subscription.has_any_size(session);
@@ -204,14 +244,15 @@ impl Hands<'_> {
                 break end;
             }
             queue.take(&taken, self.now_ms, &mut effects.wanted);
-            if subscription.is_stream {
-                queue.free_key(&taken);
-            }
-            let lease = if is_manual {
+            let lease = if is_manual || self.reads.is_needed(queue_id, subscription, taken.seq) {
+                if subscription.is_stream || !is_manual {
+                    queue.free_key(&taken);
+                }
                 bytes += u64::from(taken.size);
                 self.leases.open(&mut subscription.open, taken, to)
             } else {
                 queue.settle(taken, Cause::Acked, effects);
+                acked += 1;
                 Lease::NONE
             };
             effects.deliveries.push(delivery(&taken, lease));
@@ -219,8 +260,8 @@ impl Hands<'_> {
             got += 1;
         };
         if got > 0 {
-            note_given(queue, (subscription, session), (got, bytes));
-            if is_manual {
+            note_given(queue, (subscription, session), (got - acked, bytes), acked);
+            if got > acked {
                 subscription.set_alarm(id, deadline_ms, self.alarms);
             }
             let (session, queue, end) = (subscription.session, queue.id, start + got);
@@ -237,12 +278,10 @@ fn note_given(
     queue: &mut Queue,
     (subscription, session): (&mut Subscription, &mut Session),
     (got, bytes): (u32, u64),
+    acked: u32,
 ) {
-    queue.totals.delivered += u64::from(got);
-    if subscription.settling != Settling::Manual {
-        subscription.settled += u64::from(got);
-        return;
-    }
+    queue.totals.delivered += u64::from(got + acked);
+    subscription.settled += u64::from(acked);
     queue.leased += u64::from(got);
     queue.leased_bytes += bytes;
     subscription.credit.open(got, bytes);

@@ -49,6 +49,7 @@ impl Engine {
                     self.volatile
                         .leases
                         .iter(list)
+                        .filter(|it| !it.is_unread)
                         .for_each(|it| suspects.note_crash(it.taken.seq));
                 });
             } else if !oldest.is_buffered {

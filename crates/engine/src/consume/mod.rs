@@ -10,4 +10,5 @@ pub(crate) mod revocation;
 pub(crate) mod settle;
 pub(crate) mod settle_by_id;
 pub(crate) mod subscribe;
+mod unread;
 pub(crate) mod watch;

@@ -308,7 +308,9 @@ impl Engine {
                 Outcome::Ready(mut why) => {
                     let settings = &queue.policies;
                     let has_limit = settings.follows_rabbitmq() && settings.max_attempts.is_some();
-                    if why == ReturnCause::Released && counts_returns && has_limit {
+                    if open.is_unread {
+                        why = ReturnCause::Snoozed;
+                    } else if why == ReturnCause::Released && counts_returns && has_limit {
                         why = ReturnCause::ConsumerLost;
                     }
                     queue.come_back(open.taken, (why, delay_ms, text), now_ms, effects);
@@ -390,11 +392,14 @@ impl Engine {
             let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) else { continue };
             subscription.alarm_ms = None;
             let list = subscription.open;
+            let has_session = self.volatile.sessions.get(subscription.session).is_some();
             let mut next = u64::MAX;
             let mut due = Vec::new();
             for open in self.volatile.leases.iter(list) {
                 if open.deadline_ms > now_ms {
                     next = next.min(open.deadline_ms);
+                } else if open.is_unread && has_session {
+                    next = next.min(now_ms.saturating_add(subscription.visibility_ms.max(1)));
                 } else if due.len() < left {
                     due.push(open.lease);
                 } else {

@@ -3,7 +3,7 @@
 //! The slots of each subscription form a linked list in delivery order, so a cumulative ack or a
 //! requeue of all deliveries only walks that list.
 
-use crate::delivery::Lease;
+use crate::delivery::{Handle, Lease};
 use crate::id::SubscriptionId;
 use crate::limits::LEASES_MAX;
 use crate::name::QueueId;
@@ -13,6 +13,7 @@ const NIL: u32 = u32::MAX;
 
 /// One open delivery.
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about a delivery")]
 pub(crate) struct Open {
     pub(crate) taken: Taken,
     pub(crate) queue: QueueId,
@@ -26,6 +27,8 @@ pub(crate) struct Open {
     pub(crate) is_buffered: bool,
     /// Somebody wants to hear how it ends.
     pub(crate) is_watched: bool,
+    /// Its body is still being read.
+    pub(crate) is_unread: bool,
 }
 
 /// First and last open delivery of one subscription.
@@ -96,6 +99,7 @@ impl Leases {
             is_live: true,
             is_buffered: false,
             is_watched: false,
+            is_unread: false,
         };
         if slot as usize == self.slots.len() {
             self.slots.push(open);
@@ -143,6 +147,13 @@ impl Leases {
         let queue = self.get(lease, seq)?.queue;
         self.slots.get_mut(lease.slot() as usize)?.is_watched = true;
         Some(queue)
+    }
+
+    /// Sets whether the body of a delivery is being read, and returns its subscription.
+    pub(crate) fn set_unread(&mut self, handle: Handle, is_unread: bool) -> Option<SubscriptionId> {
+        let subscription = self.get(handle.lease, handle.seq)?.subscription;
+        self.slots.get_mut(handle.lease.slot() as usize)?.is_unread = is_unread;
+        Some(subscription)
     }
 
     /// Notes that a consumer has not come to what it has open.
