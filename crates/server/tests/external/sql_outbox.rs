@@ -2,6 +2,7 @@
 
 use courant_e2e::broker::{Broker, bodies, until};
 use courant_e2e::campaign::outbox::{self, App, Plan};
+use courant_e2e::cli::ENDS_WITHIN;
 use courant_e2e::figures::Figures;
 use courant_e2e::random::{seed, soak_seed};
 use courant_e2e::sql::{Database, DbServer, Kind};
@@ -41,6 +42,7 @@ fn check(kind: Kind) {
     broker.client().lines("DECLARE queue:orders\nDECLARE queue:one max_length:1").unwrap();
     if kind.has_users() {
         an_open_transaction_delays_only_its_own_row(&broker, &mut app, &url);
+        locked_rows_do_not_stop_the_others(&mut broker, &mut app, &url);
     }
     every_column_is_read(&broker, &mut app, kind);
     a_dump_can_be_repeated(&broker, &mut app, &url);
@@ -87,6 +89,28 @@ fn an_open_transaction_delays_only_its_own_row(broker: &Broker, app: &mut App, u
     slow.with(async |db| db.commit().await).unwrap();
     await_pending(app, 0);
     assert_eq!(bodies(&broker.client().drain("orders").unwrap()), ["slow"]);
+}
+
+fn locked_rows_do_not_stop_the_others(broker: &mut Broker, app: &mut App, url: &str) {
+    broker.terminate(ENDS_WITHIN);
+    app.insert("queue:orders", &["locked"]).unwrap();
+    app.insert("queue:missing", &["rejected"]).unwrap();
+    let mut slow = App::new(url).unwrap();
+    slow.with(async |db| db.begin().await).unwrap();
+    for id in app.rows("SELECT id FROM courant_outbox").unwrap() {
+        slow.run(&format!("DELETE FROM courant_outbox WHERE id = {id}")).unwrap();
+    }
+    broker.start_again();
+    for payload in ["first", "second"] {
+        app.insert("queue:orders", &[payload]).unwrap();
+        await_pending(app, 2);
+    }
+    broker.restart();
+    until("the row is reported", || broker.server().stderr().contains("did not remove it"));
+    slow.with(async |db| db.rollback().await).unwrap();
+    await_pending(app, 0);
+    assert_eq!(bodies(&broker.client().drain("orders").unwrap()), ["locked", "first", "second"]);
+    app.run("DELETE FROM courant_outbox").unwrap();
 }
 
 fn every_column_is_read(broker: &Broker, app: &mut App, kind: Kind) {

@@ -272,6 +272,43 @@ fn a_row_that_cannot_be_deleted_is_not_published_again() {
 }
 
 #[test]
+fn rows_that_a_trigger_protects_do_not_stop_the_others() {
+    let mut shop = Shop::new();
+    let mut site = shop.site();
+    shop.run(&FORBID_DELETES.replace("BEGIN", "WHEN OLD.payload = 'kept' BEGIN"));
+    shop.run(&FORBID_DELETES.replace("stuck BEFORE DELETE", "frozen BEFORE UPDATE"));
+    shop.app.insert("queue:missing", &["rejected"]).unwrap();
+    shop.order(&["first", "kept", "second"]);
+    shop.await_pending(2);
+    shop.order(&["third"]);
+    shop.await_pending(2);
+    site.kill();
+    shop.order(&["fourth"]);
+    shop.await_pending(2);
+    shop.run(&format!("{ALLOW_DELETES}; DROP TRIGGER frozen"));
+    shop.await_pending(0);
+    assert_eq!(drain(&site, "orders"), ["first", "kept", "second", "third", "fourth"]);
+}
+
+#[test]
+fn a_transaction_that_begins_as_the_guide_says_never_finds_the_database_locked() {
+    let guide = std::fs::read_to_string(binary::workspace().join("docs/guides/outbox.md")).unwrap();
+    let begin = guide.split('`').find(|it| it.starts_with("BEGIN ")).unwrap_or("BEGIN");
+    let mut shop = Shop::new();
+    let site = shop.site();
+    for number in numbers(40) {
+        shop.run(begin);
+        shop.app.pending();
+        // The application works between its read and its write.
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        shop.order(&[&number]);
+        shop.run("COMMIT");
+    }
+    shop.await_pending(0);
+    assert_eq!(drain(&site, "orders"), numbers(40));
+}
+
+#[test]
 fn no_client_reaches_the_receipts() {
     let mut shop = Shop::new();
     let intruder = user("intruder", &all_on("'#', '$outbox/*', '$outbox/*.#'"));
@@ -349,12 +386,15 @@ fn a_missing_database_or_table_is_reported_and_retried() {
     App::new(&shop.url).unwrap().run("CREATE TABLE other (id)").unwrap();
     await_explanation(&site, "outbox/shop", "`courant sql schema sqlite --outbox`");
     assert_eq!(site.count("courant_outbox_up"), 0);
+    let readiness = || site.http(ADMIN).call("GET /readyz", "").unwrap();
+    until("readiness fails", || readiness().body.contains("an outbox is not relaying"));
     assert!(site.count("courant_outbox_errors_total") >= 2);
     shop.app = App::with_outbox(&shop.url).unwrap();
     shop.order(&["late"]);
     shop.await_pending(0);
     assert_eq!(drain(&site, "orders"), ["late"]);
     await_explanation(&site, "outbox/shop", "Its last error was");
+    assert_eq!(readiness().status, 200);
 }
 
 #[test]

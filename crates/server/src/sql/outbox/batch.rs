@@ -19,8 +19,8 @@ const ERROR_BYTES_MAX: usize = 1024;
 pub(super) struct Outcome {
     /// The rows in the receipt. They are on disk once [`Session::published`] returns.
     pub(super) published: Vec<Key>,
-    /// The IDs of the rows that can never be published as they are, with the reasons.
-    pub(super) rejected: Vec<(i64, String)>,
+    /// The rows that can never be published as they are, with the reasons.
+    pub(super) rejected: Vec<(Key, String)>,
     pub(super) full: Vec<Full>,
     /// With several shards, the indexes of the published and the rejected rows in the batch.
     pub(super) published_at: Vec<usize>,
@@ -44,7 +44,7 @@ impl Outcome {
     fn reject(&mut self, key: &Key, reason: &str) {
         let mut reason = visible::one_line(reason);
         reason.truncate(reason.floor_char_boundary(ERROR_BYTES_MAX));
-        self.rejected.push((key.0, reason));
+        self.rejected.push((key.clone(), reason));
     }
 }
 
@@ -85,11 +85,14 @@ fn scope(refusal: Refusal) -> Scope {
 
 /// Publishes as many of the rows as possible. After an error, nothing has been published, unless
 /// there are several shards. Their receipts must then be opened again.
+///
+/// A local receipt also lists the `undeleted` rows of earlier pages, so it replaces all others.
 pub(super) async fn publish(
     session: &mut Session,
     namespace: &str,
     receipts: &mut AnyReceipts,
     rows: &[Row],
+    undeleted: &[Key],
 ) -> Result<Outcome, Refusal> {
     let (mut outcome, now_ms) = (Outcome::default(), session.now_ms());
     let mut messages = Vec::with_capacity(rows.len());
@@ -120,7 +123,8 @@ pub(super) async fn publish(
     // Each attempt that fails removes at least one row.
     while !pending.is_empty() {
         let keys: Vec<&Key> = pending.iter().map(|(message, _)| message.key).collect();
-        let receipt = serde_json::to_vec(&keys).map_err(|_| Refusal::BadJson)?;
+        let listed: Vec<&Key> = keys.iter().copied().chain(undeleted).collect();
+        let receipt = serde_json::to_vec(&listed).map_err(|_| Refusal::BadJson)?;
         let batch: Vec<_> = pending.iter().map(|(_, outgoing)| *outgoing).collect();
         let Err(error) = receipts.publish(session, &batch, &receipt).await else {
             outcome.published = keys.into_iter().cloned().collect();

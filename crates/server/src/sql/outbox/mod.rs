@@ -2,7 +2,8 @@
 //!
 //! It repeats three steps: read the lowest rows, publish them together with a receipt that lists
 //! them, and delete those rows before it clears the receipt. After any error it starts over with a
-//! new connection, and deletes the rows of all remaining receipts before it reads again.
+//! new connection, and deletes the rows of all remaining receipts before it reads again. A row
+//! that cannot be deleted yet keeps its receipt, and later pages leave it out.
 //!
 //! With several shards, each shard has its own receipts (`ShardReceipts`). A row is then deleted
 //! only after it has been read again and found to be complete.
@@ -19,6 +20,7 @@ mod settings;
 mod status;
 mod table;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +60,8 @@ pub(super) struct Relay {
     blocked: Blocked,
     backoff: Duration,
     count_at: Instant,
+    /// Why the relay may not see all rows. It still publishes those that it sees.
+    visibility_problem: Option<String>,
 }
 
 impl Relay {
@@ -73,6 +77,7 @@ impl Relay {
             blocked: Blocked::new(),
             backoff: BACKOFF_MIN,
             count_at: Instant::now(),
+            visibility_problem: None,
         })
     }
 
@@ -91,14 +96,24 @@ impl Relay {
 
     /// Relays rows over one connection, until an error occurs or the relay is stopped.
     async fn serve(&mut self, stop: &mut Stop) -> Result<()> {
+        self.status.begin();
         let Some(opened) = stop.unless_requested(self.open()).await else { return Ok(()) };
         let (mut table, mut receipts) = opened?;
         loop {
-            let pause = self.round(&mut table, &mut receipts).await?;
+            self.status.begin();
+            if Instant::now() >= self.count_at {
+                self.inspect(&mut table, &mut receipts).await?;
+            }
+            let mut pause = self.round(&mut table, &mut receipts).await?;
+            let set_aside = table.set_aside();
+            if set_aside.is_some() {
+                pause = pause.min(COUNT_INTERVAL);
+            }
+            self.status.set_row_problem(set_aside);
             self.backoff = BACKOFF_MIN;
             if stop.unless_requested(table.wait(pause)).await.is_none() {
                 // If every published row has been deleted, any broker can continue.
-                if !receipts.has_rows() {
+                if !receipts.has_rows() && table.undeleted.is_empty() {
                     self.fence.release(&mut table.db).await?;
                 }
                 table.db.close().await;
@@ -118,27 +133,36 @@ impl Relay {
         if let Some(sharded) = sharded.context("cannot read the receipts of all shards")? {
             return Ok((table, AnyReceipts::Sharded(sharded)));
         }
+        let mut published = BTreeSet::new();
         for receipt in receipts.read().await.context("cannot read the relay's receipts")? {
             let keys: Vec<Key> = serde_json::from_slice(&receipt)
                 .context("a receipt has an unknown format. Use the release that wrote it")?;
-            let rows = table.delete(&keys).await?;
-            if rows > 0 {
-                let name = &self.settings.name;
-                tracing::info!(rows, "outbox {name:?} deleted rows that it had already published");
-            }
+            published.extend(keys);
         }
-        receipts.clear().await?;
+        let published: Vec<_> = published.into_iter().collect();
+        if published.is_empty() || table.delete(&published).await? {
+            receipts.clear().await?;
+        }
         Ok((table, AnyReceipts::Local(Box::new(receipts))))
+    }
+
+    /// Retries the rows that are set aside, and refreshes what is known about the table.
+    async fn inspect(&mut self, table: &mut Table, receipts: &mut AnyReceipts) -> Result<()> {
+        let started = Instant::now();
+        self.fence.verify(&mut table.db).await?;
+        if table.retry().await?
+            && let AnyReceipts::Local(receipts) = receipts
+        {
+            receipts.clear().await?;
+        }
+        self.visibility_problem = table.visibility_problem().await?;
+        self.status.set_counts(table.counts().await?);
+        self.count_at = Instant::now() + COUNT_INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
+        Ok(())
     }
 
     /// Relays one page, and returns the pause before the next one.
     async fn round(&mut self, table: &mut Table, receipts: &mut AnyReceipts) -> Result<Duration> {
-        if Instant::now() >= self.count_at {
-            let started = Instant::now();
-            self.fence.verify(&mut table.db).await?;
-            self.status.set_counts(table.counts().await?);
-            self.count_at = Instant::now() + COUNT_INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
-        }
         let (principal, mut session) = match self.session() {
             Ok(session) => session,
             Err(problem) => return Ok(self.stall(problem)),
@@ -147,14 +171,16 @@ impl Relay {
         let started = Instant::now();
         let skipped = self.blocked.destinations();
         let page = table.read(&skipped).await?;
-        let has_all_rows = skipped.is_empty() && !page.is_full;
+        let has_all_rows = skipped.is_empty() && !page.is_full && table.set_aside().is_none();
         let slow_poll_pause = SLOW_POLL_PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
         // The page is also empty if another relay has the table. Its receipts must then stay.
         if page.rows.is_empty() && receipts.has_rows() {
             self.fence.verify(&mut table.db).await?;
         }
         let namespace = &self.settings.namespace;
-        let published = batch::publish(session.session(), namespace, receipts, &page.rows).await;
+        let published =
+            batch::publish(session.session(), namespace, receipts, &page.rows, &table.undeleted)
+                .await;
         let mut outcome = match published {
             Ok(outcome) => outcome,
             Err(refusal) if matches!(receipts, AnyReceipts::Sharded(_)) => {
@@ -165,9 +191,11 @@ impl Relay {
         if !outcome.published.is_empty() {
             session.session().published().await.context("cannot commit the messages")?;
             self.status.add_published(outcome.published.len());
-            table.delete(&outcome.published).await?;
+            if !table.delete(&outcome.published).await? {
+                outcome.published_at.clear();
+            }
             if let AnyReceipts::Local(receipts) = receipts {
-                receipts.clear().await?;
+                receipts.keep_last(usize::from(!table.undeleted.is_empty())).await?;
             }
         }
         // A session whose credential is being replaced is denied everything. That is not the fault
@@ -176,15 +204,20 @@ impl Relay {
             outcome.rejected.clear();
             outcome.rejected_at.clear();
         }
-        table.mark(&outcome.rejected).await?;
+        let has_worked = !outcome.published.is_empty() || !outcome.rejected.is_empty();
+        if !table.mark(&mut outcome.rejected).await? {
+            outcome.rejected_at.clear();
+        }
         if let AnyReceipts::Sharded(receipts) = receipts {
             let gone = [&outcome.published_at[..], &outcome.rejected_at].concat();
             receipts.clear(&gone, has_all_rows).await.context("cannot clear the receipts")?;
         }
         self.status.add_rejected(&outcome.rejected);
-        let has_worked = !outcome.published.is_empty() || !outcome.rejected.is_empty();
         let has_blocked = self.blocked.add(outcome.full);
-        self.status.succeed((!has_blocked).then(|| self.blocked.reasons()));
+        match &self.visibility_problem {
+            Some(problem) => self.status.fail(problem.clone()),
+            None => self.status.succeed((!has_blocked).then(|| self.blocked.reasons())),
+        }
         let poll = self.settings.poll;
         Ok(if has_blocked || has_worked && page.is_full {
             Duration::ZERO

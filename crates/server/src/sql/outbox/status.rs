@@ -2,18 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use courant::{Component, Note, Reading};
+use tokio::time::Instant;
 
 use super::message::parse_time;
 use super::settings::Settings;
-use super::table::Counts;
+use super::table::{Counts, Key};
 use crate::{clock, visible};
 
 /// The number of blocked destinations that `explain` describes.
 const BLOCKED_SHOWN_MAX: usize = 20;
 /// The shortest interval between log messages about rejected rows, or about a lasting error.
 const LOG_INTERVAL_MS: u64 = 60_000;
+/// How long errors must last, and how long one page must take, before readiness fails.
+const FAILING_MAX: Duration = Duration::from_secs(1);
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+const NOT_RELAYING: &str =
+    "an outbox is not relaying its rows: run `courant explain outbox/NAME` for the cause";
 
 pub(super) struct Status {
     /// `outbox/NAME`.
@@ -29,6 +37,9 @@ pub(super) struct Status {
 #[derive(Default)]
 struct State {
     is_up: bool,
+    /// When the first attempt after the last successful page began.
+    trying_since: Option<Instant>,
+    row_problem: Option<String>,
     /// The last error, and its time in Unix milliseconds.
     last_error: Option<(String, u64)>,
     error_logged_ms: u64,
@@ -57,9 +68,25 @@ impl Status {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Records the start of an attempt to relay a page.
+    pub(super) fn begin(&self) {
+        self.lock().trying_since.get_or_insert_with(Instant::now);
+    }
+
+    /// Records why rows are set aside, if any are.
+    pub(super) fn set_row_problem(&self, problem: Option<String>) {
+        let mut state = self.lock();
+        if let Some(problem) = problem.as_ref().filter(|_| state.row_problem.is_none()) {
+            let problem = visible::one_line(problem);
+            tracing::warn!("outbox {:?} continues with other rows: {problem}", self.outbox);
+        }
+        state.row_problem = problem;
+    }
+
     /// Records that a page was relayed, and the blocked destinations if all of them are known.
     pub(super) fn succeed(&self, blocked: Option<&BTreeMap<String, String>>) {
         let mut state = self.lock();
+        state.trying_since = None;
         if let Some(blocked) = blocked.filter(|blocked| **blocked != state.blocked) {
             state.blocked.clone_from(blocked);
         }
@@ -105,8 +132,8 @@ impl Status {
         self.lock().published += count as u64;
     }
 
-    pub(super) fn add_rejected(&self, rejected: &[(i64, String)]) {
-        let Some((id, reason)) = rejected.first() else { return };
+    pub(super) fn add_rejected(&self, rejected: &[(Key, String)]) {
+        let Some((Key(id, _), reason)) = rejected.first() else { return };
         let (mut state, now_ms) = (self.lock(), now_ms());
         state.rejected += rejected.len() as u64;
         if now_ms.abs_diff(state.rejection_logged_ms) >= LOG_INTERVAL_MS {
@@ -121,6 +148,9 @@ impl Status {
         let Self { outbox: name, table, database, .. } = self;
         let source = format!("table {table} in {database}");
         match &state.last_error {
+            _ if state.is_up && state.is_stuck() => format!(
+                "Outbox {name} is not relaying {source}: a query or a commit does not complete."
+            ),
             _ if state.is_up => format!(
                 "Outbox {name} is relaying {source}. It has published {} since it started.",
                 rows(state.published)
@@ -137,6 +167,11 @@ impl Status {
 }
 
 impl State {
+    fn is_stuck(&self) -> bool {
+        let limit = if self.is_up || self.errors == 0 { SILENCE_MAX } else { FAILING_MAX };
+        self.trying_since.is_some_and(|since| since.elapsed() > limit)
+    }
+
     fn oldest_age_ms(&self) -> Option<u64> {
         Some(now_ms().saturating_sub(parse_time(&self.counts.oldest.as_ref()?.1)?))
     }
@@ -151,10 +186,15 @@ impl Component for Status {
         &self.namespace
     }
 
+    fn problem(&self) -> Option<&'static str> {
+        self.lock().is_stuck().then_some(NOT_RELAYING)
+    }
+
     fn readings(&self) -> Vec<Reading> {
         let state = self.lock();
+        let is_up = state.is_up && !state.is_stuck();
         let readings = [
-            ("outbox_up", "1 if the outbox is relaying rows", u64::from(state.is_up)),
+            ("outbox_up", "1 if the outbox is relaying rows", u64::from(is_up)),
             ("outbox_pending_rows", "Rows that wait to be published", state.counts.pending),
             ("outbox_failed_rows", "Rows whose error column is set", state.counts.failed),
             (
@@ -204,6 +244,9 @@ impl Component for Status {
                 format!("Outbox {name} holds its rows for {destination}: {}", end(reason));
             let object = destination.split_once(':').map_or("", |(_, name)| name);
             notes.push(Note::new(sentence).about(object));
+        }
+        if let Some(problem) = &state.row_problem {
+            notes.push(Note::new(format!("It keeps retrying a row: {}", end(problem))));
         }
         if let Some(problem) = &state.sync_problem {
             let problem = end(problem);

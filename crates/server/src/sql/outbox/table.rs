@@ -20,6 +20,20 @@ const ROW_BYTES_MAX: usize = (16 << 20) + (128 << 10);
 /// The part of a MySQL packet that is left for everything but the values of a row.
 const PACKET_OVERHEAD_BYTES: usize = 1024;
 
+/// The most rows that the relay sets aside because it cannot delete or mark them.
+const SET_ASIDE_MAX: usize = 10_000;
+/// The longest pause between polls if notifications were requested but cannot work.
+const UNNOTIFIED_PAUSE: Duration = Duration::from_millis(50);
+
+/// The table's statistics are usually those of an empty table, even during a backlog. PostgreSQL
+/// would then scan and sort the whole backlog for each page.
+const LOCAL_SETTINGS: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; \
+    SET LOCAL enable_sort = off; SET LOCAL jit = off; \
+    SELECT set_config('synchronous_commit', 'on', true) \
+    WHERE current_setting('synchronous_commit') = 'off'";
+
+const SKIP_LOCKED: &str = "FOR UPDATE SKIP LOCKED";
+
 /// The columns that make up a message. A result has them after `id`, `created_at` and the size.
 pub(super) const COLUMNS: [&str; 11] = [
     "destination",
@@ -37,7 +51,7 @@ pub(super) const COLUMNS: [&str; 11] = [
 
 /// The `id` and `created_at` of a row, which identify it even if its ID is reused. A receipt is a
 /// JSON array of these pairs.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct Key(pub(super) i64, pub(super) String);
 
 /// A row that has not been published.
@@ -81,6 +95,13 @@ pub(super) struct Table {
     row_bytes_max: usize,
     /// The number of rows to request. It shrinks while rows are large.
     page_rows: usize,
+    pause_max: Duration,
+    /// The published rows that could not be deleted. Pages leave them out, and their receipt stays.
+    pub(super) undeleted: Vec<Key>,
+    /// The rejected rows that could not be marked. Pages leave them out until the next retry.
+    unmarked: Vec<Key>,
+    /// The last error that concerned only some rows.
+    row_error: Option<courant_sql::Error>,
 }
 
 /// The condition for a row that has not failed.
@@ -90,17 +111,32 @@ impl Table {
     /// Connects, and verifies that the table has the expected columns.
     pub(super) async fn open(settings: &Settings) -> Result<Self> {
         let mut options = ConnectOptions::default();
-        options.create = false;
+        (options.create, options.local_settings) = (false, LOCAL_SETTINGS);
         let mut db = Connection::connect_with(&settings.url, options).await?;
         let dialect = db.dialect();
         let row_bytes_max = configure(&mut db).await?;
-        if settings.listen {
-            db.listen(settings.bare_table()).await?;
+        let mut pause_max = Duration::MAX;
+        if settings.listen
+            && let Err(error) = db.listen(settings.bare_table()).await
+        {
+            tracing::warn!("outbox {:?} polls instead of listening: {error}", settings.name);
+            pause_max = UNNOTIFIED_PAUSE;
         }
         let name = dialect.quote(&settings.table)?;
         let select = select_sql(dialect, &name);
         let fence = Default::default();
-        let mut table = Self { db, name, select, fence, row_bytes_max, page_rows: PAGE_ROWS_MAX };
+        let mut table = Self {
+            db,
+            name,
+            select,
+            fence,
+            row_bytes_max,
+            page_rows: PAGE_ROWS_MAX,
+            pause_max,
+            undeleted: Vec::new(),
+            unmarked: Vec::new(),
+            row_error: None,
+        };
         table.select(&[], 0, 0).await?;
         Ok(table)
     }
@@ -110,8 +146,47 @@ impl Table {
         match self.db.check_sync().await {
             Err(error) if error.kind() == ErrorKind::UnsafeSetting => Ok(Some(error.to_string())),
             Err(error) if error.is_connection_lost() => Err(error.into()),
-            _ => Ok(None),
+            _ => Ok(self.db.sync_warning().await),
         }
+    }
+
+    /// Describes the problem if row security applies, and its policies can hide a row.
+    pub(super) async fn visibility_problem(&mut self) -> Result<Option<String>> {
+        if self.db.dialect() != Dialect::Postgres {
+            return Ok(None);
+        }
+        let sql = "SELECT quote_ident(current_user) WHERE row_security_active($1::text) AND (\
+            SELECT bool_or(polpermissive AND is_all) AND bool_and(polpermissive OR is_all) \
+            FROM pg_policy, LATERAL (SELECT pg_get_expr(polqual, polrelid) = 'true' AS is_all) q \
+            WHERE polrelid = $1::text::regclass AND polcmd IN ('r', '*') AND EXISTS \
+            (SELECT FROM unnest(polroles) r WHERE r = 0 OR pg_has_role(r, 'USAGE'))) IS NOT TRUE";
+        let name = &self.name;
+        let Some(row) = self.db.query_opt(sql, &[name.into()]).await? else { return Ok(None) };
+        let user = row.text(0)?;
+        Ok(Some(format!(
+            "row security can hide rows from user {user}. Exempt the user from restrictive \
+             policies, and run: CREATE POLICY courant_relay ON {name} TO {user} USING (true)"
+        )))
+    }
+
+    /// Describes the first row that is set aside, if there is one.
+    pub(super) fn set_aside(&self) -> Option<String> {
+        let (id, problem) = match self.undeleted.first() {
+            Some(key) => (key.0, "was published, but DELETE did not remove it"),
+            None => (self.unmarked.first()?.0, "was rejected, but UPDATE did not set its error"),
+        };
+        let cause = self.row_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+        Some(format!(
+            "row {id} {problem}{cause}. Look for an open transaction that locks it, and check the \
+             table's triggers, foreign keys and row security policies"
+        ))
+    }
+
+    /// Retries the rows that are set aside. Returns true if it deleted the last published one.
+    pub(super) async fn retry(&mut self) -> Result<bool> {
+        (self.unmarked, self.row_error) = (Vec::new(), None);
+        let keys = std::mem::take(&mut self.undeleted);
+        Ok(!keys.is_empty() && self.delete(&keys).await?)
     }
 
     /// Waits until `pause` has passed or a notification arrives.
@@ -119,7 +194,7 @@ impl Table {
         if pause.is_zero() {
             tokio::task::yield_now().await;
         } else {
-            self.db.notified(pause).await;
+            self.db.notified(pause.min(self.pause_max)).await;
         }
     }
 
@@ -168,6 +243,12 @@ impl Table {
             };
             others = format!(" AND {destination} NOT IN ({})", vec!["?"; count].join(", "));
         }
+        let aside: Vec<_> =
+            self.undeleted.iter().chain(&self.unmarked).map(|key| key.0.to_string()).collect();
+        ensure!(aside.len() < SET_ASIDE_MAX, self.set_aside().unwrap_or_default());
+        if !aside.is_empty() {
+            others = format!("{others} AND o.id NOT IN ({})", aside.join(", "));
+        }
         params.extend(self.fence.1.iter().cloned().chain([number(limit)]));
         let (select, fence) = (&self.select, &self.fence.0);
         let sql = format!("{select} WHERE {PENDING}{others}{fence} ORDER BY o.id LIMIT ?");
@@ -188,10 +269,34 @@ impl Table {
         rows.into_iter().map(convert).collect()
     }
 
-    /// Deletes exactly these rows, if they still exist, and returns their number.
-    pub(super) async fn delete(&mut self, keys: &[Key]) -> Result<u64> {
-        let (dialect, name) = (self.db.dialect(), &self.name);
-        let (join, created) = (join_sql(dialect, name), created_sql(dialect));
+    /// Deletes exactly these rows, and returns true if none remains. It sets the others aside.
+    pub(super) async fn delete(&mut self, keys: &[Key]) -> Result<bool> {
+        let (mut parts, mut deleted) = (vec![keys], 0);
+        while let Some(part) = parts.pop() {
+            match self.delete_unlocked(part).await.context("cannot delete published rows")? {
+                Some(count) => deleted += count,
+                None if part.len() > 1 => parts.extend(part.chunks(part.len().div_ceil(2))),
+                None => {}
+            }
+        }
+        if deleted == keys.len() as u64 {
+            return Ok(true);
+        }
+        let remaining = self.find(keys, "").await?;
+        self.undeleted.extend_from_slice(&remaining);
+        Ok(remaining.is_empty())
+    }
+
+    /// Returns the number of deleted rows, or `None` if one of the rows made the statement fail.
+    async fn delete_unlocked(&mut self, keys: &[Key]) -> Result<Option<u64>> {
+        let dialect = self.db.dialect();
+        // MySQL has `SKIP LOCKED` only in queries.
+        let (keys, lock) = match dialect {
+            Dialect::MySql => (serde_json::to_string(&self.find(keys, SKIP_LOCKED).await?)?, ""),
+            _ => (serde_json::to_string(keys)?, SKIP_LOCKED),
+        };
+        let name = &self.name;
+        let (join, created) = (join_sql(dialect, name, lock), created_sql(dialect));
         let sql = match dialect {
             Dialect::Postgres => format!(
                 "DELETE FROM {name} WHERE id = \
@@ -205,39 +310,54 @@ impl Table {
                  (SELECT o.id FROM {join} WHERE {created} = json_extract(k.value, '$[1]'))"
             ),
         };
-        let params = [Value::Text(serde_json::to_string(keys)?)];
-        let deleted = self.db.execute(&sql, &params).await;
-        let deleted = deleted.context("cannot delete published rows")?;
-        if deleted == keys.len() as u64 {
-            return Ok(deleted);
-        }
-        // Usually the other rows were deleted earlier. If they remain, they must not be read again.
-        let keys: HashSet<&Key> = keys.iter().collect();
-        for row in self.db.query(&format!("SELECT o.id, {created} FROM {join}"), &params).await? {
-            let key = key(&row)?;
-            ensure!(
-                !keys.contains(&key),
-                "row {} was published, but DELETE did not remove it. Check the table's triggers \
-                 and row security policies",
-                key.0
-            );
-        }
-        Ok(deleted)
+        let deleted = self.db.execute(&sql, &[keys.into()]).await;
+        self.unless_row_error(deleted)
     }
 
-    /// Sets the `error` column of rows, given their IDs.
-    pub(super) async fn mark(&mut self, rejected: &[(i64, String)]) -> Result<()> {
-        if rejected.is_empty() {
-            return Ok(());
+    /// Returns those of the rows that exist. With [`SKIP_LOCKED`], it omits locked ones.
+    async fn find(&mut self, keys: &[Key], lock: &str) -> Result<Vec<Key>> {
+        let dialect = self.db.dialect();
+        let (join, created) = (join_sql(dialect, &self.name, lock), created_sql(dialect));
+        let params = [Value::Text(serde_json::to_string(keys)?)];
+        let rows = self.db.query(&format!("SELECT o.id, {created} FROM {join}"), &params).await?;
+        let found = rows.iter().map(key).collect::<Result<HashSet<_>>>()?;
+        Ok(keys.iter().filter(|key| found.contains(*key)).cloned().collect())
+    }
+
+    /// Turns an error that a constraint, a trigger or a value can cause into `None`.
+    fn unless_row_error<T>(&mut self, result: Result<T, courant_sql::Error>) -> Result<Option<T>> {
+        use ErrorKind::{Constraint, Invalid, Other, TooLarge};
+        match result {
+            Err(error) if matches!(error.kind(), Constraint | Invalid | Other | TooLarge) => {
+                self.row_error = Some(error);
+                Ok(None)
+            }
+            result => Ok(Some(result?)),
         }
+    }
+
+    /// Sets the `error` column of rows, and returns true if that worked for all. It removes the
+    /// others from the list and sets them aside.
+    pub(super) async fn mark(&mut self, rejected: &mut Vec<(Key, String)>) -> Result<bool> {
+        if rejected.is_empty() {
+            return Ok(true);
+        }
+        let keys: Vec<_> = rejected.iter().map(|(key, _)| key.clone()).collect();
+        let unlocked = self.find(&keys, SKIP_LOCKED).await?;
+        self.unmarked
+            .extend(rejected.extract_if(.., |it| !unlocked.contains(&it.0)).map(|it| it.0));
         let sql = format!("UPDATE {} SET error = ? WHERE id = ?", self.name);
         let sql = self.db.dialect().bind(&sql);
-        let update = |(id, error): &(i64, String)| {
-            Statement::new(sql.as_str(), vec![error.into(), Value::Int(*id)])
+        let update = |(key, error): &(Key, String)| {
+            Statement::new(sql.as_str(), vec![error.into(), Value::Int(key.0)])
         };
         let statements: Vec<_> = rejected.iter().map(update).collect();
-        self.db.batch(&statements).await.context("cannot set the error of rejected rows")?;
-        Ok(())
+        let marked = self.db.batch(&statements).await;
+        if self.unless_row_error(marked).context("cannot set the error of rejected rows")?.is_none()
+        {
+            self.unmarked.extend(rejected.drain(..).map(|it| it.0));
+        }
+        Ok(rejected.len() == keys.len())
     }
 
     /// Counts the rows, which reads the whole table.
@@ -269,28 +389,14 @@ impl Table {
 
 /// Configures the session, and returns the size of the largest row that it can read.
 async fn configure(db: &mut Connection) -> Result<usize> {
-    match db.dialect() {
-        // The table's statistics are usually those of an empty table, even during a backlog. The
-        // planner would then scan and sort the whole backlog for each page.
-        Dialect::Postgres => {
-            db.script(
-                "SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_sort = off; \
-                 SET jit = off; SET default_transaction_isolation = 'read committed'; \
-                 SELECT set_config('synchronous_commit', 'on', false) \
-                 WHERE current_setting('synchronous_commit') = 'off'",
-            )
-            .await?;
-        }
-        // This level neither sees uncommitted rows nor locks the gaps in which rows are inserted.
-        Dialect::MySql => {
-            db.script("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
-            let packet = db.query_one("SELECT @@max_allowed_packet", &[]).await?.int(0)?;
-            let packet = usize::try_from(packet).unwrap_or(usize::MAX);
-            return Ok(ROW_BYTES_MAX.min(packet.saturating_sub(PACKET_OVERHEAD_BYTES)));
-        }
-        Dialect::Sqlite | Dialect::Turso => {}
+    if db.dialect() != Dialect::MySql {
+        return Ok(ROW_BYTES_MAX);
     }
-    Ok(ROW_BYTES_MAX)
+    // This level neither sees uncommitted rows nor locks the gaps in which rows are inserted.
+    db.script("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
+    let packet = db.query_one("SELECT @@max_allowed_packet", &[]).await?.int(0)?;
+    let packet = usize::try_from(packet).unwrap_or(usize::MAX);
+    Ok(ROW_BYTES_MAX.min(packet.saturating_sub(PACKET_OVERHEAD_BYTES)))
 }
 
 /// Reads an integer and a text from the first two columns.
@@ -310,17 +416,17 @@ fn created_sql(dialect: Dialect) -> &'static str {
 }
 
 /// Returns a join from the IDs in a receipt `k` to the table `o`. It touches no other row, so it
-/// never waits for an application's open transaction.
-fn join_sql(dialect: Dialect, name: &str) -> String {
+/// never waits for an application's open transaction. `lock` applies where rows have locks.
+fn join_sql(dialect: Dialect, name: &str, lock: &str) -> String {
     match dialect {
         // `OFFSET 0` forces one lookup per ID, whatever the table's statistics are.
         Dialect::Postgres => format!(
             "json_array_elements($1::text::json) k, LATERAL \
-             (SELECT id, created_at FROM {name} WHERE id = (k ->> 0)::int8 OFFSET 0) o"
+             (SELECT id, created_at FROM {name} WHERE id = (k ->> 0)::int8 OFFSET 0 {lock}) o"
         ),
         Dialect::MySql => format!(
             "JSON_TABLE(?, '$[*]' COLUMNS (id BIGINT PATH '$[0]', created VARCHAR(255) \
-             PATH '$[1]')) k STRAIGHT_JOIN {name} o FORCE INDEX (PRIMARY) ON o.id = k.id"
+             PATH '$[1]')) k STRAIGHT_JOIN {name} o FORCE INDEX (PRIMARY) ON o.id = k.id {lock}"
         ),
         Dialect::Sqlite | Dialect::Turso => {
             format!("json_each(?) k CROSS JOIN {name} o ON o.id = json_extract(k.value, '$[0]')")
